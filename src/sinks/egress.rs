@@ -7,10 +7,14 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::vec;
 
 use async_trait::async_trait;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use hyper_util::client::legacy::connect::dns::Name;
+use tower::Service;
 use url::{Host, Url};
 
 use ankusa_actors::model::egress::{Denied, Egress};
@@ -73,14 +77,23 @@ pub(super) enum ResolveError {
 }
 
 /// Resolves names for the HTTP client, and keeps back the addresses that may not be connected to.
+#[derive(Clone)]
 pub(super) struct GuardedResolver {
-    pub(super) egress: Egress,
+    pub(super) egress: Arc<Egress>,
     pub(super) lookup: Arc<dyn Lookup>,
 }
 
-impl Resolve for GuardedResolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        let (egress, lookup) = (self.egress.clone(), Arc::clone(&self.lookup));
+impl Service<Name> for GuardedResolver {
+    type Response = vec::IntoIter<SocketAddr>;
+    type Error = ResolveError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, ResolveError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ResolveError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let Self { egress, lookup } = self.clone();
         Box::pin(async move {
             let host = name.as_str();
             let found = lookup.lookup(host).await;
@@ -88,7 +101,7 @@ impl Resolve for GuardedResolver {
             let permitted = permitted(&egress, host, &found)?;
             // Port 0 stands for the URL's own.
             let addresses = permitted.into_iter().map(|address| SocketAddr::new(address, 0));
-            Ok(Box::new(addresses) as Addrs)
+            Ok(addresses.collect::<Vec<_>>().into_iter())
         })
     }
 }

@@ -4,15 +4,19 @@ use std::error::Error;
 use std::io;
 use std::iter::successors;
 
+use hyper_util::client::legacy;
+use tokio::time::error::Elapsed;
+
 use super::egress::ResolveError;
 
 /// Says what went wrong between here and `authority` (`host:port`).
-pub(super) fn reason(error: &reqwest::Error, authority: &str, tls: bool) -> String {
-    // The client has no timeout but this one.
-    if error.is_timeout() {
-        return format!("connection to {authority} timed out");
-    }
-    for cause in causes(error) {
+pub(super) fn reason(error: &legacy::Error, authority: &str, tls: bool) -> String {
+    let causes = || successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+    for cause in causes() {
+        // The client has no timeout but that of a connection that opens.
+        if cause.is::<Elapsed>() {
+            return format!("connection to {authority} timed out");
+        }
         if let Some(error) = cause.downcast_ref::<ResolveError>() {
             return error.to_string();
         }
@@ -25,16 +29,8 @@ pub(super) fn reason(error: &reqwest::Error, authority: &str, tls: bool) -> Stri
             return io_reason(error, authority, tls);
         }
     }
-    format!("request to {authority} failed: {}", root_cause(error))
-}
-
-/// What an error says at its root.
-pub(super) fn root_cause(error: &reqwest::Error) -> String {
-    causes(error).last().map(ToString::to_string).unwrap_or_default()
-}
-
-fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    successors(Some(error as &(dyn Error + 'static)), |error| (*error).source())
+    let root = causes().last().map(ToString::to_string).unwrap_or_default();
+    format!("request to {authority} failed: {root}")
 }
 
 fn http_reason(error: &hyper::Error, authority: &str) -> Option<String> {

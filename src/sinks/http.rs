@@ -7,9 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, RETRY_AFTER};
-use http::{HeaderValue, Method};
-use reqwest::{Body, Client, Request, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_LENGTH, RETRY_AFTER};
+use http::{HeaderValue, Method, Request, Response, Uri};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
@@ -20,13 +25,15 @@ use ankusa_actors::ports::{Clock, Delivery, Outcome, Sink};
 use super::egress::check_url;
 use super::failure;
 use super::headers::SinkHeaders;
-use super::outbound::Outbound;
+use super::outbound::{Client, Outbound};
 
 /// Delivers to one URL.
 pub struct HttpSink {
     client: Client,
     method: Method,
-    url: Url,
+    /// Without credentials.
+    uri: Uri,
+    is_tls: bool,
     /// `host:port`, for reasons: a URL may say more than a dead letter should.
     authority: String,
     headers: SinkHeaders,
@@ -59,7 +66,7 @@ impl HttpSink {
     /// As [`Self::new`], but for what is denied.
     pub fn for_backlog(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
         spec.check_bounds()?;
-        let url = parse_url(&spec.url)?;
+        let (url, uri) = parse_url(&spec.url)?;
         let denied = check_url(outbound.egress(), &url).err();
         let method = match spec.method {
             HttpSinkMethod::Post => Method::POST,
@@ -69,17 +76,13 @@ impl HttpSink {
         let client = outbound.client(url.scheme() == "https");
         let client = client
             .map_err(|why| SinkSpecError::new("url", format!("cannot be connected to: {why}")))?;
-        // Moves credentials from the URL into a header.
-        let template = client.request(method.clone(), url).build();
-        let template =
-            template.map_err(|error| SinkSpecError::new("url", error.without_url().to_string()))?;
-        let url = template.url().clone();
         Ok(Self {
             client,
             method,
+            uri,
+            is_tls: url.scheme() == "https",
             authority: authority(&url),
-            url,
-            headers: SinkHeaders::new(spec, template.headers().get(AUTHORIZATION).cloned())?,
+            headers: SinkHeaders::new(spec, authorization(&url))?,
             timeout_ms: spec.timeout_ms,
             max_response_bytes: spec.max_response_bytes,
             denied,
@@ -87,19 +90,23 @@ impl HttpSink {
         })
     }
 
-    fn request(&self, delivery: &Delivery) -> Request {
-        let mut request = Request::new(self.method.clone(), self.url.clone());
-        *request.headers_mut() = self.headers.of(delivery, self.clock.now_ms());
+    fn request(&self, delivery: &Delivery) -> Request<Full<Bytes>> {
+        let body = delivery.envelope.body.clone();
+        let mut headers = self.headers.of(delivery, self.clock.now_ms());
+        headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
         // The client does not announce a body of no bytes, and some servers will not have a POST without a length.
-        if delivery.envelope.body.is_empty() {
-            request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        if body.is_empty() {
+            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
-        *request.body_mut() = Some(Body::from(delivery.envelope.body.clone()));
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = self.method.clone();
+        *request.uri_mut() = self.uri.clone();
+        *request.headers_mut() = headers;
         request
     }
 
     /// Judges the head of an answer.
-    fn outcome(&self, response: &Response) -> Outcome {
+    fn outcome(&self, response: &Response<Incoming>) -> Outcome {
         let status = response.status().as_u16();
         let retry_after = response.headers().get(RETRY_AFTER).map(HeaderValue::as_bytes);
         match Verdict::new(status, retry_after, self.clock.now_ms()) {
@@ -111,17 +118,20 @@ impl HttpSink {
     }
 
     /// Reads on until the answer ends, or has said enough: then it is dropped, which closes the connection.
-    async fn finish(&self, mut response: Response) {
-        let announced_bytes =
-            response.content_length().and_then(|bytes| usize::try_from(bytes).ok());
+    async fn finish(&self, mut body: Incoming) {
+        let announced_bytes = body.size_hint().exact();
+        let announced_bytes = announced_bytes.and_then(|bytes| usize::try_from(bytes).ok());
         if announced_bytes.is_some_and(|bytes| bytes > self.max_response_bytes) {
             return;
         }
         let mut read_bytes = 0_usize;
         while read_bytes < self.max_response_bytes {
-            match response.chunk().await {
-                Ok(Some(chunk)) => read_bytes = read_bytes.saturating_add(chunk.len()),
-                Ok(None) | Err(_) => return,
+            match body.frame().await {
+                Some(Ok(frame)) => {
+                    let bytes = frame.data_ref().map_or(0, Bytes::len);
+                    read_bytes = read_bytes.saturating_add(bytes);
+                }
+                Some(Err(_)) | None => return,
             }
         }
     }
@@ -142,15 +152,11 @@ impl Sink for HttpSink {
             return Outcome::Permanent(denied.clone());
         }
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms);
-        let response = match timeout_at(deadline, self.client.execute(self.request(delivery))).await
+        let response = match timeout_at(deadline, self.client.request(self.request(delivery))).await
         {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => {
-                return Outcome::Retry(failure::reason(
-                    &error,
-                    &self.authority,
-                    self.url.scheme() == "https",
-                ));
+                return Outcome::Retry(failure::reason(&error, &self.authority, self.is_tls));
             }
             Err(_elapsed) => {
                 return Outcome::Retry(format!(
@@ -162,7 +168,10 @@ impl Sink for HttpSink {
         let outcome = self.outcome(&response);
         // The worker has decided. How the rest of its answer arrives changes nothing, and takes no longer than the rest
         // of the attempt.
-        let _ = timeout_at(deadline, self.finish(response)).await;
+        let body = response.into_body();
+        if !body.is_end_stream() {
+            let _ = timeout_at(deadline, self.finish(body)).await;
+        }
         outcome
     }
 }
@@ -174,8 +183,8 @@ fn answered(status: u16) -> String {
     }
 }
 
-/// The URL, if the HTTP client can use it.
-fn parse_url(text: &str) -> Result<Url, SinkSpecError> {
+/// The URL, and what of it the HTTP client uses, if it can use it.
+fn parse_url(text: &str) -> Result<(Url, Uri), SinkSpecError> {
     let refuse = |problem: String| SinkSpecError::new("url", problem);
     let url = Url::parse(text).map_err(|error| refuse(format!("is not a URL: {error}")))?;
     if !matches!(url.scheme(), "http" | "https") {
@@ -184,9 +193,26 @@ fn parse_url(text: &str) -> Result<Url, SinkSpecError> {
             "has the scheme {scheme}: only https and http are delivered to"
         )));
     }
-    let sendable = url.as_str().parse::<http::Uri>();
-    sendable.map_err(|error| refuse(format!("cannot be sent: {error}")))?;
-    Ok(url)
+    let mut bare = url.clone();
+    // Refused for a URL without a host, and this one has one.
+    let _ = bare.set_username("").and_then(|()| bare.set_password(None));
+    let sendable = bare.as_str().parse::<Uri>();
+    let uri = sendable.map_err(|error| refuse(format!("cannot be sent: {error}")))?;
+    Ok((url, uri))
+}
+
+/// What the credentials of a URL come to, if it has some.
+fn authorization(url: &Url) -> Option<HeaderValue> {
+    let (user, password) = (url.username(), url.password());
+    if user.is_empty() && password.is_none() {
+        return None;
+    }
+    let decoded = |text| percent_decode_str(text).collect::<Vec<u8>>();
+    let credentials = [decoded(user), decoded(password.unwrap_or_default())].join(&b':');
+    let value = format!("Basic {}", STANDARD.encode(credentials));
+    let mut value = HeaderValue::from_maybe_shared(Bytes::from(value)).ok()?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 fn authority(url: &Url) -> String {

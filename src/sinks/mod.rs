@@ -1,5 +1,6 @@
 //! Where hooks are delivered to: the adapters behind [`ankusa_actors::ports::Sink`].
 
+mod connector;
 mod egress;
 mod failure;
 mod headers;
