@@ -109,7 +109,7 @@ impl Ops {
     pub(super) fn remove_row(&mut self, claimed: &Claimed) -> ClearedKey {
         self.batch.delete(Cf::Deliveries, &claimed.row().encode());
         let cleared = ClearedKey::delivery(claimed.seq, claimed.sink);
-        self.batch.put(Cf::Index, &cleared.encode(), &[]);
+        self.cleared.insert(cleared);
         self.count(claimed.tenant, &[(Field::Bytes, -i64::from(claimed.size))]);
         cleared
     }

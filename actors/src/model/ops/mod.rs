@@ -13,7 +13,8 @@ use super::cf::Cf;
 use super::counters::{self, Field};
 use super::ids::{Seq, TenantOrd};
 use super::keys::{
-    ActiveKey, ClaimedKey, CounterKey, DeliveryKey, DueKey, DueKind, DueValue, LaneKey, SizeValue,
+    ActiveKey, ClaimedKey, ClearedKey, CounterKey, DeliveryKey, DueKey, DueKind, DueValue, LaneKey,
+    SizeValue,
 };
 
 mod commit;
@@ -38,6 +39,9 @@ pub struct Ops {
     marked: BTreeSet<ActiveKey>,
     /// Lane markers likewise.
     marked_lanes: BTreeSet<LaneKey>,
+    /// Markers of cleared obligations to put. Most hooks go in the batch that clears the last one, and then nobody is to
+    /// see its marker.
+    cleared: BTreeSet<ClearedKey>,
 }
 
 /// A row claimed by dispatch.
@@ -90,7 +94,8 @@ impl Ops {
 
     /// The batch, with one merge operand for each tenant and field that moved, and for the node.
     pub fn finish(self) -> Batch {
-        let Self { mut batch, deltas, marked: _, marked_lanes: _ } = self;
+        let Self { mut batch, deltas, marked: _, marked_lanes: _, cleared } = self;
+        cleared.iter().for_each(|marker| batch.put(Cf::Index, &marker.encode(), &[]));
         let mut node = [0; Field::COUNT];
         for (sum, delta) in deltas.values().flat_map(|deltas| deltas.iter().enumerate()) {
             if let Some(sum) = node.get_mut(sum) {

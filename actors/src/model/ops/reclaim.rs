@@ -14,7 +14,7 @@ impl Ops {
     pub fn clear_archive(&mut self, seq: Seq, tenant: TenantOrd) -> ClearedKey {
         self.drop_archive(seq, tenant);
         let cleared = ClearedKey::archive(seq);
-        self.batch.put(Cf::Index, &cleared.encode(), &[]);
+        self.cleared.insert(cleared);
         cleared
     }
 
@@ -42,7 +42,11 @@ impl Ops {
     }
 
     /// The hook still owes something: the marker goes, and the next obligation to clear brings another.
+    ///
+    /// One that this batch would have put is not put; to remove one that stands in the store as well, remove it twice.
     pub fn unmark_cleared(&mut self, marker: ClearedKey) {
-        self.batch.delete(Cf::Index, &marker.encode());
+        if !self.cleared.remove(&marker) {
+            self.batch.delete(Cf::Index, &marker.encode());
+        }
     }
 }

@@ -491,11 +491,11 @@ fn a_head_that_ends_hands_its_lane_to_the_next_in_the_same_batch() {
         [
             "delete F t1 41/3",
             "delete row 41/3",
-            "put c 41 Delivery 3 = ",
             "delete O t1 9 42/3",
             "put H t1 9 = 42/3",
             "delete P t1 9",
             "put F t1 42/3 = 5",
+            "put c 41 Delivery 3 = ",
             "add node bytes -5",
             "add node lane_members -1",
             "add t1 bytes -5",
