@@ -9,6 +9,7 @@ use super::DispatchConfig;
 use super::attempts::Attempts;
 use super::canary;
 use super::due::{Due, Share, TenantScan, Until};
+use super::floors::Floors;
 use super::held::{Amount, Held};
 use super::load::{Claimable, Claiming, load};
 use super::markers::{Markers, Seen, first_due};
@@ -21,11 +22,6 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ActiveKey, ClearedKey};
 use crate::model::ops::Ops;
 use crate::ports::KvError;
-
-/// How far back of what it claimed the next claim looks. The Writer's rows show up in the order of their stamps; another's
-/// can be stamped a moment before it shows up, and one that was later still is found by its marker. All that was due in
-/// this time and is delivered is stepped over by every claim.
-const FLOOR_SLACK_MS: u64 = 50;
 
 /// After so long every tenant is looked at from its oldest marker again.
 const FLOORS_LAST: Duration = Duration::from_secs(300);
@@ -119,9 +115,7 @@ struct Taken {
 /// What is remembered between claims. All of it can be lost.
 pub(super) struct Claims {
     markers: Markers,
-    /// By tenant, up to where nothing that is due was left. The range below is full of deleted keys, which cost a scan as
-    /// much as rows do.
-    floors: BTreeMap<TenantOrd, u64>,
+    floors: Floors,
     floors_since: Instant,
     /// The latest of the Writer's stamps seen, in Unix milliseconds.
     stamp_ms: u64,
@@ -133,7 +127,7 @@ impl Claims {
         Self {
             weights: Weights::new(&config.tenants),
             markers: Markers::default(),
-            floors: BTreeMap::new(),
+            floors: Floors::default(),
             floors_since: Instant::now(),
             stamp_ms: 0,
         }
@@ -142,7 +136,7 @@ impl Claims {
     /// This process wrote a row that is due then.
     pub(super) fn put(&mut self, tenant: TenantOrd, due_ms: u64) {
         self.markers.put(due_ms);
-        self.lower_floor(tenant, due_ms);
+        self.floors.lower(tenant, due_ms);
     }
 
     /// Of a tenant, by now.
@@ -162,7 +156,7 @@ impl Claims {
         report: &mut ClaimReport,
     ) -> Result<(), KvError> {
         if self.floors_since.elapsed() >= FLOORS_LAST {
-            self.floors.clear();
+            self.floors = Floors::default();
             self.markers.forget_floor();
             self.floors_since = Instant::now();
         }
@@ -182,7 +176,7 @@ impl Claims {
         report.is_full = is_full;
         report.oldest_due_ms = scans.iter().filter_map(TenantScan::left_ms).min();
 
-        self.raise_floors(&scans);
+        self.floors.raise(&scans, context.now_ms);
         self.markers.walk_on(&seen, unserved);
         let found_more = self.remove_markers(writing, &seen, &scans, second).await?;
         let idle_ms = if self.markers.is_walking() || found_more {
@@ -210,11 +204,7 @@ impl Claims {
     ) -> Result<Taken, KvError> {
         let until = Until { now_ms: context.now_ms, mark: context.mark };
         let scans = seen.tenants().into_iter().map(|(tenant, second)| {
-            let (from_ms, reached_ms) = match self.floors.get(&tenant) {
-                Some(reached_ms) => (reached_ms.saturating_sub(FLOOR_SLACK_MS), *reached_ms),
-                None => (second.saturating_mul(1_000), second.saturating_mul(1_000)),
-            };
-            let scan = TenantScan::new(tenant, from_ms, reached_ms);
+            let scan = self.floors.scan(tenant, second, context.now_ms);
             Weighted { tenant: scan, weight: self.weights.of(tenant) }
         });
         let room = context.config.max_inflight.saturating_sub(held.total().rows);
@@ -245,14 +235,6 @@ impl Claims {
         Ok(Taken { scans: finished, unserved, is_full })
     }
 
-    fn raise_floors(&mut self, scans: &[TenantScan]) {
-        for scan in scans {
-            if let Some(reached_ms) = scan.reached_ms() {
-                self.floors.insert(scan.tenant, reached_ms);
-            }
-        }
-    }
-
     /// Removes markers whose second is over and whose tenant was seen to have nothing left in it. False if there are
     /// more such.
     async fn remove_markers(
@@ -278,7 +260,7 @@ impl Claims {
             match first_due(writing.store(), *marker).await? {
                 None => empty.push(*marker),
                 Some(at_ms) => {
-                    self.lower_floor(marker.tenant, at_ms);
+                    self.floors.lower(marker.tenant, at_ms);
                     found_more = true;
                 }
             }
@@ -286,12 +268,6 @@ impl Claims {
         self.markers.raise_floor(seen, &empty, self.stamp_ms);
         self.markers.remove(writing, empty).await?;
         Ok(found_more)
-    }
-
-    fn lower_floor(&mut self, tenant: TenantOrd, at_ms: u64) {
-        if let Some(floor_ms) = self.floors.get_mut(&tenant) {
-            *floor_ms = (*floor_ms).min(at_ms);
-        }
     }
 }
 
@@ -387,16 +363,5 @@ mod tests {
         assert!(Left::ForWantOfRoom.waits_for(blue));
         let nothing = Left::behind(&[TenantScan::new(acme, 0, 0)], &held, false);
         assert_eq!((nothing.is_something(), nothing.waits_for(acme)), (false, false));
-    }
-
-    #[test]
-    fn a_row_that_was_written_below_a_tenants_floor_lowers_it_and_nobody_elses() {
-        let (acme, blue) = (TenantOrd(1), TenantOrd(2));
-        let mut claims = Claims::new(&DispatchConfig::default());
-        claims.floors = BTreeMap::from([(acme, 9_000), (blue, 9_000)]);
-        claims.put(acme, 12_000);
-        assert_eq!(claims.floors, BTreeMap::from([(acme, 9_000), (blue, 9_000)]));
-        claims.put(acme, 7_000);
-        assert_eq!(claims.floors, BTreeMap::from([(acme, 7_000), (blue, 9_000)]));
     }
 }

@@ -143,8 +143,12 @@ impl TenantScan {
 
     /// The due time from which the next claim has to look, if that is known better now: nothing due before it is left.
     pub(super) fn reached_ms(&self) -> Option<u64> {
-        let reached_ms = self.left_ms().or_else(|| self.taken.last().map(|due| due.key.at_ms));
-        reached_ms.filter(|_| self.looked)
+        self.left_ms().or_else(|| self.taken.last().map(|due| due.key.at_ms))
+    }
+
+    /// Whether it has had a turn: what it tells is known of now.
+    pub(super) fn has_looked(&self) -> bool {
+        self.looked
     }
 
     /// Whether nothing it looked at in a second was left there.

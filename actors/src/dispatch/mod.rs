@@ -15,6 +15,7 @@ mod claim;
 mod config;
 pub mod dlq;
 mod due;
+mod floors;
 mod flush;
 mod handle;
 mod held;
