@@ -32,7 +32,7 @@ pub struct Bench {
 }
 
 /// Every bench there is.
-pub const BENCHES: [Bench; 4] = [
+pub const BENCHES: [Bench; 5] = [
     Bench {
         name: "blob",
         what: "objects on a disk against cp and fsync, and on a real S3 server against the object_store crate; memory of a large upload",
@@ -42,6 +42,11 @@ pub const BENCHES: [Bench; 4] = [
         name: "dedupe",
         what: "look-up and durable commit of fresh dedupe keys over a hundred million others, with and without filters, small and large caches, against an empty store",
         run: dedupe::run,
+    },
+    Bench {
+        name: "delivery",
+        what: "the last part of `queue` alone: whether deliveries over HTTP keep up with 60 % of the peak of acks",
+        run: queue::run_delivery,
     },
     Bench {
         name: "ingest",

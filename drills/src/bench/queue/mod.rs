@@ -52,19 +52,7 @@ const ROWS_AN_IDLE_TENANT: u64 = 1_000;
 /// # Errors
 /// When a part cannot be run.
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
-    let base = options.directory.clone().unwrap_or_else(|| PathBuf::from("."));
-    let scratch = tempfile::Builder::new().prefix("bench-queue-").tempdir_in(&base);
-    let scratch = scratch.or_cannot(format_args!("make a directory in {}", base.display()))?;
-    let directory = scratch.path().canonicalize().or_cannot("resolve the scratch directory")?;
-    let mut bench = Bench {
-        rows: options.rows.unwrap_or(ROWS).max(ROWS_AN_IDLE_TENANT),
-        rounds: options.rounds.unwrap_or(ROUNDS).max(1),
-        directory,
-        lines: Vec::new(),
-        measured: Measured::default(),
-    };
-    let machine = machine::describe(&bench.directory)?;
-    machine.into_iter().for_each(|line| bench.tell(line));
+    let mut bench = Bench::new(options)?;
     bench.tell(format!(
         "{} rows; loads of {HOOKS_THAT_STAY} hooks that stay and {HOOKS} that are delivered; medians of {} rounds",
         bench.rows, bench.rounds
@@ -73,14 +61,23 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     for past in [Past::Tenants, Past::Pending, Past::Dead, Past::Passed] {
         bench.with_past(past)?;
     }
-    bench.measured.kept_up = Some(delivery::measure(&bench.directory, options)?);
-    let kept_up =
-        bench.measured.kept_up.iter().flat_map(delivery::KeptUp::lines).collect::<Vec<_>>();
-    kept_up.into_iter().for_each(|line| bench.tell(line));
+    bench.deliveries(options)?;
     Ok(BenchReport { bench: "queue", bars: bench.measured.bars(), lines: bench.lines })
 }
 
+/// Runs its last part alone: `bench delivery`.
+///
+/// # Errors
+/// When it cannot be run.
+pub(super) fn run_delivery(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
+    let mut bench = Bench::new(options)?;
+    bench.deliveries(options)?;
+    let bars = delivery::bars(&bench.measured.kept_up);
+    Ok(BenchReport { bench: "delivery", bars, lines: bench.lines })
+}
+
 struct Bench {
+    _scratch: tempfile::TempDir,
     rows: u64,
     rounds: usize,
     directory: PathBuf,
@@ -89,6 +86,31 @@ struct Bench {
 }
 
 impl Bench {
+    fn new(options: &BenchOptions) -> Result<Self, CannotInject> {
+        let base = options.directory.clone().unwrap_or_else(|| PathBuf::from("."));
+        let scratch = tempfile::Builder::new().prefix("bench-queue-").tempdir_in(&base);
+        let scratch = scratch.or_cannot(format_args!("make a directory in {}", base.display()))?;
+        let mut bench = Self {
+            rows: options.rows.unwrap_or(ROWS).max(ROWS_AN_IDLE_TENANT),
+            rounds: options.rounds.unwrap_or(ROUNDS).max(1),
+            directory: scratch.path().canonicalize().or_cannot("resolve the scratch directory")?,
+            _scratch: scratch,
+            lines: Vec::new(),
+            measured: Measured::default(),
+        };
+        machine::describe(&bench.directory)?.into_iter().for_each(|line| bench.tell(line));
+        Ok(bench)
+    }
+
+    fn deliveries(&mut self, options: &BenchOptions) -> Result<(), CannotInject> {
+        for _ in 0..self.rounds {
+            let round = delivery::measure(&self.directory, options)?;
+            self.tell(round.to_string());
+            self.measured.kept_up.push(round);
+        }
+        Ok(())
+    }
+
     /// A run takes half an hour: whoever waits may watch.
     fn tell(&mut self, line: String) {
         let _ = writeln!(io::stderr(), "{line}");

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::delivery::KeptUp;
+use super::delivery::{self, KeptUp};
 use crate::bench::{Bar, Side, median};
 
 /// What the memory of a node may be with a large queue: its block cache and its memtables, both at their defaults, and
@@ -81,7 +81,7 @@ pub(super) struct Measured {
     pub(super) scans: Times<(f64, f64)>,
     pub(super) dead_page_ms: f64,
     pub(super) dead_filtered_ms: f64,
-    pub(super) kept_up: Option<KeptUp>,
+    pub(super) kept_up: Vec<KeptUp>,
 }
 
 impl Measured {
@@ -106,7 +106,7 @@ impl Measured {
         bars.push(at_most("claim_scans_passed_after_restart_vs_empty", first, 2.0));
         bars.push(at_most("dead_letters_first_page_ms", self.dead_page_ms, 50.0));
         bars.push(at_most("dead_letters_filtered_page_ms", self.dead_filtered_ms, 200.0));
-        bars.extend(self.kept_up.iter().flat_map(KeptUp::bars));
+        bars.extend(delivery::bars(&self.kept_up));
         bars
     }
 }
@@ -139,7 +139,7 @@ mod tests {
             },
             dead_page_ms: 7.5,
             dead_filtered_ms: 201.0,
-            kept_up: None,
+            kept_up: Vec::new(),
         };
         let told: Vec<_> = measured
             .bars()

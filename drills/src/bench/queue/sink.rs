@@ -1,25 +1,18 @@
-//! Where hooks are delivered to, and what asking it costs at the least.
+//! Where hooks are delivered to.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
 use crate::bench::clients;
 use crate::drill::{CannotInject, OrCannot};
 
 /// The largest request the sink reads, head and body.
 const REQUEST_BYTES: usize = 16_384;
-
-/// Of a bare request; and how many of them at once, as `dispatch.concurrency` has it.
-const BODY_BYTES: usize = 1_024;
-const AT_ONCE: usize = 32;
 
 /// An HTTP server that counts requests and answers each at once: one thread, no more HTTP than it takes. It lives as long
 /// as the bench.
@@ -54,34 +47,6 @@ impl Sink {
     pub(super) fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
-
-    /// Is asked for so long, as fast as it answers, by the HTTP client of the node with nothing around it.
-    pub(super) fn asked_for(&self, lasting: Duration) -> Result<(), CannotInject> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.or_cannot("start the bare client")?;
-        let url = format!("http://127.0.0.1:{}/", self.port);
-        runtime.block_on(async move {
-            let client = reqwest::Client::builder().no_proxy().build();
-            let client = client.or_cannot("make the bare client")?;
-            let until = Instant::now() + lasting;
-            let mut askers = JoinSet::new();
-            for _ in 0..AT_ONCE {
-                askers.spawn(ask(client.clone(), url.clone(), until));
-            }
-            while let Some(ended) = askers.join_next().await {
-                ended.or_cannot("run the bare client")?.or_cannot("ask the sink")?;
-            }
-            Ok(())
-        })
-    }
-}
-
-async fn ask(client: reqwest::Client, url: String, until: Instant) -> reqwest::Result<()> {
-    let body = Bytes::from(vec![b'x'; BODY_BYTES]);
-    while Instant::now() < until {
-        client.post(&url).body(body.clone()).send().await?.bytes().await?;
-    }
-    Ok(())
 }
 
 async fn answer(mut stream: TcpStream, taken: Arc<AtomicU64>) -> io::Result<()> {
