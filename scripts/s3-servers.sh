@@ -29,9 +29,11 @@ fi
 
 root=$cache/s3s-fs wanted="s3s-fs $s3s_fs"
 if ! is_whole "$root" "$wanted"; then
-  echo "s3-servers: building s3s-fs into $root (minutes, once)" >&2
+  echo "s3-servers: building s3s-fs into $root (once)" >&2
   rm -rf "$root"
-  CARGO_TARGET_DIR=$root/target nice -n 19 cargo install --quiet --locked --root "$root" s3s-fs --version "$s3s_fs" --features binary
+  # Unoptimized: it serves a few megabytes, and optimizing it takes longer than all its tests.
+  CARGO_TARGET_DIR=$root/target CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
+    cargo install --quiet --debug --locked --root "$root" s3s-fs --version "$s3s_fs" --features binary
   rm -rf "$root/target"
   echo "$wanted" >"$root/whole"
 fi
