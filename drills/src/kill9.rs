@@ -3,7 +3,8 @@
 //! After every kill the store is read from its files and judged as it was left: whatever was acked is delivered or there,
 //! counters are counts, rows fit. At the end the node is given the time to deliver what it owes, and is judged again:
 //! every 201 was delivered with its exact bytes, no refused hook ever was. One source is delivered in order, by the lane
-//! its clients name: that order is judged each time, too. The two others know the keys of their provider, and one of them
+//! its clients name, and another in a lane for each of fifty tenants: that order is judged each time, too.
+//! The two others know the keys of their provider, and one of them
 //! has fifty tenants: many events are told of four times at once, and some once more a while later, over kills and restarts.
 //! Each is one hook, and whoever repeats it is told which. One request in sixteen is forged and held in the pen, and one
 //! tenant sends more than its limit lets through: what was held stays held, and what was refused is nowhere.

@@ -28,6 +28,9 @@ pub const SOURCES: [SourcePlan; 3] = [
 /// The source that holds what does not verify. All it gets is forged.
 pub const HOLDING: SourcePlan = SourcePlan { id: "delta", tenant: "acme", dedupes: false };
 
+/// A source of many tenants, each with a lane of its own. Where URLs name tenants it gets half of what is to be in order.
+pub const CROWDED: SourcePlan = SourcePlan { id: "epsilon", tenant: SHARED, dedupes: false };
+
 /// One request in so many is, where a plan forges: of a multiple of [`AT_ONCE`], the last.
 const FORGED_ONE_IN: u64 = 16;
 
@@ -84,7 +87,7 @@ pub struct SourcePlan {
 #[derive(Clone, Copy, Debug)]
 pub struct LoadPlan {
     pub seed: u64,
-    /// Events are sent more than once, with the key of the first time, and one source has many tenants.
+    /// Events are sent more than once, with the key of the first time, and two sources have many tenants.
     repeats: bool,
     /// Some requests are signed by somebody who does not know the secret.
     forges: bool,
@@ -157,6 +160,7 @@ impl LoadPlan {
         let [alpha, beta, gamma] = SOURCES;
         match self.rng(event).below(3) {
             0 => alpha,
+            1 if self.repeats && event % 2 == 1 => CROWDED,
             1 => beta,
             _ => gamma,
         }
@@ -189,6 +193,9 @@ impl LoadPlan {
     #[must_use]
     pub fn ordered_lane(&self, number: u64) -> Option<String> {
         let source = self.source(number).id;
+        if source == CROWDED.id {
+            return Some(self.path(number));
+        }
         (source == ORDERED_SOURCE).then(|| format!("{source} {}", self.lane(number)))
     }
 
@@ -411,7 +418,7 @@ mod tests {
         assert!(repeated.iter().any(|number| number - plan.event(*number) > 200));
         let paths: std::collections::BTreeSet<String> =
             (0..4_000).map(|number| plan.path(number)).collect();
-        assert_eq!(paths.len(), 2 + 50);
+        assert_eq!(paths.len(), 2 + 50 + 50);
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::load::{HOLDING, KEY_HEADER, LANE_HEADER, ORDERED_SOURCE, PREFIX, SECRET, SOURCES};
+use crate::load::{
+    CROWDED, HOLDING, KEY_HEADER, LANE_HEADER, ORDERED_SOURCE, PREFIX, SECRET, SOURCES,
+};
 
 /// Base of the retry delays, in milliseconds: a drill does not wait for a sink as long as a node in production.
 const RETRY_BASE_MS: u64 = 20;
@@ -32,7 +34,7 @@ pub fn limits() -> Value {
     }})
 }
 
-/// The sources of the load, delivering to `sink_url`; one of them in order, where there are `lanes`.
+/// The sources of the load, delivering to `sink_url`; two of them in order, where there are `lanes`.
 pub(super) fn configuration(
     data_dir: &Path,
     http_port: u16,
@@ -42,11 +44,12 @@ pub(super) fn configuration(
 ) -> Value {
     let sources: serde_json::Map<String, Value> = SOURCES
         .iter()
+        .chain([&CROWDED])
         .map(|source| {
             let ordered = if lanes && source.id == ORDERED_SOURCE {
                 json!({"by": {"header": LANE_HEADER}})
             } else {
-                json!(false)
+                json!(lanes && source.id == CROWDED.id)
             };
             let mut spec = json!({
                 "tenant": source.tenant,
