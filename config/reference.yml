@@ -367,7 +367,7 @@ sources:
     # Whose hooks these are. default: shared, answers the URLs of every tenant, stored under the URL's tenant. Any other
     # answers only its own tenant's URLs.
     tenant: default
-    # false: its URL is answered 404, as one that nobody has; what it took before is delivered on. Default true.
+    # false: its URL is answered 404, as one that nobody has; what it still owes ends in the dead letters. Default true.
     enabled: true
     # How a hook proves where it is from. Default: {type: none}, not at all.
     verify:
@@ -401,7 +401,7 @@ sources:
         url: https://worker.example/hooks
         # post, put, patch.
         method: post
-        # false: it is left alone, and whatever is for it waits, hooks that come meanwhile too. Default true.
+        # false: whatever is for it ends in the dead letters, hooks that come meanwhile too. Default true.
         enabled: true
         # Sent with every delivery. Default: none.
         headers: {x-environment: production}

@@ -14,7 +14,7 @@ use ankusa_actors::ports::{Engine, Lane};
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use common::node::{run, sink};
 use common::worker::{self, Worker};
-use common::{Answer, TestNode, Told, until};
+use common::{Answer, Client, TestNode, Told, until};
 use serde_json::{Value, json};
 
 /// Takes what is `ok`, refuses what is `dead` for good, and has everything else come again.
@@ -239,6 +239,40 @@ async fn hooks_of_a_source_that_is_renamed_or_whose_sink_is_removed_are_dead_aft
         assert_eq!((entries.len(), &entries[0]["source_id"]), (1, &json!(source)), "{told}");
     }
     assert_eq!(worker.seen().len(), 0);
+    node.assert_sound().await;
+}
+
+#[tokio::test]
+async fn the_dead_letters_of_a_tenant_are_replayed_through_ctl_and_nobody_elses() {
+    let worker = picky().await;
+    let node = two_tenants(&worker).await;
+    fill(&node).await;
+    for (query, field) in
+        [("tenant=acme", "tenant"), ("cursor=1.2.0", "cursor"), ("limit=1", "limit")]
+    {
+        let answer = node.admin_with("POST", &format!("/v1/dlq/replay?{query}"), &[]).await;
+        assert_eq!(
+            answer.sorted(),
+            refused(400, &json!({"error": "invalid_filter", "field": field}))
+        );
+    }
+    let body = r#"{"tenant_id": "acme"}"#;
+    let misplaced = Client::once(node.admin_port, "POST", "/v1/dlq/replay", &[], body).await;
+    assert_eq!(misplaced.value(), json!({"error": "invalid_filter", "field": "body"}));
+    let told = node.ctl(&["dlq", "replay", "--tenant", "acme", "--json"]).await.value();
+    assert_eq!(told["replayed"], json!({"moved": 2, "skipped": 0}));
+    until("they are dead again", async || {
+        (node.status().await["queue"]["dead"] == 4).then_some(())
+    })
+    .await;
+    let marks = |seen: &worker::Seen| {
+        json!([seen.header("x-ankusa-tenant"), seen.header("x-ankusa-replay-id")])
+    };
+    let again: Vec<Value> =
+        worker.seen().iter().map(marks).filter(|marks| !marks[1].is_null()).collect();
+    assert_eq!(again, vec![json!(["acme", told["replay_id"]]); 2]);
+    let metrics = node.admin("/metrics").await.text();
+    assert!(metrics.contains(r#"ankusa_dispatch_replayed_total{instance="default"} 2"#));
     node.assert_sound().await;
 }
 

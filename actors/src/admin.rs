@@ -90,6 +90,19 @@ impl Admin {
         guard.map(|_| &self.handles.routes).ok_or(AdminError::RoutesDisabled)
     }
 
+    /// Makes durable what has been written since the store was in `generation`. Also for a call that wrote nothing: what it
+    /// found done may be the unsynced work of one that was interrupted.
+    async fn sync_since(&self, generation: u64) -> Result<(), AdminError> {
+        self.handles.store.sync().await?;
+        // An fsync after a reopen says nothing of what was applied before it.
+        if self.handles.store.state().generation != generation {
+            return Err(AdminError::StoreUnavailable(
+                "the store was reopened meanwhile".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Makes a child panic, for a drill.
     pub fn crash(&self, child: &str) -> Result<(), AdminError> {
         let crashed = self.handles.board.crash(child);

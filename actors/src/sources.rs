@@ -54,17 +54,17 @@ pub struct Source {
 /// What of a source is switched off (`enabled: false`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Switches {
-    /// It takes no hooks.
-    pub takes_nothing: bool,
-    /// The places of sinks that are left alone: what is for them waits.
-    pub idle_sinks: BTreeSet<usize>,
+    /// It takes no hooks, and what it still owes ends in the dead letters.
+    pub is_off: bool,
+    /// The places of sinks whose rows end in the dead letters.
+    pub sinks_off: BTreeSet<usize>,
 }
 
 impl Switches {
     /// As a spec says.
     pub fn of(spec: &SourceSpec) -> Self {
         let off = spec.sinks.iter().enumerate().filter(|(_, sink)| !sink.is_enabled());
-        Self { takes_nothing: !spec.enabled, idle_sinks: off.map(|(at, _)| at).collect() }
+        Self { is_off: !spec.enabled, sinks_off: off.map(|(at, _)| at).collect() }
     }
 }
 

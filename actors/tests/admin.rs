@@ -512,3 +512,22 @@ async fn what_cannot_be_purged_is_refused_by_name() {
     let killed = purge("acme", dead, None).await;
     assert_eq!(killed, AdminError::DispatchUnavailable);
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
+    let mut bench = Bench::default();
+    bench.settings.roles.dispatch = true;
+    let node = bench.start().await;
+    let admin = admin(&bench, &node);
+    let mut replay = std::pin::pin!(admin.replay(Default::default()));
+    // Asks dispatch, and does not read its answer until the store is another.
+    tokio::select! {
+        biased;
+        early = &mut replay => panic!("{early:?}"),
+        () = std::future::ready(()) => {}
+    }
+    secs(10).await;
+    node.handles().store.reopen().await.unwrap();
+    let reopened = AdminError::StoreUnavailable("the store was reopened meanwhile".to_owned());
+    assert_eq!(replay.await, Err(reopened));
+}

@@ -349,7 +349,7 @@ async fn a_source_that_is_mended_mends_what_waits_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_is_switched_off_takes_nothing_and_delivers_what_it_took() {
+async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() {
     let world = World::new();
     let node = world.bench.start().await;
     create(&node, "a", "x").await.unwrap();
@@ -360,12 +360,12 @@ async fn a_source_that_is_switched_off_takes_nothing_and_delivers_what_it_took()
     node.handles().sources.change(change).await.unwrap();
     assert_eq!(refusal(&node, "acme.a"), Some(Answer::unknown_source()));
     secs(600).await;
-    assert_eq!(world.sink("x").deliveries().len(), 2);
-    assert_eq!(world.bench.rows(Cf::Hooks), 0);
+    assert_eq!(world.sink("x").deliveries().len(), 1);
+    assert_eq!(dead(&node, &world.bench).await, [(1, "disabled".to_owned())]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_for_a_sink_that_is_switched_off_waits_until_it_is_on_again() {
+async fn what_is_for_a_sink_that_is_switched_off_is_dead_until_it_is_replayed() {
     for ordered in [false, true] {
         let world = World::new();
         let node = world.bench.start().await;
@@ -382,13 +382,14 @@ async fn what_is_for_a_sink_that_is_switched_off_waits_until_it_is_on_again() {
         secs(3_600).await;
         let seen = (world.sink("x").deliveries().len(), world.sink("y").deliveries().len());
         assert_eq!(seen, (0, 2));
-        assert_eq!((dead(&node, &world.bench).await, world.bench.rows(Cf::Hooks)), (vec![], 2));
+        assert_eq!(dead(&node, &world.bench).await, [1, 2].map(|seq| (seq, "disabled".to_owned())));
         let change = SourceChange::Replace { name: name("a"), spec: sinks(true), expected: None };
         node.handles().sources.change(change).await.unwrap();
+        admin(&node, &world.bench).replay(Default::default()).await.unwrap();
         secs(60).await;
         let attempts: Vec<u32> =
             world.sink("x").deliveries().iter().map(|delivery| delivery.attempt).collect();
-        assert_eq!(attempts, [1, 1], "waiting uses no attempt up");
+        assert_eq!(attempts, [1, 1]);
         assert_eq!(world.bench.rows(Cf::Hooks), 0);
     }
 }

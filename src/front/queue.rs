@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use ankusa_actors::admin::AdminError;
-use ankusa_actors::dispatch::Purgeable;
 use ankusa_actors::dispatch::dlq::DeadFilter;
+use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::model::ids::{Seq, is_name};
 use ankusa_actors::model::reason::ReasonClass;
 use axum::Json;
 use axum::Router;
+use axum::body::{Body, HttpBody};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Method, StatusCode};
@@ -30,6 +31,7 @@ pub(super) type Answer = Result<Json<Value>, Response>;
 pub(super) fn routes() -> Table<Api> {
     Table::new()
         .route("/v1/dlq", get(dlq), &[("GET", &[200, 400, 409, 503])])
+        .route("/v1/dlq/replay", post(replay), &[("POST", &[200, 400, 409, 503])])
         .route("/v1/hooks", get(hooks), &[("GET", &[200, 400, 500, 503])])
         .route("/v1/queue", get(queue), &[("GET", &[200, 400, 503])])
         .route("/v1/queue/tenants", get(tenants), &[("GET", &[200, 400, 503])])
@@ -46,6 +48,7 @@ pub(super) fn control_routes() -> Router<Control> {
 pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
     match path {
         "/v1/dlq" => Some("dlq:read"),
+        "/v1/dlq/replay" => Some("dlq:write"),
         "/v1/hooks" => Some("hooks:read"),
         "/v1/queue" | "/v1/queue/tenants" => Some("queue:read"),
         _of_a_tenant => {
@@ -85,24 +88,37 @@ fn name(text: &str) -> Option<String> {
     is_name(text).then(|| text.to_owned())
 }
 
+fn dead_filter(fields: &Fields) -> Result<DeadFilter, InvalidFilter> {
+    let filter = DeadFilter {
+        source_id: fields.text("source_id").map(str::to_owned),
+        tenant_id: fields.parsed("tenant_id", name)?,
+        since_ms: fields.read_as("since")?,
+        until_ms: fields.read_as("until")?,
+        class: fields.parsed("reason", ReasonClass::parse)?,
+    };
+    if filter.since_ms.zip(filter.until_ms).is_some_and(|(since, until)| until < since) {
+        return Err(InvalidFilter("until".to_owned()));
+    }
+    Ok(filter)
+}
+
 async fn dlq(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     let names = ["source_id", "tenant_id", "since", "until", "reason", "limit", "cursor"];
     let fields = Fields::read(query.as_deref(), &names)?;
-    let read = || {
-        let filter = DeadFilter {
-            source_id: fields.text("source_id").map(str::to_owned),
-            tenant_id: fields.parsed("tenant_id", name)?,
-            since_ms: fields.read_as("since")?,
-            until_ms: fields.read_as("until")?,
-            class: fields.parsed("reason", ReasonClass::parse)?,
-        };
-        if filter.since_ms.zip(filter.until_ms).is_some_and(|(since, until)| until < since) {
-            return Err(InvalidFilter("until".to_owned()));
-        }
-        Ok((filter, fields.read_as("cursor")?, fields.limit(LIMIT, MAX_LIMIT)?))
-    };
-    let (filter, after, limit) = read()?;
+    let (filter, after) = (dead_filter(&fields)?, fields.read_as("cursor")?);
+    let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     Ok(Json(api.admin.dlq(&filter, after, limit).await.map_err(failed)?))
+}
+
+async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
+    // A filter that was put there would be passed over, and everything replayed.
+    if !body.is_end_stream() {
+        return Err(InvalidFilter("body".to_owned()).into());
+    }
+    let names = ["source_id", "tenant_id", "since", "until", "reason", "cursor"];
+    let fields = Fields::read(query.as_deref(), &names)?;
+    let step = ReplayStep { filter: dead_filter(&fields)?, cursor: fields.read_as("cursor")? };
+    Ok(Json(api.admin.replay(step).await.map_err(failed)?))
 }
 
 async fn hooks(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
@@ -168,6 +184,7 @@ mod tests {
         assert_eq!(scope("/v1/tenants/acme/purge"), Some("queue:write"));
         assert_eq!(scope("/v1/tenants/acme"), None);
         assert_eq!(scope("/v1/tenants/acme/purge/now"), None);
+        assert_eq!(scope("/v1/dlq/replay"), Some("dlq:write"));
         assert_eq!(scope("/metrics"), None);
         for sources in ["/v1/tenants/acme/sources", "/v1/tenants/acme/sources/a"] {
             assert_eq!(scope(sources), Some("sources:read"));

@@ -228,6 +228,7 @@ impl Events for Metrics {
                 store.unavailable.set(for_.as_secs_f64());
             }
             Event::Purged { state, rows } => dispatch.purged(state, rows),
+            Event::Replayed { rows } => _ = dispatch.replayed.inc_by(rows),
             Event::CountersRepaired { counters } => {
                 store.counters_repaired.inc_by(counters);
             }

@@ -1,10 +1,14 @@
-//! `GET /v1/dlq`: the dead letters, newest first, never with a body.
+//! `GET /v1/dlq`: the dead letters, newest first, never with a body. `POST /v1/dlq/replay`: another try for them.
 
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
+use crate::dispatch::ReplayStep;
 use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, dead};
 use crate::model::reason::ReasonClass;
+
+/// Chunks after which a call of a replay answers, so that none takes long.
+const CALL_CHUNKS: usize = 20;
 
 impl Admin {
     /// At most `limit` of those the filter takes, behind `after`, and how many there are in all, or of the tenant that is
@@ -23,6 +27,32 @@ impl Admin {
         let entries: Vec<_> = dead.entries.iter().map(entry).collect();
         let next = dead.next.map(|next| next.to_string());
         Ok(json!({"total": dead.total, "entries": entries, "next_cursor": next}))
+    }
+
+    /// Makes dead letters pending again, oldest first and some chunks at a time: `next_cursor` says where the next call
+    /// goes on, with the same filter, and is null at the end. The answer waits for an fsync.
+    ///
+    /// # Errors
+    /// `role_not_enabled`; and where `dispatch_unavailable` or the store comes in between, the same call does what is left.
+    pub async fn replay(&self, mut step: ReplayStep) -> Result<Value, AdminError> {
+        self.must_dispatch()?;
+        let (mut id, mut moved, mut skipped) = (String::new(), 0, 0);
+        let generation = self.handles.store.state().generation;
+        for _ in 0..CALL_CHUNKS {
+            let chunk = self.handles.dispatch.replay(step.clone()).await?;
+            (id, step.cursor) = (chunk.id.to_string(), chunk.next);
+            moved += chunk.moved;
+            skipped += chunk.skipped;
+            if step.cursor.is_none() {
+                break;
+            }
+        }
+        self.sync_since(generation).await?;
+        Ok(json!({
+            "replay_id": id,
+            "replayed": {"moved": moved, "skipped": skipped},
+            "next_cursor": step.cursor.map(|cursor| cursor.to_string()),
+        }))
     }
 
     pub(super) fn must_dispatch(&self) -> Result<(), AdminError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::{Admin, AdminError};
-use crate::dispatch::{PurgeCursor, PurgeError, PurgeStep, Purgeable, Purged};
+use crate::dispatch::{DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged};
 
 /// Rows after which a call answers, so that none takes long: whoever asks goes on with the cursor.
 const CALL_ROWS: u64 = 10_000;
@@ -13,11 +13,11 @@ const CALL_ROWS: u64 = 10_000;
 /// Chunks after which it answers, if there is little to remove among much that stays.
 const CALL_CHUNKS: usize = 64;
 
-impl From<PurgeError> for AdminError {
-    fn from(error: PurgeError) -> Self {
+impl From<DispatchError> for AdminError {
+    fn from(error: DispatchError) -> Self {
         match error {
-            PurgeError::NotRunning => Self::DispatchUnavailable,
-            PurgeError::Store(error) => error.into(),
+            DispatchError::NotRunning => Self::DispatchUnavailable,
+            DispatchError::Store(error) => error.into(),
         }
     }
 }
@@ -46,6 +46,7 @@ impl Admin {
         }
         let mut step = PurgeStep { tenant, states: states.clone(), cursor };
         let mut purged = Purged::default();
+        let generation = self.handles.store.state().generation;
         for _ in 0..CALL_CHUNKS {
             let chunk = self.handles.dispatch.purge(step.clone()).await?;
             purged.add(&chunk.purged);
@@ -54,9 +55,7 @@ impl Admin {
                 break;
             }
         }
-        if purged.total() > 0 {
-            self.handles.store.sync().await?;
-        }
+        self.sync_since(generation).await?;
         let of_each: Map<String, Value> = states
             .iter()
             .map(|state| (state.as_str().to_owned(), json!(purged.of(*state))))

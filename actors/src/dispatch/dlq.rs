@@ -8,11 +8,13 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
+use std::mem::take;
 use std::ops::Range;
 use std::str::FromStr;
 
 use bytes::Bytes;
 
+use super::reclaim::{after, scan};
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::counters::Field;
@@ -118,21 +120,13 @@ pub async fn dead(
     after: Option<DeadCursor>,
     limit: usize,
 ) -> Result<DeadLetters, KvError> {
-    let tenant = match &filter.tenant_id {
-        None => None,
-        Some(id) => {
-            let stored = store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
-            // Nothing has come for a tenant without an ordinal.
-            let Some(tenant) = stored.as_deref().and_then(TenantNameKey::read_value) else {
-                return Ok(DeadLetters::default());
-            };
-            Some(tenant)
-        }
+    let Some(search) = Search::new(store, filter, Direction::Reverse)? else {
+        return Ok(DeadLetters::default());
     };
-    let key = CounterKey { tenant: tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
+    let key = CounterKey { tenant: search.tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
     let total = store.get(Cf::Counters, &key.encode())?;
     let total = total.and_then(|total| counters::read(&total)).unwrap_or(0);
-    let (found, next) = Search { store, filter, tenant }.page(after, limit).await?;
+    let (found, next) = search.page(after, limit).await?;
     let mut entries = Vec::with_capacity(found.len());
     for chunk in found.chunks(CHUNK_ENTRIES) {
         entries.extend(read(store, chunk).await?);
@@ -142,11 +136,12 @@ pub async fn dead(
 
 /// What the index says of one.
 #[derive(Clone)]
-struct Found {
-    key: DeadKey,
+pub(super) struct Found {
+    pub(super) key: DeadKey,
     source_id: String,
-    hook_id: String,
-    tenant: Option<TenantOrd>,
+    /// Empty where the hook could not be read.
+    pub(super) hook_id: String,
+    pub(super) tenant: Option<TenantOrd>,
 }
 
 impl Found {
@@ -163,16 +158,31 @@ impl Found {
     }
 }
 
-struct Search<'a> {
+/// A walk over the dead letters that a filter takes.
+pub(super) struct Search<'a> {
     store: &'a StoreHandle,
     filter: &'a DeadFilter,
     /// Whose order is read; `None` for the node's.
     tenant: Option<TenantOrd>,
+    /// Forward is oldest first.
+    direction: Direction,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    /// `None` for a tenant without an ordinal: nothing has come for it.
+    pub(super) fn new(
+        store: &'a StoreHandle,
+        filter: &'a DeadFilter,
+        direction: Direction,
+    ) -> Result<Option<Self>, KvError> {
+        let of = |tenant| Self { store, filter, tenant, direction };
+        let Some(id) = &filter.tenant_id else { return Ok(Some(of(None))) };
+        let stored = store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
+        Ok(stored.as_deref().and_then(TenantNameKey::read_value).map(|tenant| of(Some(tenant))))
+    }
+
     /// Up to `limit` rows, and where to go on if there are rows behind the last one looked at.
-    async fn page(
+    pub(super) async fn page(
         &self,
         mut after: Option<DeadCursor>,
         limit: usize,
@@ -184,7 +194,8 @@ impl Search<'_> {
         let mut range = self.range(after);
         while looked < MAX_LOOKED {
             let want = if self.is_selective() { CHUNK } else { CHUNK.min(limit - found.len()) };
-            let page = self.store.scan(newest_first(range.clone(), want)).await?;
+            let scan = Scan { direction: self.direction, ..scan(Cf::Index, range.clone(), want) };
+            let page = self.store.scan(scan).await?;
             looked += page.pairs.len();
             let rows = self.decode(&page.pairs).await?;
             let takes = self.takes(&rows).await?;
@@ -198,7 +209,7 @@ impl Search<'_> {
             }
             match page.pairs.last() {
                 _ if left > 0 => break,
-                Some((last, _)) if page.more => range.end.clone_from(last),
+                Some((last, _)) if page.more => self.pass(&mut range, last),
                 Some(_) | None => return Ok((found, None)),
             }
             if found.len() == limit {
@@ -226,9 +237,17 @@ impl Search<'_> {
                 None => key.encode().to_vec(),
                 Some(tenant) => key.by_tenant(tenant).encode().to_vec(),
             };
-            range.end = range.end.min(behind);
+            self.pass(&mut range, &behind);
         }
         range
+    }
+
+    /// Leaves of `range` what comes behind `key`.
+    fn pass(&self, range: &mut Range<Vec<u8>>, key: &[u8]) {
+        match self.direction {
+            Direction::Forward => range.start = after(key).max(take(&mut range.start)),
+            Direction::Reverse => range.end = key.to_vec().min(take(&mut range.end)),
+        }
     }
 
     /// In a tenant's order the keys say nothing but when.
@@ -265,11 +284,6 @@ impl Search<'_> {
         }
         Ok(takes)
     }
-}
-
-fn newest_first(range: Range<Vec<u8>>, max_rows: usize) -> Scan {
-    let direction = Direction::Reverse;
-    Scan { cf: Cf::Index, range, direction, max_rows, max_bytes: usize::MAX }
 }
 
 async fn read(store: &StoreHandle, found: &[Found]) -> Result<Vec<DeadEntry>, KvError> {

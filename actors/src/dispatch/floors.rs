@@ -25,7 +25,7 @@ impl Floor {
         now_ms.saturating_sub(self.looked_back_ms) >= LATE_MS
     }
 
-    fn from_ms(self, now_ms: u64) -> u64 {
+    fn start_ms(self, now_ms: u64) -> u64 {
         if self.looks_back(now_ms) {
             self.reached_ms.min(self.looked_back_ms).saturating_sub(LATE_MS)
         } else {
@@ -42,7 +42,7 @@ impl Floors {
     /// A look at a tenant's rows, the oldest of whose markers is of this second.
     pub(super) fn scan(&self, tenant: TenantOrd, second: u64, now_ms: u64) -> TenantScan {
         match self.0.get(&tenant) {
-            Some(floor) => TenantScan::new(tenant, floor.from_ms(now_ms), floor.reached_ms),
+            Some(floor) => TenantScan::new(tenant, floor.start_ms(now_ms), floor.reached_ms),
             None => {
                 let begins_ms = second.saturating_mul(1_000);
                 TenantScan::new(tenant, begins_ms, begins_ms)
@@ -93,7 +93,7 @@ mod tests {
         let mut floor = Floor { reached_ms: 1_000, looked_back_ms: 1_000 };
         let mut looks = Vec::new();
         for now_ms in (1_003..2_000).step_by(3) {
-            looks.push((now_ms, floor.from_ms(now_ms)));
+            looks.push((now_ms, floor.start_ms(now_ms)));
             if floor.looks_back(now_ms) {
                 floor.looked_back_ms = now_ms;
             }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ractor::RpcReplyPort;
 use ractor::rpc::CallResult;
 use tokio::sync::watch;
 
-use super::{DispatchMsg, PullStep, PurgeChunk, PurgeStep};
+use super::{DispatchMsg, PullStep, PurgeChunk, PurgeStep, ReplayChunk, ReplayStep};
 use crate::model::ids::TenantOrd;
 use crate::ports::KvError;
 use crate::supervision::{Doorbell, Slot};
@@ -30,9 +31,9 @@ pub struct DispatchSnapshot {
 /// Tenants and how many rows of each are claimed and not finished, those with the most first.
 pub type TenantsInflight = Arc<[(TenantOrd, usize)]>;
 
-/// Why no chunk was removed, or it is not known.
+/// Why a chunk of work was not done, or that is not known.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum PurgeError {
+pub enum DispatchError {
     /// It does not run, is between incarnations, or ended over it.
     #[error("dispatch is not running")]
     NotRunning,
@@ -80,26 +81,35 @@ impl DispatchHandle {
     ///
     /// # Errors
     /// The chunk may have been removed all the same; asked for again, it removes what is left of it.
-    pub async fn purge(&self, step: PurgeStep) -> Result<PurgeChunk, PurgeError> {
-        let dispatch = self.slot.get().ok_or(PurgeError::NotRunning)?;
-        match dispatch.call(|reply| DispatchMsg::Purge(step, reply), None).await {
-            Ok(CallResult::Success(purged)) => Ok(purged?),
-            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => {
-                Err(PurgeError::NotRunning)
-            }
-        }
+    pub async fn purge(&self, step: PurgeStep) -> Result<PurgeChunk, DispatchError> {
+        self.ask(|reply| DispatchMsg::Purge(step, reply)).await
     }
 
     /// Makes a chunk of a source's rows due now; answers where the next begins.
     ///
     /// # Errors
     /// They may be due now all the same.
-    pub async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, PurgeError> {
-        let dispatch = self.slot.get().ok_or(PurgeError::NotRunning)?;
-        match dispatch.call(|reply| DispatchMsg::Pull(step, reply), None).await {
-            Ok(CallResult::Success(next)) => Ok(next?),
+    pub async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, DispatchError> {
+        self.ask(|reply| DispatchMsg::Pull(step, reply)).await
+    }
+
+    /// Makes a chunk of dead letters pending again: [`ReplayChunk`] says where to go on.
+    ///
+    /// # Errors
+    /// They may be pending all the same.
+    pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
+        self.ask(|reply| DispatchMsg::Replay(step, reply)).await
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        message: impl FnOnce(RpcReplyPort<Result<T, KvError>>) -> DispatchMsg,
+    ) -> Result<T, DispatchError> {
+        let dispatch = self.slot.get().ok_or(DispatchError::NotRunning)?;
+        match dispatch.call(message, None).await {
+            Ok(CallResult::Success(answer)) => Ok(answer?),
             Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => {
-                Err(PurgeError::NotRunning)
+                Err(DispatchError::NotRunning)
             }
         }
     }

@@ -46,6 +46,15 @@ pub(super) async fn heads_of(
     Ok(heads.into_iter().map(row).collect())
 }
 
+/// Whether the marker of each lane stands.
+pub(super) async fn are_marked(
+    store: &StoreHandle,
+    lanes: &[LaneKey],
+) -> Result<Vec<bool>, KvError> {
+    let keys = lanes.iter().map(|lane| lane.marker().encode().to_vec()).collect();
+    Ok(store.multi_get(Cf::Index, keys).await?.iter().map(Option::is_some).collect())
+}
+
 /// The lane whose head a row is, for a row that does not say it: it is missing, or cannot be read.
 pub(super) async fn lane_of_head(
     store: &StoreHandle,

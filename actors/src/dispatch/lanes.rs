@@ -11,7 +11,7 @@ use super::attempts::Job;
 use super::canary;
 use super::due::Due;
 use super::held::Held;
-use super::lane_reads::{first_member, heads_of, real};
+use super::lane_reads::{are_marked, first_member, heads_of, real};
 use super::load::{Claiming, load};
 use super::outcomes::Settled;
 use super::reclaim::{after, scan};
@@ -72,7 +72,7 @@ pub(super) struct Handover<'a> {
 
 /// What is remembered of lanes. All of it can be lost.
 pub(super) struct Lanes {
-    /// By lane, up to where it has no members: the range below is full of deleted keys. Members join at the end.
+    /// By lane, up to where it has no members: the range below is full of deleted keys. Hooks join at the end.
     floors: BTreeMap<LaneKey, Seq>,
     /// Lanes to look at.
     waiting: BTreeSet<LaneKey>,
@@ -114,6 +114,14 @@ impl Lanes {
         self.waiting.extend(lanes);
     }
 
+    /// Rows that were dead are members of these again, below where members were looked for.
+    pub(super) fn rejoined(&mut self, lanes: Vec<LaneKey>) {
+        for lane in &lanes {
+            self.floors.remove(lane);
+        }
+        self.look_at(lanes);
+    }
+
     /// Whether there are lanes to look at.
     pub(super) fn has_more(&self) -> bool {
         self.walk.is_some() || !self.waiting.is_empty()
@@ -142,11 +150,10 @@ impl Lanes {
         let mut lanes: Vec<LaneKey> = members.map(LaneMemberKey::of).collect();
         lanes.dedup();
         let heads = heads_of(writing.store(), &lanes).await?;
-        let markers = lanes.iter().map(|lane| lane.marker().encode().to_vec()).collect();
-        let markers = writing.store().multi_get(Cf::Index, markers).await?;
+        let marked = are_marked(writing.store(), &lanes).await?;
         let mut ops = Ops::default();
-        for ((lane, head), marker) in lanes.iter().zip(heads).zip(markers) {
-            if head.is_none() && marker.is_none() {
+        for ((lane, head), is_marked) in lanes.iter().zip(heads).zip(marked) {
+            if head.is_none() && !is_marked {
                 ops.mark_lane(*lane);
                 self.waiting.insert(*lane);
             }
@@ -205,8 +212,11 @@ impl Lanes {
         promoted: &mut Promoted,
     ) -> Result<(), KvError> {
         let heads = heads_of(writing.store(), lanes).await?;
+        let marked = are_marked(writing.store(), lanes).await?;
         let (mut ops, mut empty) = (Ops::default(), Vec::new());
-        for (lane, head) in lanes.iter().zip(heads) {
+        // Without a marker, a head has taken on what joined. To remove the marker all the same would remove that of a hook
+        // which joins meanwhile.
+        for ((lane, head), _) in lanes.iter().zip(heads).zip(marked).filter(|(_, marked)| *marked) {
             let was = match head {
                 Some(_) if canary::skips_heads() => LaneWas::Busy,
                 Some(_) => {

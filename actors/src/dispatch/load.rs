@@ -23,7 +23,7 @@ use crate::store::StoreHandle;
 /// The sink of a row that has none, in metrics.
 const NO_SINK: &str = "none";
 
-/// How long a row waits whose source cannot be read now, or whose sink is switched off, before it is looked at again.
+/// How long a row waits whose source cannot be read now before it is looked at again.
 const WAIT_MS: u64 = 30_000;
 
 /// A due key with what it stands for.

@@ -31,6 +31,7 @@ mod purge_cursor;
 mod queues;
 mod reclaim;
 mod recover;
+mod replay;
 mod state;
 mod targets;
 mod weights;
@@ -41,10 +42,11 @@ use std::sync::Arc;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
-pub use handle::{DispatchHandle, DispatchSnapshot, PurgeError, TenantsInflight};
+pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
 pub use pull::{PullStep, Waiting, waiting_of};
 pub use purge::{PurgeChunk, PurgeStep, Purged};
 pub use purge_cursor::{NoCursor, PurgeCursor, Purgeable};
+pub use replay::{ReplayChunk, ReplayCursor, ReplayStep};
 pub use state::DispatchState;
 
 use crate::model::value_version::ValueVersion;
@@ -65,6 +67,8 @@ pub enum DispatchMsg {
     Purge(PurgeStep, RpcReplyPort<Result<PurgeChunk, KvError>>),
     /// Make rows of a source due now that wait for a retry.
     Pull(PullStep, RpcReplyPort<Result<Option<Vec<u8>>, KvError>>),
+    /// Make a chunk of dead letters pending again.
+    Replay(ReplayStep, RpcReplyPort<Result<ReplayChunk, KvError>>),
     /// Panic, for a drill.
     Crash,
 }
@@ -130,6 +134,10 @@ impl Actor for Dispatch {
             }
             DispatchMsg::Pull(step, reply) => {
                 let _ = reply.send(state.pull(&step).await);
+                state.turn().await;
+            }
+            DispatchMsg::Replay(step, reply) => {
+                let _ = reply.send(state.replay(&step).await);
                 state.turn().await;
             }
             DispatchMsg::Crash => told_to_crash(),

@@ -1,6 +1,7 @@
 //! What dispatch remembers, and one turn of its work.
 
 mod purging;
+mod replaying;
 mod shown;
 mod sources;
 mod stop;
@@ -322,7 +323,7 @@ impl DispatchState {
         }
     }
 
-    /// Tenants have got heads of lanes that are due now.
+    /// Tenants have got rows that are due now.
     fn promoted(&mut self, tenants: BTreeSet<TenantOrd>, now_ms: u64) {
         for tenant in tenants {
             self.claims.put(tenant, now_ms);

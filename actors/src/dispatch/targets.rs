@@ -12,7 +12,7 @@ pub(super) struct Target {
     pub(super) source: Arc<Source>,
     pub(super) sink: Arc<dyn Sink>,
     /// It is switched off.
-    is_idle: bool,
+    is_off: bool,
 }
 
 /// Every sink there is.
@@ -25,9 +25,9 @@ pub(super) struct Targets {
 /// Why a row has no sink to be attempted at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unbound {
-    /// There is none, for good: what a person reads in the dead letters.
+    /// There is none, or it is switched off: what a person reads in the dead letters.
     Gone(String),
-    /// There is or may be one, but not now.
+    /// There may be one, but that is not known now.
     Waits(&'static str),
 }
 
@@ -66,7 +66,7 @@ impl Targets {
                 key: first + at,
                 source: Arc::clone(source),
                 sink: Arc::clone(sink),
-                is_idle: source.switches.idle_sinks.contains(&at),
+                is_off: source.switches.sinks_off.contains(&at),
             })
         };
         source.sinks.iter().enumerate().map(target).collect()
@@ -97,7 +97,14 @@ impl Targets {
             });
         };
         let target = at(targets, source_id, sink, module).map_err(Unbound::Gone)?;
-        if target.is_idle { Err(Unbound::Waits("sink disabled")) } else { Ok(target) }
+        if target.source.switches.is_off {
+            Err(Unbound::Gone(format!("source disabled: {source_id:?} has enabled: false")))
+        } else if target.is_off {
+            let reason = format!("sink disabled: its sink of {source_id:?} has enabled: false");
+            Err(Unbound::Gone(reason))
+        } else {
+            Ok(target)
+        }
     }
 }
 

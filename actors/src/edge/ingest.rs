@@ -137,7 +137,7 @@ impl Ingest {
     /// The source as it is now; a request that has begun stays with it.
     pub(super) fn source(&self, id: &str) -> Result<Arc<Source>, (RefusedReason, Answer)> {
         self.sources.look(|set| match set.find(id) {
-            Found::Source(source) if !source.switches.takes_nothing => Ok(Arc::clone(source)),
+            Found::Source(source) if !source.switches.is_off => Ok(Arc::clone(source)),
             Found::Source(_) | Found::Unknown => {
                 Err((RefusedReason::UnknownSource, Answer::unknown_source()))
             }

@@ -10,6 +10,8 @@ pub enum ReasonClass {
     SourceGone,
     /// Its source has no sink any more that it could be for.
     SinkGone,
+    /// Its source or its sink is switched off.
+    Disabled,
     /// The hook or the row cannot be read, or is missing.
     Unreadable,
     /// Its last attempt took too long.
@@ -21,9 +23,10 @@ pub enum ReasonClass {
 }
 
 /// How the sentences of each class begin, in our words and in the documented system's terms.
-const BEGINNINGS: [(ReasonClass, &[&str]); 5] = [
+const BEGINNINGS: [(ReasonClass, &[&str]); 6] = [
     (ReasonClass::SourceGone, &["source gone: ", "{:source_gone,"]),
     (ReasonClass::SinkGone, &["sink gone: ", "{:sink_gone,"]),
+    (ReasonClass::Disabled, &["source disabled: ", "sink disabled: "]),
     (
         ReasonClass::Unreadable,
         &[
@@ -41,9 +44,10 @@ const BEGINNINGS: [(ReasonClass, &[&str]); 5] = [
 ];
 
 impl ReasonClass {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::SourceGone,
         Self::SinkGone,
+        Self::Disabled,
         Self::Unreadable,
         Self::Timeout,
         Self::Panicked,
@@ -54,6 +58,7 @@ impl ReasonClass {
         match self {
             Self::SourceGone => "source_gone",
             Self::SinkGone => "sink_gone",
+            Self::Disabled => "disabled",
             Self::Unreadable => "unreadable",
             Self::Timeout => "timeout",
             Self::Panicked => "panicked",

@@ -77,8 +77,7 @@ impl Default for LogSinkSpec {
 pub struct HttpSinkSpec {
     /// `https://`, or `http://` where `egress.allow_http` says so. Credentials in it are sent as `authorization`.
     pub url: String,
-    /// False: it is left alone, and whatever is for it waits until it is enabled again. A sink that is not wanted any
-    /// more is removed instead.
+    /// False: it is left alone, and whatever is for it ends in the dead letters, to be replayed once it is enabled again.
     #[serde(default = "on", skip_serializing_if = "is_on")]
     pub enabled: bool,
     #[serde(default)]

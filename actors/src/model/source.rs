@@ -17,7 +17,7 @@ pub struct SourceSpec {
     /// the tenant of the URL. Any other answers only URLs of its own tenant.
     #[serde(default = "default_tenant")]
     pub tenant: String,
-    /// False: its URL is answered like one that nobody has. What it took before is delivered on.
+    /// False: its URL is answered like one that nobody has. What it still owes ends in the dead letters.
     #[serde(default = "sink_spec::on", skip_serializing_if = "sink_spec::is_on")]
     pub enabled: bool,
     /// How a hook proves where it is from. Default: not at all.

@@ -205,6 +205,10 @@ pub enum Event<'a> {
         state: &'static str,
         rows: u64,
     },
+    /// Dead letters that an operator had made pending again.
+    Replayed {
+        rows: u64,
+    },
     /// The sources of the API as they are now; some rows cannot be used.
     Sources {
         ids: &'a [String],

@@ -11,7 +11,7 @@ use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::ports::sim::{Fault, SimOp};
 use ankusa_actors::ports::{Lane, Outcome};
 
-use crate::lanes::{bodies, by_json, by_source};
+use crate::lanes::{bodies, by_json, by_source, is_empty};
 use crate::world::{HTTP, World, millis, rest, retry, secs, stop};
 
 /// The next life of a world with one ordered sink.
@@ -27,11 +27,6 @@ fn is_in_order(attempts: &[String], lane: &str) {
     let numbers: Vec<&str> = of_lane.map(|line| line.split([',', ']']).nth(1).unwrap()).collect();
     let numbers: Vec<u32> = numbers.into_iter().map(|n| n.parse().unwrap()).collect();
     assert!(numbers.is_sorted(), "{lane}: {attempts:?}");
-}
-
-fn is_empty(world: &World) {
-    world.is_sound();
-    assert_eq!((world.hooks(), world.index().as_str()), (0, ""));
 }
 
 /// Two lanes, one of whose heads fails once, while hooks keep coming.
@@ -243,5 +238,31 @@ async fn a_damaged_row_at_the_head_of_a_lane_does_not_stop_it() {
             stop(other).await;
             drop(node);
         }
+    }
+}
+
+/// Dispatch hears of a lane that has run empty by then. Were it to remove the marker that is gone already, it would remove
+/// that of a hook which joins meanwhile, and a crash at that moment would leave a lane that nothing points to.
+#[tokio::test(start_paused = true)]
+async fn at_no_moment_of_plain_traffic_is_a_lane_without_head_and_marker() {
+    for third_ms in 1..60 {
+        let mut world = World::new(&[1, 1]);
+        world.order(0, &[Some(OrderBy::Json("/0".to_owned()))]);
+        let node = world.start().await;
+        // While something else runs, dispatch pauses between its looks.
+        world.probes[1].script.slow(Duration::from_millis(900));
+        world.send_to(&node, 1, "acme", "slow").await;
+        millis(100).await;
+        world.disk.slow(SimOp::Read, Duration::from_millis(1));
+        // The second hooks are handed over by the first, before dispatch has heard that they joined.
+        for gap_ms in [5, third_ms, 20] {
+            world.send_all(&node, &bodies(&["a", "b", "c"], 1)).await;
+            for _ in 0..gap_ms {
+                millis(1).await;
+                world.is_sound();
+            }
+        }
+        comes_right(&world).await;
+        stop(node).await;
     }
 }

@@ -44,7 +44,7 @@ fn counts(world: &World) -> (i64, i64, i64) {
     (world.count(Field::Lanes), world.count(Field::LanesBlocked), world.count(Field::LaneMembers))
 }
 
-fn is_empty(world: &World) {
+pub(crate) fn is_empty(world: &World) {
     world.is_sound();
     assert_eq!((world.hooks(), world.index().as_str()), (0, ""));
     assert_eq!((counts(world), world.count(Field::Pending)), ((0, 0, 0), 0));

@@ -15,6 +15,7 @@ mod lane_crashes;
 mod lanes;
 mod markers;
 mod purge;
+mod replay;
 mod retries;
 mod states;
 mod world;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{PurgeChunk, PurgeCursor, PurgeError, PurgeStep, Purgeable, Purged};
+use ankusa_actors::dispatch::{
+    DispatchError, PurgeChunk, PurgeCursor, PurgeStep, Purgeable, Purged,
+};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::{self, Field};
 use ankusa_actors::model::failure::FailureClass;
@@ -44,7 +46,7 @@ async fn chunk(
     tenant: &str,
     states: &[Purgeable],
     cursor: Option<PurgeCursor>,
-) -> Result<PurgeChunk, PurgeError> {
+) -> Result<PurgeChunk, DispatchError> {
     let states: BTreeSet<Purgeable> = states.iter().copied().collect();
     let step = PurgeStep { tenant: ord(world, tenant).unwrap(), states, cursor };
     node.handles().dispatch.purge(step).await
@@ -285,7 +287,7 @@ async fn a_purge_without_dispatch_or_without_a_store_says_so() {
     world.roles.dispatch = false;
     let node = world.start().await;
     let failed = chunk(&world, &node, "acme", &[Pending], None).await.unwrap_err();
-    assert!(matches!(failed, PurgeError::NotRunning), "{failed}");
+    assert!(matches!(failed, DispatchError::NotRunning), "{failed}");
     stop(node).await;
 }
 

@@ -34,6 +34,10 @@ fn every_story_goes_as_it_is_told() {
         let name = path.file_stem().unwrap().to_str().unwrap();
         if only.as_ref().is_none_or(|only| only == name) {
             eprintln!("{name}");
+            assert!(
+                std::fs::read_to_string(&path).unwrap().contains("---"),
+                "{name} tells nothing"
+            );
             if let Err(why) = goldenscript::run(&mut Teller::default(), &path) {
                 broken.push(format!("{name}: {why}"));
             }

@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ankusa_actors::admin::Admin;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::{self, Field};
 use ankusa_actors::model::keys::{CounterKey, TenantNameKey};
+use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::node::{Node, Ports};
 use ankusa_actors::ports::sim::SimDisk;
 use ankusa_actors::ports::{Clock, Delivery, Entropy, Lane, Outcome, Sink};
 use ankusa_actors::queue::{CommitAnswer, NewHook, Refusal};
-use ankusa_actors::sources::{Source, Sources};
+use ankusa_actors::sources::{LaneRules, Source, Sources};
 use async_trait::async_trait;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -143,17 +145,18 @@ pub(crate) struct Stage {
 type Done = Result<(), Box<dyn Error>>;
 
 impl Default for Stage {
-    /// Sources `none`, `one` and `two`, with so many sinks.
+    /// Sources `none`, `one` and `two`, with so many sinks, and `ordered`, with one that has a lane a tenant.
     fn default() -> Self {
         let board = Board::default();
         let source = |(id, sinks): (&str, usize)| {
             let sink = |ix| Arc::new(StorySink { ix, board: board.clone() }) as Arc<dyn Sink>;
             let sinks: Vec<_> = (0..sinks).map(sink).collect();
             let modules = Source::modules_of(&sinks);
-            Source { sinks, modules, ..open_source(id, "default", &[]) }
+            let lanes = LaneRules::new((id == "ordered").then_some(Some(OrderBy::Source)));
+            Source { sinks, modules, lanes, ..open_source(id, "default", &[]) }
         };
         let mut bench = Bench::on(&SimDisk::empty());
-        let sources = [("none", 0), ("one", 1), ("two", 2)];
+        let sources = [("none", 0), ("one", 1), ("two", 2), ("ordered", 1)];
         bench.sources = Arc::new(sources.into_iter().map(source).collect::<Sources>());
         bench.stays_sound = false;
         Self {
@@ -253,7 +256,8 @@ impl Stage {
         let mut hook = self.bench.hook(tenant, body);
         let source = self.bench.sources.get(source).ok_or("no such source")?;
         hook.envelope.source_id.clone_from(&source.id);
-        Ok(NewHook { sinks: Arc::clone(&source.modules), ..hook })
+        let lanes = source.lanes.lanes(&source.id, &[], body.as_bytes());
+        Ok(NewHook { sinks: Arc::clone(&source.modules), lanes, ..hook })
     }
 
     pub(crate) fn hang_up(&self, body: &str) -> Done {
@@ -341,6 +345,10 @@ impl Stage {
     pub(crate) async fn reopen(&self) -> Result<String, Box<dyn Error>> {
         let reopened = self.life()?.node.handles().store.reopen().await;
         Ok(reopened.map_or_else(|why| why, |()| "reopened".to_owned()))
+    }
+
+    pub(crate) fn admin(&self) -> Result<Admin, &'static str> {
+        Ok(Admin::new(self.life()?.node.handles().clone(), self.bench.settings.clone(), "story"))
     }
 
     pub(crate) fn land_after(&mut self, late: Duration) {

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use ankusa_actors::dispatch::{DispatchConfig, RetryConfig};
+use ankusa_actors::dispatch::{DispatchConfig, Purgeable, ReplayStep, RetryConfig};
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::SimOp;
@@ -54,6 +54,10 @@ pub(crate) enum Word {
     Stop,
     Crash(String),
     Reopen,
+    /// All dead letters.
+    Replay,
+    /// `purge acme pending`.
+    Purge(String, String),
     /// `fault sync io_error how=landed times=2 after=1 on=background`.
     Fault {
         op: String,
@@ -219,6 +223,15 @@ async fn say(stage: &mut Stage, word: &Word) -> Result<Vec<String>, Box<dyn Erro
         Word::Stop => return Ok(vec![stage.stop().await?]),
         Word::Crash(child) => stage.crash(child)?,
         Word::Reopen => return Ok(vec![stage.reopen().await?]),
+        Word::Replay => {
+            let told = stage.admin()?.replay(ReplayStep::default()).await?;
+            return Ok(vec![format!("{} replayed", told["replayed"]["moved"])]);
+        }
+        Word::Purge(tenant, state) => {
+            let states = [Purgeable::parse(state).ok_or("no such state")?].into();
+            let told = stage.admin()?.purge(tenant, &states, None).await?;
+            return Ok(vec![format!("{} purged", told["purged"][state])]);
+        }
         Word::Fault { op, class, how, times, after, on } => {
             let (how, on) = (how.as_deref(), on.as_deref());
             let trouble = Trouble {

@@ -45,6 +45,7 @@ struct Weights {
     heal: u64,
     crash: u64,
     ask: u64,
+    operate: u64,
     clock: u64,
     end: u64,
 }
@@ -58,12 +59,14 @@ const EVERYTHING: Weights = Weights {
     heal: 6,
     crash: 6,
     ask: 5,
+    // A purge excuses the loss of what it may have taken: most runs have none.
+    operate: 0,
     clock: 1,
     end: 8,
 };
 
 /// Runs differ in what goes wrong in them, so that rare meetings of two kinds are not drowned by a third.
-const PROFILES: [Weights; 7] = [
+const PROFILES: [Weights; 9] = [
     EVERYTHING,
     Weights { disk: 0, heal: 2, crash: 0, ..EVERYTHING },
     Weights { disk: 30, crash: 0, end: 2, ..EVERYTHING },
@@ -72,6 +75,8 @@ const PROFILES: [Weights; 7] = [
     // Nothing that excuses an attempt too many.
     Weights { sink: 12, disk: 0, heal: 0, crash: 0, ask: 2, clock: 4, end: 0, ..EVERYTHING },
     Weights { sink: 10, disk: 2, crash: 4, clock: 8, end: 6, ..EVERYTHING },
+    Weights { sink: 12, operate: 10, ..EVERYTHING },
+    Weights { sink: 12, operate: 10, disk: 2, crash: 2, end: 2, ..EVERYTHING },
 ];
 
 const CLASSES: [FailureClass; 5] = [
@@ -172,8 +177,9 @@ fn draw_settings(chance: &mut Chance) -> Settings {
 }
 
 fn draw_step(chance: &mut Chance, weights: Weights) -> Step {
-    let Weights { send, hold, advance, sink, disk, heal, crash, ask, clock, end } = weights;
-    let sum = send + hold + advance + sink + disk + heal + crash + ask + clock + end;
+    let Weights { send, hold, advance, sink, disk, heal, crash, ask, operate, clock, end } =
+        weights;
+    let sum = send + hold + advance + sink + disk + heal + crash + ask + operate + clock + end;
     let mut at = chance.below(sum);
     let mut falls_on = |weight: u64| {
         let falls = at < weight;
@@ -218,6 +224,9 @@ fn draw_step(chance: &mut Chance, weights: Weights) -> Step {
     } else if falls_on(ask) {
         let others = [Step::Probe, Step::Probe, Step::HangUp, Step::Reopen];
         chance.pick(&others[..if end == 0 { 3 } else { 4 }])
+    } else if falls_on(operate) {
+        let tenant = chance.pick(&["acme", "blue"]).to_owned();
+        if chance.one_in(4) { Step::Purge { tenant } } else { Step::Replay }
     } else if falls_on(clock) {
         Step::SetClock { by_ms: chance.pick(&[-HOUR_MS, -10_000, -50, 50, 10_000, HOUR_MS]) }
     } else {

@@ -32,6 +32,9 @@ pub enum Fate {
 
 #[derive(Clone, Debug)]
 struct Sent {
+    tenant: String,
+    /// A purge may have taken it.
+    is_purged: bool,
     sinks: usize,
     /// Tenant, source and key of a hook that is stored and has one.
     key: Option<String>,
@@ -66,12 +69,13 @@ pub const TTL_MS: u64 = 20_000;
 const SWEPT_BY_MS: u64 = 30_000;
 
 /// What the sink of a lane has seen.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct LaneSeen {
-    /// The hook it was asked to take last.
+    /// Of the last hook that was not replayed.
     seq: Seq,
+    /// The hook it was asked to take last.
     body: String,
-    under_way: usize,
+    under_way: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -83,6 +87,8 @@ struct Record {
     highest: Seq,
     /// By source, tenant and value of the header.
     lanes: BTreeMap<String, LaneSeen>,
+    /// Purges under way, by tenant.
+    purges: BTreeMap<String, usize>,
     journal: Vec<String>,
     violations: Vec<String>,
     /// A write of the store has failed.
@@ -161,7 +167,21 @@ impl Judge {
         let after = record.highest;
         let (taken, declined, asked) = Default::default();
         let (fate, sent_at, answered_at) = (Fate::Waiting, Instant::now(), None);
-        let sent = Sent { sinks, key, sent_at, answered_at, fate, after, taken, declined, asked };
+        let tenant = hook.envelope.tenant().to_owned();
+        let is_purged = record.purges.get(&tenant).is_some_and(|purges| *purges > 0);
+        let sent = Sent {
+            tenant,
+            is_purged,
+            sinks,
+            key,
+            sent_at,
+            answered_at,
+            fate,
+            after,
+            taken,
+            declined,
+            asked,
+        };
         record.sent.insert(body.to_owned(), sent);
         record.by_id.insert(id.to_string(), body.to_owned());
     }
@@ -268,7 +288,26 @@ impl Judge {
 
     /// It owes nobody anything any more, or never did.
     fn may_be_gone(&self, sent: &Sent) -> bool {
-        !self.archive && sent.taken.len() == sent.sinks
+        !self.archive && (sent.is_purged || sent.taken.len() == sent.sinks)
+    }
+
+    /// Answers the hooks of the tenant that were acked by now.
+    pub fn purge_begins(&self, tenant: &str) -> Vec<Seq> {
+        let mut record = self.record.lock().unwrap();
+        *record.purges.entry(tenant.to_owned()).or_default() += 1;
+        record.sent.values_mut().for_each(|sent| sent.is_purged |= sent.tenant == tenant);
+        let acked = record.by_seq.iter().filter(|(_, body)| record.sent[*body].tenant == tenant);
+        acked.map(|(seq, _)| *seq).collect()
+    }
+
+    /// The rows of these hooks are said to be gone for good.
+    pub fn purge_ends(&self, tenant: &str, gone: &[Seq]) {
+        *self.record.lock().unwrap().purges.get_mut(tenant).unwrap() -= 1;
+        for (key, _) in self.disk.durable_rows(Cf::Deliveries) {
+            if let Some(row) = DeliveryKey::decode(&key).filter(|row| gone.contains(&row.seq)) {
+                self.object(format!("{row:?} is purged and a power cut would bring it back"));
+            }
+        }
     }
 
     fn is_refused(&self, body: &str) {
@@ -317,27 +356,31 @@ impl Judge {
         let lane = stored.filter(|_| sink == ORDERED_SINK).map(|(seq, _)| {
             let Envelope { source_id, headers, .. } = &*delivery.envelope;
             let lane = format!("{source_id} {} {headers:?}", delivery.envelope.tenant());
-            self.is_in_turn(&lane, *seq, body);
+            self.is_in_turn(&lane, delivery.replay_id.is_none().then_some(*seq), body);
             lane
         });
-        UnderWay { judge: self.clone(), lane }
+        UnderWay { judge: self.clone(), lane, body: body.to_owned() }
     }
 
     /// Per lane hooks are begun in the order of their seqs, each once the one before it was taken or given up.
-    fn is_in_turn(&self, lane: &str, seq: Seq, body: &str) {
+    /// One that is replayed has no seq to go by; a purge hands a lane on without waiting for the attempt.
+    fn is_in_turn(&self, lane: &str, seq: Option<Seq>, body: &str) {
         let mut record = self.record.lock().unwrap();
-        let under_way = record.lanes.get(lane).map_or(0, |seen| seen.under_way);
-        let this = LaneSeen { seq, body: body.to_owned(), under_way: under_way + 1 };
-        let before = record.lanes.insert(lane.to_owned(), this);
+        let before = record.lanes.get(lane).cloned();
+        let this = record.lanes.entry(lane.to_owned()).or_default();
+        (this.seq, this.body) = (seq.unwrap_or(this.seq), body.to_owned());
+        this.under_way.insert(body.to_owned());
         let Some(before) = before else { return };
         let sent = &record.sent[&before.body];
-        let is_over = sent.taken.contains(&ORDERED_SINK)
+        let is_over = sent.is_purged
+            || sent.taken.contains(&ORDERED_SINK)
             || sent.declined.contains(&ORDERED_SINK)
             || sent.asked.contains(&(ORDERED_SINK, self.max_attempts));
+        let is_alone = before.under_way.iter().all(|other| record.sent[other].is_purged);
         drop(record);
         let is_next = before.body == body || is_over;
-        if before.seq > seq || before.under_way > 0 || !is_next {
-            self.object(format!("{body} is begun with seq {seq} behind {before:?}"));
+        if seq.is_some_and(|seq| before.seq > seq) || !is_alone || !is_next {
+            self.object(format!("{body} is begun with {seq:?} behind {before:?}"));
         }
     }
 
@@ -508,7 +551,7 @@ impl Judge {
             .iter()
             .filter(|(_, sent)| matches!(sent.fate, Fate::Answered(CommitAnswer::Committed(_))));
         let owed = acked.flat_map(|(body, sent)| {
-            let owed = (0..sent.sinks).filter(|sink| !sent.taken.contains(sink));
+            let owed = (0..sent.sinks).filter(|sink| !sent.is_purged && !sent.taken.contains(sink));
             owed.map(|sink| (body.clone(), sink))
         });
         owed.filter(|owed| !dead.contains(owed)).collect()
@@ -564,6 +607,7 @@ impl Judge {
 pub struct UnderWay {
     judge: Judge,
     lane: Option<String>,
+    body: String,
 }
 
 impl Drop for UnderWay {
@@ -571,7 +615,7 @@ impl Drop for UnderWay {
         let mut record = self.judge.record.lock().unwrap();
         let seen = self.lane.take().and_then(|lane| record.lanes.get_mut(&lane));
         if let Some(seen) = seen {
-            seen.under_way = seen.under_way.saturating_sub(1);
+            seen.under_way.remove(&self.body);
         }
     }
 }

@@ -78,6 +78,12 @@ pub enum Step {
     Probe,
     /// An operator has the store reopened.
     Reopen,
+    /// An operator has all dead letters tried again.
+    Replay,
+    /// An operator has all rows of a tenant removed.
+    Purge {
+        tenant: String,
+    },
     /// Somebody sets the wall clock.
     SetClock {
         by_ms: i64,
@@ -102,6 +108,7 @@ impl Step {
             | Self::Advance { .. }
             | Self::Heal
             | Self::Probe
+            | Self::Purge { .. }
             | Self::SetClock { .. } => false,
             Self::Sink { mood, .. } => matches!(mood, Mood::Panics | Mood::Hangs),
             Self::Fail(_)
@@ -111,6 +118,7 @@ impl Step {
             | Self::Late { .. }
             | Self::Crash { .. }
             | Self::Reopen
+            | Self::Replay
             | Self::CutPower { .. }
             | Self::Kill
             | Self::StopAndStart => true,

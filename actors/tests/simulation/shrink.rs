@@ -80,6 +80,8 @@ fn simpler_steps(step: &Step) -> Vec<Step> {
         | Step::Crash { .. }
         | Step::Probe
         | Step::Reopen
+        | Step::Replay
+        | Step::Purge { .. }
         | Step::SetClock { .. }
         | Step::CutPower { .. }
         | Step::Kill

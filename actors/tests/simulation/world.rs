@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ankusa_actors::admin::Admin;
+use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::edge::RequestHead;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::Envelope;
@@ -255,6 +257,8 @@ impl World {
             }
             Step::Probe => self.probe(),
             Step::Reopen => self.reopen(),
+            Step::Replay => self.replay(),
+            Step::Purge { tenant } => self.purge(tenant.clone()),
             Step::SetClock { by_ms } => self.clock.step_ms(*by_ms),
             Step::CutPower { keeping } => {
                 self.power_cuts += 1;
@@ -438,6 +442,29 @@ impl World {
         tokio::spawn(async move {
             let reopened = store.reopen().await;
             judge.note(&format!("reopened: {reopened:?}"));
+        });
+    }
+
+    fn admin(&self) -> Option<Admin> {
+        let handles = self.life.as_ref()?.node.handles().clone();
+        Some(Admin::new(handles, self.bench.settings.clone(), "sim"))
+    }
+
+    fn replay(&self) {
+        let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        tokio::spawn(async move {
+            let replayed = admin.replay(ReplayStep::default()).await;
+            judge.note(&format!("replayed: {replayed:?}"));
+        });
+    }
+
+    fn purge(&self, tenant: String) {
+        let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        tokio::spawn(async move {
+            let acked = judge.purge_begins(&tenant);
+            let purged = admin.purge(&tenant, &Purgeable::ALL.into(), None).await;
+            judge.note(&format!("purged: {purged:?}"));
+            judge.purge_ends(&tenant, if purged.is_ok() { &acked } else { &[] });
         });
     }
 

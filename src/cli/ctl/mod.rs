@@ -4,8 +4,8 @@
 //! answer on as it came.
 
 mod blob;
+mod chunked;
 mod limits;
-mod purge;
 mod render;
 mod routes;
 mod socket;
@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use super::http::{AskError, ask_with, whole};
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, print};
-use verbs::{Shape, Verb};
+use verbs::{DlqVerb, Shape, Verb};
 
 #[derive(Debug, Args)]
 pub(super) struct CtlArgs {
@@ -51,7 +51,13 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
     let conversation = async {
         let verb = &args.verb;
         if let Verb::Purge(purge) = verb {
-            return purge::run(&path, verb, purge, args.json).await;
+            let target = |cursor: Option<&str>| purge.path_and_query(cursor);
+            return chunked::run(&path, verb, chunked::PURGE, target, args.json).await;
+        }
+        if let Verb::Dlq(DlqVerb::Replay(filter)) = verb {
+            let target =
+                |cursor: Option<&str>| filter.path_and_query("/v1/dlq/replay", None, cursor);
+            return chunked::run(&path, verb, chunked::REPLAY, target, args.json).await;
         }
         if let Verb::Sources(sources) = verb {
             return sources::run(&path, sources, args.json).await;

@@ -115,7 +115,7 @@ pub(super) struct PurgeArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct DlqListArgs {
+pub(super) struct DlqFilterArgs {
     /// Only of this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
@@ -128,17 +128,22 @@ pub(super) struct DlqListArgs {
     /// Only those given up until then, in Unix milliseconds
     #[arg(long, value_name = "MS")]
     until: Option<u64>,
-    /// Only for such a reason: source_gone, sink_gone, unreadable, timeout, panicked or sink
+    /// Only for such a reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked or sink
     #[arg(long, value_name = "CLASS")]
     reason: Option<String>,
-    #[command(flatten)]
-    page: PageArgs,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DlqVerb {
     /// The newest first
-    List(DlqListArgs),
+    List {
+        #[command(flatten)]
+        filter: DlqFilterArgs,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Deliver again what `list` shows with the same filter, the oldest first and with all attempts anew
+    Replay(DlqFilterArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -172,13 +177,14 @@ impl Verb {
             | Self::Hooks(_)
             | Self::Stats { .. }
             | Self::Tenants(_)
-            | Self::Dlq(DlqVerb::List(_))
+            | Self::Dlq(DlqVerb::List { .. })
             | Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
             | Self::Scrub { now: false }
             | Self::Dump => Method::GET,
             Self::Store(StoreVerb::Reopen)
+            | Self::Dlq(DlqVerb::Replay(_))
             | Self::Purge(_)
             | Self::Recount { .. }
             | Self::Scrub { now: true }
@@ -203,30 +209,17 @@ impl Verb {
                 "/v1/queue/tenants",
                 [("limit", Some(limit.to_string())), ("cursor", cursor.clone())],
             ),
-            Self::Dlq(DlqVerb::List(DlqListArgs {
-                source,
-                tenant,
-                since,
-                until,
-                reason,
-                page,
-            })) => with_query(
-                "/v1/dlq",
-                [
-                    ("source_id", source.clone()),
-                    ("tenant_id", tenant.clone()),
-                    ("since", since.map(|ms| ms.to_string())),
-                    ("until", until.map(|ms| ms.to_string())),
-                    ("reason", reason.clone()),
-                    ("limit", Some(page.limit.to_string())),
-                    ("cursor", page.cursor.clone()),
-                ],
-            ),
+            Self::Dlq(DlqVerb::List { filter, page }) => {
+                filter.path_and_query("/v1/dlq", Some(page.limit), page.cursor.as_deref())
+            }
             Self::RateLimits(verb) => verb.path_and_query(),
             Self::Quarantine(verb) => verb.path_and_query(),
             // These ask for themselves.
-            Self::Sources(_) | Self::Routes(_) | Self::Blob(_) => String::new(),
-            Self::Purge(args) => args.path_and_query(None),
+            Self::Sources(_)
+            | Self::Routes(_)
+            | Self::Blob(_)
+            | Self::Purge(_)
+            | Self::Dlq(DlqVerb::Replay(_)) => String::new(),
             Self::Recount { repair } => {
                 with_query("/v1/recount", [("repair", Some(repair.to_string()))])
             }
@@ -301,6 +294,28 @@ impl Verb {
     /// Whether `status`, though no success, is an answer to the question and not a refusal.
     pub(super) fn answers_with(&self, status: StatusCode) -> bool {
         matches!(self, Self::Ready) && status == StatusCode::SERVICE_UNAVAILABLE
+    }
+}
+
+impl DlqFilterArgs {
+    pub(super) fn path_and_query(
+        &self,
+        path: &str,
+        limit: Option<u32>,
+        cursor: Option<&str>,
+    ) -> String {
+        with_query(
+            path,
+            [
+                ("source_id", self.source.clone()),
+                ("tenant_id", self.tenant.clone()),
+                ("since", self.since.map(|ms| ms.to_string())),
+                ("until", self.until.map(|ms| ms.to_string())),
+                ("reason", self.reason.clone()),
+                ("limit", limit.map(|limit| limit.to_string())),
+                ("cursor", cursor.map(str::to_owned)),
+            ],
+        )
     }
 }
 

@@ -226,6 +226,7 @@ pub(super) struct DispatchSeries {
     sinks: RwLock<SinkSeries>,
     pub(super) dead_lettered: Family<Counter>,
     purged: BTreeMap<&'static str, Counter>,
+    pub(super) replayed: Counter,
 }
 
 impl DispatchSeries {
@@ -246,6 +247,11 @@ impl DispatchSeries {
                 );
                 PURGED.map(|state| (state, purged.of([("state", state)]))).into()
             },
+            replayed: to.add(
+                "ankusa_dispatch_replayed",
+                "Dead letters that an operator had made pending again",
+                Counter::default(),
+            ),
         }
     }
 

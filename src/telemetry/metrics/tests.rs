@@ -70,6 +70,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },
+        Event::Replayed { rows: 7 },
         Event::Sources { ids: &["acme.c".to_owned()], unreadable: 2 },
         Event::SourceChanged { source_id: "acme.c", what: "created" },
         blob_done(BlobScope::Segments, BlobVerb::Put, "ok", 4_096),

@@ -1,0 +1,167 @@
+//! Makes dead letters pending again, when an operator asks: a chunk at a time, with other work in between.
+//!
+//! Dispatch does it itself, as it does a purge, because it is what moves rows. Oldest first, so that the rows of a lane
+//! rejoin it in the order they left it. There a row goes before every younger one that waits, and never beside the head.
+//!
+//! No state is kept here: each chunk answers where the next begins. A replay takes what was dead when it began, and each
+//! row once, so it ends although its rows die again.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, Search};
+use crate::model::cf::Cf;
+use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, TenantOrd};
+use crate::model::keys::HookKey;
+use crate::model::ops::Ops;
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Direction, KvError};
+use crate::store::StoreHandle;
+
+/// Rows revived in one batch.
+const CHUNK: usize = 500;
+
+/// One chunk that is asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplayStep {
+    pub filter: DeadFilter,
+    /// What the chunk before answered; `None` begins a replay.
+    pub cursor: Option<ReplayCursor>,
+}
+
+/// Which replay goes on, and where.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplayCursor {
+    id: HookId,
+    /// When the newest row had died as it began, in Unix milliseconds.
+    until_ms: u64,
+    after: DeadCursor,
+}
+
+impl fmt::Display for ReplayCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.id, self.until_ms, self.after)
+    }
+}
+
+impl FromStr for ReplayCursor {
+    type Err = NoDeadCursor;
+
+    fn from_str(text: &str) -> Result<Self, NoDeadCursor> {
+        let (id, rest) = text.split_once('.').ok_or(NoDeadCursor)?;
+        let (until_ms, after) = rest.split_once('.').ok_or(NoDeadCursor)?;
+        Ok(Self {
+            id: HookId::parse(id).ok_or(NoDeadCursor)?,
+            until_ms: until_ms.parse().map_err(|_| NoDeadCursor)?,
+            after: after.parse()?,
+        })
+    }
+}
+
+/// What one chunk did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplayChunk {
+    /// A UUIDv7, which its deliveries carry.
+    pub id: HookId,
+    /// Rows that are pending again.
+    pub moved: u64,
+    /// Rows that are missing, or stay dead because they or their hooks cannot be read.
+    pub skipped: u64,
+    /// `None` after the last.
+    pub next: Option<ReplayCursor>,
+}
+
+/// A chunk that is not written yet.
+pub(super) struct Revived {
+    pub(super) chunk: ReplayChunk,
+    pub(super) ops: Ops,
+    /// Whose rows they are.
+    pub(super) tenants: BTreeSet<TenantOrd>,
+}
+
+/// What a chunk is made with.
+pub(super) struct Replaying<'a> {
+    pub(super) store: &'a StoreHandle,
+    pub(super) version: ValueVersion,
+    pub(super) now_ms: u64,
+    /// For a replay that begins.
+    pub(super) new_id: HookId,
+}
+
+impl Replaying<'_> {
+    pub(super) async fn step(&self, step: &ReplayStep) -> Result<Revived, KvError> {
+        let (id, until_ms, after) = match step.cursor {
+            Some(ReplayCursor { id, until_ms, after }) => (id, until_ms, Some(after)),
+            None => (self.new_id, self.newest_ms().await?, None),
+        };
+        let until_ms = until_ms.min(step.filter.until_ms.unwrap_or(u64::MAX));
+        let filter = DeadFilter { until_ms: Some(until_ms), ..step.filter.clone() };
+        let (found, next) = self.page(&filter, Direction::Forward, after, CHUNK).await?;
+        let next = next.map(|after| ReplayCursor { id, until_ms, after });
+        let chunk = ReplayChunk { id, moved: 0, skipped: 0, next };
+        let mut revived = Revived { chunk, ops: Ops::default(), tenants: BTreeSet::new() };
+        let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+        for (dead, row) in found.iter().zip(self.store.multi_get(Cf::Deliveries, keys).await?) {
+            self.revive(dead, row.as_deref(), &mut revived).await?;
+        }
+        Ok(revived)
+    }
+
+    /// Not the date: the clock may have been set back since a row died.
+    async fn newest_ms(&self) -> Result<u64, KvError> {
+        let (newest, _) = self.page(&DeadFilter::default(), Direction::Reverse, None, 1).await?;
+        Ok(newest.first().map_or(0, |dead| dead.key.at_ms))
+    }
+
+    async fn page(
+        &self,
+        filter: &DeadFilter,
+        direction: Direction,
+        after: Option<DeadCursor>,
+        limit: usize,
+    ) -> Result<(Vec<Found>, Option<DeadCursor>), KvError> {
+        match Search::new(self.store, filter, direction)? {
+            Some(search) => search.page(after, limit).await,
+            None => Ok((Vec::new(), None)),
+        }
+    }
+
+    async fn revive(
+        &self,
+        dead: &Found,
+        row: Option<&[u8]>,
+        into: &mut Revived,
+    ) -> Result<(), KvError> {
+        let replay = Some(into.chunk.id.to_string());
+        match (dead.tenant, row.map(DeliveryRow::decode)) {
+            // It has died again, ahead of the cursor.
+            (_, Some(Ok(row))) if row.replay == replay => {}
+            (Some(tenant), Some(Ok(row))) if self.has_a_readable_hook(dead).await? => {
+                let (state, at_ms) = (RowState::Pending, self.now_ms);
+                let row = DeliveryRow { state, attempts: 0, at_ms, error: None, replay, ..row };
+                into.ops.revive(&dead.key, tenant, &row, self.version);
+                into.tenants.insert(tenant);
+                into.chunk.moved += 1;
+            }
+            (Some(tenant), None) => {
+                into.ops.drop_dead(&dead.key, tenant);
+                into.chunk.skipped += 1;
+            }
+            (_, _) => into.chunk.skipped += 1,
+        }
+        Ok(())
+    }
+
+    /// Only a hook that could not be read when its row died is looked at: that may have been another release.
+    async fn has_a_readable_hook(&self, dead: &Found) -> Result<bool, KvError> {
+        if !dead.hook_id.is_empty() {
+            return Ok(true);
+        }
+        let key = HookKey(dead.key.seq).encode().to_vec();
+        let hook = self.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten();
+        Ok(hook.is_some_and(|hook| Envelope::decode(&hook).is_ok()))
+    }
+}
