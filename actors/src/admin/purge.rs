@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Admin, AdminError};
 use crate::dispatch::{DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged};
+use crate::model::ids::Seq;
 
 /// Rows after which a call answers, so that none takes long: whoever asks goes on with the cursor.
 const CALL_ROWS: u64 = 10_000;
@@ -43,6 +44,12 @@ impl Admin {
         }
         if cursor.as_ref().is_some_and(|cursor| !states.contains(&cursor.state())) {
             return Err(AdminError::InvalidFilter("cursor"));
+        }
+        // A purge takes what is at or below the mark: before the Writer has read that back, it would take nothing.
+        if self.handles.mark.get() < Seq::FIRST {
+            return Err(AdminError::StoreUnavailable(
+                "no hook is known to be synced yet".to_owned(),
+            ));
         }
         let mut step = PurgeStep { tenant, states: states.clone(), cursor };
         let mut purged = Purged::default();

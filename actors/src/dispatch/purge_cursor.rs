@@ -70,7 +70,7 @@ impl PurgeCursor {
             return start(tenant, state);
         }
         match state {
-            // Nobody joins a lane with a seq that was there before.
+            // Only a replay joins a lane with a seq that was there before, and its rows are for another purge.
             Purgeable::Pending => DueKey::due_between(tenant, self.began_ms, self.began_ms).start,
             // Few, and in no order of time.
             Purgeable::Inflight => start(tenant, state),

@@ -148,6 +148,16 @@ impl Actor for Quarantine {
         }
         Ok(())
     }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<QuarantineMsg>,
+        state: &mut QuarantineState,
+    ) -> Result<(), ActorProcessingErr> {
+        // What waited for a count is not woken any more.
+        state.args.handle.refuse_waiting();
+        Ok(())
+    }
 }
 
 impl QuarantineState {
