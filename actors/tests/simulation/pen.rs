@@ -23,8 +23,8 @@ enum Fate {
 struct Books {
     /// By body: every body is sent once.
     sent: BTreeMap<String, Fate>,
-    /// The row of each tenant after the last change that was answered; `None` where one was not answered well.
-    limits: BTreeMap<String, Option<String>>,
+    /// The last change of each tenant that began, and the row after it; `None` unless it was answered well.
+    limits: BTreeMap<String, (usize, Option<String>)>,
 }
 
 /// Keeps the books of the pen.
@@ -99,16 +99,24 @@ impl PenJudge {
         wrong
     }
 
-    /// An operator was told how setting a limit ended, or that is not known.
-    pub fn is_limited(&self, tenant: &str, row: Option<String>) {
-        self.books.lock().unwrap().limits.insert(tenant.to_owned(), row);
+    /// The change with this number begins: until it is answered, nobody knows the tenant's limit.
+    pub fn limit_changes(&self, tenant: &str, change: usize) {
+        self.books.lock().unwrap().limits.insert(tenant.to_owned(), (change, None));
+    }
+
+    /// It was answered well. That says nothing of the row if another has begun since.
+    pub fn is_limited(&self, tenant: &str, change: usize, row: String) {
+        let limits = &mut self.books.lock().unwrap().limits;
+        if let Some((_, told)) = limits.get_mut(tenant).filter(|(last, _)| *last == change) {
+            *told = Some(row);
+        }
     }
 
     /// What the rows of limits say that they must not.
     pub fn objections_to_limits(&self) -> Vec<String> {
         let rows = self.disk.durable_rows(Cf::Default);
         let mut wrong = Vec::new();
-        for (tenant, told) in &self.books.lock().unwrap().limits {
+        for (tenant, (_, told)) in &self.books.lock().unwrap().limits {
             let key = format!("r:{tenant}");
             let row = rows.iter().find(|(stored, _)| stored == key.as_bytes());
             let row = row.map_or("", |(_, value)| std::str::from_utf8(value).unwrap());

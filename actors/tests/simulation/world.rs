@@ -409,12 +409,14 @@ impl World {
         });
         let row = limit.map_or(String::new(), |limit| serde_json::to_string(&limit).unwrap());
         let tenant = tenant.to_owned();
-        // Until it is answered, nobody knows.
-        judge.pen.is_limited(&tenant, None);
+        let change = self.others.len();
+        judge.pen.limit_changes(&tenant, change);
         let operator = tokio::spawn(async move {
             let set = limits.set(&tenant, limit).await;
             judge.note(&format!("the limit of {tenant} is {row:?}: {set:?}"));
-            judge.pen.is_limited(&tenant, set.is_ok().then_some(row));
+            if set.is_ok() {
+                judge.pen.is_limited(&tenant, change, row);
+            }
         });
         self.others.push((String::new(), operator));
     }
