@@ -207,16 +207,17 @@ mod request {
 
     #[tokio::test]
     async fn the_verification_is_told_by_its_status() {
+        let worker = Worker::start(Answer::status(200)).await;
+        let sink = sink(&unsigned(worker.url("/")));
         for (status, flagged, expected) in [
             (VerificationStatus::Ok, false, (Some("ok"), None)),
             (VerificationStatus::Skipped, false, (Some("skipped"), None)),
             (VerificationStatus::Failed, true, (Some("failed"), Some("true"))),
         ] {
-            let seen = seen(
-                hook_with(|hook| hook.verification = Some(verification(status, flagged).into())),
-                |_| {},
-            );
-            let seen = seen.await;
+            let hook =
+                hook_with(|hook| hook.verification = Some(verification(status, flagged).into()));
+            assert_eq!(sink.deliver(&delivery(hook)).await, Outcome::Ok);
+            let seen = worker.last();
             let told = (
                 seen.header("x-ankusa-verification"),
                 seen.header("x-ankusa-verification-flagged"),
@@ -584,6 +585,96 @@ mod answer {
             assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Ok);
         }
         assert_eq!(worker.connections(), 3);
+    }
+}
+
+mod connections {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::time::{advance, pause, resume, timeout};
+
+    use super::*;
+
+    async fn listening() -> (TcpListener, HttpSink) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        (listener, sink(&spec_with(url, |spec| spec.timeout_ms = 60_000)))
+    }
+
+    /// Delivers on a new connection, whose worker answers at the first byte and reads the rest afterwards.
+    async fn delivered(listener: &TcpListener, sink: &HttpSink, body_bytes: usize) -> TcpStream {
+        let body = [vec![0; body_bytes], vec![0xff]].concat();
+        let delivery = delivery(hook_with(|hook| hook.body = body.into()));
+        let work = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut read = vec![stream.read_u8().await.unwrap()];
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            while read.last() != Some(&0xff) {
+                assert_ne!(stream.read_buf(&mut read).await.unwrap(), 0, "the body is cut off");
+            }
+            stream
+        };
+        let deliver = async { assert_eq!(sink.deliver(&delivery).await, Outcome::Ok) };
+        tokio::join!(work, deliver).0
+    }
+
+    #[tokio::test]
+    async fn sinks_of_one_worker_share_them_and_those_of_another_do_not() {
+        let workers =
+            [Worker::start(Answer::status(200)).await, Worker::start(Answer::status(200)).await];
+        let outbound = outbound(open());
+        let urls = [workers[0].url("/a"), workers[1].url("/b"), workers[0].url("//c?d")];
+        let sinks = urls.map(|url| HttpSink::new(&unsigned(url), &outbound).unwrap());
+        for sink in &sinks {
+            assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Ok);
+        }
+        let seen = workers.map(|worker| (worker.connections(), worker.last().target));
+        assert_eq!(seen, [(1, "//c?d".to_owned()), (1, "/b".to_owned())]);
+    }
+
+    #[tokio::test]
+    async fn one_that_was_closed_while_it_was_idle_costs_no_attempt() {
+        let (listener, sink) = listening().await;
+        for last_words in ["", "HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n", ""] {
+            let mut stream = delivered(&listener, &sink, 10).await;
+            stream.write_all(last_words.as_bytes()).await.unwrap();
+            drop(stream);
+            // The runtime looks at its sockets.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_was_sent_on_a_kept_one_is_not_sent_again() {
+        let (listener, sink) = listening().await;
+        let mut stream = delivered(&listener, &sink, 10).await;
+        let again = delivery(hook());
+        let (outcome, _) =
+            tokio::join!(sink.deliver(&again), async move { stream.read_u8().await });
+        let address = listener.local_addr().unwrap();
+        assert_eq!(outcome, Outcome::Retry(format!("connection reset by {address}")));
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_answers_early_gets_the_whole_body() {
+        let (listener, sink) = listening().await;
+        delivered(&listener, &sink, 32 << 20).await;
+    }
+
+    #[tokio::test]
+    async fn an_idle_one_is_closed_and_so_is_the_next() {
+        let (listener, sink) = listening().await;
+        for _ in 0..2 {
+            let mut stream = delivered(&listener, &sink, 10).await;
+            tokio::task::yield_now().await;
+            pause();
+            advance(Duration::from_secs(4)).await;
+            resume();
+            let closed = timeout(Duration::from_secs(60), stream.read(&mut [0])).await;
+            assert_eq!(closed.unwrap().unwrap(), 0);
+        }
     }
 }
 

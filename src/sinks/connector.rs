@@ -1,10 +1,8 @@
-//! Opens connections for the sinks' client: to addresses that were judged, with TLS where the URL asks for it, and within a
+//! Opens connections for the sinks: to addresses that were judged, with TLS where the URL asks for it, and within a
 //! bound.
 
 use std::error::Error;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Uri;
@@ -16,12 +14,11 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tower::Service;
+use tower::ServiceExt;
 
 use super::egress::GuardedResolver;
 
-/// How long a connection may take to open, in milliseconds, from the look-up to the end of the TLS handshake. It ends
-/// what an attempt with a shorter timeout has left behind.
+/// How long a connection may take to open, in milliseconds, from the look-up to the end of the TLS handshake.
 const CONNECT_TIMEOUT_MS: u64 = 10_000;
 
 /// A worker that takes long to answer is asked by TCP in between whether it is still there, this often, in seconds.
@@ -29,6 +26,11 @@ const KEEPALIVE_S: u64 = 15;
 
 /// After so many without an answer the connection is given up.
 const KEEPALIVES_MAX: u32 = 3;
+
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
+/// An open connection, before any HTTP.
+pub(super) type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 /// Whom a TLS connection trusts.
 #[derive(Clone, Copy, Debug)]
@@ -62,21 +64,11 @@ impl Connector {
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self(HttpsConnector::from((tcp, tls))))
     }
-}
 
-type BoxError = Box<dyn Error + Send + Sync>;
-
-impl Service<Uri> for Connector {
-    type Response = MaybeHttpsStream<TokioIo<TcpStream>>;
-    type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, to: Uri) -> Self::Future {
-        let connected = timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), self.0.call(to));
-        Box::pin(async move { connected.await? })
+    /// # Errors
+    /// Of the look-up, of TCP or of TLS, or that they took too long.
+    pub(super) async fn connect(&self, to: &Uri) -> Result<Stream, BoxError> {
+        let connected = self.0.clone().oneshot(to.clone());
+        timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), connected).await?
     }
 }

@@ -4,14 +4,13 @@ use std::error::Error;
 use std::io;
 use std::iter::successors;
 
-use hyper_util::client::legacy;
 use tokio::time::error::Elapsed;
 
 use super::egress::ResolveError;
 
 /// Says what went wrong between here and `authority` (`host:port`).
-pub(super) fn reason(error: &legacy::Error, authority: &str, tls: bool) -> String {
-    let causes = || successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+pub(super) fn reason(error: &(dyn Error + 'static), authority: &str, tls: bool) -> String {
+    let causes = || successors(Some(error), |error| (*error).source());
     for cause in causes() {
         // The client has no timeout but that of a connection that opens.
         if cause.is::<Elapsed>() {

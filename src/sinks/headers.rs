@@ -1,5 +1,7 @@
 //! The headers of one delivery, in the documented order ("HTTP sink").
 
+use std::sync::OnceLock;
+
 use bytes::{Bytes, BytesMut};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
@@ -50,10 +52,26 @@ const FRAMING: [&str; 9] = [
     "upgrade",
 ];
 
+/// What a worker is told of a hook's verification.
+#[derive(Clone, Copy)]
+struct Verified {
+    status: &'static str,
+    flagged: bool,
+}
+
+impl Verified {
+    fn read(term: &[u8]) -> Option<Self> {
+        let term = VerificationTerm::decode(term).ok()?;
+        Some(Self { status: term.status.as_str(), flagged: term.flagged })
+    }
+}
+
 /// What a sink sends with every delivery, and how it signs.
 pub(super) struct SinkHeaders {
     configured: HeaderMap,
     signer: Option<Signer>,
+    /// The first verification seen, and what it says: nearly all hooks of a source have the same.
+    usual: OnceLock<(Vec<u8>, Option<Verified>)>,
 }
 
 impl SinkHeaders {
@@ -88,7 +106,7 @@ impl SinkHeaders {
         if let Some(authorization) = authorization {
             configured.entry(AUTHORIZATION).or_insert(authorization);
         }
-        Ok(Self { configured, signer: spec.signer()? })
+        Ok(Self { configured, signer: spec.signer()?, usual: OnceLock::new() })
     }
 
     /// Everything but what the HTTP client adds (`accept`, `host`, `content-length`), for a delivery sent at `sent_ms`.
@@ -100,6 +118,15 @@ impl SinkHeaders {
         let mut headers = HeaderMap::with_capacity(names);
         self.forward(delivery, &mut headers);
         describe(delivery, &mut headers);
+        let verification = delivery.envelope.verification.as_deref();
+        if let Some(Verified { status, flagged }) =
+            verification.and_then(|term| self.verified(term))
+        {
+            headers.insert(&X_VERIFICATION, HeaderValue::from_static(status));
+            if flagged {
+                headers.insert(&X_VERIFICATION_FLAGGED, TRUE.clone());
+            }
+        }
         if let Some(signer) = &self.signer {
             sign(signer, &delivery.envelope, sent_ms / 1_000, &mut headers);
         }
@@ -107,6 +134,11 @@ impl SinkHeaders {
             headers.insert(name, value.clone());
         }
         headers
+    }
+
+    fn verified(&self, term: &[u8]) -> Option<Verified> {
+        let (usual, says) = self.usual.get_or_init(|| (term.to_vec(), Verified::read(term)));
+        if usual == term { *says } else { Verified::read(term) }
     }
 
     fn forward(&self, delivery: &Delivery, headers: &mut HeaderMap) {
@@ -146,11 +178,6 @@ fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
     set(&X_REPLAY_ID, delivery.replay_id.as_ref().and_then(|id| values.of(id.as_bytes())));
     set(&X_RECEIVED_AT, Some(envelope.received_at_ms.into()));
     set(&X_BODY_SHA256, owned(sha256_hex(&envelope.body)));
-    let verification = envelope.verification.as_deref().map(VerificationTerm::decode);
-    if let Some(Ok(verification)) = verification {
-        set(&X_VERIFICATION, Some(HeaderValue::from_static(verification.status.as_str())));
-        set(&X_VERIFICATION_FLAGGED, verification.flagged.then(|| TRUE.clone()));
-    }
 }
 
 /// The three headers of Standard Webhooks.

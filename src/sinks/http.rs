@@ -10,13 +10,13 @@ use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_LENGTH, RETRY_AFTER};
+use http::header::{ACCEPT, CONTENT_LENGTH, HOST, RETRY_AFTER};
 use http::{HeaderValue, Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout_at};
-use url::Url;
+use url::{Position, Url};
 
 use ankusa_actors::model::http_answer::Verdict;
 use ankusa_actors::model::sink_spec::{HttpSinkMethod, HttpSinkSpec, SinkSpecError};
@@ -25,14 +25,16 @@ use ankusa_actors::ports::{Clock, Delivery, Outcome, Sink};
 use super::egress::check_url;
 use super::failure;
 use super::headers::SinkHeaders;
-use super::outbound::{Client, Outbound};
+use super::outbound::Outbound;
+use super::pool::Pool;
 
 /// Delivers to one URL.
 pub struct HttpSink {
-    client: Client,
+    pool: Arc<Pool>,
     method: Method,
-    /// Without credentials.
-    uri: Uri,
+    /// Path and query.
+    target: Uri,
+    host: HeaderValue,
     is_tls: bool,
     /// `host:port`, for reasons: a URL may say more than a dead letter should.
     authority: String,
@@ -66,20 +68,21 @@ impl HttpSink {
     /// As [`Self::new`], but for what is denied.
     pub fn for_backlog(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
         spec.check_bounds()?;
-        let (url, uri) = parse_url(&spec.url)?;
+        let (url, host, target) = parse_url(&spec.url)?;
         let denied = check_url(outbound.egress(), &url).err();
         let method = match spec.method {
             HttpSinkMethod::Post => Method::POST,
             HttpSinkMethod::Put => Method::PUT,
             HttpSinkMethod::Patch => Method::PATCH,
         };
-        let client = outbound.client(url.scheme() == "https");
-        let client = client
+        let pool = outbound
+            .pool(&url)
             .map_err(|why| SinkSpecError::new("url", format!("cannot be connected to: {why}")))?;
         Ok(Self {
-            client,
+            pool,
             method,
-            uri,
+            target,
+            host,
             is_tls: url.scheme() == "https",
             authority: authority(&url),
             headers: SinkHeaders::new(spec, authorization(&url))?,
@@ -94,13 +97,14 @@ impl HttpSink {
         let body = delivery.envelope.body.clone();
         let mut headers = self.headers.of(delivery, self.clock.now_ms());
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
+        headers.entry(HOST).or_insert_with(|| self.host.clone());
         // The client does not announce a body of no bytes, and some servers will not have a POST without a length.
         if body.is_empty() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = self.method.clone();
-        *request.uri_mut() = self.uri.clone();
+        *request.uri_mut() = self.target.clone();
         *request.headers_mut() = headers;
         request
     }
@@ -152,11 +156,11 @@ impl Sink for HttpSink {
             return Outcome::Permanent(denied.clone());
         }
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms);
-        let response = match timeout_at(deadline, self.client.request(self.request(delivery))).await
-        {
-            Ok(Ok(response)) => response,
+        let sent = self.pool.send(self.request(delivery));
+        let (response, mut connection) = match timeout_at(deadline, sent).await {
+            Ok(Ok(answered)) => answered,
             Ok(Err(error)) => {
-                return Outcome::Retry(failure::reason(&error, &self.authority, self.is_tls));
+                return Outcome::Retry(failure::reason(&*error, &self.authority, self.is_tls));
             }
             Err(_elapsed) => {
                 return Outcome::Retry(format!(
@@ -168,9 +172,9 @@ impl Sink for HttpSink {
         let outcome = self.outcome(&response);
         // The worker has decided. How the rest of its answer arrives changes nothing, and takes no longer than the rest
         // of the attempt.
-        let body = response.into_body();
-        if !body.is_end_stream() {
-            let _ = timeout_at(deadline, self.finish(body)).await;
+        let finished = connection.finish(self.finish(response.into_body()));
+        if timeout_at(deadline, finished).await == Ok(true) {
+            self.pool.keep(connection);
         }
         outcome
     }
@@ -183,8 +187,8 @@ fn answered(status: u16) -> String {
     }
 }
 
-/// The URL, and what of it the HTTP client uses, if it can use it.
-fn parse_url(text: &str) -> Result<(Url, Uri), SinkSpecError> {
+/// The URL, and the `host` header and the target of a request to it.
+fn parse_url(text: &str) -> Result<(Url, HeaderValue, Uri), SinkSpecError> {
     let refuse = |problem: String| SinkSpecError::new("url", problem);
     let url = Url::parse(text).map_err(|error| refuse(format!("is not a URL: {error}")))?;
     if !matches!(url.scheme(), "http" | "https") {
@@ -193,12 +197,12 @@ fn parse_url(text: &str) -> Result<(Url, Uri), SinkSpecError> {
             "has the scheme {scheme}: only https and http are delivered to"
         )));
     }
-    let mut bare = url.clone();
-    // Refused for a URL without a host, and this one has one.
-    let _ = bare.set_username("").and_then(|()| bare.set_password(None));
-    let sendable = bare.as_str().parse::<Uri>();
-    let uri = sendable.map_err(|error| refuse(format!("cannot be sent: {error}")))?;
-    Ok((url, uri))
+    let unsendable = |error: http::Error| refuse(format!("cannot be sent: {error}"));
+    let host = url[Position::BeforeHost..Position::AfterPort].parse::<HeaderValue>();
+    let host = host.map_err(|error| unsendable(error.into()))?;
+    let target = url[Position::BeforePath..Position::AfterQuery].parse::<Uri>();
+    let target = target.map_err(|error| unsendable(error.into()))?;
+    Ok((url, host, target))
 }
 
 /// What the credentials of a URL come to, if it has some.

@@ -1,5 +1,6 @@
 //! Where hooks are delivered to: the adapters behind [`ankusa_actors::ports::Sink`].
 
+mod connection;
 mod connector;
 mod egress;
 mod failure;
@@ -7,6 +8,7 @@ mod headers;
 mod http;
 mod log;
 mod outbound;
+mod pool;
 
 use std::sync::Arc;
 
