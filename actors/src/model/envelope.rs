@@ -163,7 +163,9 @@ struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     fn read(term: &'a [u8], memory: &Bytes) -> Result<Self, EtfError> {
-        let mut fields = Self::default();
+        /// Room for the headers of most providers.
+        const HEADERS: usize = 12;
+        let mut fields = Self { headers: Vec::with_capacity(HEADERS), ..Self::default() };
         let mut reader = Reader::versioned(term)?;
         reader.map(|key, value| match key.as_atom() {
             Some(name) => fields.take(name, value, memory),

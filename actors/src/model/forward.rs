@@ -50,12 +50,12 @@ impl ForwardPolicy {
     }
 
     fn takes(&self, lowercase: &[u8]) -> bool {
-        let Ok(lowercase) = str::from_utf8(lowercase) else { return false };
         let listed = match self {
             Self::All => true,
-            Self::Only(names) => names.contains(lowercase),
+            Self::Only(names) => str::from_utf8(lowercase).is_ok_and(|name| names.contains(name)),
         };
-        listed && !EXCLUDED.contains(&lowercase) && !lowercase.starts_with(OWN_PREFIX)
+        let excluded = EXCLUDED.iter().any(|name| name.as_bytes() == lowercase);
+        listed && !excluded && !lowercase.starts_with(OWN_PREFIX.as_bytes())
     }
 }
 
@@ -77,7 +77,8 @@ pub fn headers(envelope: &Envelope, policy: &ForwardPolicy) -> Vec<(Bytes, Bytes
 
 /// The name in lowercase, if HTTP has such names.
 fn token(name: &Bytes) -> Option<Bytes> {
-    let legal = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
+    let usual = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
+    let legal = |byte: &u8| usual(byte) || b"!#$%&'*+.^_`|~".contains(byte);
     if name.is_empty() || !name.iter().all(legal) {
         return None;
     }

@@ -2,11 +2,16 @@
 
 use std::borrow::Cow;
 
+use smallvec::SmallVec;
+
 use super::shape::Shape;
 use super::{EtfError, MAX_DEPTH, Term, VERSION, has_duplicates};
 
 /// Items a container makes room for before it has read any: a count is only a claim.
 const FIRST_CAPACITY: usize = 16;
+
+/// The keys of a map that is read without a tree.
+type Keys<'a> = SmallVec<[Term<'a>; FIRST_CAPACITY]>;
 
 /// A cursor over one term.
 ///
@@ -50,7 +55,11 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Anything that is not a term.
+    #[inline]
     pub fn term(&mut self) -> Result<Term<'a>, EtfError> {
+        if let Some(name) = self.plain_atom() {
+            return Ok(Term::Atom(Cow::Borrowed(name)));
+        }
         let shape = self.shape()?;
         self.build(shape)
     }
@@ -104,7 +113,11 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Any other term, or none.
+    #[inline]
     pub fn optional_binary(&mut self) -> Result<Option<&'a [u8]>, EtfError> {
+        if let Some(bytes) = self.plain_binary() {
+            return Ok(Some(bytes));
+        }
         let shape = self.shape()?;
         if let Shape::Leaf(Term::Binary(bytes)) = shape {
             return Ok(Some(bytes));
@@ -219,7 +232,7 @@ impl<'a> Reader<'a> {
             return Err(self.unexpected("a map").into());
         };
         self.enter()?;
-        let mut keys = Vec::with_capacity(count.min(FIRST_CAPACITY));
+        let mut keys = Keys::new();
         for _ in 0..count {
             let key = self.term()?;
             pair(&key, self)?;
@@ -302,7 +315,7 @@ impl<'a> Reader<'a> {
                 }
             }
             Shape::Map(count) => {
-                let mut keys = Vec::with_capacity(count.min(FIRST_CAPACITY));
+                let mut keys = Keys::new();
                 self.enter()?;
                 for _ in 0..count {
                     keys.push(self.term()?);

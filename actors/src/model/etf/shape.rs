@@ -18,6 +18,26 @@ pub(super) enum Shape<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Takes a whole binary if one is next. Most of a stored value is these and short atoms, and a [`Shape`] costs more than
+    /// reading them; whatever is wrong with one is for [`Reader::shape`] to say.
+    #[inline]
+    pub(super) fn plain_binary(&mut self) -> Option<&'a [u8]> {
+        let (length, rest) = self.rest.strip_prefix(&[tag::BINARY])?.split_first_chunk()?;
+        let (bytes, rest) = rest.split_at_checked(u32::from_be_bytes(*length).try_into().ok()?)?;
+        self.rest = rest;
+        Some(bytes)
+    }
+
+    /// Likewise a short atom.
+    #[inline]
+    pub(super) fn plain_atom(&mut self) -> Option<&'a str> {
+        let (length, rest) = self.rest.strip_prefix(&[tag::SMALL_ATOM_UTF8])?.split_first()?;
+        let (name, rest) = rest.split_at_checked(usize::from(*length))?;
+        let name = std::str::from_utf8(name).ok()?;
+        self.rest = rest;
+        Some(name)
+    }
+
     pub(super) fn shape(&mut self) -> Result<Shape<'a>, EtfError> {
         loop {
             let at = self.at();
