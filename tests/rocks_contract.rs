@@ -390,7 +390,9 @@ async fn the_effective_settings_are_the_documented_ones() {
         check(&found, &family(cf), &levels);
         let [ratio, whole_keys] =
             if cf == Cf::Index { ["0.020000", "true"] } else { ["0.000000", "false"] };
+        let hint = if cf == Cf::Index { "rocksdb.CappedPrefix.1" } else { "nullptr" };
         let memtable = [
+            ("memtable_insert_with_hint_prefix_extractor", hint),
             ("memtable_prefix_bloom_size_ratio", ratio),
             ("memtable_whole_key_filtering", whole_keys),
         ];
@@ -503,6 +505,28 @@ async fn behind_many_rows_that_memory_does_not_know_all_others_are_found() {
         (0..20).map(old).map(|(key, value)| (key, Some(value))).chain(new).collect();
     let (keys, there): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
     assert_eq!(kv.multi_get(Cf::Deliveries, keys).await.unwrap(), there);
+    store.close(kv).await;
+}
+
+/// A short scan is tried in memory first. What ends that try is not the end of the range.
+#[tokio::test]
+async fn a_short_scan_goes_on_behind_many_deleted_rows_and_on_the_disk() {
+    let store = Store::with(without_cache());
+    let mut kv = store.open().await.unwrap();
+    let mut rows = thousand(0, true);
+    rows.put(Cf::Deliveries, &[0], b"first");
+    rows.put(Cf::Deliveries, &[1], b"last");
+    kv.apply(rows, Lane::Commit).await.unwrap();
+    for place in ["memory", "disk"] {
+        for direction in [Direction::Forward, Direction::Reverse] {
+            let range = vec![0]..vec![2];
+            let scan = Scan { cf: Cf::Deliveries, range, direction, max_rows: 3, ..all_hooks() };
+            let page = kv.scan(scan).await.unwrap();
+            assert_eq!((page.pairs.len(), page.more), (2, false), "{place} {direction:?}");
+        }
+        store.close(kv).await;
+        kv = store.open().await.unwrap();
+    }
     store.close(kv).await;
 }
 

@@ -15,6 +15,7 @@ use rocksdb::{
     ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, ReadTier, Snapshot, WriteBatch,
     WriteOptions,
 };
+use tokio::task::coop::consume_budget;
 
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
@@ -28,6 +29,12 @@ const INLINE_KEYS_MAX: usize = 128;
 /// After so many keys in a row that memory does not know, none of the others is looked for there: rows that have lain
 /// long lie side by side, and each look in vain costs as much as the read that follows.
 const UNKNOWN_KEYS_MAX: usize = 4;
+
+/// Rows of a scan that is tried in memory where it is asked for, as those of a claim are.
+const INLINE_ROWS_MAX: usize = 256;
+
+/// Deleted rows and old versions in a row that such a scan steps over before it is left to the blocking pool.
+const INLINE_SKIPPED_MAX: u64 = 256;
 
 /// A row's head in a write batch: its tag, its family, two lengths.
 const ROW_HEAD_BYTES: usize = 16;
@@ -136,6 +143,11 @@ impl Kv for RocksKv {
     }
 
     async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
+        if let Some(page) = self.database.scan_in_memory(&scan) {
+            // Whoever reads page after page lets others run.
+            consume_budget().await;
+            return Ok(page);
+        }
         self.off_the_runtime("scan", move |database| database.scan(scan, ReadOptions::default()))
             .await
     }
@@ -303,6 +315,19 @@ impl Database {
             found.map(|found| found.map(|row| row.to_vec()))
         };
         Ok(keys.iter().map(look).collect())
+    }
+
+    /// A short page of small rows, if it takes neither the disk nor long.
+    fn scan_in_memory(&self, scan: &Scan) -> Option<Page> {
+        if scan.max_rows > INLINE_ROWS_MAX || !matches!(scan.cf, Cf::Index | Cf::Deliveries) {
+            return None;
+        }
+        let mut reading = reading_memory();
+        reading.set_max_skippable_internal_keys(INLINE_SKIPPED_MAX);
+        // The last to look at a file that was compacted would delete it.
+        reading.set_background_purge_on_iterator_cleanup(true);
+        // Is there more to an error, the scan in full meets it again.
+        self.scan(scan.clone(), reading).ok()
     }
 
     fn scan(&self, scan: Scan, mut reading: ReadOptions) -> Result<Page, KvError> {

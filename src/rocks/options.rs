@@ -171,7 +171,7 @@ impl RocksOptions {
     }
 
     fn family(&self, cf: Cf, cache: &Cache) -> Options {
-        let mut options = Options::default();
+        let mut options = if cf == Cf::Index { hinted_by_tag() } else { Options::default() };
         options.set_write_buffer_size(self.write_buffers.of(cf));
         options.set_compaction_style(match self.compaction {
             Compaction::Level => DBCompactionStyle::Level,
@@ -233,6 +233,14 @@ impl RocksOptions {
         }
         tables
     }
+}
+
+/// Keys of several kinds come in turns, and most kinds in key order: the memtable looks for the place of each beside the last
+/// one with its tag, not from the top.
+fn hinted_by_tag() -> Options {
+    // The crate has no setter for it. That RocksDB takes it is held by the test against the options file.
+    let hinted = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1";
+    Options::default().get_options_from_string(hinted).unwrap_or_default()
 }
 
 /// Bodies are written once, read once or twice and deleted: compaction should move their keys, not them.

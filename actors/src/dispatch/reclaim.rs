@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::outcomes::BATCH;
 use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
@@ -19,7 +20,7 @@ const CHUNK: usize = 512;
 /// Seqs no further apart than this are looked at in one scan.
 const MAX_GAP: u64 = 16;
 
-/// Rows read at a time.
+/// Markers of one hook that are read.
 const CHUNK_ROWS: usize = 1_024;
 
 /// Markers that stand in the store, by hook.
@@ -122,7 +123,7 @@ async fn rows_of(
     for (first, last) in runs(seqs) {
         let mut range = DeliveryKey::between(first, last.plus(1));
         loop {
-            let page = store.scan(scan(Cf::Deliveries, range.clone(), CHUNK_ROWS)).await?;
+            let page = store.scan(scan(Cf::Deliveries, range.clone(), BATCH)).await?;
             rows.extend(page.pairs.iter().filter_map(|(key, _)| DeliveryKey::decode(key)));
             match page.pairs.last() {
                 Some((last, _)) if page.more => range.start = after(last),
