@@ -163,7 +163,7 @@ impl WriterState {
         let store = &self.args.store;
         let marker = store.get(Cf::Default, META_NEXT_SEQ)?;
         let marker = marker.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq);
-        let last = last_hook(store).await?.map_or(Seq::FIRST, |seq| seq.plus(1));
+        let last = last_hook(store, marker).await?.map_or(Seq::FIRST, |seq| seq.plus(1));
         // A group that was never applied has used up its seqs too, whichever Writer gave them out: the mark is past them,
         // and what is at or below the mark is taken for synced.
         let unused = self.args.mark.get().plus(1);
@@ -358,12 +358,12 @@ impl WriterState {
     }
 }
 
-/// The highest seq of the hooks family.
-async fn last_hook(store: &StoreHandle) -> Result<Option<Seq>, KvError> {
+/// The highest seq of the hooks family, if it is `from` or above. Below, every hook delivered lately would be stepped over.
+async fn last_hook(store: &StoreHandle, from: Seq) -> Result<Option<Seq>, KvError> {
     let page = store
         .scan(Scan {
             cf: Cf::Hooks,
-            range: HookKey::all(),
+            range: HookKey(from).encode().to_vec()..HookKey::all().end,
             direction: Direction::Reverse,
             max_rows: 2,
             max_bytes: usize::MAX,
