@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::dispatch::{Dispatch, DispatchArgs};
+use crate::edge::Routing;
 use crate::edge::quarantine::{Quarantine, QuarantineArgs};
 use crate::edge::rate_limiter::{RateLimiter, RateLimiterArgs};
 use crate::node::{Handles, NodeSettings, Ports};
@@ -306,6 +307,7 @@ impl Tree {
             mark: self.handles.mark.clone(),
             joined: self.handles.joined.clone(),
             sources: self.handles.sources.table().clone(),
+            url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,
             handle: self.handles.dispatch.clone(),
         };

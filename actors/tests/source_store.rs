@@ -349,6 +349,26 @@ async fn a_source_that_is_mended_mends_what_waits_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backlog_that_rests_is_delivered_as_soon_as_its_source_is_mended() {
+    let mut world = World::new();
+    world.bench.sources = Arc::default();
+    world.bench.settings.dispatch.max_inflight = 5;
+    let node = world.bench.start().await;
+    create(&node, "a", "broken").await.unwrap();
+    world.sink("broken").slow(std::time::Duration::from_secs(2));
+    world.sink("broken").answer_otherwise(Outcome::Retry("no".to_owned()));
+    for _ in 0..100 {
+        world.accept(&node, "acme.a").await;
+    }
+    secs(10).await;
+    assert_eq!(node.handles().dispatch.snapshot().breakers_open, 1);
+    assert_eq!(replace(&node, "a", "whole", None).await, Ok(2));
+    secs(2).await;
+    // But for those that were parked.
+    assert!(world.sink("whole").deliveries().len() >= 80);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() {
     let world = World::new();
     let node = world.bench.start().await;

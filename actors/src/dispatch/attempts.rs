@@ -151,6 +151,15 @@ impl Attempts {
         Some(self.shared.wall_ms(until))
     }
 
+    /// Until when all of these are, if they are.
+    pub(super) fn all_parked_until<'a>(
+        &self,
+        mut targets: impl Iterator<Item = &'a Target>,
+    ) -> Option<u64> {
+        let first = self.parked_until(targets.next()?)?;
+        targets.try_fold(first, |until_ms, target| Some(until_ms.min(self.parked_until(target)?)))
+    }
+
     /// Takes a job on, with the weight of its tenant.
     pub(super) fn push(&self, job: Job, weight: u32) {
         let (key, tenant) = (job.target.key, job.claimed.tenant);

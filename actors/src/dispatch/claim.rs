@@ -1,6 +1,6 @@
 //! Claims rows that are due: which, how many, and from whom ("Claiming").
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -11,10 +11,12 @@ use super::canary;
 use super::due::{Due, Share, TenantScan, Until};
 use super::floors::Floors;
 use super::held::{Amount, Held};
+use super::left::Left;
 use super::load::{Claimable, Claiming, load};
-use super::markers::{Markers, Seen, first_due};
+use super::markers::{Markers, Seen, first_due, tenants_of};
 use super::outcomes::{DeadLetter, Rules, Settled};
 use super::page::{Page, Weighted, window};
+use super::resting::{Rest, Resting};
 use super::targets::Targets;
 use super::weights::Weights;
 use super::writing::Writing;
@@ -67,43 +69,6 @@ pub(super) struct ClaimReport {
     pub(super) next_ms: Option<u64>,
 }
 
-/// Rows that are due and were not claimed, by what has to finish before they can be.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Left {
-    #[default]
-    Nothing,
-    /// Anything: there was no room for them.
-    ForWantOfRoom,
-    /// Rows of these tenants, who hold all they may. That others finish something is nothing to them, or next to nothing.
-    OfTenants(BTreeSet<TenantOrd>),
-}
-
-impl Left {
-    fn behind(scans: &[TenantScan], held: &Held, has_room: bool) -> Self {
-        let mut tenants = BTreeSet::new();
-        for scan in scans.iter().filter(|scan| scan.has_more()) {
-            if !has_room || held.of_tenant(scan.tenant).rows == 0 {
-                return Self::ForWantOfRoom;
-            }
-            tenants.insert(scan.tenant);
-        }
-        if tenants.is_empty() { Self::Nothing } else { Self::OfTenants(tenants) }
-    }
-
-    pub(super) fn is_something(&self) -> bool {
-        *self != Self::Nothing
-    }
-
-    /// Whether some of it may be claimed once a row of this tenant is finished.
-    pub(super) fn waits_for(&self, tenant: TenantOrd) -> bool {
-        match self {
-            Self::Nothing => false,
-            Self::ForWantOfRoom => true,
-            Self::OfTenants(tenants) => tenants.contains(&tenant),
-        }
-    }
-}
-
 /// A page, as it was split.
 struct Taken {
     scans: Vec<TenantScan>,
@@ -120,16 +85,24 @@ pub(super) struct Claims {
     /// The latest of the Writer's stamps seen, in Unix milliseconds.
     stamp_ms: u64,
     weights: Weights,
+    /// Where tenants go on that had more at the last claim: they do not wait for the walk past another's markers.
+    backlogs: Vec<ActiveKey>,
+    resting: Resting,
+    /// [`super::DispatchArgs::url_tenants`].
+    url_tenants: bool,
 }
 
 impl Claims {
-    pub(super) fn new(config: &DispatchConfig) -> Self {
+    pub(super) fn new(config: &DispatchConfig, url_tenants: bool) -> Self {
         Self {
             weights: Weights::new(&config.tenants),
             markers: Markers::default(),
             floors: Floors::default(),
             floors_since: Instant::now(),
             stamp_ms: 0,
+            backlogs: Vec::new(),
+            resting: Resting::default(),
+            url_tenants,
         }
     }
 
@@ -162,6 +135,7 @@ impl Claims {
         }
         self.markers.verify(writing).await?;
         self.weights.learn(writing.store())?;
+        self.end_rests(context.now_ms);
         let second = context.now_ms / 1_000;
         let seen = self.markers.read(writing.store(), second).await?;
         let Taken { scans, unserved, is_full } = self.take(context, writing, held, &seen).await?;
@@ -174,9 +148,11 @@ impl Claims {
             None => Left::behind(&scans, held, !is_full),
         };
         report.is_full = is_full;
-        report.oldest_due_ms = scans.iter().filter_map(TenantScan::left_ms).min();
+        let resting = self.resting.all().map(|rest| rest.oldest_ms);
+        report.oldest_due_ms = scans.iter().filter_map(TenantScan::left_ms).chain(resting).min();
 
         self.floors.raise(&scans, context.now_ms);
+        self.note_backlogs(context, &scans, &claimed);
         self.markers.walk_on(&seen, unserved);
         let found_more = self.remove_markers(writing, &seen, &scans, second).await?;
         let idle_ms = if self.markers.is_walking() || found_more {
@@ -190,8 +166,42 @@ impl Claims {
         let this_second = scans.iter().filter_map(|scan| scan.next_ms);
         let left_ms = report.left.is_something().then(|| context.now_ms.saturating_add(LEFT_MS));
         let dues = this_second.chain(claimed.parked_until_ms).chain(left_ms);
+        let dues = dues.chain(self.resting.all().map(|rest| rest.until_ms));
         report.next_ms = Some(dues.fold(idle_ms, u64::min));
         Ok(())
+    }
+
+    /// Ends the rests that are over by then.
+    pub(super) fn end_rests(&mut self, now_ms: u64) {
+        for first in self.resting.end(now_ms) {
+            self.floors.forget(first.tenant);
+            self.backlogs.push(first);
+        }
+    }
+
+    /// Remembers who has more, and lets the backlog rest of those whose sinks are all left alone.
+    fn note_backlogs(
+        &mut self,
+        context: &ClaimContext<'_>,
+        scans: &[TenantScan],
+        claimed: &Claimable,
+    ) {
+        self.backlogs.clear();
+        for scan in scans.iter().filter(|scan| scan.has_more()) {
+            let Some(oldest_ms) = scan.left_ms() else { continue };
+            let until_ms = claimed.parked.get(&scan.tenant).and_then(|(hook, target)| {
+                let targets =
+                    context.targets.of_tenant(hook.tenant(), &target.source, self.url_tenants);
+                context.attempts.all_parked_until(targets)
+            });
+            if let Some(until_ms) = until_ms {
+                let last_second = context.now_ms / 1_000;
+                self.resting.add(scan.tenant, Rest { oldest_ms, last_second, until_ms });
+                self.floors.forget(scan.tenant);
+            } else {
+                self.backlogs.push(ActiveKey::at(oldest_ms, scan.tenant));
+            }
+        }
     }
 
     /// Splits a page among the tenants with work.
@@ -203,7 +213,8 @@ impl Claims {
         seen: &Seen,
     ) -> Result<Taken, KvError> {
         let until = Until { now_ms: context.now_ms, mark: context.mark };
-        let scans = seen.tenants().into_iter().map(|(tenant, second)| {
+        let markers = seen.all().chain(&self.backlogs).filter(|marker| !self.resting.holds(marker));
+        let scans = tenants_of(markers).into_iter().map(|(tenant, second)| {
             let scan = self.floors.scan(tenant, second, context.now_ms);
             Weighted { tenant: scan, weight: self.weights.of(tenant) }
         });
@@ -247,7 +258,7 @@ impl Claims {
         let mut found_more = false;
         let scans: BTreeMap<_, _> = scans.iter().map(|scan| (scan.tenant, scan)).collect();
         let mut empty: Vec<ActiveKey> = Vec::new();
-        for marker in &seen.markers {
+        for marker in seen.markers.iter().filter(|marker| !self.resting.holds(marker)) {
             let Some(scan) = scans.get(&marker.tenant) else { continue };
             if marker.second >= second || !scan.emptied(marker.second) {
                 continue;
@@ -335,33 +346,4 @@ async fn claim_rows(
     }
     report.settled.append(&mut claimable.settled);
     Ok(claimable)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::model::ops::Claimed;
-
-    #[test]
-    fn what_is_left_to_tenants_that_hold_all_they_may_waits_for_theirs_and_what_found_no_room_for_any()
-     {
-        let (acme, blue) = (TenantOrd(1), TenantOrd(2));
-        let left = |tenant| {
-            let mut scan = TenantScan::new(tenant, 0, 0);
-            scan.pass_over();
-            scan
-        };
-        let mut held = Held::default();
-        let claimed = Claimed { tenant: acme, seq: Seq(7), sink: 0, size: 1 };
-        held.insert(&claimed);
-        let of_acme = Left::behind(&[left(acme), TenantScan::new(blue, 0, 0)], &held, true);
-        assert_eq!(of_acme, Left::OfTenants(BTreeSet::from([acme])));
-        assert_eq!((of_acme.waits_for(acme), of_acme.waits_for(blue)), (true, false));
-        // It holds nothing that could finish.
-        assert_eq!(Left::behind(&[left(acme), left(blue)], &held, true), Left::ForWantOfRoom);
-        assert_eq!(Left::behind(&[left(acme)], &held, false), Left::ForWantOfRoom);
-        assert!(Left::ForWantOfRoom.waits_for(blue));
-        let nothing = Left::behind(&[TenantScan::new(acme, 0, 0)], &held, false);
-        assert_eq!((nothing.is_something(), nothing.waits_for(acme)), (false, false));
-    }
 }

@@ -64,6 +64,11 @@ impl Floors {
         }
     }
 
+    /// The next look at a tenant begins at its marker.
+    pub(super) fn forget(&mut self, tenant: TenantOrd) {
+        self.0.remove(&tenant);
+    }
+
     /// A row of a tenant was written or found that is due then.
     pub(super) fn lower(&mut self, tenant: TenantOrd, due_ms: u64) {
         if let Some(floor) = self.0.get_mut(&tenant) {

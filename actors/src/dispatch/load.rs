@@ -10,11 +10,11 @@ use super::canary;
 use super::due::Due;
 use super::lane_reads::lane_of_head;
 use super::outcomes::{BREAKER_OPEN, Change, DeadLetter, Rules, Settled, cut};
-use super::targets::{Targets, Unbound};
+use super::targets::{Target, Targets, Unbound};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
 use crate::model::envelope::{Envelope, EnvelopeError};
-use crate::model::ids::Seq;
+use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, ClearedKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops};
 use crate::ports::KvError;
@@ -98,6 +98,8 @@ pub(super) struct Claimable {
     pub(super) settled: Vec<Settled>,
     /// When rows are due again that were written back at once.
     pub(super) parked_until_ms: Vec<u64>,
+    /// Of each tenant one hook that met an open breaker, and where.
+    pub(super) parked: BTreeMap<TenantOrd, (Arc<Envelope>, Arc<Target>)>,
     /// Markers of rows whose hook is missing.
     pub(super) cleared: Vec<ClearedKey>,
     /// The last of the Writer's stamps among them, in Unix milliseconds.
@@ -228,7 +230,8 @@ impl Claiming<'_> {
     }
 
     fn park(&self, job: Job, until_ms: u64, ops: &mut Ops, into: &mut Claimable) {
-        let Job { claimed, lane, row, .. } = job;
+        let Job { claimed, lane, row, envelope, target, ticket: _ } = job;
+        into.parked.insert(claimed.tenant, (envelope, target));
         let change = self.rules.park(row, lane.is_some(), until_ms, BREAKER_OPEN);
         let settled = Settled { claimed, lane, change };
         settled.write(ops);

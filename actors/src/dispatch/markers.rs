@@ -32,22 +32,29 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Each tenant once, with the oldest second seen of it: oldest first, newcomers last.
-    pub(super) fn tenants(&self) -> Vec<(TenantOrd, u64)> {
-        let mut order = Vec::new();
-        let mut seconds = BTreeMap::<TenantOrd, u64>::new();
-        for marker in self.markers.iter().chain(&self.newest) {
-            match seconds.get_mut(&marker.tenant) {
-                Some(second) => *second = (*second).min(marker.second),
-                None => {
-                    seconds.insert(marker.tenant, marker.second);
-                    order.push(marker.tenant);
-                }
+    /// Oldest first, newcomers last.
+    pub(super) fn all(&self) -> impl Iterator<Item = &ActiveKey> {
+        self.markers.iter().chain(&self.newest)
+    }
+}
+
+/// Each tenant once, in the order they come in, with the oldest second seen of it.
+pub(super) fn tenants_of<'a>(
+    markers: impl Iterator<Item = &'a ActiveKey>,
+) -> Vec<(TenantOrd, u64)> {
+    let mut order = Vec::new();
+    let mut seconds = BTreeMap::<TenantOrd, u64>::new();
+    for marker in markers {
+        match seconds.get_mut(&marker.tenant) {
+            Some(second) => *second = (*second).min(marker.second),
+            None => {
+                seconds.insert(marker.tenant, marker.second);
+                order.push(marker.tenant);
             }
         }
-        let second = |tenant| seconds.get(&tenant).copied().unwrap_or_default();
-        order.into_iter().map(|tenant| (tenant, second(tenant))).collect()
     }
+    let second = |tenant| seconds.get(&tenant).copied().unwrap_or_default();
+    order.into_iter().map(|tenant| (tenant, second(tenant))).collect()
 }
 
 /// How far below what is known the markers are read: a replay can date a row a moment before it shows up.
@@ -201,7 +208,7 @@ mod tests {
             is_first: true,
         };
         let tenant = |tenant| TenantOrd(tenant);
-        assert_eq!(seen.tenants(), [(tenant(2), 1), (tenant(1), 2), (tenant(3), 7)]);
+        assert_eq!(tenants_of(seen.all()), [(tenant(2), 1), (tenant(1), 2), (tenant(3), 7)]);
     }
 
     #[test]

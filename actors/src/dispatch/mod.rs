@@ -21,6 +21,7 @@ mod handle;
 mod held;
 mod lane_reads;
 mod lanes;
+mod left;
 mod load;
 mod markers;
 mod outcomes;
@@ -32,6 +33,7 @@ mod queues;
 mod reclaim;
 mod recover;
 mod replay;
+mod resting;
 mod state;
 mod targets;
 mod weights;
@@ -95,6 +97,8 @@ pub struct DispatchArgs {
     pub joined: JoinedLanes,
     /// Delivered by what they are now, whatever they were when a hook came.
     pub sources: SourceTable,
+    /// Whether URLs name tenants: any of them can then have hooks of a shared source.
+    pub url_tenants: bool,
     /// How rows are written.
     pub version: ValueVersion,
     pub handle: DispatchHandle,

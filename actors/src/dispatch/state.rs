@@ -19,10 +19,11 @@ use tracing::{info, warn};
 use super::attempts::{Attempts, AttemptsArgs};
 use super::breaker::BreakerPolicy;
 use super::canary;
-use super::claim::{ClaimContext, ClaimReport, Claims, Left};
+use super::claim::{ClaimContext, ClaimReport, Claims};
 use super::flush::Outcomes;
 use super::held::Held;
 use super::lanes::{Handover, Lanes};
+use super::left::Left;
 use super::load::Claiming;
 use super::outcomes::{Change, DeadLetter, Rules, Settled};
 use super::queues::{Limits, Queues};
@@ -119,7 +120,7 @@ impl DispatchState {
             events: Arc::clone(&args.events),
             owner: myself.clone(),
         });
-        let claims = Claims::new(config);
+        let claims = Claims::new(config, args.url_tenants);
         let retry = RetryPolicy::from(config.retry);
         let attempt_timeout_ms = config.attempt_timeout_ms;
         Self {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::model::ids::DEFAULT_TENANT;
 use crate::ports::Sink;
 use crate::sources::{Found, Source, SourceSet};
 
@@ -16,9 +17,12 @@ pub(super) struct Target {
 }
 
 /// Every sink there is.
+#[derive(Default)]
 pub(super) struct Targets {
     set: Arc<SourceSet>,
     by_source: BTreeMap<String, Vec<Arc<Target>>>,
+    /// Those that are switched on, by the tenant of their source.
+    by_tenant: BTreeMap<String, Vec<Arc<Target>>>,
     next_key: usize,
 }
 
@@ -33,7 +37,7 @@ pub(super) enum Unbound {
 
 impl Targets {
     pub(super) fn new(set: Arc<SourceSet>) -> Self {
-        let mut targets = Self { set: Arc::default(), by_source: BTreeMap::new(), next_key: 0 };
+        let mut targets = Self::default();
         targets.follow(set);
         targets
     }
@@ -46,12 +50,15 @@ impl Targets {
             return false;
         }
         let mut before = std::mem::take(&mut self.by_source);
+        self.by_tenant.clear();
         for source in set.sources.iter() {
             let kept = before.remove(&source.id).filter(|targets| {
                 targets.iter().all(|target| Arc::ptr_eq(&target.source, source))
                     && targets.len() == source.sinks.len()
             });
             let targets = kept.unwrap_or_else(|| self.targets_of(source));
+            let on = targets.iter().filter(|target| !target.is_off && !source.switches.is_off);
+            self.by_tenant.entry(source.tenant.clone()).or_default().extend(on.cloned());
             self.by_source.insert(source.id.clone(), targets);
         }
         self.set = set;
@@ -70,6 +77,19 @@ impl Targets {
             })
         };
         source.sinks.iter().enumerate().map(target).collect()
+    }
+
+    /// Where else hooks can go of a tenant that has one of `source`: to the sinks of its own sources, of those that have
+    /// the owner of this one, and with `url_tenants` of the shared ones. Some may come twice.
+    pub(super) fn of_tenant<'a>(
+        &'a self,
+        tenant: &'a str,
+        source: &'a Source,
+        url_tenants: bool,
+    ) -> impl Iterator<Item = &'a Target> {
+        let owners =
+            [tenant, &source.tenant].into_iter().chain(url_tenants.then_some(DEFAULT_TENANT));
+        owners.filter_map(|owner| self.by_tenant.get(owner)).flatten().map(Arc::as_ref)
     }
 
     /// The keys of all of them.

@@ -2,6 +2,7 @@
 //! virtual time. Behind every scenario the whole store is held against the invariants.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::disallowed_methods)]
 
+mod backlogs;
 mod breakers;
 mod chaos;
 mod claims;

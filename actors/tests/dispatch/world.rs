@@ -156,6 +156,7 @@ pub(crate) struct World {
     pub(crate) events: Arc<JournalEvents>,
     pub(crate) dispatch: DispatchConfig,
     pub(crate) roles: Roles,
+    pub(crate) routing: Routing,
     pub(crate) sources: Arc<Sources>,
     pub(crate) probes: Vec<Arc<Probe>>,
     alive: Arc<AtomicBool>,
@@ -184,6 +185,7 @@ impl World {
             events: Arc::default(),
             dispatch: DispatchConfig::default(),
             roles: Roles { edge: true, dispatch: true, storage: false },
+            routing: Routing::Path,
             sources: Arc::new(sources),
             probes,
             alive: Arc::new(AtomicBool::new(true)),
@@ -214,6 +216,15 @@ impl World {
         self.sources = Arc::new(self.sources.iter().map(ordered).collect());
     }
 
+    /// Says whose the sources are, in their order.
+    pub(crate) fn owners(&mut self, tenants: &[&str]) {
+        let owned = |(source, tenant): (&Arc<Source>, &&str)| Source {
+            tenant: (*tenant).to_owned(),
+            ..of_sinks(source.id.clone(), source.sinks.clone())
+        };
+        self.sources = Arc::new(self.sources.iter().zip(tenants).map(owned).collect());
+    }
+
     /// The process dies; the machine does not.
     pub(crate) fn kill(&self) {
         self.alive.store(false, Ordering::Relaxed);
@@ -241,7 +252,7 @@ impl World {
             roles: self.roles,
             value_version: ValueVersion::V0,
             ingest: IngestConfig {
-                routing: Routing::Path,
+                routing: self.routing,
                 prefix: String::new(),
                 max_body_bytes: 1 << 20,
                 trusted_proxies: Arc::default(),

@@ -29,6 +29,11 @@ impl DispatchState {
         let chunk = purging.step(step).await?;
         // There may be room now for what was left, or a lane to hand on.
         self.look |= self.left.is_something() || self.lanes.has_more();
+        if chunk.next.is_none() {
+            // A backlog that is gone is not to be told as the oldest that is due.
+            self.claims.end_rests(u64::MAX);
+            self.look |= self.oldest_due_at_ms.is_some();
+        }
         for state in Purgeable::ALL {
             let rows = chunk.purged.of(state);
             if rows > 0 {

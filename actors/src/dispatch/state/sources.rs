@@ -14,6 +14,8 @@ impl DispatchState {
         if !self.targets.follow(self.args.sources.now()) {
             return;
         }
+        // Any tenant may have a sink now that is not left alone.
+        self.claims.end_rests(u64::MAX);
         let waiting = self.attempts.take_all_but(&self.targets.keys());
         let claiming = Claiming {
             targets: &self.targets,
