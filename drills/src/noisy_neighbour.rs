@@ -1,7 +1,7 @@
 //! Tenants flood the node for sinks that hang; another goes on as before.
 //!
-//! A hook of the quiet tenant is sent every few milliseconds and timed from its request to its arrival at the sink: alone,
-//! then beside a backlog of one loud tenant, then of several, then beside backlogs that grow. The last shares its fsyncs
+//! A hook of the quiet tenant is sent every few milliseconds and timed from its request to its arrival at the sink: alone
+//! and beside a backlog of one loud tenant, then of several, then beside backlogs that grow. The last shares its fsyncs
 //! too. A node that lets the loud ones have every place keeps the quiet one waiting for an attempt timeout at a time. How
 //! much slower it got is reported; what is held against it is far above what a busy machine does by itself, and far below
 //! that.
@@ -18,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -26,13 +27,17 @@ use tokio::time::{sleep, sleep_until};
 use crate::drill::{CannotInject, DrillOptions, OrCannot, Report};
 use crate::http::Connection;
 use crate::load::{PATIENCE, PREFIX, SECRET, sign};
-use crate::node::NodeSetup;
+use crate::node::{Node, NodeSetup};
 use crate::scratch::Scratch;
 use crate::stage::on_a_runtime;
 use crate::timings::millis;
 
 /// How long each part is, unless asked otherwise.
 const MEASURED: Duration = Duration::from_millis(1_500);
+
+/// A node without a backlog and the one with it are timed in turns of this length: the slowest fsyncs of one minute are
+/// not those of the next.
+const SLICE: Duration = Duration::from_millis(100);
 
 /// Between two hooks of the quiet tenant.
 const EVERY: Duration = Duration::from_millis(10);
@@ -128,22 +133,18 @@ struct Turn {
 
 impl Turn {
     async fn take(measured: Duration, backlog: u64) -> Result<Self, CannotInject> {
-        let scratch = Scratch::on_disk()?;
-        let data_dir = scratch.subdirectory("data")?;
         let (quick, hanging) = (Sink::start(true).await?, Sink::start(false).await?);
-        let mut sources =
-            json!({"quiet": source("quiet", &quick), "loud": source("loud", &hanging)});
-        for loud in CROWD {
-            sources[loud] = source(loud, &hanging);
-        }
-        let setup = NodeSetup::new(scratch.path(), &data_dir, &quick.url())?
-            .with_config(&json!({"sources": sources}))?;
-        let node = setup.start().await.or_cannot("start the node")?;
-        let port = setup.http_port();
-        let alone = quick.time(port, measured).await?;
+        let node = Timed::start(&quick, &hanging).await?;
+        let port = node.port;
         let mut accepted = flood(port, "loud", backlog).await?;
         sleep(SETTLES + Duration::from_secs(backlog / COMPACTED_A_SECOND)).await;
-        let at_rest = quick.time(port, measured).await?;
+        let control = Timed::start(&quick, &hanging).await?;
+        let (mut alone, mut at_rest) = (Times::new(), Times::new());
+        for _ in 0..measured.as_millis().div_ceil(SLICE.as_millis()) {
+            alone.extend(control.slice(&node, &quick).await?);
+            at_rest.extend(node.slice(&control, &quick).await?);
+        }
+        drop(control);
         for loud in CROWD {
             accepted += flood(port, loud, BACKLOG_EACH).await?;
         }
@@ -165,6 +166,35 @@ impl Turn {
         self.growing.extend(other.growing);
         self.accepted += other.accepted;
         self.loud_attempts += other.loud_attempts;
+    }
+}
+
+/// A node with every source of the drill.
+struct Timed {
+    node: Node,
+    port: u16,
+    _scratch: Scratch,
+}
+
+impl Timed {
+    async fn start(quick: &Sink, hanging: &Sink) -> Result<Self, CannotInject> {
+        let scratch = Scratch::on_disk()?;
+        let mut sources = json!({"quiet": source("quiet", quick), "loud": source("loud", hanging)});
+        for loud in CROWD {
+            sources[loud] = source(loud, hanging);
+        }
+        let setup = NodeSetup::new(scratch.path(), &scratch.subdirectory("data")?, &quick.url())?
+            .with_config(&json!({"sources": sources}))?;
+        let node = setup.start().await.or_cannot("start the node")?;
+        Ok(Self { node, port: setup.http_port(), _scratch: scratch })
+    }
+
+    /// Times the quiet tenant while the other node is stopped: what a backlog takes of the machine would slow both.
+    async fn slice(&self, other: &Self, quick: &Sink) -> Result<Times, CannotInject> {
+        other.node.signal(Signal::STOP)?;
+        self.node.signal(Signal::CONT)?;
+        sleep(EVERY).await;
+        quick.time(self.port, SLICE).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Processes of the bench: this very program under another command, its CPU time, and its end.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
@@ -59,6 +59,15 @@ impl Process {
             return Err(CannotInject(format!("cannot hear from {}: it has ended", self.what)));
         }
         Ok(line.trim().to_owned())
+    }
+
+    /// Lets it go on where it waits for a line.
+    ///
+    /// # Errors
+    /// When it has ended.
+    pub(super) fn go_on(&mut self) -> Result<(), CannotInject> {
+        let told = self.child.stdin.as_mut().map_or(Ok(()), |stdin| writeln!(stdin));
+        told.or_cannot(format_args!("tell {} to go on", self.what))
     }
 
     /// Whether it still runs.

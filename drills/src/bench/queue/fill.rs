@@ -14,7 +14,7 @@ use ankusa_actors::store::StoreHandle;
 use ankusa_node::host::HostClock;
 use bytes::Bytes;
 
-use super::node::{HANGING, MODULE, QUICK, Tree, envelope};
+use super::node::{HANGING, MODULE, OLD_TENANT, QUICK, Tree, envelope};
 use crate::bench::requests::body;
 use crate::drill::{CannotInject, OrCannot};
 
@@ -151,7 +151,7 @@ impl Filling {
             Past::Pending => HANGING,
             Past::Empty | Past::Dead | Past::Passed | Past::Tenants => QUICK,
         };
-        let envelope = envelope(seq.0, at_ms, source, "idle-1", self.body.clone());
+        let envelope = envelope(seq.0, at_ms, source, OLD_TENANT, self.body.clone());
         let hook_id = envelope.id.to_string();
         let value = Bytes::from(envelope.encode(VERSION));
         let size = stored_size(&value);

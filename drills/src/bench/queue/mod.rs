@@ -21,7 +21,7 @@ use super::{BenchOptions, BenchReport, machine, median};
 use crate::drill::{CannotInject, OrCannot};
 use fill::Past;
 use part::{Acks, Figures, Part};
-use report::{Cost, Measured, Times};
+use report::{Cost, Measured, Scans, Times};
 
 /// What a queue is called large from on.
 const ROWS: u64 = 10_000_000;
@@ -29,14 +29,14 @@ const ROWS: u64 = 10_000_000;
 /// Turns of an empty store and one with a past.
 const ROUNDS: usize = 3;
 
-/// Hooks of one load that is delivered.
-const HOOKS: u64 = 200_000;
-
-/// Hooks of one load that stays: so many that compaction has begun in an empty store too, which costs a third of an ack.
-const HOOKS_THAT_STAY: u64 = 600_000;
+/// Hooks of one load: so many that compaction has begun in an empty store too, which costs a third of an ack.
+const HOOKS: u64 = 600_000;
 
 /// Hooks sent one after the other, to time the scans of each.
-const SINGLE_HOOKS: u64 = 300;
+const SINGLE_HOOKS: u64 = 100;
+
+/// Starts a round whose first scans are timed: each has a handful, of microseconds.
+const STARTS: usize = 7;
 
 /// Pages of dead letters read.
 const PAGES: u64 = 21;
@@ -47,6 +47,9 @@ const INTERLEAVED: u64 = 1_000;
 /// A tenant that is idle for so many rows of the other stores.
 const ROWS_AN_IDLE_TENANT: u64 = 1_000;
 
+/// Where the parts say what went wrong.
+const LOG: &str = "part.log";
+
 /// Runs it.
 ///
 /// # Errors
@@ -54,7 +57,7 @@ const ROWS_AN_IDLE_TENANT: u64 = 1_000;
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let mut bench = Bench::new(options)?;
     bench.tell(format!(
-        "{} rows; loads of {HOOKS_THAT_STAY} hooks that stay and {HOOKS} that are delivered; medians of {} rounds",
+        "{} rows; loads of {HOOKS} hooks; medians of {} rounds",
         bench.rows, bench.rounds
     ));
     bench.interleaved()?;
@@ -118,15 +121,27 @@ impl Bench {
     }
 
     fn run(&self, store: &Path, part: &Part) -> Result<Figures, CannotInject> {
-        part.run(store, &self.directory.join("part.log"))
+        part.run(store, &self.directory.join(LOG))
     }
 
-    /// Over an empty store, gone afterwards.
-    fn empty(&self, part: &Part) -> Result<Figures, CannotInject> {
-        let store = self.directory.join("fresh");
-        let figures = self.run(&store, part);
-        let _ = std::fs::remove_dir_all(&store);
-        figures
+    /// Adds a round: a load over an empty store, and one over `store`.
+    fn round(
+        &self,
+        without: Acks,
+        store: &Path,
+        with: Acks,
+        times: &mut Times,
+    ) -> Result<(), CannotInject> {
+        let empty = self.scratch()?;
+        let loads = [(empty.path(), without), (store, with)];
+        let [without, with] = part::in_turns(loads, &self.directory.join(LOG))?;
+        times.without.push(Self::cost(without)?);
+        times.with.push(Self::cost(with)?);
+        Ok(())
+    }
+
+    fn scratch(&self) -> Result<tempfile::TempDir, CannotInject> {
+        tempfile::tempdir_in(&self.directory).or_cannot("make a directory for a store")
     }
 
     fn cost(figures: Figures) -> Result<Cost, CannotInject> {
@@ -141,11 +156,10 @@ impl Bench {
     }
 
     fn interleaved(&mut self) -> Result<(), CannotInject> {
-        let load = |tenants| Part::Acks(Acks { hooks: HOOKS_THAT_STAY, tenants, delivered: false });
+        let load = |tenants| Acks { hooks: HOOKS, tenants, delivered: false };
         let mut times = Times::default();
         for _ in 0..self.rounds {
-            times.without.push(Self::cost(self.empty(&load(1))?)?);
-            times.with.push(Self::cost(self.empty(&load(INTERLEAVED))?)?);
+            self.round(load(1), self.scratch()?.path(), load(INTERLEAVED), &mut times)?;
         }
         self.tell(format!("acks, {INTERLEAVED} tenants against one: {times}"));
         self.measured.interleaved = times;
@@ -176,13 +190,12 @@ impl Bench {
     }
 
     fn costs(&mut self, past: Past, store: &Path) -> Result<(), CannotInject> {
-        for delivered in [false, true] {
-            let hooks = if delivered { HOOKS } else { HOOKS_THAT_STAY };
-            let load = Part::Acks(Acks { hooks, tenants: 1, delivered });
+        // Those that stay come last: they would be part of the past of the others.
+        for delivered in [true, false] {
+            let load = Acks { hooks: HOOKS, tenants: 1, delivered };
             let mut times = Times::default();
             for _ in 0..self.rounds {
-                times.without.push(Self::cost(self.empty(&load)?)?);
-                times.with.push(Self::cost(self.run(store, &load)?)?);
+                self.round(load, store, load, &mut times)?;
             }
             let what = if delivered { "acks and deliveries" } else { "acks" };
             self.tell(format!("{what}, {} against empty: {times}", past.word()));
@@ -191,28 +204,29 @@ impl Bench {
         Ok(())
     }
 
+    /// Against a store that was started as often and has never held a hook.
     fn scans(&mut self, store: &Path) -> Result<(), CannotInject> {
-        let part = Part::Scans { hooks: SINGLE_HOOKS };
-        for _ in 0..self.rounds {
-            for (figures, into) in [(self.empty(&part)?, false), (self.run(store, &part)?, true)] {
-                let Figures::Scans { first_us, warm_us, once_us } = figures else {
-                    return Err(not_asked());
-                };
-                let first: f64 = first_us.iter().sum();
-                let slowest = first_us.iter().copied().fold(0.0, f64::max);
-                let word = if into { "passed" } else { "empty" };
-                self.tell(format!(
-                    "claim scans, {word}: start to first delivery {first:.0} us in {} scans, the slowest {slowest:.0} us; \
-                     warm {warm_us:.1} us a scan; looking once for what the last process left {:.0} us",
-                    first_us.len(),
-                    once_us.iter().sum::<f64>()
-                ));
-                let scans = &mut self.measured.scans;
-                let side = if into { &mut scans.with } else { &mut scans.without };
-                side.push((first, warm_us));
-            }
+        let empty = self.scratch()?;
+        self.run(empty.path(), &Part::Fill { past: Past::Empty.word().to_owned(), rows: 0 })?;
+        let mut times = Times::default();
+        for _ in 0..self.rounds * STARTS {
+            times.without.push(self.restarted(empty.path())?);
+            times.with.push(self.restarted(store)?);
         }
+        self.tell(format!("claim scans, passed against empty: {times}"));
+        self.measured.scans = times;
         Ok(())
+    }
+
+    /// Over a copy: what one start compacts, the next would not meet.
+    fn restarted(&self, store: &Path) -> Result<Scans, CannotInject> {
+        let copy = self.scratch()?;
+        copy_files(store, copy.path()).or_cannot("copy a store")?;
+        let figures = self.run(copy.path(), &Part::Scans { hooks: SINGLE_HOOKS })?;
+        let Figures::Scans { first_us, warm_us, once_us } = figures else {
+            return Err(not_asked());
+        };
+        Ok(Scans { first_us: first_us.iter().sum(), warm_us, once_us: once_us.iter().sum() })
     }
 
     fn dead_letters(&mut self, store: &Path) -> Result<(), CannotInject> {
@@ -230,6 +244,17 @@ impl Bench {
         self.measured.dead_filtered_ms = filtered;
         Ok(())
     }
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    for file in std::fs::read_dir(from)? {
+        let file = file?;
+        // Hundreds of megabytes of nothing, which the node makes again.
+        if file.file_name() != "reserve" {
+            std::fs::copy(file.path(), to.join(file.file_name()))?;
+        }
+    }
+    Ok(())
 }
 
 fn not_asked() -> CannotInject {

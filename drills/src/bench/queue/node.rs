@@ -38,6 +38,9 @@ pub(super) const QUICK: &str = "quick";
 /// The source whose sink never answers.
 pub(super) const HANGING: &str = "hanging";
 
+/// Whose the past of a store is, and the source that hangs.
+pub(super) const OLD_TENANT: &str = "idle-1";
+
 /// Longest wait for the tree to stop. Attempts of the sink that hangs are cut off.
 const STOP_WITHIN: Duration = Duration::from_secs(60);
 
@@ -116,10 +119,10 @@ impl Tree {
             entropy: Arc::new(HostEntropy),
             events: Arc::new(Silent),
         };
+        let hanging =
+            Source { tenant: OLD_TENANT.to_owned(), ..source(HANGING, Arc::new(Hanging)) };
         let sources: Sources =
-            [source(QUICK, Arc::clone(&quick) as _), source(HANGING, Arc::new(Hanging))]
-                .into_iter()
-                .collect();
+            [source(QUICK, Arc::clone(&quick) as _), hanging].into_iter().collect();
         let front = Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() });
         let node = Node::start(ports, settings(roles), Arc::new(sources), front).await;
         let node = node.map_err(|error| CannotInject(format!("cannot start the tree: {error}")))?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::fill::{Past, fill};
-use super::node::{HANGING, QUICK, Tree};
+use super::node::{HANGING, OLD_TENANT, QUICK, Tree};
 use super::timed::ScanTime;
 use crate::bench::process::{Process, our_cpu};
 use crate::drill::{CannotInject, OrCannot};
@@ -24,6 +24,12 @@ pub const COMMAND: &str = "bench-queue";
 
 /// Hooks that wait for their ack at a time.
 const IN_FLIGHT: usize = 256;
+
+/// Hooks of a load before the other has its turn. Those that are delivered are, by then: an empty store stays one.
+const HOOKS_A_TURN: u64 = 10_000;
+
+/// What a load says before each turn.
+const WAITING: &str = "waiting";
 
 /// Wait between two looks at something that is to happen.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
@@ -81,15 +87,51 @@ pub(super) enum Figures {
 impl Part {
     /// Does it in a process of its own, over the store in `directory`.
     pub(super) fn run(&self, directory: &Path, log: &Path) -> Result<Figures, CannotInject> {
+        let mut process = self.start(directory, log)?;
+        figures(&said(&mut process, log)?)
+    }
+
+    fn start(&self, directory: &Path, log: &Path) -> Result<Process, CannotInject> {
         let part = serde_json::to_string(self).or_cannot("write down what to measure")?;
         let arguments = [COMMAND.to_owned(), directory.display().to_string(), part];
-        let mut process = Process::start("a part of the bench", arguments, log)?;
-        let line = process.line().map_err(|CannotInject(why)| {
-            let said = std::fs::read_to_string(log).unwrap_or_default();
-            CannotInject(format!("{why}; it said:\n{said}"))
-        })?;
-        serde_json::from_str(&line).or_cannot("read what a part of the bench said")
+        Process::start("a part of the bench", arguments, log)
     }
+}
+
+/// Two loads of as many hooks, each over its store and in a process of its own. They take turns of a fraction of a second:
+/// a shared machine changes its speed by more within a minute than the bars allow.
+pub(super) fn in_turns(
+    loads: [(&Path, Acks); 2],
+    log: &Path,
+) -> Result<[Figures; 2], CannotInject> {
+    let [one, other] = loads.map(|(directory, load)| Part::Acks(load).start(directory, log));
+    let (mut one, mut other) = (one?, other?);
+    let mut lines = [said(&mut one, log)?, said(&mut other, log)?];
+    while lines == [WAITING; 2] {
+        for (process, line) in [&mut one, &mut other].into_iter().zip(&mut lines) {
+            process.go_on()?;
+            *line = said(process, log)?;
+        }
+    }
+    let [one, other] = lines;
+    Ok([figures(&one)?, figures(&other)?])
+}
+
+fn said(process: &mut Process, log: &Path) -> Result<String, CannotInject> {
+    process.line().map_err(|CannotInject(why)| {
+        let said = std::fs::read_to_string(log).unwrap_or_default();
+        CannotInject(format!("{why}; it said:\n{said}"))
+    })
+}
+
+fn figures(line: &str) -> Result<Figures, CannotInject> {
+    serde_json::from_str(line).or_cannot("read what a part of the bench said")
+}
+
+/// Blocks the thread the runtime was entered on, which runs nothing of the tree.
+fn wait_for_turn() -> Result<(), CannotInject> {
+    writeln!(io::stdout(), "{WAITING}").or_cannot("ask for a turn")?;
+    io::stdin().read_line(&mut String::new()).or_cannot("wait for a turn").map(drop)
 }
 
 /// The whole process: a directory and a [`Part`] behind the command.
@@ -173,9 +215,15 @@ async fn acks(directory: &Path, load: Acks) -> Result<Figures, CannotInject> {
     // A tenth of it before the clock starts: files are opened, the log grows, what is due to a sink that hangs is claimed.
     send(&tree, source, load, load.hooks / 10).await?;
     quiet(&tree).await?;
-    let (cpu_before, begun) = (our_cpu()?, Instant::now());
-    send(&tree, source, load, load.hooks).await?;
-    let lasted = begun.elapsed();
+    wait_for_turn()?;
+    let (cpu_before, mut lasted, mut left) = (our_cpu()?, Duration::ZERO, load.hooks);
+    while left > 0 {
+        wait_for_turn()?;
+        let (hooks, begun) = (left.min(HOOKS_A_TURN), Instant::now());
+        send(&tree, source, load, hooks).await?;
+        lasted += begun.elapsed();
+        left -= hooks;
+    }
     // What they leave to compaction they cost too, and it is not the next one's burden.
     quiet(&tree).await?;
     let spent = our_cpu()?.saturating_sub(cpu_before);
@@ -249,7 +297,7 @@ async fn scans(directory: &Path, hooks: u64) -> Result<Figures, CannotInject> {
     let tree = Tree::start(directory, roles).await?;
     let mut times = Vec::new();
     for number in 0..=hooks {
-        if !tree.ack(QUICK, "active-0").await {
+        if !tree.ack(QUICK, OLD_TENANT).await {
             return Err(CannotInject("cannot have a hook acked".to_owned()));
         }
         until("a delivery", async || {

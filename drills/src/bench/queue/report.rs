@@ -19,6 +19,17 @@ pub(super) struct Cost {
     pub(super) rss_bytes: u64,
 }
 
+/// Of one start, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scans {
+    /// Those of claims up to the first delivery, together.
+    pub(super) first_us: f64,
+    /// One of a later claim.
+    pub(super) warm_us: f64,
+    /// Those that look once for what the last process left, together.
+    pub(super) once_us: f64,
+}
+
 /// The same load with and without what makes it dear, in turns.
 #[derive(Clone, Debug)]
 pub(super) struct Times<T = Cost> {
@@ -71,14 +82,30 @@ impl fmt::Display for Times {
     }
 }
 
+impl fmt::Display for Times<Scans> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let both = |of: fn(&Scans) -> f64| {
+            let [with, without] =
+                [&self.with, &self.without].map(|side| median(side.iter().map(of).collect()));
+            format!("{with:.1} against {without:.1} us")
+        };
+        write!(
+            out,
+            "start to first delivery {}; a warm one {}; looking once for what the last process left {}",
+            both(|scans| scans.first_us),
+            both(|scans| scans.warm_us),
+            both(|scans| scans.once_us)
+        )
+    }
+}
+
 /// Everything that is held against a bar.
 #[derive(Debug, Default)]
 pub(super) struct Measured {
     pub(super) interleaved: Times,
     /// By past, and whether the hooks were delivered too.
     pub(super) costs: Vec<(&'static str, bool, Times)>,
-    /// Of the scans from a start to the first delivery together, and of one later on, in microseconds.
-    pub(super) scans: Times<(f64, f64)>,
+    pub(super) scans: Times<Scans>,
     pub(super) dead_page_ms: f64,
     pub(super) dead_filtered_ms: f64,
     pub(super) kept_up: Vec<KeptUp>,
@@ -96,12 +123,8 @@ impl Measured {
         let pending = self.costs.iter().filter(|(past, ..)| *past == "pending");
         let rss_mib = pending.map(|(.., times)| times.rss_mib()).fold(f64::NAN, f64::max);
         bars.push(at_most("rss_mib_pending", rss_mib, CACHE_MIB + MEMTABLES_MIB + REST_MIB));
-        // Times on a clock: whatever else the machine does only adds to them.
-        let least = |times: &[(f64, f64)], of: fn(&(f64, f64)) -> f64| {
-            times.iter().map(of).fold(f64::NAN, f64::min)
-        };
-        let ratio = |of| least(&self.scans.with, of) / least(&self.scans.without, of);
-        let (first, warm) = (ratio(|(first, _)| *first), ratio(|(_, warm)| *warm));
+        let (first, warm) =
+            (self.scans.ratio(|scans| scans.first_us), self.scans.ratio(|scans| scans.warm_us));
         bars.push(at_most("claim_scan_passed_warm_vs_empty", warm, 2.0));
         bars.push(at_most("claim_scans_passed_after_restart_vs_empty", first, 2.0));
         bars.push(at_most("dead_letters_first_page_ms", self.dead_page_ms, 50.0));
@@ -126,6 +149,7 @@ mod tests {
 
     #[test]
     fn a_run_is_held_against_every_bar() {
+        let scans = |first_us, warm_us| Scans { first_us, warm_us, once_us: 0.0 };
         let measured = Measured {
             interleaved: times(1.5, 100),
             costs: vec![
@@ -134,8 +158,8 @@ mod tests {
                 ("dead", false, times(1.2, 900)),
             ],
             scans: Times {
-                without: vec![(100.0, 10.0), (900.0, 30.0)],
-                with: vec![(4_000.0, 70.0), (300.0, 20.0)],
+                without: vec![scans(100.0, 10.0), scans(900.0, 30.0), scans(200.0, 10.0)],
+                with: vec![scans(4_000.0, 70.0), scans(300.0, 20.0), scans(600.0, 20.0)],
             },
             dead_page_ms: 7.5,
             dead_filtered_ms: 201.0,
