@@ -2,16 +2,11 @@
 
 use std::borrow::Cow;
 
-use smallvec::SmallVec;
-
 use super::shape::Shape;
 use super::{EtfError, MAX_DEPTH, Term, VERSION, has_duplicates};
 
 /// Items a container makes room for before it has read any: a count is only a claim.
 const FIRST_CAPACITY: usize = 16;
-
-/// The keys of a map that is read without a tree.
-type Keys<'a> = SmallVec<[Term<'a>; FIRST_CAPACITY]>;
 
 /// A cursor over one term.
 ///
@@ -232,7 +227,7 @@ impl<'a> Reader<'a> {
             return Err(self.unexpected("a map").into());
         };
         self.enter()?;
-        let mut keys = Keys::new();
+        let mut keys = Vec::with_capacity(count.min(FIRST_CAPACITY));
         for _ in 0..count {
             let key = self.term()?;
             pair(&key, self)?;
@@ -315,7 +310,7 @@ impl<'a> Reader<'a> {
                 }
             }
             Shape::Map(count) => {
-                let mut keys = Keys::new();
+                let mut keys = Vec::with_capacity(count.min(FIRST_CAPACITY));
                 self.enter()?;
                 for _ in 0..count {
                     keys.push(self.term()?);
