@@ -565,6 +565,67 @@ async fn a_table_of_deliveries_that_only_deletes_does_not_stay() {
     store.close(kv).await;
 }
 
+/// Puts these keys of the index, and deletes them again unless they stay.
+async fn pass(kv: &dyn Kv, numbers: std::ops::Range<u32>, stay: bool) {
+    let mut rows = Batch::default();
+    for key in numbers.map(u32::to_be_bytes) {
+        rows.put(Cf::Index, &key, &[7; 100]);
+        if !stay {
+            rows.delete(Cf::Index, &key);
+        }
+    }
+    kv.apply(rows, Lane::Commit).await.unwrap();
+}
+
+/// A closed store with a table of index rows that stay, and in its log so many that have passed. And that table.
+async fn passed_beside(staying: u32, passed: u32) -> (Store, PathBuf) {
+    let store = Store::new();
+    for (numbers, stay) in [(0..staying, true), (staying..staying + passed, false)] {
+        let kv = store.open().await.unwrap();
+        pass(&*kv, numbers, stay).await;
+        store.close(kv).await;
+    }
+    let table = store.files(|name| name.ends_with(".sst")).pop().unwrap();
+    (store, table)
+}
+
+#[tokio::test]
+async fn an_open_compacts_an_index_full_of_tombstones_and_no_other() {
+    for (staying, passed, tables) in [(10, 5_000, 1), (10, 4_000, 2), (11_000, 5_000, 2)] {
+        let (store, _) = passed_beside(staying, passed).await;
+        let kv = store.open().await.unwrap();
+        assert_eq!(store.files(|name| name.ends_with(".sst")).len(), tables, "{staying} {passed}");
+        let read = kv.verify(Cf::Index, Vec::new(), u64::MAX).await.unwrap();
+        assert_eq!(read.rows, u64::from(staying));
+    }
+}
+
+#[tokio::test]
+async fn tombstones_beside_a_damaged_table_stay_and_writes_go_on() {
+    let (store, table) = passed_beside(10, 5_000).await;
+    flip(&table, 10);
+    let kv = store.open().await.unwrap();
+    kv.apply(put("a", b"v"), Lane::Commit).await.unwrap();
+    kv.sync().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_index_that_fills_with_tombstones_is_compacted_while_it_is_open() {
+    let (store, table) = passed_beside(10, 1).await;
+    let write_buffers = WriteBuffers::of_each(|_| 1 << 20);
+    let store = store.reopened_with(RocksOptions { write_buffers, ..RocksOptions::default() });
+    let kv = store.open().await.unwrap();
+    // One flush, which the second write sets off: too few files for the levels to care.
+    pass(&*kv, 100..10_000, false).await;
+    pass(&*kv, 10_000..10_001, false).await;
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+    while table.exists() {
+        assert!(tokio::time::Instant::now() < deadline);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(kv.verify(Cf::Index, Vec::new(), u64::MAX).await.unwrap().rows, 10);
+}
+
 #[tokio::test]
 async fn what_may_be_tuned_takes_effect_at_the_next_open_and_the_rest_stays() {
     let tuned = RocksOptions {

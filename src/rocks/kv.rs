@@ -2,6 +2,7 @@
 
 mod memory;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -22,7 +23,7 @@ use tokio::task::coop::consume_budget;
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
 use super::threads::Worker;
-use super::{scrub, stats};
+use super::{scrub, stats, tombstones};
 
 /// Keys that are looked for in memory where they are asked for, at about a microsecond each: a group of fresh dedupe keys
 /// costs no hand-over. More of them, and those that memory does not know, go to the blocking pool, 32 us away.
@@ -35,11 +36,12 @@ const ROW_HEAD_BYTES: usize = 16;
 pub struct RocksKv {
     commit: Worker<Batch>,
     sync: Worker<()>,
+    _tombstones: tombstones::Watch,
     database: Arc<Database>,
 }
 
 impl RocksKv {
-    /// Starts the threads of the commit path. `closes` is told what to seal the database with, if all of it is on the
+    /// Starts its threads. `closes` is told what to seal the database with, if all of it is on the
     /// disk, and hung up on once the files are closed.
     pub(super) fn over(db: DB, closes: mpsc::Sender<CloseFacts>) -> io::Result<Self> {
         let database = Arc::new(Database {
@@ -53,11 +55,13 @@ impl RocksKv {
         });
         let applies = Arc::clone(&database);
         let syncs = Arc::clone(&database);
+        let watched = Arc::clone(&database);
         Ok(Self {
             commit: Worker::one_by_one("ankusa-commit", "apply", move |batch| {
                 applies.apply(&batch)
             })?,
             sync: Worker::all_at_once("ankusa-sync", "sync", move || syncs.sync())?,
+            _tombstones: tombstones::Watch::start(move || watched.compact())?,
             database,
         })
     }
@@ -254,6 +258,14 @@ impl Database {
 
     fn sync(&self) -> Result<(), KvError> {
         self.db.flush_wal(true).map_err(|error| self.failed("sync", error))
+    }
+
+    fn compact(&self) -> ControlFlow<()> {
+        // It would flush: what a failed write has left is for the next open to judge.
+        if self.write_failed.load(Ordering::Relaxed) {
+            return ControlFlow::Break(());
+        }
+        tombstones::compact(&self.db)
     }
 
     fn failed(&self, op: &'static str, error: rocksdb::Error) -> KvError {

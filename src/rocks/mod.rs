@@ -17,6 +17,7 @@ mod room;
 mod scrub;
 mod stats;
 mod threads;
+mod tombstones;
 
 pub use ingest::ingest;
 pub use kv::RocksKv;

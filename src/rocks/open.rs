@@ -21,7 +21,7 @@ use super::error::{class_of_io, not_running};
 use super::guard::{self, CloseFacts, Refusal};
 use super::kv::RocksKv;
 use super::options::RocksOptions;
-use super::{info_log, probe, room, stats};
+use super::{info_log, probe, room, stats, tombstones};
 
 const GIB: u64 = 1 << 30;
 
@@ -186,6 +186,8 @@ fn open_blocking(path: &Path, options: &RocksOptions) -> Result<(DB, OpenReport)
     let opened = DB::open_cf_descriptors(&database, path, options.families());
     let db = opened.map_err(guard::refused)?;
     let report = guard::after_open(path, &db, before)?;
+    // The log has just become files, and whoever scans them first has no cursor yet. Damage is for reads to tell.
+    let _ = tombstones::compact(&db);
     Ok((db, report))
 }
 

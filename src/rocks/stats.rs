@@ -37,7 +37,7 @@ pub(super) fn read(db: &DB) -> Result<StoreStats, KvError> {
 }
 
 /// 0 for a property RocksDB does not know, as of a family without blobs.
-fn property(db: &DB, cf: Cf, name: &str) -> Result<u64, KvError> {
+pub(super) fn property(db: &DB, cf: Cf, name: &str) -> Result<u64, KvError> {
     let value = db.property_int_value_cf(family(db, cf, "stats")?, name);
     Ok(value.map_err(|error| kv_error("stats", error))?.unwrap_or(0))
 }

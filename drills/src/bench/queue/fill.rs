@@ -69,8 +69,8 @@ impl FromStr for Past {
     }
 }
 
-/// Makes the store in `directory` with so many rows.
-pub(super) async fn fill(directory: &Path, past: Past, rows: u64) -> Result<(), CannotInject> {
+/// Makes the store in `directory` with so many rows. Answers the bytes of its files.
+pub(super) async fn fill(directory: &Path, past: Past, rows: u64) -> Result<u64, CannotInject> {
     let roles = Roles { edge: false, dispatch: false, storage: false };
     let tree = Tree::start(directory, roles).await?;
     let mut filling = Filling::new(past, rows);
@@ -79,7 +79,9 @@ pub(super) async fn fill(directory: &Path, past: Past, rows: u64) -> Result<(), 
         filling.batch(tree.store()).await?;
     }
     tree.store().sync().await.or_cannot("sync the store")?;
-    tree.stop().await
+    let stats = tree.store().stats().await.or_cannot("look at the store")?;
+    tree.stop().await?;
+    Ok(stats.disk_bytes)
 }
 
 struct Filling {

@@ -169,17 +169,16 @@ fn measure(directory: PathBuf, part: &str) -> Result<Figures, CannotInject> {
 
 async fn filled(directory: &Path, past: Past, rows: u64) -> Result<Figures, CannotInject> {
     let begun = Instant::now();
-    fill(directory, past, rows).await?;
+    let disk_bytes = fill(directory, past, rows).await?;
     let took_s = begun.elapsed().as_secs_f64();
-    // What the writing left to do is not what is measured afterwards; but for what the passed hooks left behind.
-    let tree =
-        Tree::start(directory, Roles { edge: false, dispatch: false, storage: false }).await?;
-    if past != Past::Passed {
+    // What the writing left to do is not what is measured afterwards; but a restart is to meet all that is in the log.
+    if !matches!(past, Past::Passed | Past::Empty) {
+        let roles = Roles { edge: false, dispatch: false, storage: false };
+        let tree = Tree::start(directory, roles).await?;
         quiet(&tree).await?;
+        tree.stop().await?;
     }
-    let stats = tree.store().stats().await.or_cannot("look at the store")?;
-    tree.stop().await?;
-    Ok(Figures::Filled { took_s, disk_bytes: stats.disk_bytes })
+    Ok(Figures::Filled { took_s, disk_bytes })
 }
 
 /// Waits until nothing is flushed or compacted.
