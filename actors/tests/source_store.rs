@@ -369,6 +369,28 @@ async fn a_backlog_that_rests_is_delivered_as_soon_as_its_source_is_mended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_a_deleted_source_owes_is_dead_even_at_the_end_of_a_backlog_that_rests() {
+    let mut world = World::new();
+    world.bench.sources = Arc::default();
+    world.bench.settings.dispatch.max_inflight = 5;
+    let node = world.bench.start().await;
+    create(&node, "a", "broken").await.unwrap();
+    create(&node, "b", "broken").await.unwrap();
+    world.sink("broken").slow(std::time::Duration::from_secs(2));
+    world.sink("broken").answer_otherwise(Outcome::Retry("no".to_owned()));
+    for (id, hooks) in [("acme.b", 5), ("acme.a", 100), ("acme.b", 1)] {
+        for _ in 0..hooks {
+            world.accept(&node, id).await;
+        }
+    }
+    secs(10).await;
+    assert_eq!(node.handles().dispatch.snapshot().resting, 1);
+    delete(&node, "b", None).await.unwrap();
+    secs(2).await;
+    assert!(dead(&node, &world.bench).await.contains(&(106, "source_gone".to_owned())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() {
     let world = World::new();
     let node = world.bench.start().await;

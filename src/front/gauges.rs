@@ -103,6 +103,7 @@ impl GaugesState {
             claimed_bytes: snapshot.claimed_bytes,
             runnable: count(snapshot.runnable),
             breakers_open: count(snapshot.breakers_open),
+            resting: count(snapshot.resting),
         });
         metrics.gauges.set_tenants(self.tenants());
         if let Ok(disk) = rustix::fs::statvfs(data_dir) {

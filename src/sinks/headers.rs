@@ -109,7 +109,7 @@ impl SinkHeaders {
         Ok(Self { configured, signer: spec.signer()?, usual: OnceLock::new() })
     }
 
-    /// Everything but what the HTTP client adds (`accept`, `host`, `content-length`), for a delivery sent at `sent_ms`.
+    /// Everything but `host`, `content-length` and the default `accept`, for a delivery sent at `sent_ms`.
     ///
     /// What cannot be a header value, a control character in a provider's header say, is left out.
     pub(super) fn of(&self, delivery: &Delivery, sent_ms: u64) -> HeaderMap {

@@ -7,17 +7,17 @@ use tokio::time::Instant;
 
 use super::DispatchConfig;
 use super::attempts::Attempts;
+use super::backlogs::{Backlogs, Rest};
 use super::canary;
 use super::due::{Due, Share, TenantScan, Until};
 use super::floors::Floors;
 use super::held::{Amount, Held};
 use super::left::Left;
-use super::load::{Claimable, Claiming, load};
+use super::load::{Claimable, Claiming, Parked, load};
 use super::markers::{Markers, Seen, first_due, tenants_of};
 use super::outcomes::{DeadLetter, Rules, Settled};
 use super::page::{Page, Weighted, window};
-use super::resting::{Rest, Resting};
-use super::targets::Targets;
+use super::targets::{Targets, owners};
 use super::weights::Weights;
 use super::writing::Writing;
 use crate::model::ids::{Seq, TenantOrd};
@@ -85,9 +85,7 @@ pub(super) struct Claims {
     /// The latest of the Writer's stamps seen, in Unix milliseconds.
     stamp_ms: u64,
     weights: Weights,
-    /// Where tenants go on that had more at the last claim: they do not wait for the walk past another's markers.
-    backlogs: Vec<ActiveKey>,
-    resting: Resting,
+    backlogs: Backlogs,
     /// [`super::DispatchArgs::url_tenants`].
     url_tenants: bool,
 }
@@ -100,8 +98,7 @@ impl Claims {
             floors: Floors::default(),
             floors_since: Instant::now(),
             stamp_ms: 0,
-            backlogs: Vec::new(),
-            resting: Resting::default(),
+            backlogs: Backlogs::default(),
             url_tenants,
         }
     }
@@ -148,13 +145,13 @@ impl Claims {
             None => Left::behind(&scans, held, !is_full),
         };
         report.is_full = is_full;
-        let resting = self.resting.all().map(|rest| rest.oldest_ms);
+        let resting = self.backlogs.rests().map(|rest| rest.oldest_ms);
         report.oldest_due_ms = scans.iter().filter_map(TenantScan::left_ms).chain(resting).min();
 
-        self.floors.raise(&scans, context.now_ms);
+        self.floors.raise(&scans, context.now_ms, self.stamp_ms);
         self.note_backlogs(context, &scans, &claimed);
-        self.markers.walk_on(&seen, unserved);
         let found_more = self.remove_markers(writing, &seen, &scans, second).await?;
+        self.markers.walk_on(&seen, unserved);
         let idle_ms = if self.markers.is_walking() || found_more {
             context.now_ms.saturating_add(WALK_MS)
         } else if report.claimed > 0 {
@@ -166,17 +163,21 @@ impl Claims {
         let this_second = scans.iter().filter_map(|scan| scan.next_ms);
         let left_ms = report.left.is_something().then(|| context.now_ms.saturating_add(LEFT_MS));
         let dues = this_second.chain(claimed.parked_until_ms).chain(left_ms);
-        let dues = dues.chain(self.resting.all().map(|rest| rest.until_ms));
+        let dues = dues.chain(self.backlogs.rests().map(|rest| rest.until_ms));
         report.next_ms = Some(dues.fold(idle_ms, u64::min));
         Ok(())
     }
 
     /// Ends the rests that are over by then.
     pub(super) fn end_rests(&mut self, now_ms: u64) {
-        for first in self.resting.end(now_ms) {
-            self.floors.forget(first.tenant);
-            self.backlogs.push(first);
+        for tenant in self.backlogs.end_rests(now_ms) {
+            self.floors.forget(tenant);
         }
+    }
+
+    /// Tenants whose backlog rests.
+    pub(super) fn resting(&self) -> usize {
+        self.backlogs.rests().len()
     }
 
     /// Remembers who has more, and lets the backlog rest of those whose sinks are all left alone.
@@ -186,20 +187,22 @@ impl Claims {
         scans: &[TenantScan],
         claimed: &Claimable,
     ) {
-        self.backlogs.clear();
+        self.backlogs.forget_moving();
         for scan in scans.iter().filter(|scan| scan.has_more()) {
             let Some(oldest_ms) = scan.left_ms() else { continue };
-            let until_ms = claimed.parked.get(&scan.tenant).and_then(|(hook, target)| {
-                let targets =
-                    context.targets.of_tenant(hook.tenant(), &target.source, self.url_tenants);
-                context.attempts.all_parked_until(targets)
+            // Where one row met another fate, more of its kind may follow.
+            let parked =
+                claimed.parked.get(&scan.tenant).filter(|parked| parked.rows == scan.taken.len());
+            let until_ms = parked.and_then(|Parked { hook, target, rows: _ }| {
+                let owners = owners(hook.tenant(), &target.source, self.url_tenants);
+                context.attempts.all_parked_until(context.targets.of_owners(owners, oldest_ms)?)
             });
             if let Some(until_ms) = until_ms {
                 let last_second = context.now_ms / 1_000;
-                self.resting.add(scan.tenant, Rest { oldest_ms, last_second, until_ms });
+                self.backlogs.rest(scan.tenant, Rest { oldest_ms, last_second, until_ms });
                 self.floors.forget(scan.tenant);
             } else {
-                self.backlogs.push(ActiveKey::at(oldest_ms, scan.tenant));
+                self.backlogs.go_on_at(ActiveKey::at(oldest_ms, scan.tenant));
             }
         }
     }
@@ -213,7 +216,8 @@ impl Claims {
         seen: &Seen,
     ) -> Result<Taken, KvError> {
         let until = Until { now_ms: context.now_ms, mark: context.mark };
-        let markers = seen.all().chain(&self.backlogs).filter(|marker| !self.resting.holds(marker));
+        let markers = seen.all().chain(self.backlogs.moving());
+        let markers = markers.filter(|marker| !self.backlogs.is_resting(marker));
         let scans = tenants_of(markers).into_iter().map(|(tenant, second)| {
             let scan = self.floors.scan(tenant, second, context.now_ms);
             Weighted { tenant: scan, weight: self.weights.of(tenant) }
@@ -246,8 +250,8 @@ impl Claims {
         Ok(Taken { scans: finished, unserved, is_full })
     }
 
-    /// Removes markers whose second is over and whose tenant was seen to have nothing left in it. False if there are
-    /// more such.
+    /// Removes markers whose second is over and whose tenant was seen to have nothing left in it. True if that has
+    /// brought something to light for the next claim.
     async fn remove_markers(
         &mut self,
         writing: &mut Writing,
@@ -258,7 +262,7 @@ impl Claims {
         let mut found_more = false;
         let scans: BTreeMap<_, _> = scans.iter().map(|scan| (scan.tenant, scan)).collect();
         let mut empty: Vec<ActiveKey> = Vec::new();
-        for marker in seen.markers.iter().filter(|marker| !self.resting.holds(marker)) {
+        for marker in seen.markers.iter().filter(|marker| !self.backlogs.is_resting(marker)) {
             let Some(scan) = scans.get(&marker.tenant) else { continue };
             if marker.second >= second || !scan.emptied(marker.second) {
                 continue;
@@ -276,7 +280,10 @@ impl Claims {
                 }
             }
         }
-        self.markers.raise_floor(seen, &empty, self.stamp_ms);
+        // The Writer's stamps never go back; the clock may.
+        let open_second = second.min(self.stamp_ms / 1_000);
+        self.markers.raise_floor(seen, &empty, &self.backlogs, open_second);
+        found_more |= self.markers.revisit(&self.backlogs);
         self.markers.remove(writing, empty).await?;
         Ok(found_more)
     }

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use super::due::TenantScan;
 use crate::model::ids::TenantOrd;
 
-/// The Writer's rows show up in the order of their stamps; another's can be stamped up to so long before it shows up. So
-/// long is also the time between two looks for such rows: all that was due in it and is delivered is stepped over by each.
-/// One that was later still is found by its marker.
+/// A retry can take a floor past the stamp of a commit that is under way, for about so long. So long is also the time
+/// between two looks for such rows: all that was due in it and is delivered is stepped over by each. One that was later
+/// still is found by its marker.
 const LATE_MS: u64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,11 +18,13 @@ struct Floor {
     reached_ms: u64,
     /// When rows were last looked for that had shown up below.
     looked_back_ms: u64,
+    /// Whether it has been above the Writer's stamps since. These never go back: else nothing can have shown up below.
+    was_ahead: bool,
 }
 
 impl Floor {
     fn looks_back(self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.looked_back_ms) >= LATE_MS
+        self.was_ahead && now_ms.saturating_sub(self.looked_back_ms) >= LATE_MS
     }
 
     fn start_ms(self, now_ms: u64) -> u64 {
@@ -50,16 +52,16 @@ impl Floors {
         }
     }
 
-    /// After the scans of a claim made at `now_ms`.
-    pub(super) fn raise(&mut self, scans: &[TenantScan], now_ms: u64) {
+    /// After the scans of a claim made at `now_ms`, which saw the Writer's rows up to `stamp_ms`.
+    pub(super) fn raise(&mut self, scans: &[TenantScan], now_ms: u64, stamp_ms: u64) {
         for scan in scans.iter().filter(|scan| scan.has_looked()) {
             let known = self.0.get(&scan.tenant).copied();
-            let looked_back_ms = known
-                .filter(|floor| !floor.looks_back(now_ms))
-                .map_or(now_ms, |f| f.looked_back_ms);
+            let owed = known.filter(|floor| floor.was_ahead && !floor.looks_back(now_ms));
+            let looked_back_ms = owed.map_or(now_ms, |floor| floor.looked_back_ms);
             let reached_ms = scan.reached_ms().or(known.map(|floor| floor.reached_ms));
             if let Some(reached_ms) = reached_ms {
-                self.0.insert(scan.tenant, Floor { reached_ms, looked_back_ms });
+                let was_ahead = owed.is_some() || reached_ms > stamp_ms;
+                self.0.insert(scan.tenant, Floor { reached_ms, looked_back_ms, was_ahead });
             }
         }
     }
@@ -84,7 +86,7 @@ mod tests {
     #[test]
     fn a_row_that_was_written_below_a_tenants_floor_lowers_it_and_nobody_elses() {
         let (acme, blue) = (TenantOrd(1), TenantOrd(2));
-        let floor = |reached_ms| Floor { reached_ms, looked_back_ms: 9_000 };
+        let floor = |reached_ms| Floor { reached_ms, looked_back_ms: 9_000, was_ahead: false };
         let mut floors = Floors(BTreeMap::from([(acme, floor(9_000)), (blue, floor(9_000))]));
         floors.lower(acme, 12_000);
         assert_eq!(floors.0, BTreeMap::from([(acme, floor(9_000)), (blue, floor(9_000))]));
@@ -95,7 +97,7 @@ mod tests {
     /// Whatever claims are made in between, and however far they reach.
     #[test]
     fn a_row_that_shows_up_late_is_looked_for_soon_after() {
-        let mut floor = Floor { reached_ms: 1_000, looked_back_ms: 1_000 };
+        let mut floor = Floor { reached_ms: 1_000, looked_back_ms: 1_000, was_ahead: true };
         let mut looks = Vec::new();
         for now_ms in (1_003..2_000).step_by(3) {
             looks.push((now_ms, floor.start_ms(now_ms)));

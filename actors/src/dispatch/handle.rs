@@ -24,6 +24,8 @@ pub struct DispatchSnapshot {
     pub runnable: usize,
     /// Sinks that are left alone because they keep failing.
     pub breakers_open: usize,
+    /// Tenants whose backlog is left alone because all their sinks are.
+    pub resting: usize,
     /// Since when the oldest row waits that is due and not claimed, in Unix milliseconds; `None` while dispatch keeps up.
     pub oldest_due_at_ms: Option<u64>,
 }

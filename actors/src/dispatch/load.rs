@@ -98,12 +98,18 @@ pub(super) struct Claimable {
     pub(super) settled: Vec<Settled>,
     /// When rows are due again that were written back at once.
     pub(super) parked_until_ms: Vec<u64>,
-    /// Of each tenant one hook that met an open breaker, and where.
-    pub(super) parked: BTreeMap<TenantOrd, (Arc<Envelope>, Arc<Target>)>,
+    pub(super) parked: BTreeMap<TenantOrd, Parked>,
     /// Markers of rows whose hook is missing.
     pub(super) cleared: Vec<ClearedKey>,
     /// The last of the Writer's stamps among them, in Unix milliseconds.
     pub(super) stamp_ms: u64,
+}
+
+/// The rows of a tenant that met an open breaker: how many, and the first of them.
+pub(super) struct Parked {
+    pub(super) rows: usize,
+    pub(super) hook: Arc<Envelope>,
+    pub(super) target: Arc<Target>,
 }
 
 /// A row without a sink to be attempted at.
@@ -231,7 +237,8 @@ impl Claiming<'_> {
 
     fn park(&self, job: Job, until_ms: u64, ops: &mut Ops, into: &mut Claimable) {
         let Job { claimed, lane, row, envelope, target, ticket: _ } = job;
-        into.parked.insert(claimed.tenant, (envelope, target));
+        let first = Parked { rows: 0, hook: envelope, target };
+        into.parked.entry(claimed.tenant).or_insert(first).rows += 1;
         let change = self.rules.park(row, lane.is_some(), until_ms, BREAKER_OPEN);
         let settled = Settled { claimed, lane, change };
         settled.write(ops);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::backlogs::Backlogs;
 use super::reclaim::{after, scan};
 use super::writing::Writing;
 use crate::model::cf::Cf;
@@ -33,15 +34,13 @@ pub(super) struct Seen {
 
 impl Seen {
     /// Oldest first, newcomers last.
-    pub(super) fn all(&self) -> impl Iterator<Item = &ActiveKey> {
-        self.markers.iter().chain(&self.newest)
+    pub(super) fn all(&self) -> impl Iterator<Item = ActiveKey> {
+        self.markers.iter().chain(&self.newest).copied()
     }
 }
 
 /// Each tenant once, in the order they come in, with the oldest second seen of it.
-pub(super) fn tenants_of<'a>(
-    markers: impl Iterator<Item = &'a ActiveKey>,
-) -> Vec<(TenantOrd, u64)> {
+pub(super) fn tenants_of(markers: impl Iterator<Item = ActiveKey>) -> Vec<(TenantOrd, u64)> {
     let mut order = Vec::new();
     let mut seconds = BTreeMap::<TenantOrd, u64>::new();
     for marker in markers {
@@ -57,14 +56,18 @@ pub(super) fn tenants_of<'a>(
     order.into_iter().map(|tenant| (tenant, second(tenant))).collect()
 }
 
-/// How far below what is known the markers are read: a replay can date a row a moment before it shows up.
+/// How far below what is known the markers are read: a margin, which costs a deleted key a second and tenant.
 const SLACK_SECONDS: u64 = 2;
 
 /// Where the walk over the markers stands, and what was removed and not looked at again.
 #[derive(Debug, Default)]
 pub(super) struct Markers {
-    /// There are none before this second: the range below is full of deleted keys.
+    /// Before this second there are only deleted keys, and the markers of backlogs.
     floor_second: u64,
+    /// How far the floor may rise, by what this walk has seen so far.
+    ceiling_second: u64,
+    /// Of each tenant with a backlog, the second of the first marker that the floor may have passed.
+    passed: BTreeMap<TenantOrd, u64>,
     /// The walk goes on behind this one; `None` begins it again.
     cursor: Option<ActiveKey>,
     removed: Vec<ActiveKey>,
@@ -88,23 +91,51 @@ impl Markers {
 
     /// Forgets where there are none.
     pub(super) fn forget_floor(&mut self) {
-        self.floor_second = 0;
+        self.lower_floor(0);
     }
 
     /// A row was written that is due then.
     pub(super) fn put(&mut self, due_ms: u64) {
-        self.floor_second = self.floor_second.min(due_ms / 1_000);
+        self.lower_floor(due_ms / 1_000);
     }
 
-    /// Once a walk from the beginning has removed what it could: nothing is before the first marker it left and, as the
-    /// Writer's stamps never go back, nothing new before `stamp_ms`, which one of them was.
-    pub(super) fn raise_floor(&mut self, seen: &Seen, removed: &[ActiveKey], stamp_ms: u64) {
-        if seen.is_first {
-            let left = seen.markers.iter().find(|marker| !removed.contains(marker));
-            let left_second = left.map_or(u64::MAX, |marker| marker.second);
-            let floor_second = left_second.min(stamp_ms / 1_000).saturating_sub(SLACK_SECONDS);
-            self.floor_second = self.floor_second.max(floor_second);
+    fn lower_floor(&mut self, second: u64) {
+        self.floor_second = self.floor_second.min(second);
+        self.ceiling_second = self.ceiling_second.min(second);
+    }
+
+    /// After a page of the walk, of which `removed` go, oldest first. The floor rises to the first marker that stays and
+    /// is of no backlog, but not above `open_second`, from which on markers may show up unannounced.
+    pub(super) fn raise_floor(
+        &mut self,
+        seen: &Seen,
+        removed: &[ActiveKey],
+        backlogs: &Backlogs,
+        open_second: u64,
+    ) {
+        let so_far = if seen.is_first { u64::MAX } else { self.ceiling_second };
+        self.ceiling_second = so_far.min(open_second);
+        for marker in seen.markers.iter().filter(|marker| removed.binary_search(marker).is_err()) {
+            if marker.second >= self.ceiling_second || !backlogs.covers(marker) {
+                self.ceiling_second = self.ceiling_second.min(marker.second);
+                break;
+            }
+            let first = self.passed.entry(marker.tenant).or_insert(marker.second);
+            *first = marker.second.min(*first);
         }
+        let unseen = seen.markers.last().filter(|_| seen.more).map_or(u64::MAX, |last| last.second);
+        let floor_second = self.ceiling_second.min(unseen).saturating_sub(SLACK_SECONDS);
+        self.floor_second = self.floor_second.max(floor_second);
+    }
+
+    /// Takes the floor back to markers it has passed and that no backlog stands for any more. True if there are such.
+    pub(super) fn revisit(&mut self, backlogs: &Backlogs) -> bool {
+        let moved = self
+            .passed
+            .extract_if(.., |&tenant, &mut second| !backlogs.covers(&ActiveKey { second, tenant }));
+        let Some(second) = moved.map(|(_, second)| second).min() else { return false };
+        self.lower_floor(second);
+        true
     }
 
     /// The next page of the walk.
@@ -165,10 +196,10 @@ impl Markers {
             return Ok(());
         }
         let mut ops = Ops::default();
-        for marker in &self.removed {
-            if first_due(writing.store(), *marker).await?.is_some() {
-                ops.mark_active(*marker);
-                self.floor_second = self.floor_second.min(marker.second);
+        for marker in self.removed.clone() {
+            if first_due(writing.store(), marker).await?.is_some() {
+                ops.mark_active(marker);
+                self.lower_floor(marker.second);
             }
         }
         writing.apply(ops.finish()).await?;
@@ -209,6 +240,36 @@ mod tests {
         };
         let tenant = |tenant| TenantOrd(tenant);
         assert_eq!(tenants_of(seen.all()), [(tenant(2), 1), (tenant(1), 2), (tenant(3), 7)]);
+    }
+
+    fn page(markers: &[ActiveKey], is_first: bool, more: bool) -> Seen {
+        Seen { markers: markers.to_vec(), newest: Vec::new(), more, is_first }
+    }
+
+    #[test]
+    fn the_floor_passes_a_backlog_and_goes_back_once_that_has_moved() {
+        let (mut markers, mut backlogs) = (Markers::default(), Backlogs::default());
+        backlogs.go_on_at(marker(10, 1));
+        markers.raise_floor(&page(&[marker(10, 1), marker(20, 1)], true, true), &[], &backlogs, 90);
+        assert_eq!(markers.floor_second, 20 - SLACK_SECONDS, "no further than it has seen");
+        markers.raise_floor(&page(&[marker(30, 1)], false, false), &[], &backlogs, 95);
+        assert_eq!(markers.floor_second, 90 - SLACK_SECONDS, "commits land behind a walk");
+        assert!(!markers.revisit(&backlogs));
+        backlogs.go_on_at(marker(11, 1));
+        assert!(markers.revisit(&backlogs));
+        assert_eq!(markers.floor_second, 10);
+    }
+
+    #[test]
+    fn the_floor_stays_below_what_an_earlier_page_left_and_what_was_put_behind_the_walk() {
+        let (none, first) = (Backlogs::default(), [marker(10, 1), marker(20, 2)]);
+        for (removed, put_ms, floor) in [(1, 99_000, 20), (2, 50_000, 50), (2, 99_000, 90)] {
+            let mut markers = Markers::default();
+            markers.raise_floor(&page(&first, true, true), &first[..removed], &none, 90);
+            markers.put(put_ms);
+            markers.raise_floor(&page(&[], false, false), &[], &none, 90);
+            assert_eq!(markers.floor_second, floor - SLACK_SECONDS);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take.
 
 mod attempts;
+mod backlogs;
 mod breaker;
 mod canary;
 mod claim;
@@ -33,7 +34,6 @@ mod queues;
 mod reclaim;
 mod recover;
 mod replay;
-mod resting;
 mod state;
 mod targets;
 mod weights;

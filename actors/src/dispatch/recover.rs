@@ -156,11 +156,14 @@ async fn pull_second(
     }
 }
 
-/// Gives every tenant with something due the marker of its first due row back.
+/// Gives every tenant with something due the marker of its first due row back, and tells `found` of that row before.
 ///
 /// A marker is removed, and then it is looked whether a commit has slipped a row in. A process that dies in between
 /// would leave that row to be found by nobody.
-pub(super) async fn restore_markers(writing: &mut Writing) -> Result<(), KvError> {
+pub(super) async fn restore_markers(
+    writing: &mut Writing,
+    mut found: impl FnMut(DueKey),
+) -> Result<(), KvError> {
     let mut range = TenantKey::all();
     loop {
         let page = writing.store().scan(scan(Cf::Tenants, range.clone(), CHUNK)).await?;
@@ -173,7 +176,10 @@ pub(super) async fn restore_markers(writing: &mut Writing) -> Result<(), KvError
             .collect();
         let mut ops = Ops::default();
         for tenant in with_rows(writing.store(), &tenants).await? {
-            restore_marker(writing.store(), tenant, &mut ops).await?;
+            if let Some(due) = unmarked(writing.store(), tenant).await? {
+                found(due);
+                ops.mark_active(due.active());
+            }
         }
         writing.apply(ops.finish()).await?;
         match page.pairs.last() {
@@ -183,18 +189,12 @@ pub(super) async fn restore_markers(writing: &mut Writing) -> Result<(), KvError
     }
 }
 
-async fn restore_marker(
-    store: &StoreHandle,
-    tenant: TenantOrd,
-    ops: &mut Ops,
-) -> Result<(), KvError> {
+/// A tenant's first due row, if it has no marker.
+async fn unmarked(store: &StoreHandle, tenant: TenantOrd) -> Result<Option<DueKey>, KvError> {
     let first = store.scan(scan(Cf::Index, DueKey::of_tenant(tenant), 2)).await?;
     let mut keys = first.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
-    let Some(due) = keys.next().and_then(|(key, _)| DueKey::decode(key)) else { return Ok(()) };
-    if store.get(Cf::Index, &due.active().encode())?.is_none() {
-        ops.mark_active(due.active());
-    }
-    Ok(())
+    let Some(due) = keys.next().and_then(|(key, _)| DueKey::decode(key)) else { return Ok(None) };
+    Ok(store.get(Cf::Index, &due.active().encode())?.is_none().then_some(due))
 }
 
 /// Tenants whose counters say that a row waits, or cannot be read.

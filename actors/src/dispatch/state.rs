@@ -2,6 +2,7 @@
 
 mod purging;
 mod replaying;
+mod settling;
 mod shown;
 mod sources;
 mod stop;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::attempts::{Attempts, AttemptsArgs};
 use super::breaker::BreakerPolicy;
@@ -28,7 +29,6 @@ use super::load::Claiming;
 use super::outcomes::{Change, DeadLetter, Rules, Settled};
 use super::queues::{Limits, Queues};
 use super::reclaim::Sweep;
-use super::recover::{pull_back, recover_claims, restore_markers};
 use super::targets::Targets;
 use super::writing::Writing;
 use super::{DispatchArgs, DispatchMsg};
@@ -85,6 +85,8 @@ pub struct DispatchState {
     stopping: bool,
     /// Whether the claims of a predecessor have been recovered.
     started: bool,
+    /// Whether the markers it may have lost have been put back.
+    restored: bool,
     /// There may be rows to claim.
     look: bool,
     /// The last claim was a full page: there is more.
@@ -136,6 +138,7 @@ impl DispatchState {
             sweep: Sweep::default(),
             stopping: false,
             started: false,
+            restored: false,
             look: true,
             more: false,
             left: Left::Nothing,
@@ -202,6 +205,7 @@ impl DispatchState {
         if !self.settle().await? {
             return Ok(Worked::NotYet);
         }
+        self.restore_markers().await?;
         for _ in 0..STEPS_A_TURN {
             self.flush_due().await?;
             if !self.wants_to_claim() {
@@ -222,42 +226,6 @@ impl DispatchState {
         let sweeps = self.sweep.is_under_way() || self.lanes.is_sweeping();
         let is_done = !self.wants_to_claim() && !sweeps && !self.outcomes.is_urgent();
         Ok(if is_done { Worked::Done } else { Worked::InPart })
-    }
-
-    /// Compares memory with the store where they may disagree: at the start, and after a write that failed. False while
-    /// that is not possible yet.
-    async fn settle(&mut self) -> Result<bool, KvError> {
-        if self.writing.is_settled() {
-            return Ok(true);
-        }
-        if !self.writing.can_settle() {
-            return Ok(false);
-        }
-        let written = self.outcomes.forget_written(self.writing.store(), &mut self.held).await?;
-        self.written(written);
-        let now_ms = self.clock.now_ms();
-        let recovered = recover_claims(&mut self.writing, &self.held, now_ms).await?;
-        if recovered > 0 {
-            info!(recovered, "claimed rows that nobody was working on are due again");
-        }
-        if !self.started {
-            restore_markers(&mut self.writing).await?;
-            let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
-            let pulled = pull_back(&mut self.writing, now_ms, horizon_ms).await?;
-            if pulled > 0 {
-                warn!(
-                    pulled,
-                    "rows were due later than they can be: the clock was set back; due now"
-                );
-            }
-            self.started = true;
-        }
-        self.writing.settled();
-        self.lanes.begin();
-        self.sweep.begin();
-        self.outcomes.set_unswept(true);
-        self.look = true;
-        Ok(true)
     }
 
     /// Writes outcomes once there are enough of them, or one has waited long enough.
@@ -353,7 +321,7 @@ impl DispatchState {
     async fn claim(&mut self) -> Result<(), KvError> {
         let (now_ms, began) = (self.clock.now_ms(), Instant::now());
         // Whoever wakes us from here on has seen something newer.
-        self.look = false;
+        let was_asked = std::mem::take(&mut self.look);
         // Before what has joined lanes is looked at: all of that is applied.
         let mark = self.args.mark.get();
         // After the mark: every hook up to it came while its source was there to be seen.
@@ -380,8 +348,11 @@ impl DispatchState {
         // What is left to tenants that hold their share already waits until something of theirs has finished.
         self.more = report.left.is_something() && report.is_full && report.claimed > 0;
         self.left = report.left;
-        let pause = (began.elapsed() * LOOK_PAUSE).min(LOOK_PAUSE_MAX);
-        self.look_after = Instant::now() + LOOK_EVERY.max(pause);
+        // A look in vain that nobody asked for is no reason to keep the next hook waiting.
+        if was_asked || report.claimed > 0 {
+            let pause = (began.elapsed() * LOOK_PAUSE).min(LOOK_PAUSE_MAX);
+            self.look_after = Instant::now() + LOOK_EVERY.max(pause);
+        }
         self.oldest_due_at_ms = report.oldest_due_ms;
         self.next_look_ms = report.next_ms.filter(|_| !promoted.more).unwrap_or(now_ms);
         self.look |= claimed.is_err();

@@ -21,8 +21,10 @@ pub(super) struct Target {
 pub(super) struct Targets {
     set: Arc<SourceSet>,
     by_source: BTreeMap<String, Vec<Arc<Target>>>,
-    /// Those that are switched on, by the tenant of their source.
+    /// Those of sources that are switched on, by owner. A sink that is switched off gets rows too.
     by_tenant: BTreeMap<String, Vec<Arc<Target>>>,
+    /// When a source was last changed or deleted, by its owner, in Unix milliseconds.
+    changed_ms: BTreeMap<String, u64>,
     next_key: usize,
 }
 
@@ -38,14 +40,14 @@ pub(super) enum Unbound {
 impl Targets {
     pub(super) fn new(set: Arc<SourceSet>) -> Self {
         let mut targets = Self::default();
-        targets.follow(set);
+        targets.follow(set, 0);
         targets
     }
 
     /// Takes on the sources as they are now. A source that stayed as it was keeps its targets, and so what is known of
     /// its sinks; one that was changed gets new ones, and what failed before counts no more. False if nothing has
     /// changed.
-    pub(super) fn follow(&mut self, set: Arc<SourceSet>) -> bool {
+    pub(super) fn follow(&mut self, set: Arc<SourceSet>, now_ms: u64) -> bool {
         if Arc::ptr_eq(&set, &self.set) {
             return false;
         }
@@ -57,9 +59,14 @@ impl Targets {
                     && targets.len() == source.sinks.len()
             });
             let targets = kept.unwrap_or_else(|| self.targets_of(source));
-            let on = targets.iter().filter(|target| !target.is_off && !source.switches.is_off);
+            let on = targets.iter().filter(|_| !source.switches.is_off);
             self.by_tenant.entry(source.tenant.clone()).or_default().extend(on.cloned());
             self.by_source.insert(source.id.clone(), targets);
+        }
+        for old in self.set.sources.iter() {
+            if !matches!(set.find(&old.id), Found::Source(new) if Arc::ptr_eq(old, new)) {
+                self.changed_ms.insert(old.tenant.clone(), now_ms);
+            }
         }
         self.set = set;
         true
@@ -79,17 +86,16 @@ impl Targets {
         source.sinks.iter().enumerate().map(target).collect()
     }
 
-    /// Where else hooks can go of a tenant that has one of `source`: to the sinks of its own sources, of those that have
-    /// the owner of this one, and with `url_tenants` of the shared ones. Some may come twice.
-    pub(super) fn of_tenant<'a>(
+    /// Every sink that a row of a source of these owners can be for, if it is due at `from_ms` or later; some may come
+    /// twice. `None` where it may be for one that is no more.
+    pub(super) fn of_owners<'a>(
         &'a self,
-        tenant: &'a str,
-        source: &'a Source,
-        url_tenants: bool,
-    ) -> impl Iterator<Item = &'a Target> {
-        let owners =
-            [tenant, &source.tenant].into_iter().chain(url_tenants.then_some(DEFAULT_TENANT));
-        owners.filter_map(|owner| self.by_tenant.get(owner)).flatten().map(Arc::as_ref)
+        owners: impl Iterator<Item = &'a str> + Clone,
+        from_ms: u64,
+    ) -> Option<impl Iterator<Item = &'a Target>> {
+        let mut changes = owners.clone().filter_map(|owner| self.changed_ms.get(owner));
+        let targets = owners.filter_map(|owner| self.by_tenant.get(owner)).flatten();
+        changes.all(|changed_ms| *changed_ms < from_ms).then(|| targets.map(Arc::as_ref))
     }
 
     /// The keys of all of them.
@@ -126,6 +132,16 @@ impl Targets {
             Ok(target)
         }
     }
+}
+
+/// Whose sources the other hooks can be of, of a tenant that has one of `source`: its own, those with the owner of this
+/// one, and with `url_tenants` the shared ones.
+pub(super) fn owners<'a>(
+    tenant: &'a str,
+    source: &'a Source,
+    url_tenants: bool,
+) -> impl Iterator<Item = &'a str> + Clone {
+    [tenant, &source.tenant].into_iter().chain(url_tenants.then_some(DEFAULT_TENANT))
 }
 
 fn at<'a>(
@@ -257,8 +273,8 @@ mod tests {
         let mut targets = Targets::new(Arc::clone(&first));
         let key = |targets: &Targets, id: &str| targets.bind(id, 0, Some("A")).unwrap().key;
         assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (0, 2));
-        assert!(!targets.follow(first));
-        assert!(targets.follow(set([kept, source("changed", &["A"]), source("new", &["A"])])));
+        assert!(!targets.follow(first, 0));
+        assert!(targets.follow(set([kept, source("changed", &["A"]), source("new", &["A"])]), 0));
         assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (3, 2));
         assert_eq!(targets.keys(), BTreeSet::from([2, 3, 4]));
     }

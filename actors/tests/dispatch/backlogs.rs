@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use ankusa_actors::dispatch::Purgeable;
 use ankusa_actors::edge::Routing;
+use ankusa_actors::model::counters::Field;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::Outcome;
 
-use crate::world::{EPOCH_MS, World, millis, retry, secs, stop};
+use crate::purge::purge;
+use crate::world::{EPOCH_MS, HTTP, World, millis, retry, secs, stop};
 
 const BACKLOG: usize = 1_000;
 
@@ -86,4 +89,74 @@ async fn a_backlog_does_not_wait_for_the_walk_past_the_markers_of_another() {
     assert_eq!(world.probes[1].attempts().len(), 3_000);
     world.is_sound();
     stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_ends_a_rest() {
+    let (world, node) = down("blue", Routing::Path).await;
+    assert_eq!(world.snapshot(&node).resting, 1);
+    purge(&world, &node, "acme", &[Purgeable::Pending]).await;
+    millis(100).await;
+    let shown = world.snapshot(&node);
+    assert_eq!((shown.resting, shown.oldest_due_at_ms), (0, None));
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_does_not_rest_while_rows_of_it_meet_another_fate() {
+    let mut world = World::new(&[2]);
+    world.roles.dispatch = false;
+    (world.dispatch.max_inflight, world.dispatch.batch) = (100, 10);
+    let world = world.next_life(&[vec![HTTP, "Gone"]]);
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", BACKLOG).await;
+    stop(node).await;
+
+    let mut next = world.next_life(&[vec![HTTP]]);
+    next.roles.dispatch = true;
+    next.probe().script.answer_otherwise(retry("down"));
+    let node = next.start().await;
+    secs(5).await;
+    assert_eq!(usize::try_from(next.count(Field::Dead)), Ok(BACKLOG));
+    stop(node).await;
+}
+
+/// Reads of the store for a hundred hooks of `blue`, beside so many seconds of another's backlog, which is then delivered.
+async fn reads_beside(seconds: usize) -> u64 {
+    let mut world = World::new(&[1, 1]);
+    world.roles.dispatch = false;
+    let node = world.start().await;
+    for _ in 0..seconds {
+        world.send(&node, "slow").await;
+        secs(1).await;
+    }
+    stop(node).await;
+
+    world.roles.dispatch = true;
+    world.dispatch.tenants.max_inflight = Some(10);
+    world.probe().script.slow(Duration::from_secs(20));
+    let node = world.start().await;
+    let mut reads = 0;
+    // The first time, the markers are walked.
+    for _ in 0..2 {
+        reads = world.disk.counts().reads;
+        for _ in 0..100 {
+            world.send_to(&node, 1, "blue", "quick").await;
+            millis(20).await;
+        }
+    }
+    let reads = world.disk.counts().reads - reads;
+    world.probe().script.slow(Duration::ZERO);
+    secs(30).await;
+    assert_eq!(world.hooks(), 0);
+    assert_eq!(world.index(), "", "the markers that were passed over go too");
+    world.is_sound();
+    stop(node).await;
+    reads
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_markers_of_a_backlog_are_not_read_for_the_hooks_of_others() {
+    let (short, long) = (reads_beside(20).await, reads_beside(2_000).await);
+    assert!(long <= short + 10, "{long} against {short}");
 }

@@ -15,7 +15,7 @@ use ankusa_actors::ports::Lane;
 use ankusa_actors::ports::sim::SimOp;
 use bytes::Bytes;
 
-use crate::world::{EPOCH_MS, HTTP, World, millis, rest, secs, stop};
+use crate::world::{EPOCH_MS, HTTP, World, millis, rest, retry, secs, stop};
 
 fn markers(world: &World) -> usize {
     world.index().matches('A').count()
@@ -153,6 +153,20 @@ async fn a_commit_below_what_was_claimed_before_is_found_when_its_second_is_over
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_commit_that_a_retry_has_overtaken_does_not_wait_for_the_end_of_its_second() {
+    let world = World::new(&[1]);
+    world.probe().script.answer([retry("once")]);
+    let node = world.start().await;
+    world.send(&node, "one").await;
+    millis(110).await;
+    assert_eq!(world.probe().attempts(), ["one #1", "one #2"]);
+    commit_late(&node, 2, EPOCH_MS + 90).await;
+    millis(100).await;
+    assert_eq!(world.probe().attempts(), ["one #1", "one #2", "late2 #1"]);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stall_of_the_writer_hides_nothing() {
     for stall_ms in [0, 900, 5_000, 60_000, 200_000] {
         let world = World::new(&[1]);
@@ -186,6 +200,8 @@ async fn a_marker_that_was_lost_with_a_process_is_put_back_by_the_next() {
     let mut next = world.next_life(&[vec![HTTP]]);
     next.roles.dispatch = true;
     let other = next.start().await;
+    millis(100).await;
+    assert_eq!(next.probe().attempts(), ["none #1"], "which nobody else waits for");
     secs(1).await;
     assert_eq!(next.probe().attempts().len(), 2);
     rest().await;

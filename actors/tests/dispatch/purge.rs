@@ -53,7 +53,12 @@ async fn chunk(
 }
 
 /// To its end. Answers the chunks that removed something.
-async fn purge(world: &World, node: &Node, tenant: &str, states: &[Purgeable]) -> Vec<Purged> {
+pub(crate) async fn purge(
+    world: &World,
+    node: &Node,
+    tenant: &str,
+    states: &[Purgeable],
+) -> Vec<Purged> {
     let (mut cursor, mut removed) = (None, Vec::new());
     for _ in 0..10_000 {
         let done = chunk(world, node, tenant, states, cursor).await.unwrap();

@@ -50,6 +50,8 @@ pub struct DispatchGauges {
     /// Claimed rows that wait for a slot.
     pub runnable: u64,
     pub breakers_open: u64,
+    /// Tenants whose backlog is left alone.
+    pub resting: u64,
 }
 
 /// Every state gauge.
@@ -74,6 +76,7 @@ pub struct Gauges {
     dispatch_claimed_bytes: Sampled,
     dispatch_runnable: Sampled,
     dispatch_breakers_open: Sampled,
+    dispatch_backlogs_resting: Sampled,
     dispatch_tenant_inflight: Family<Count>,
     quarantine_entries: Sampled,
     quarantine_bytes: Sampled,
@@ -131,6 +134,7 @@ impl Gauges {
                 "ankusa_dispatch_breakers_open",
                 "Sinks left alone for a while",
             ),
+            dispatch_backlogs_resting: gauge("ankusa_dispatch_backlogs_resting","Tenants whose backlog is left alone because all their sinks are"),
             dispatch_tenant_inflight: to.add(
                 "ankusa_dispatch_tenant_inflight",
                 "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
@@ -185,6 +189,7 @@ impl Gauges {
         self.dispatch_claimed_bytes.set(dispatch.claimed_bytes);
         self.dispatch_runnable.set(dispatch.runnable);
         self.dispatch_breakers_open.set(dispatch.breakers_open);
+        self.dispatch_backlogs_resting.set(dispatch.resting);
     }
 
     /// Tenants and their claimed deliveries; the series of others end.

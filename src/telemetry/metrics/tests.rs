@@ -128,6 +128,7 @@ fn every_series_comes_out_as_documented() {
         claimed_bytes: 12,
         runnable: 13,
         breakers_open: 14,
+        resting: 3,
     };
     metrics.gauges.set_dispatch(dispatch);
     metrics.gauges.set_tenants([("gone".to_owned(), 26)]);

@@ -12,6 +12,7 @@ impl DispatchState {
             claimed_bytes: u64::try_from(held.bytes).unwrap_or(u64::MAX),
             runnable: counts.runnable,
             breakers_open: counts.breakers_open,
+            resting: self.claims.resting(),
             oldest_due_at_ms: self.oldest_due_at_ms,
         };
         self.args.handle.snapshot.send_if_modified(|shown| {

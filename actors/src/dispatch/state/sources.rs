@@ -11,7 +11,7 @@ impl DispatchState {
     /// Takes on the sources as they are now. Rows that wait for a sink that was changed go to what it is now; what is
     /// under way ends as it began.
     pub(super) fn follow_sources(&mut self) {
-        if !self.targets.follow(self.args.sources.now()) {
+        if !self.targets.follow(self.args.sources.now(), self.clock.now_ms()) {
             return;
         }
         // Any tenant may have a sink now that is not left alone.

@@ -1,0 +1,60 @@
+//! Memory and store are brought to agree.
+
+use tracing::{info, warn};
+
+use super::DispatchState;
+use crate::dispatch::recover::{pull_back, recover_claims, restore_markers};
+use crate::ports::KvError;
+
+impl DispatchState {
+    /// Compares memory with the store where they may disagree: at the start, and after a write that failed. False while
+    /// that is not possible yet.
+    pub(super) async fn settle(&mut self) -> Result<bool, KvError> {
+        if self.writing.is_settled() {
+            return Ok(true);
+        }
+        if !self.writing.can_settle() {
+            return Ok(false);
+        }
+        let written = self.outcomes.forget_written(self.writing.store(), &mut self.held).await?;
+        self.written(written);
+        let now_ms = self.clock.now_ms();
+        let recovered = recover_claims(&mut self.writing, &self.held, now_ms).await?;
+        if recovered > 0 {
+            info!(recovered, "claimed rows that nobody was working on are due again");
+        }
+        if !self.started {
+            let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
+            let pulled = pull_back(&mut self.writing, now_ms, horizon_ms).await?;
+            if pulled > 0 {
+                warn!(
+                    pulled,
+                    "rows were due later than they can be: the clock was set back; due now"
+                );
+            }
+            self.started = true;
+        }
+        self.writing.settled();
+        self.lanes.begin();
+        self.sweep.begin();
+        self.outcomes.set_unswept(true);
+        self.look = true;
+        Ok(true)
+    }
+
+    /// Once, with the first housekeeping. It has no floors to begin at: at the start, before compaction has dropped the
+    /// keys that the last process deleted, every delivery would wait for it to step over them.
+    pub(super) async fn restore_markers(&mut self) -> Result<(), KvError> {
+        if self.restored || self.housekeepings == 0 {
+            return Ok(());
+        }
+        let (claims, look) = (&mut self.claims, &mut self.look);
+        restore_markers(&mut self.writing, |due| {
+            claims.put(due.tenant, due.at_ms);
+            *look = true;
+        })
+        .await?;
+        self.restored = true;
+        Ok(())
+    }
+}
