@@ -193,7 +193,8 @@ impl Attempts {
     pub(super) fn take(&self) -> Vec<Done> {
         let mut inner = self.shared.inner();
         inner.urgent = false;
-        std::mem::take(&mut inner.done)
+        let next = Vec::with_capacity(inner.done.len().min(BATCH));
+        std::mem::replace(&mut inner.done, next)
     }
 
     /// Ended and not taken yet.

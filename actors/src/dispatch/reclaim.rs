@@ -20,6 +20,9 @@ const CHUNK: usize = 512;
 /// Seqs no further apart than this are looked at in one scan.
 const MAX_GAP: u64 = 16;
 
+/// A scan costs about as much as looking up so many keys.
+const LOOKUPS_A_SCAN: usize = 16;
+
 /// Markers of one hook that are read.
 const CHUNK_ROWS: usize = 1_024;
 
@@ -39,15 +42,18 @@ pub(super) struct Owed {
 
 impl Owed {
     pub(super) async fn look(store: &StoreHandle, seqs: &BTreeSet<Seq>) -> Result<Self, KvError> {
-        let mut owed = Self { archive: with(store, seqs, archive_key).await?, ..Self::default() };
-        let others: BTreeSet<Seq> = seqs.difference(&owed.archive).copied().collect();
-        if others.is_empty() {
-            return Ok(owed);
-        }
-        let (rows, claim_refs) =
-            tokio::join!(rows_of(store, &others), with(store, &others, claim_ref_key));
-        (owed.rows, owed.claim_refs) = (rows?, claim_refs?);
-        Ok(owed)
+        let archive = with(store, seqs, |seq| ArchiveKey(seq).encode()).await?;
+        let others: BTreeSet<Seq> = seqs.difference(&archive).copied().collect();
+        let (rows, refs) = tokio::join!(
+            keys_of(store, Cf::Deliveries, &others, |seq| DeliveryKey { seq, sink: 0 }.encode()),
+            with(store, &others, |seq| ClaimRefKey(seq).encode()),
+        );
+        Ok(Self {
+            archive,
+            rows: rows?.iter().filter_map(|key| DeliveryKey::decode(key)).collect(),
+            claim_refs: refs?,
+            markers: Cleared::new(),
+        })
     }
 
     /// Finds the markers of these hooks in the store too: until all have been swept, some may be of another process.
@@ -96,42 +102,40 @@ impl Owed {
     }
 }
 
-fn archive_key(seq: Seq) -> Vec<u8> {
-    ArchiveKey(seq).encode().to_vec()
-}
-
-fn claim_ref_key(seq: Seq) -> Vec<u8> {
-    ClaimRefKey(seq).encode().to_vec()
-}
-
-/// Those of `seqs` whose key exists.
-async fn with(
+/// Those of `seqs` whose key is in the index.
+async fn with<const SIZE: usize>(
     store: &StoreHandle,
     seqs: &BTreeSet<Seq>,
-    key: fn(Seq) -> Vec<u8>,
+    key: fn(Seq) -> [u8; SIZE],
 ) -> Result<BTreeSet<Seq>, KvError> {
-    let keys = seqs.iter().map(|seq| key(*seq)).collect();
+    if runs(seqs).len() * LOOKUPS_A_SCAN <= seqs.len() {
+        let keys = keys_of(store, Cf::Index, seqs, key).await?;
+        let is_there =
+            |seq: &Seq| keys.binary_search_by(|at| at.as_slice().cmp(&key(*seq))).is_ok();
+        return Ok(seqs.iter().copied().filter(is_there).collect());
+    }
+    let keys = seqs.iter().map(|seq| key(*seq).to_vec()).collect();
     let found = store.multi_get(Cf::Index, keys).await?;
     Ok(seqs.iter().zip(found).filter(|(_, value)| value.is_some()).map(|(seq, _)| *seq).collect())
 }
 
-async fn rows_of(
+/// The keys of one kind that these hooks have, and those of some hooks between them. `lowest` is the first a hook can have.
+async fn keys_of<const SIZE: usize>(
     store: &StoreHandle,
+    cf: Cf,
     seqs: &BTreeSet<Seq>,
-) -> Result<BTreeSet<DeliveryKey>, KvError> {
-    let mut rows = BTreeSet::new();
+    lowest: fn(Seq) -> [u8; SIZE],
+) -> Result<Vec<Vec<u8>>, KvError> {
+    let mut keys = Vec::new();
     for (first, last) in runs(seqs) {
-        let mut range = DeliveryKey::between(first, last.plus(1));
-        loop {
-            let page = store.scan(scan(Cf::Deliveries, range.clone(), BATCH)).await?;
-            rows.extend(page.pairs.iter().filter_map(|(key, _)| DeliveryKey::decode(key)));
-            match page.pairs.last() {
-                Some((last, _)) if page.more => range.start = after(last),
-                Some(_) | None => break,
-            }
+        let mut start = Some(lowest(first).to_vec());
+        while let Some(from) = start {
+            let page = store.scan(scan(cf, from..lowest(last.plus(1)).to_vec(), BATCH)).await?;
+            start = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
+            keys.extend(page.pairs.into_iter().map(|(key, _)| key));
         }
     }
-    Ok(rows)
+    Ok(keys)
 }
 
 /// The seqs as few spans, none of which holds a large gap. Hooks are delivered about in the order they came, so a batch

@@ -241,6 +241,8 @@ impl DispatchState {
         let mut done = self.attempts.take();
         // What came of a row that was purged meanwhile is nobody's business.
         done.retain(|done| held.is_held_by(&done.job.claimed.key(), done.job.ticket));
+        // The store finds the place of a key fastest beside the last one.
+        done.sort_by_cached_key(|done| done.job.claimed.row());
         let done = done.into_iter();
         self.outcomes.extend(done.map(|done| rules.settle(done, entropy.unit())));
         loop {

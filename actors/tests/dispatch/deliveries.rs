@@ -81,6 +81,24 @@ async fn a_hook_that_is_owed_to_the_archive_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn of_many_hooks_that_end_together_those_owed_to_the_archive_stay() {
+    let mut world = World::new(&[1]);
+    world.roles.dispatch = false;
+    for (storage, hooks) in [(false, 100), (true, 300), (false, 1), (true, 50)] {
+        world.roles.storage = storage;
+        let node = world.start().await;
+        world.send_many(&node, 0, "acme", hooks).await;
+        stop(node).await;
+    }
+    world.roles.dispatch = true;
+    let node = world.start().await;
+    rest().await;
+    assert_eq!((world.hooks(), world.rows().len()), (350, 0));
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_hooks_are_each_delivered_once_and_no_more_than_allowed_at_once() {
     let world = World::new(&[1]);
     let node = world.start().await;
