@@ -85,12 +85,20 @@ pub(super) fn run<T>(
     cpu: impl Fn() -> Result<Duration, CannotInject>,
     look: impl AsyncFnMut() -> Result<T, CannotInject>,
 ) -> Result<Answers<T>, CannotInject> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.or_cannot("start the load generator")?;
-    LocalSet::new().block_on(&runtime, drive(plan, requests, cpu, look))
+    on_this_thread(drive(plan, requests, cpu, look))
 }
 
-async fn drive<T>(
+/// Runs a load, and whatever else is to share its thread.
+pub(super) fn on_this_thread<T>(
+    work: impl Future<Output = Result<T, CannotInject>>,
+) -> Result<T, CannotInject> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.or_cannot("start the load generator")?;
+    LocalSet::new().block_on(&runtime, work)
+}
+
+/// [`run`], within [`on_this_thread`].
+pub(super) async fn drive<T>(
     plan: Plan,
     requests: &Rc<Requests>,
     cpu: impl Fn() -> Result<Duration, CannotInject>,
@@ -266,10 +274,10 @@ fn is_created(answer: &[u8]) -> bool {
 /// Bytes of the whole answer, or request, once its head is there.
 pub(super) fn answer_length(answer: &[u8]) -> io::Result<Option<usize>> {
     const NAME: &[u8] = b"content-length:";
-    let Some(head) = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n") else {
+    let Some(head) = memchr::memmem::find(answer, b"\r\n\r\n") else {
         return Ok(None);
     };
-    let lines = answer.get(..head).unwrap_or_default().split(|byte| *byte == b'\n');
+    let lines = answer.get(..head).unwrap_or_default().rsplit(|byte| *byte == b'\n');
     let length =
         lines.filter_map(|line| line.split_at_checked(NAME.len())).find_map(|(name, value)| {
             let value =

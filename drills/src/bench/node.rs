@@ -108,24 +108,20 @@ impl Node {
     }
 
     /// Waits until nothing is left to deliver.
-    pub(super) fn wait_until_delivered(&self) -> Result<(), CannotInject> {
-        on_a_runtime(async {
-            let started = Instant::now();
-            while started.elapsed() < DELIVERED_WITHIN {
-                let text = get(self.admin_port, "/metrics").await?;
-                let left = UNDELIVERED
-                    .iter()
-                    .map(|name| sample_or_why(&text, name))
-                    .sum::<Result<f64, _>>();
-                if left? == 0.0 {
-                    return Ok(());
-                }
-                tokio::time::sleep(COUNT_AGAIN).await;
+    pub(super) async fn wait_until_delivered(&self) -> Result<(), CannotInject> {
+        let started = Instant::now();
+        while started.elapsed() < DELIVERED_WITHIN {
+            let text = get(self.admin_port, "/metrics").await?;
+            let left =
+                UNDELIVERED.iter().map(|name| sample_or_why(&text, name)).sum::<Result<f64, _>>();
+            if left? == 0.0 {
+                return Ok(());
             }
-            Err(CannotInject(format!(
-                "cannot measure deliveries: some are left after {DELIVERED_WITHIN:?}"
-            )))
-        })
+            tokio::time::sleep(COUNT_AGAIN).await;
+        }
+        Err(CannotInject(format!(
+            "cannot measure deliveries: some are left after {DELIVERED_WITHIN:?}"
+        )))
     }
 
     /// What its metrics say.

@@ -82,13 +82,18 @@ pub(super) fn measure(directory: &Path, options: &BenchOptions) -> Result<KeptUp
         clients::run(plan(&node, Pace::Closed, PEAK), &requests, || node.cpu(), async || Ok(()))?
     };
     let home = Home::below(directory, "deliveries")?;
-    let sink = Sink::start()?;
+    let sink = Sink::bind()?;
     let node = Node::start(&home.0, Serves::Deliveries { sink_port: sink.port })?;
     let minute = options.seconds.map_or(MINUTE, Duration::from_secs);
     let plan = plan(&node, Pace::PerSecond(acks.per_second() * SHARE), minute);
     let (cpu_before, ours_before) = (node.cpu()?, our_cpu()?);
-    let answers = clients::run(plan, &requests, || node.cpu(), async || Ok(sink.taken()))?;
-    node.wait_until_delivered()?;
+    let answers = clients::on_this_thread(async {
+        sink.serve()?;
+        let answers =
+            clients::drive(plan, &requests, || node.cpu(), async || Ok(sink.taken())).await?;
+        node.wait_until_delivered().await?;
+        Ok(answers)
+    })?;
     let (before, after) = answers.seen;
     let each_us = |cpu: Duration| cpu.as_secs_f64() * 1e6 / sink.taken() as f64;
     Ok(KeptUp {

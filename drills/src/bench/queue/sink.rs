@@ -1,12 +1,13 @@
 //! Where hooks are delivered to.
 
+use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::rc::Rc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::spawn_local;
 
 use crate::bench::clients;
 use crate::drill::{CannotInject, OrCannot};
@@ -14,42 +15,42 @@ use crate::drill::{CannotInject, OrCannot};
 /// The largest request the sink reads, head and body.
 const REQUEST_BYTES: usize = 16_384;
 
-/// An HTTP server that counts requests and answers each at once: one thread, no more HTTP than it takes. It lives as long
-/// as the bench.
+/// An HTTP server that counts requests and answers each at once, with no more HTTP than it takes. It runs on the thread of
+/// the load: one of its own would take a core from the node for every other request.
 pub(super) struct Sink {
     pub(super) port: u16,
-    taken: Arc<AtomicU64>,
+    listener: std::net::TcpListener,
+    taken: Rc<Cell<u64>>,
 }
 
 impl Sink {
-    pub(super) fn start() -> Result<Self, CannotInject> {
-        let taken = Arc::new(AtomicU64::new(0));
+    pub(super) fn bind() -> Result<Self, CannotInject> {
         let listener = std::net::TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         let listener = listener.or_cannot("listen as the sink")?;
         listener.set_nonblocking(true).or_cannot("listen as the sink")?;
         let port = listener.local_addr().or_cannot("listen as the sink")?.port();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.or_cannot("start the sink")?;
-        let counts = Arc::clone(&taken);
-        std::thread::spawn(move || {
-            runtime.block_on(async move {
-                let listener = TcpListener::from_std(listener)?;
-                while let Ok((stream, _)) = listener.accept().await {
-                    tokio::spawn(answer(stream, Arc::clone(&counts)));
-                }
-                io::Result::Ok(())
-            })
+        Ok(Self { port, listener, taken: Rc::default() })
+    }
+
+    /// Answers until the end of the [`clients::on_this_thread`] it is called in.
+    pub(super) fn serve(&self) -> Result<(), CannotInject> {
+        let listener = self.listener.try_clone().and_then(TcpListener::from_std);
+        let (listener, taken) = (listener.or_cannot("start the sink")?, Rc::clone(&self.taken));
+        spawn_local(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                spawn_local(answer(stream, Rc::clone(&taken)));
+            }
         });
-        Ok(Self { port, taken })
+        Ok(())
     }
 
     /// Requests answered so far.
     pub(super) fn taken(&self) -> u64 {
-        self.taken.load(Ordering::Relaxed)
+        self.taken.get()
     }
 }
 
-async fn answer(mut stream: TcpStream, taken: Arc<AtomicU64>) -> io::Result<()> {
+async fn answer(mut stream: TcpStream, taken: Rc<Cell<u64>>) -> io::Result<()> {
     const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
     stream.set_nodelay(true)?;
     let mut buffer = vec![0; REQUEST_BYTES];
@@ -65,7 +66,7 @@ async fn answer(mut stream: TcpStream, taken: Arc<AtomicU64>) -> io::Result<()> 
         // A client of HTTP/1.1 sends the next request after the answer.
         if clients::answer_length(request)?.is_some_and(|length| length <= filled) {
             filled = 0;
-            taken.fetch_add(1, Ordering::Relaxed);
+            taken.set(taken.get() + 1);
             stream.write_all(OK).await?;
         }
     }
