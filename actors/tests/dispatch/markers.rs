@@ -212,6 +212,25 @@ async fn a_marker_that_was_lost_with_a_process_is_put_back_by_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_row_that_lost_its_marker_is_not_stranded_by_a_clock_that_was_set_back() {
+    let mut world = World::new(&[1]);
+    world.roles.dispatch = false;
+    let node = world.start().await;
+    world.send(&node, "one").await;
+    let tomorrow_ms = EPOCH_MS + 86_400_000;
+    let mut batch = late_commit(2, tomorrow_ms);
+    batch.delete(Cf::Index, &ActiveKey::at(tomorrow_ms, TenantOrd(1)).encode());
+    world.write(&node, batch).await;
+    stop(node).await;
+    world.roles.dispatch = true;
+    let node = world.start().await;
+    secs(2).await;
+    assert_eq!(world.probe().attempts(), ["one #1", "late2 #1"]);
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn markers_left_by_a_crash_before_the_look_are_swept() {
     let world = World::new(&[1]);
     let node = world.start().await;

@@ -24,14 +24,7 @@ impl DispatchState {
             info!(recovered, "claimed rows that nobody was working on are due again");
         }
         if !self.started {
-            let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
-            let pulled = pull_back(&mut self.writing, now_ms, horizon_ms).await?;
-            if pulled > 0 {
-                warn!(
-                    pulled,
-                    "rows were due later than they can be: the clock was set back; due now"
-                );
-            }
+            self.pull_back(now_ms).await?;
             self.started = true;
         }
         self.writing.settled();
@@ -54,7 +47,18 @@ impl DispatchState {
             *look = true;
         })
         .await?;
+        // It goes by the markers, and has not seen these.
+        self.pull_back(self.clock.now_ms()).await?;
         self.restored = true;
+        Ok(())
+    }
+
+    async fn pull_back(&mut self, now_ms: u64) -> Result<(), KvError> {
+        let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
+        let pulled = pull_back(&mut self.writing, now_ms, horizon_ms).await?;
+        if pulled > 0 {
+            warn!(pulled, "rows were due later than they can be: the clock was set back; due now");
+        }
         Ok(())
     }
 }
