@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
+use super::clients::on_this_thread;
 use super::process::{Process, free_port};
 use super::requests::SOURCE;
 use crate::drill::{CannotInject, OrCannot};
@@ -76,7 +77,7 @@ impl Node {
         let log = directory.join("node.log");
         let process = Process::start("the node", arguments.map(str::to_owned), &log)?;
         let mut node = Self { process, store: store_below(&data_dir), http_port, admin_port };
-        let ready = on_a_runtime(node.wait_until_ready());
+        let ready = on_this_thread(node.wait_until_ready());
         ready.map_err(|CannotInject(why)| {
             let said = std::fs::read_to_string(&log).unwrap_or_default();
             CannotInject(format!("{why}; it said:\n{said}"))
@@ -134,13 +135,6 @@ impl Node {
             bytes: of("ankusa_wal_commit_bytes_total")?,
         })
     }
-}
-
-fn on_a_runtime<T>(
-    future: impl Future<Output = Result<T, CannotInject>>,
-) -> Result<T, CannotInject> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.or_cannot("start a runtime")?.block_on(future)
 }
 
 async fn get(port: u16, path: &str) -> Result<String, CannotInject> {

@@ -134,7 +134,10 @@ impl Gauges {
                 "ankusa_dispatch_breakers_open",
                 "Sinks left alone for a while",
             ),
-            dispatch_backlogs_resting: gauge("ankusa_dispatch_backlogs_resting","Tenants whose backlog is left alone because all their sinks are"),
+            dispatch_backlogs_resting: gauge(
+                "ankusa_dispatch_backlogs_resting",
+                "Tenants whose backlog is left alone because all their sinks are",
+            ),
             dispatch_tenant_inflight: to.add(
                 "ankusa_dispatch_tenant_inflight",
                 "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
