@@ -105,7 +105,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         ] {
             times.sort_unstable_by_key(|took| took.unwrap_or(Duration::MAX));
             for percent in PERCENTS {
-                report.count(format!("{what}_p{percent}_ms"), tenths(at(times, percent)));
+                report.count(format!("{what}_p{percent}_ms"), hundredths(at(times, percent)));
             }
         }
         judge(&mut report, "backlog", &alone, &at_rest);
@@ -219,7 +219,7 @@ type Times = Vec<Option<Duration>>;
 fn judge(report: &mut Report, what: &str, alone: &Times, beside: &Times) {
     for percent in PERCENTS {
         let (alone, beside) = (at(alone, percent), at(beside, percent));
-        let slower = beside.as_secs_f64() / alone.as_secs_f64().max(0.001);
+        let slower = beside.div_duration_f64(alone.max(Duration::from_micros(1)));
         report.count(format!("{what}_slower_p{percent}"), (slower * 100.0).round() / 100.0);
         if slower > SLOWER_MAX && beside > SLOW {
             report.violated_as(
@@ -241,9 +241,9 @@ fn judge(report: &mut Report, what: &str, alone: &Times, beside: &Times) {
     }
 }
 
-/// Milliseconds to a tenth.
-fn tenths(time: Duration) -> f64 {
-    (time.as_secs_f64() * 10_000.0).round() / 10.0
+/// Milliseconds to a hundredth.
+fn hundredths(time: Duration) -> f64 {
+    (time.as_secs_f64() * 100_000.0).round() / 100.0
 }
 
 fn at(times: &Times, percent: usize) -> Duration {
