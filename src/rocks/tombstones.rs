@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ankusa_actors::model::cf::Cf;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
+use tracing::warn;
 
 use super::{scrub, stats};
 
@@ -34,6 +35,7 @@ pub(super) fn compact(db: &DB) -> ControlFlow<()> {
     };
     // A read that meets damage fails alone, and the scrubber tells of it; after a compaction that does, all writes fail.
     if !scrub::read(db, Cf::Index, Vec::new(), u64::MAX).is_ok_and(|read| read.damage.is_none()) {
+        warn!("the index cannot be read in full; its tombstones stay until the next open");
         return ControlFlow::Break(());
     }
     let mut options = CompactOptions::default();

@@ -67,11 +67,6 @@ impl DeliveryKey {
     pub fn of_hook(seq: Seq) -> Range<Vec<u8>> {
         starting_with(&HookKey(seq).encode(), 2)
     }
-
-    /// The rows of the hooks from `first` up to, but not including, `end`.
-    pub fn between(first: Seq, end: Seq) -> Range<Vec<u8>> {
-        HookKey::between(first, end)
-    }
 }
 
 /// `?D`: a row that is due at a time.

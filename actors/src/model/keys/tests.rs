@@ -256,7 +256,6 @@ proptest! {
         prop_assert_eq!(within(HookKey::between(seq, Seq(until_ms)), &hook), key.seq >= seq && key.seq.0 < until_ms);
         let row = key.row().encode();
         prop_assert_eq!(within(DeliveryKey::of_hook(seq), &row), key.seq == seq);
-        prop_assert_eq!(within(DeliveryKey::between(seq, Seq(until_ms)), &row), key.seq >= seq && key.seq.0 < until_ms);
         prop_assert_eq!(within(ArchiveKey::after(seq), &ArchiveKey(key.seq).encode()), key.seq > seq);
         prop_assert_eq!(within(ClearedKey::of_hook(seq), &cleared.encode()), cleared.seq == seq);
 
