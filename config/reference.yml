@@ -142,6 +142,10 @@ batcher:
   max_batch: 256
   # How long a batch that is not full waits, in milliseconds, >= 0. Every hook pays it at low load.
   max_delay_ms: 0
+  # The longest it waits while deliveries fall behind for want of CPU, in milliseconds, 0 to 100; a tenth of
+  # start_deadline_ms at most is used. Larger groups leave deliveries more of the CPU, and senders that wait for each answer
+  # send less meanwhile. With 0 acks never wait for the sake of deliveries.
+  busy_delay_ms: 10
   # Hooks a partition holds, buffered and in flight, 1 to 10000000. One more is 503 overload: too few refuse a burst
   # that the disk could take, too many make the last one wait past the provider's patience.
   max_queue: 10000

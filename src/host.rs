@@ -1,8 +1,9 @@
-//! The machine's own clock and chance, and nobody who listens.
+//! The machine's own clock, chance and load, and nobody who listens.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ankusa_actors::ports::{Clock, Entropy, Event, Events};
+use ankusa_actors::ports::{Clock, Cpu, Entropy, Event, Events};
+use tokio::runtime::Handle;
 
 /// The wall clock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -13,6 +14,19 @@ impl Clock for HostClock {
         // A clock before 1970 is a machine that has not been told the date: the epoch is as good as anything.
         let since_the_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since_the_epoch.as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+/// The workers of the runtime it is asked on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HostCpu;
+
+impl Cpu for HostCpu {
+    fn busy(&self) -> Duration {
+        let metrics = Handle::current().metrics();
+        let workers = metrics.num_workers();
+        let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker));
+        busy.sum::<Duration>() / u32::try_from(workers).unwrap_or(u32::MAX)
     }
 }
 
@@ -43,6 +57,15 @@ mod tests {
         let first = HostClock.now_ms();
         assert!((1_700_000_000_000..4_000_000_000_000).contains(&first), "{first}");
         assert!(HostClock.now_ms() >= first);
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_has_run_a_task_has_been_busy() {
+        let before = HostCpu.busy();
+        tokio::spawn(async { HostEntropy.bits() }).await.unwrap();
+        // It is told when the worker parks.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(HostCpu.busy() > before);
     }
 
     #[test]

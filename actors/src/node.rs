@@ -15,10 +15,10 @@ use crate::edge::{
     RateLimitsConfig, RouteStoreHandle, RoutesSettings, SourceStoreHandle,
 };
 use crate::model::value_version::ValueVersion;
-use crate::ports::{Clock, Engine, Entropy, Events};
+use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
 use crate::queue::{
-    BatcherConfig, BatcherHandle, DedupeConfig, JoinedLanes, Ledger, SyncedMark, SyncerHandle,
-    TenantsConfig, WriterHandle,
+    Arrivals, BatcherConfig, BatcherHandle, DedupeConfig, JoinedLanes, Ledger, SyncedMark,
+    SyncerHandle, TenantsConfig, WriterHandle,
 };
 use crate::sources::{SourceSet, SourceSetup, SourceTable};
 use crate::steady::SteadyClock;
@@ -53,6 +53,7 @@ impl Roles {
 pub struct Ports {
     pub engine: Arc<dyn Engine>,
     pub clock: Arc<dyn Clock>,
+    pub cpu: Arc<dyn Cpu>,
     pub entropy: Arc<dyn Entropy>,
     pub events: Arc<dyn Events>,
 }
@@ -84,6 +85,7 @@ pub struct Handles {
     pub ledger: Ledger,
     pub mark: SyncedMark,
     pub joined: JoinedLanes,
+    pub arrivals: Arrivals,
     pub writer: WriterHandle,
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
@@ -204,6 +206,7 @@ fn handles(
         store,
         mark: SyncedMark::default(),
         joined: JoinedLanes::default(),
+        arrivals: Arrivals::default(),
         writer: WriterHandle::new(&settings.batcher),
         syncer: SyncerHandle::default(),
         dispatch: DispatchHandle::default(),

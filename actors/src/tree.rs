@@ -248,6 +248,7 @@ impl Tree {
             ledger: self.handles.ledger.clone(),
             mark: self.handles.mark.clone(),
             joined: self.handles.joined.clone(),
+            arrivals: self.handles.arrivals.clone(),
             syncer: self.handles.syncer.clone(),
             handle: self.handles.writer.clone(),
         };
@@ -299,13 +300,16 @@ impl Tree {
         let drain = Duration::from_millis(config.attempt_timeout_ms);
         let args = DispatchArgs {
             config,
+            max_linger: self.settings.batcher.max_linger(),
             instance: self.settings.instance.clone(),
             clock: Arc::clone(&self.steady),
+            cpu: Arc::clone(&self.ports.cpu),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             mark: self.handles.mark.clone(),
             joined: self.handles.joined.clone(),
+            arrivals: self.handles.arrivals.clone(),
             sources: self.handles.sources.table().clone(),
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,
@@ -359,6 +363,7 @@ impl Tree {
             config: self.settings.batcher.clone(),
             version: self.settings.value_version,
             handle: handle.clone(),
+            dispatch: self.handles.dispatch.clone(),
             writer: self.handles.writer.clone(),
         };
         let id = format!("batcher-{}", ix + 1);

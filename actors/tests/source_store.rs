@@ -20,7 +20,7 @@ use ankusa_actors::ports::sim::{Fault, SimOp, SimSink};
 use ankusa_actors::ports::{Lane, Outcome};
 use ankusa_actors::queue::CommitAnswer;
 use ankusa_actors::sources::{BuildSource, Found, LaneRules, Source, StoreSetup, Switches};
-use common::{Bench, HTTP, open_source, secs};
+use common::{Bench, HTTP, millis, open_source, secs};
 use serde_json::{Value, from_value, json};
 
 /// The sinks of the node, by the URL of their specs.
@@ -397,6 +397,8 @@ async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() 
     create(&node, "a", "x").await.unwrap();
     world.sink("x").answer([Outcome::Retry("later".to_owned())]);
     world.accept(&node, "acme.a").await;
+    // Its first attempt is made, and it waits for the second.
+    millis(1).await;
     let off = Box::new(SourceSpec { enabled: false, ..*spec("x") });
     let change = SourceChange::Replace { name: name("a"), spec: off, expected: None };
     node.handles().sources.change(change).await.unwrap();

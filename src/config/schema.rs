@@ -139,6 +139,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("batcher.partitions", over_zero(64)),
     ("batcher.max_batch", over_zero(65_536)),
     ("batcher.max_delay_ms", MS_OR_ZERO),
+    ("batcher.busy_delay_ms", Kind::Whole { min: 0, max: 100 }),
     ("batcher.max_queue", over_zero(10 * MANY)),
     ("batcher.max_queue_bytes", over_zero(MAX_BUDGET_BYTES)),
     ("batcher.tenant_share_percent", over_zero(100)),

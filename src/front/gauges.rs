@@ -16,6 +16,7 @@ use ankusa_actors::model::keys::TenantKey;
 use ankusa_actors::ports::{Clock, Event, Events};
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
 
 use crate::telemetry::metrics::{DispatchGauges, Metrics, QueueGauges, RoomGauges};
 
@@ -97,6 +98,8 @@ impl GaugesState {
         }
         let snapshot = admin.handles.dispatch.snapshot();
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let linger =
+            snapshot.linger.map(|linger| linger.longest(Instant::now())).unwrap_or_default();
         metrics.gauges.set_dispatch(DispatchGauges {
             running: count(snapshot.running),
             claimed: count(snapshot.claimed),
@@ -104,6 +107,7 @@ impl GaugesState {
             runnable: count(snapshot.runnable),
             breakers_open: count(snapshot.breakers_open),
             resting: count(snapshot.resting),
+            linger_ms: u64::try_from(linger.as_millis()).unwrap_or(u64::MAX),
         });
         metrics.gauges.set_tenants(self.tenants());
         if let Ok(disk) = rustix::fs::statvfs(data_dir) {

@@ -32,7 +32,7 @@ use crate::front::routes_admin::{RoutesApi, listener_routes};
 use crate::front::sources::SourcesApi;
 use crate::front::spool::Spool;
 use crate::front::tls::Tls;
-use crate::host::{HostClock, HostEntropy};
+use crate::host::{HostClock, HostCpu, HostEntropy};
 use crate::rocks::{self, Compaction, RocksEngine, RocksOptions, WriteBuffers};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
@@ -80,6 +80,7 @@ pub(super) async fn start(
     let unknown = probing::at_boot(&objects.distinct, &entropy).await?;
     let store = config.instance_dir().join("store");
     let ports = Ports {
+        cpu: Arc::new(HostCpu),
         engine: Arc::new(RocksEngine::new(store, rocks_options(config))),
         clock: Arc::clone(&clock),
         entropy: Arc::clone(&entropy),

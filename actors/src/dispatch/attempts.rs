@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
 use super::DispatchMsg;
-use super::breaker::Answer;
+use super::breaker::{Answer, Gate};
 use super::canary;
 use super::outcomes::BATCH;
 use super::queues::{New, Parked, Place, Queues, Started};
@@ -158,6 +158,13 @@ impl Attempts {
     ) -> Option<u64> {
         let first = self.parked_until(targets.next()?)?;
         targets.try_fold(first, |until_ms, target| Some(until_ms.min(self.parked_until(target)?)))
+    }
+
+    /// Whether one of these sinks is being probed, and none can be tried.
+    pub(super) fn wait_for_probe(&self, keys: &[usize]) -> bool {
+        let (inner, now) = (self.shared.inner(), Instant::now());
+        let any = |gate| keys.iter().any(|key| inner.queues.gate(key, now) == gate);
+        !any(Gate::Run) && any(Gate::Wait)
     }
 
     /// Takes a job on, with the weight of its tenant.

@@ -5,7 +5,8 @@
 //!
 //! A backlog *rests* while the breaker of every sink its tenant has is open. Parking a row clears the way for those behind
 //! it. Where all of these would be parked too nothing is gained, and a million rows written anew at every opening of a
-//! breaker would take a core and the log from everybody else. What comes later is parked as it comes.
+//! breaker would take a core and the log from everybody else. What comes later is parked as it comes. After a rest
+//! one page is claimed, for the probe, and no more until that has ended: all of it would be parked if it fails.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,8 @@ pub(super) struct Backlogs {
     /// The second in which the next claim goes on.
     moving: BTreeMap<TenantOrd, u64>,
     resting: BTreeMap<TenantOrd, Rest>,
+    /// Of a backlog that rests or has rested, the keys of all sinks it can be for.
+    sinks: BTreeMap<TenantOrd, Vec<usize>>,
 }
 
 impl Backlogs {
@@ -39,7 +42,9 @@ impl Backlogs {
 
     /// Each claim tells anew who has more.
     pub(super) fn forget_moving(&mut self) {
-        self.moving.clear();
+        let Self { moving, resting, sinks } = self;
+        sinks.retain(|tenant, _| moving.contains_key(tenant) || resting.contains_key(tenant));
+        moving.clear();
     }
 
     pub(super) fn go_on_at(&mut self, marker: ActiveKey) {
@@ -47,9 +52,18 @@ impl Backlogs {
     }
 
     /// Lets a backlog rest, together with what of its tenant does already.
-    pub(super) fn rest(&mut self, tenant: TenantOrd, rest: Rest) {
+    pub(super) fn rest(&mut self, tenant: TenantOrd, rest: Rest, sinks: Vec<usize>) {
+        self.sinks.insert(tenant, sinks);
         let known = self.resting.entry(tenant).or_insert(rest);
         *known = Rest { oldest_ms: known.oldest_ms.min(rest.oldest_ms), ..rest };
+    }
+
+    pub(super) fn sinks(&self, tenant: TenantOrd) -> Option<&[usize]> {
+        self.sinks.get(&tenant).map(Vec::as_slice)
+    }
+
+    pub(super) fn forget_sinks(&mut self) {
+        self.sinks.clear();
     }
 
     /// Ends the rests that are over by then. Answers whose.

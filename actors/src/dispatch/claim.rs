@@ -1,5 +1,7 @@
 //! Claims rows that are due: which, how many, and from whom ("Claiming").
 
+mod arrived;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -168,8 +170,14 @@ impl Claims {
         Ok(())
     }
 
+    /// What was known of tenants' sinks or rows may be wrong now.
+    pub(super) fn end_all_rests(&mut self) {
+        self.end_rests(u64::MAX);
+        self.backlogs.forget_sinks();
+    }
+
     /// Ends the rests that are over by then.
-    pub(super) fn end_rests(&mut self, now_ms: u64) {
+    fn end_rests(&mut self, now_ms: u64) {
         for tenant in self.backlogs.end_rests(now_ms) {
             self.floors.forget(tenant);
         }
@@ -193,13 +201,15 @@ impl Claims {
             // Where one row met another fate, more of its kind may follow.
             let parked =
                 claimed.parked.get(&scan.tenant).filter(|parked| parked.rows == scan.taken.len());
-            let until_ms = parked.and_then(|Parked { hook, target, rows: _ }| {
+            let left_alone = parked.and_then(|Parked { hook, target, rows: _ }| {
                 let owners = owners(hook.tenant(), &target.source, self.url_tenants);
-                context.attempts.all_parked_until(context.targets.of_owners(owners, oldest_ms)?)
+                let targets = || context.targets.of_owners(owners.clone(), oldest_ms);
+                let until_ms = context.attempts.all_parked_until(targets()?)?;
+                Some((until_ms, targets()?.map(|target| target.key).collect()))
             });
-            if let Some(until_ms) = until_ms {
+            if let Some((until_ms, sinks)) = left_alone {
                 let last_second = context.now_ms / 1_000;
-                self.backlogs.rest(scan.tenant, Rest { oldest_ms, last_second, until_ms });
+                self.backlogs.rest(scan.tenant, Rest { oldest_ms, last_second, until_ms }, sinks);
                 self.floors.forget(scan.tenant);
             } else {
                 self.backlogs.go_on_at(ActiveKey::at(oldest_ms, scan.tenant));
@@ -226,8 +236,14 @@ impl Claims {
         let mut page = Page::new(context.config.batch.min(room), scans);
         let (mut finished, mut taken) = (Vec::new(), Amount::default());
         while let Some((Weighted { tenant: mut scan, weight }, rows)) = page.next() {
-            let share = share(context.config, held, taken, &scan, rows);
-            if share.rows == 0 || share.bytes == 0 {
+            let mine = Amount { rows: scan.taken.len(), bytes: scan.taken_bytes };
+            let share = share(context.config, held, taken, (scan.tenant, mine), rows);
+            let waits_for_probe = held.of_tenant(scan.tenant).rows > 0
+                && self
+                    .backlogs
+                    .sinks(scan.tenant)
+                    .is_some_and(|sinks| context.attempts.wait_for_probe(sinks));
+            if share.is_nothing() || waits_for_probe {
                 scan.pass_over();
                 finished.push(scan);
                 continue;
@@ -289,24 +305,24 @@ impl Claims {
     }
 }
 
-/// What one tenant may take in its turn.
+/// What one tenant may take in its turn, where the page has `taken` so far, `of_tenant` of it.
 fn share(
     config: &DispatchConfig,
     held: &Held,
     taken: Amount,
-    scan: &TenantScan,
+    (tenant, of_tenant): (TenantOrd, Amount),
     rows: usize,
 ) -> Share {
-    let (total, mine) = (held.total(), held.of_tenant(scan.tenant));
+    let (total, mine) = (held.total(), held.of_tenant(tenant));
     let mine = Amount {
-        rows: mine.rows + scan.taken.len(),
-        bytes: mine.bytes.saturating_add(scan.taken_bytes),
+        rows: mine.rows + of_tenant.rows,
+        bytes: mine.bytes.saturating_add(of_tenant.bytes),
     };
     let others = Amount {
         rows: (total.rows + taken.rows).saturating_sub(mine.rows),
         bytes: total.bytes.saturating_add(taken.bytes).saturating_sub(mine.bytes),
     };
-    let (tenants, gets_on) = (&config.tenants, held.is_getting_on(scan.tenant, Instant::now()));
+    let (tenants, gets_on) = (&config.tenants, held.is_getting_on(tenant, Instant::now()));
     let percent = tenants.percents().of(gets_on, others.rows);
     let bytes = window(config.max_inflight_bytes, others.bytes, mine.bytes, percent);
     let own_rows = tenants.max_inflight.map_or(usize::MAX, |most| most.saturating_sub(mine.rows));

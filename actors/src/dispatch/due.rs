@@ -44,6 +44,12 @@ pub(super) struct Share {
     pub(super) bytes: usize,
 }
 
+impl Share {
+    pub(super) fn is_nothing(self) -> bool {
+        self.rows == 0 || self.bytes == 0
+    }
+}
+
 /// One tenant in one claim.
 #[derive(Debug)]
 pub(super) struct TenantScan {
@@ -141,9 +147,11 @@ impl TenantScan {
         self.unsynced_ms.into_iter().chain(self.beyond_ms).min()
     }
 
-    /// The due time from which the next claim has to look, if that is known better now: nothing due before it is left.
-    pub(super) fn reached_ms(&self) -> Option<u64> {
-        self.left_ms().or_else(|| self.taken.last().map(|due| due.key.at_ms))
+    /// The due time from which the next claim has to look: nothing due before it is left. `applied_ms` is a time up to which
+    /// it has seen every commit.
+    pub(super) fn reached_ms(&self, applied_ms: u64) -> u64 {
+        let last_ms = self.taken.last().map_or(self.reached_ms, |due| due.key.at_ms);
+        self.left_ms().unwrap_or(last_ms.max(applied_ms))
     }
 
     /// Whether it has had a turn: what it tells is known of now.

@@ -58,11 +58,10 @@ impl Floors {
             let known = self.0.get(&scan.tenant).copied();
             let owed = known.filter(|floor| floor.was_ahead && !floor.looks_back(now_ms));
             let looked_back_ms = owed.map_or(now_ms, |floor| floor.looked_back_ms);
-            let reached_ms = scan.reached_ms().or(known.map(|floor| floor.reached_ms));
-            if let Some(reached_ms) = reached_ms {
-                let was_ahead = owed.is_some() || reached_ms > stamp_ms;
-                self.0.insert(scan.tenant, Floor { reached_ms, looked_back_ms, was_ahead });
-            }
+            // Past the rows that were claimed without a scan too.
+            let reached_ms = scan.reached_ms(stamp_ms.min(now_ms));
+            let was_ahead = owed.is_some() || reached_ms > stamp_ms;
+            self.0.insert(scan.tenant, Floor { reached_ms, looked_back_ms, was_ahead });
         }
     }
 
@@ -92,6 +91,14 @@ mod tests {
         assert_eq!(floors.0, BTreeMap::from([(acme, floor(9_000)), (blue, floor(9_000))]));
         floors.lower(acme, 7_000);
         assert_eq!(floors.0, BTreeMap::from([(acme, floor(7_000)), (blue, floor(9_000))]));
+    }
+
+    #[test]
+    fn a_scan_reaches_the_last_commit_it_knows_of_unless_it_has_left_something() {
+        let mut scan = TenantScan::new(TenantOrd(1), 900, 1_000);
+        assert_eq!([800, 1_500].map(|applied_ms| scan.reached_ms(applied_ms)), [1_000, 1_500]);
+        scan.pass_over();
+        assert_eq!(scan.reached_ms(1_500), 1_000);
     }
 
     /// Whatever claims are made in between, and however far they reach.

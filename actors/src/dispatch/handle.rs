@@ -6,12 +6,12 @@ use ractor::RpcReplyPort;
 use ractor::rpc::CallResult;
 use tokio::sync::watch;
 
-use super::{DispatchMsg, PullStep, PurgeChunk, PurgeStep, ReplayChunk, ReplayStep};
+use super::{DispatchMsg, Linger, PullStep, PurgeChunk, PurgeStep, ReplayChunk, ReplayStep};
 use crate::model::ids::TenantOrd;
 use crate::ports::KvError;
 use crate::supervision::{Doorbell, Slot};
 
-/// Where dispatch stands, as of a moment ago: for the gauges.
+/// Where dispatch stands, as of a moment ago: for the gauges and the batchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DispatchSnapshot {
     /// Attempts under way.
@@ -28,6 +28,8 @@ pub struct DispatchSnapshot {
     pub resting: usize,
     /// Since when the oldest row waits that is due and not claimed, in Unix milliseconds; `None` while dispatch keeps up.
     pub oldest_due_at_ms: Option<u64>,
+    /// What it asks of the batchers while it is behind for want of CPU.
+    pub linger: Option<Linger>,
 }
 
 /// Tenants and how many rows of each are claimed and not finished, those with the most first.

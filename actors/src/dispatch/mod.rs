@@ -5,7 +5,7 @@
 //! claimed, attempted and settled once per life of this process: what it says of a row is kept until the store has it.
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. What is lost with it is due again at the next start.
-//! * **Talks to:** the store, the sinks; woken by the Syncer.
+//! * **Talks to:** the store, the sinks; woken by the Syncer. The batchers look whether it asks them to linger.
 //! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take.
 
 mod attempts;
@@ -27,6 +27,7 @@ mod load;
 mod markers;
 mod outcomes;
 mod page;
+mod pressure;
 mod pull;
 mod purge;
 mod purge_cursor;
@@ -40,11 +41,13 @@ mod weights;
 mod writing;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
+pub use pressure::Linger;
 pub use pull::{PullStep, Waiting, waiting_of};
 pub use purge::{PurgeChunk, PurgeStep, Purged};
 pub use purge_cursor::{NoCursor, PurgeCursor, Purgeable};
@@ -52,8 +55,8 @@ pub use replay::{ReplayChunk, ReplayCursor, ReplayStep};
 pub use state::DispatchState;
 
 use crate::model::value_version::ValueVersion;
-use crate::ports::{Clock, Entropy, Events, KvError};
-use crate::queue::{JoinedLanes, SyncedMark};
+use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
+use crate::queue::{Arrivals, JoinedLanes, SyncedMark};
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
@@ -84,10 +87,13 @@ impl Crash for DispatchMsg {
 #[derive(Clone)]
 pub struct DispatchArgs {
     pub config: DispatchConfig,
+    /// `batcher.busy_delay_ms`.
+    pub max_linger: Duration,
     /// Which node this is, for the logs.
     pub instance: String,
     /// What rows are claimed and stamped by; must not go back.
     pub clock: Arc<dyn Clock>,
+    pub cpu: Arc<dyn Cpu>,
     pub entropy: Arc<dyn Entropy>,
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
@@ -95,6 +101,8 @@ pub struct DispatchArgs {
     pub mark: SyncedMark,
     /// Lanes that may have something to promote.
     pub joined: JoinedLanes,
+    /// Rows that need no scan to be found.
+    pub arrivals: Arrivals,
     /// Delivered by what they are now, whatever they were when a hook came.
     pub sources: SourceTable,
     /// Whether URLs name tenants: any of them can then have hooks of a shared source.

@@ -215,9 +215,14 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         }
     }
 
+    /// What the breaker of this sink says.
+    pub(super) fn gate(&self, key: &K, now: Instant) -> Gate {
+        self.lanes.get(key).map_or(Gate::Run, |lane| lane.breaker.gate(now))
+    }
+
     /// Until when this sink is left alone, if it is.
     pub(super) fn parked_until(&self, key: &K, now: Instant) -> Option<Instant> {
-        match self.lanes.get(key)?.breaker.gate(now) {
+        match self.gate(key, now) {
             Gate::Park(until) => Some(until),
             Gate::Run | Gate::Wait => None,
         }

@@ -1,5 +1,6 @@
 //! What dispatch remembers, and one turn of its work.
 
+mod claiming;
 mod purging;
 mod replaying;
 mod settling;
@@ -17,16 +18,17 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::attempts::{Attempts, AttemptsArgs};
+use super::attempts::{Attempts, AttemptsArgs, End};
 use super::breaker::BreakerPolicy;
 use super::canary;
-use super::claim::{ClaimContext, ClaimReport, Claims};
+use super::claim::Claims;
 use super::flush::Outcomes;
 use super::held::Held;
 use super::lanes::{Handover, Lanes};
 use super::left::Left;
 use super::load::Claiming;
 use super::outcomes::{Change, DeadLetter, Rules, Settled};
+use super::pressure::{Pressure, Reading};
 use super::queues::{Limits, Queues};
 use super::reclaim::Sweep;
 use super::targets::Targets;
@@ -34,7 +36,7 @@ use super::writing::Writing;
 use super::{DispatchArgs, DispatchMsg};
 use crate::model::ids::TenantOrd;
 use crate::model::retry::RetryPolicy;
-use crate::ports::{Clock, KvError};
+use crate::ports::{Clock, KvError, Outcome};
 
 /// Between two looks at what no message tells: clocks that were set, a store that is open again, markers left over.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
@@ -44,16 +46,6 @@ const SWEEP_EVERY: u64 = 60;
 
 /// Pages claimed, or chunks swept, before messages are looked at again.
 const STEPS_A_TURN: usize = 8;
-
-/// Wake-ups come with every fsync. While there is something to deliver, they are answered together.
-const LOOK_EVERY: Duration = Duration::from_millis(3);
-
-/// Looks at many tenants that have nothing due right now take long: this many times as long as the last one is the pause
-/// before the next.
-const LOOK_PAUSE: u32 = 3;
-
-/// But no longer than this: it may have been the disk that took so long.
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Tenants whose claimed rows are told.
 const TENANTS_SHOWN: usize = 32;
@@ -81,13 +73,16 @@ pub struct DispatchState {
     claims: Claims,
     lanes: Lanes,
     sweep: Sweep,
+    pressure: Pressure,
     /// Nothing is attempted any more.
     stopping: bool,
     /// Whether the claims of a predecessor have been recovered.
     started: bool,
     /// Whether the markers it may have lost have been put back.
     restored: bool,
-    /// There may be rows to claim.
+    /// Hooks may have been synced.
+    woken: bool,
+    /// There may be other rows to claim.
     look: bool,
     /// The last claim was a full page: there is more.
     more: bool,
@@ -136,9 +131,11 @@ impl DispatchState {
             claims,
             lanes: Lanes::new(),
             sweep: Sweep::default(),
+            pressure: Pressure::new(args.max_linger, reading(&args)),
             stopping: false,
             started: false,
             restored: false,
+            woken: false,
             look: true,
             more: false,
             left: Left::Nothing,
@@ -156,7 +153,7 @@ impl DispatchState {
 
     pub(super) async fn woken(&mut self) {
         self.args.handle.bell.answered();
-        self.look = true;
+        self.woken = true;
         self.turn().await;
     }
 
@@ -243,6 +240,10 @@ impl DispatchState {
         done.retain(|done| held.is_held_by(&done.job.claimed.key(), done.job.ticket));
         // The store finds the place of a key fastest beside the last one.
         done.sort_by_cached_key(|done| done.job.claimed.row());
+        for done in done.iter().filter(|done| done.end == End::Answered(Outcome::Ok)) {
+            self.pressure.delivered(done.at_ms.saturating_sub(done.job.row.at_ms));
+        }
+        self.pressure.judge(reading(&self.args));
         let done = done.into_iter();
         self.outcomes.extend(done.map(|done| rules.settle(done, entropy.unit())));
         loop {
@@ -305,59 +306,8 @@ impl DispatchState {
     fn announce(&self, dead: &DeadLetter) {
         dead.announce(&self.args.instance, self.args.events.as_ref());
     }
+}
 
-    fn wants_to_claim(&self) -> bool {
-        // What hangs is no company for a row that comes now.
-        let is_alone = || self.held.total().rows <= self.attempts.hanging();
-        let looks = self.look && (Instant::now() >= self.look_after || is_alone());
-        let wants = looks || self.more || self.clock.now_ms() >= self.next_look_ms;
-        wants && self.has_room()
-    }
-
-    fn has_room(&self) -> bool {
-        let (config, held) = (&self.args.config, self.held.total());
-        let has_bytes = held.rows == 0 || held.bytes < config.max_inflight_bytes;
-        held.rows < config.max_inflight && has_bytes
-    }
-
-    async fn claim(&mut self) -> Result<(), KvError> {
-        let (now_ms, began) = (self.clock.now_ms(), Instant::now());
-        // Whoever wakes us from here on has seen something newer.
-        let was_asked = std::mem::take(&mut self.look);
-        // Before what has joined lanes is looked at: all of that is applied.
-        let mark = self.args.mark.get();
-        // After the mark: every hook up to it came while its source was there to be seen.
-        self.follow_sources();
-        self.lanes.joined(self.args.joined.take());
-        let promoted = self.lanes.promote(&mut self.writing, now_ms, mark).await;
-        self.look |= promoted.is_err();
-        let promoted = promoted?;
-        self.promoted(promoted.tenants, now_ms);
-        let context = ClaimContext {
-            config: &self.args.config,
-            targets: &self.targets,
-            rules: &self.rules,
-            attempts: &self.attempts,
-            now_ms,
-            mark,
-        };
-        let mut report = ClaimReport::default();
-        let (writing, held) = (&mut self.writing, &mut self.held);
-        let claimed = self.claims.claim(&context, writing, held, &mut report).await;
-        report.dead.iter().for_each(|dead| self.announce(dead));
-        self.outcomes.look_at(report.cleared);
-        self.outcomes.extend(report.settled);
-        // What is left to tenants that hold their share already waits until something of theirs has finished.
-        self.more = report.left.is_something() && report.is_full && report.claimed > 0;
-        self.left = report.left;
-        // A look in vain that nobody asked for is no reason to keep the next hook waiting.
-        if was_asked || report.claimed > 0 {
-            let pause = (began.elapsed() * LOOK_PAUSE).min(LOOK_PAUSE_MAX);
-            self.look_after = Instant::now() + LOOK_EVERY.max(pause);
-        }
-        self.oldest_due_at_ms = report.oldest_due_ms;
-        self.next_look_ms = report.next_ms.filter(|_| !promoted.more).unwrap_or(now_ms);
-        self.look |= claimed.is_err();
-        claimed
-    }
+fn reading(args: &DispatchArgs) -> Reading {
+    Reading { at: Instant::now(), busy: args.cpu.busy(), mark: args.mark.get() }
 }

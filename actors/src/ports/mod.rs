@@ -6,6 +6,7 @@ mod blob_key;
 mod clock;
 #[cfg(feature = "sim")]
 pub mod contract;
+mod cpu;
 mod entropy;
 mod events;
 mod kv;
@@ -19,6 +20,7 @@ pub use blob::{
 };
 pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
 pub use clock::Clock;
+pub use cpu::Cpu;
 pub use entropy::Entropy;
 pub use events::{
     BlobEvent, DeliveryResult, Event, Events, IngestOutcome, QuarantineDeletion, RefusedReason,

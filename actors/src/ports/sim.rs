@@ -17,7 +17,7 @@ mod tests;
 pub use blob::{BlobFault, SimBlob};
 pub use disk::{SimCounts, SimDisk};
 pub use fault::{Fault, SimOp};
-pub use host::{SimClock, SimEntropy};
+pub use host::{SimClock, SimCpu, SimEntropy};
 pub use journal::JournalEvents;
 pub use sink::SimSink;
 pub use store::{SimEngine, SimKv};

@@ -5,7 +5,7 @@
 //! While one batch is handed over the next accumulates, so batches grow with the load and nothing waits at low load.
 //!
 //! * **Owns:** nothing that cannot be lost: a hook here is not acked, and its caller is answered by its guard.
-//! * **Talks to:** the Writer (`commit`); the store (dedupe keys), and looks at its state.
+//! * **Talks to:** the Writer (`commit`); the store (dedupe keys), and looks at its state and at that of dispatch.
 //! * **Supervised by:** `front`, one_for_one: it refuses on its own while the core is down.
 
 use std::borrow::Cow;
@@ -25,6 +25,7 @@ use super::ledger::Ledger;
 use super::recent_keys::KeyClaim;
 use super::reply::{Refusal, Reply, Waiting, reply};
 use super::writer_handle::{CommitEntry, WriterHandle};
+use crate::dispatch::DispatchHandle;
 use crate::model::cf::Cf;
 use crate::model::delivery::PendingRow;
 use crate::model::envelope::Envelope;
@@ -150,6 +151,7 @@ pub struct BatcherArgs {
     pub config: BatcherConfig,
     pub version: ValueVersion,
     pub handle: BatcherHandle,
+    pub dispatch: DispatchHandle,
     pub writer: WriterHandle,
 }
 
@@ -201,11 +203,13 @@ impl Actor for Batcher {
 impl BatcherState {
     /// Hands over batch after batch until the inbox is empty.
     async fn flush(&self) {
-        let BatcherArgs { config, version, handle, writer } = &self.args;
+        let BatcherArgs { config, version, handle, dispatch, writer } = &self.args;
         // Behind the connections that are ready to run: what they bring makes this batch larger. With none it costs nothing.
         yield_now().await;
         handle.bell.answered();
-        let until = Instant::now() + Duration::from_millis(config.max_delay_ms);
+        let now = Instant::now();
+        let asked = dispatch.snapshot().linger.map_or(now, |linger| linger.until(now));
+        let until = asked.max(now + Duration::from_millis(config.max_delay_ms));
         while handle.inbox.len() < config.max_batch && Instant::now() < until {
             sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;
         }

@@ -1,6 +1,8 @@
 //! What the batchers, the Writer and the Syncer can be told: the config sections `batcher`, `tenants` and
 //! `dedupe`.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// Section `batcher`: from an accepted request to a synced group.
@@ -13,6 +15,9 @@ pub struct BatcherConfig {
     pub max_batch: usize,
     /// How long a batch that is not full waits for more, in milliseconds, >= 0. Every hook pays it at low load.
     pub max_delay_ms: u64,
+    /// The longest it waits while deliveries fall behind for want of CPU, in milliseconds, 0 to 100: larger groups leave
+    /// them more of it. With 0 acks never wait for the sake of deliveries.
+    pub busy_delay_ms: u64,
     /// Hooks a partition holds, buffered and in flight, > 0. One more is answered 503 `overload`.
     pub max_queue: usize,
     /// The same bound in body bytes, > 0. It is memory: `partitions` times this can be held at once.
@@ -45,6 +50,7 @@ impl Default for BatcherConfig {
             partitions: 2,
             max_batch: 256,
             max_delay_ms: 0,
+            busy_delay_ms: 10,
             max_queue: 10_000,
             max_queue_bytes: 256 << 20,
             tenant_share_percent: 87,
@@ -55,6 +61,13 @@ impl Default for BatcherConfig {
             stall_ms: 1_000,
             max_unsynced_groups: 128,
         }
+    }
+}
+
+impl BatcherConfig {
+    /// `busy_delay_ms`, as far as that is a small part of the time a hook has to begin its commit.
+    pub fn max_linger(&self) -> Duration {
+        Duration::from_millis(self.busy_delay_ms.min(self.start_deadline_ms / 10))
     }
 }
 

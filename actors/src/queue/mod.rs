@@ -1,6 +1,7 @@
 //! The commit path: Batcher, Writer, Syncer, and what they share.
 
 mod admission;
+mod arrivals;
 pub mod batcher;
 mod canary;
 mod config;
@@ -21,6 +22,7 @@ pub mod writer;
 mod writer_handle;
 
 pub use admission::Admission;
+pub use arrivals::Arrivals;
 pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
 pub(crate) use inbox::Inbox;

@@ -15,6 +15,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use super::arrivals::Arrivals;
 use super::canary;
 use super::config::{BatcherConfig, DedupeConfig, TenantsConfig};
 use super::fence;
@@ -79,6 +80,7 @@ pub struct WriterArgs {
     pub ledger: Ledger,
     pub mark: SyncedMark,
     pub joined: JoinedLanes,
+    pub arrivals: Arrivals,
     pub syncer: SyncerHandle,
     pub handle: WriterHandle,
 }
@@ -243,6 +245,7 @@ impl WriterState {
         self.next_seq = next_seq;
         self.last_group_hooks = group.callers.len();
         let (started, bytes) = (Instant::now(), u64::try_from(batch.bytes()).unwrap_or(u64::MAX));
+        self.args.arrivals.add(&batch, group.last);
         let joined = self.args.joined.clone();
         let group = canary::before_apply(group);
         let applied = self.apply(group, batch, move || joined.add(lanes), myself).await;

@@ -27,7 +27,7 @@ use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::model::verify::Verifier;
 use ankusa_actors::node::{Node, NodeSettings, Ports, Roles};
-use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimDisk, SimEngine, SimEntropy};
+use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimCpu, SimDisk, SimEngine, SimEntropy};
 use ankusa_actors::ports::{Clock, Engine, Entropy, Pair};
 use ankusa_actors::queue::{
     BatcherConfig, CommitAnswer, DedupeConfig, NewHook, Refusal, TenantsConfig,
@@ -115,6 +115,7 @@ impl Bench {
     pub async fn try_start(&self) -> Result<Node, String> {
         let on_disk = || Arc::new(SimEngine::on(&self.disk)) as Arc<dyn Engine>;
         let ports = Ports {
+            cpu: Arc::new(SimCpu::busy_percent(0)),
             engine: self.engine.clone().unwrap_or_else(on_disk),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Arc::clone(&self.entropy) as Arc<dyn Entropy>,

@@ -160,3 +160,34 @@ async fn the_markers_of_a_backlog_are_not_read_for_the_hooks_of_others() {
     let (short, long) = (reads_beside(20).await, reads_beside(2_000).await);
     assert!(long <= short + 10, "{long} against {short}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_rest_one_page_is_claimed_until_the_probe_has_ended() {
+    let (world, node) = down("blue", Routing::Path).await;
+    world.probe().script.answer_otherwise(Outcome::Ok);
+    world.probe().script.slow(Duration::from_secs(20));
+    secs(35).await;
+    let shown = world.snapshot(&node);
+    assert_eq!((shown.running, shown.claimed), (1, 10));
+    world.probe().script.slow(Duration::ZERO);
+    secs(12).await;
+    assert_eq!(world.hooks(), 0);
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_works_again_does_not_wait_for_the_probe_of_another() {
+    let mut world = World::new(&[2]);
+    (world.dispatch.max_inflight, world.dispatch.batch) = (100, 10);
+    world.probes.iter().for_each(|probe| probe.script.answer_otherwise(retry("down")));
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", BACKLOG).await;
+    secs(5).await;
+    assert_eq!(world.snapshot(&node).resting, 1);
+    world.probes[0].script.slow(Duration::from_secs(20));
+    world.probes[1].script.answer_otherwise(Outcome::Ok);
+    secs(35).await;
+    assert_eq!(world.snapshot(&node).claimed, 87, "until the other's rows fill the window");
+    stop(node).await;
+}

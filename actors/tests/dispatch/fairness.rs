@@ -81,7 +81,8 @@ async fn reads_beside(noise: usize, apart_ms: u64) -> u64 {
     let node = world.start().await;
     world.probes[0].script.slow(Duration::from_secs(3_600));
     world.send_many(&node, 0, "loud", noise).await;
-    secs(5).await;
+    // Between two of the looks that a backlog gets once a second.
+    millis(5_200).await;
     let before = world.disk.counts().reads;
     for ix in 0..20 {
         world.send_to(&node, 1, "other", &format!("{ix}")).await;
@@ -96,13 +97,13 @@ async fn reads_beside(noise: usize, apart_ms: u64) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_all_it_may_is_not_asked_again_and_again() {
     let (alone, beside) = (reads_beside(0, 0).await, reads_beside(2_000, 0).await);
-    assert_eq!((alone, beside), (14, 14));
+    assert_eq!((alone, beside), (13, 13));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_all_it_may_is_not_asked_when_rows_of_another_end() {
     let (alone, beside) = (reads_beside(0, 20).await, reads_beside(2_000, 20).await);
-    assert_eq!((alone, beside), (143, 143));
+    assert_eq!((alone, beside), (141, 141));
 }
 
 #[tokio::test(start_paused = true)]

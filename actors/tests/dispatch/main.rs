@@ -2,6 +2,7 @@
 //! virtual time. Behind every scenario the whole store is held against the invariants.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::disallowed_methods)]
 
+mod arrivals;
 mod backlogs;
 mod breakers;
 mod chaos;
@@ -15,6 +16,7 @@ mod faults;
 mod lane_crashes;
 mod lanes;
 mod markers;
+mod pressure;
 mod purge;
 mod replay;
 mod retries;

@@ -88,11 +88,11 @@ async fn one_of_each() -> (World, Node) {
     for tenant in ["acme", "other"] {
         script.answer([Outcome::Permanent("no".to_owned())]);
         world.send_to(&node, 0, tenant, "dead").await;
-        secs(1).await;
+        millis(200).await;
         let later = Outcome::RetryAfter { ms: 900_000, reason: "later".to_owned() };
         script.answer([later]);
         world.send_to(&node, 0, tenant, "retries").await;
-        secs(1).await;
+        millis(200).await;
     }
     script.slow(Duration::from_secs(20));
     for round in 0..10 {

@@ -21,7 +21,9 @@ use ankusa_actors::model::rate_limit::Limits;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::model::verify::Verifier;
 use ankusa_actors::node::{Node, NodeSettings, Ports, Roles};
-use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimDisk, SimEngine, SimEntropy, SimSink};
+use ankusa_actors::ports::sim::{
+    JournalEvents, SimClock, SimCpu, SimDisk, SimEngine, SimEntropy, SimSink,
+};
 use ankusa_actors::ports::{
     Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, Lane, OpenError, Outcome, Sink,
 };
@@ -157,6 +159,8 @@ pub(crate) struct World {
     pub(crate) dispatch: DispatchConfig,
     pub(crate) roles: Roles,
     pub(crate) routing: Routing,
+    pub(crate) batcher: BatcherConfig,
+    pub(crate) busy_percent: u32,
     pub(crate) sources: Arc<Sources>,
     pub(crate) probes: Vec<Arc<Probe>>,
     alive: Arc<AtomicBool>,
@@ -186,6 +190,8 @@ impl World {
             dispatch: DispatchConfig::default(),
             roles: Roles { edge: true, dispatch: true, storage: false },
             routing: Routing::Path,
+            batcher: BatcherConfig::default(),
+            busy_percent: 0,
             sources: Arc::new(sources),
             probes,
             alive: Arc::new(AtomicBool::new(true)),
@@ -239,6 +245,7 @@ impl World {
 
     pub(crate) async fn start(&self) -> Node {
         let ports = Ports {
+            cpu: Arc::new(SimCpu::busy_percent(self.busy_percent)),
             engine: Arc::new(Mounted {
                 engine: SimEngine::on(&self.disk),
                 alive: Arc::clone(&self.alive),
@@ -260,7 +267,7 @@ impl World {
             rate_limits: RateLimitsConfig::default(),
             quarantine: QuarantineConfig::default(),
             routes: None,
-            batcher: BatcherConfig::default(),
+            batcher: self.batcher.clone(),
             tenants: TenantsConfig::default(),
             dedupe: DedupeConfig::default(),
             // Nobody but dispatch reads.

@@ -21,7 +21,7 @@ use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::model::verify::Verifier;
 use ankusa_actors::node::{Node, NodeSettings, Ports, Roles};
-use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimEntropy};
+use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimCpu, SimEntropy};
 use ankusa_actors::ports::{
     Clock, Delivery, Direction, Engine, Entropy, Outcome, Pair, Scan, Sink,
 };
@@ -207,6 +207,7 @@ impl<D: Disk> World<D> {
     fn start(&mut self) {
         self.asked.lock().unwrap().clear();
         let ports = Ports {
+            cpu: Arc::new(SimCpu::busy_percent(0)),
             engine: self.disk.engine(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Arc::clone(&self.entropy) as Arc<dyn Entropy>,

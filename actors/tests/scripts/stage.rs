@@ -13,7 +13,7 @@ use ankusa_actors::model::counters::{self, Field};
 use ankusa_actors::model::keys::{CounterKey, TenantNameKey};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::node::{Node, Ports};
-use ankusa_actors::ports::sim::SimDisk;
+use ankusa_actors::ports::sim::{SimCpu, SimDisk};
 use ankusa_actors::ports::{Clock, Delivery, Entropy, Lane, Outcome, Sink};
 use ankusa_actors::queue::{CommitAnswer, NewHook, Refusal};
 use ankusa_actors::sources::{LaneRules, Source, Sources};
@@ -203,6 +203,7 @@ impl Stage {
         let (engine, is_in) = (LateEngine::on(&self.bench.disk), Arc::new(AtomicBool::new(true)));
         engine.delay(self.late);
         let ports = Ports {
+            cpu: Arc::new(SimCpu::busy_percent(0)),
             engine: Arc::new(Plugged { engine: engine.clone(), is_in: Arc::clone(&is_in) }),
             clock: Arc::clone(&self.bench.clock) as Arc<dyn Clock>,
             entropy: Arc::clone(&self.bench.entropy) as Arc<dyn Entropy>,

@@ -129,6 +129,7 @@ fn draw_settings(chance: &mut Chance) -> Settings {
         partitions: chance.pick(&[1, 2, 3]),
         max_batch: chance.pick(&[1, 4, 256]),
         max_delay_ms: chance.pick(&[0, 0, 5]),
+        busy_delay_ms: default.batcher.busy_delay_ms,
         max_queue: chance.pick(&[5, 10_000]),
         max_queue_bytes: chance.pick(&[60, 1 << 20]),
         tenant_share_percent: chance.pick(&[50, 87]),

@@ -16,7 +16,7 @@ use ankusa_actors::model::rate_limit::{RateLimit, TenantLimit};
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::{Node, Ports};
-use ankusa_actors::ports::sim::{SimClock, SimDisk, SimEntropy};
+use ankusa_actors::ports::sim::{SimClock, SimCpu, SimDisk, SimEntropy};
 use ankusa_actors::ports::{
     Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, OpenError, Outcome, Sink,
 };
@@ -315,6 +315,7 @@ impl World {
         engine.delay(self.late);
         let plugged = Plugged { engine: engine.clone(), is_in: Arc::clone(&is_in) };
         let ports = Ports {
+            cpu: Arc::new(SimCpu::busy_percent(0)),
             engine: Arc::new(plugged),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Arc::clone(&self.entropy) as Arc<dyn Entropy>,

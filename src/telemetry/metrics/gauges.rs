@@ -52,6 +52,8 @@ pub struct DispatchGauges {
     pub breakers_open: u64,
     /// Tenants whose backlog is left alone.
     pub resting: u64,
+    /// The longest it has the batchers wait, in milliseconds.
+    pub linger_ms: u64,
 }
 
 /// Every state gauge.
@@ -77,6 +79,7 @@ pub struct Gauges {
     dispatch_runnable: Sampled,
     dispatch_breakers_open: Sampled,
     dispatch_backlogs_resting: Sampled,
+    batcher_busy_delay: SampledAge,
     dispatch_tenant_inflight: Family<Count>,
     quarantine_entries: Sampled,
     quarantine_bytes: Sampled,
@@ -143,6 +146,7 @@ impl Gauges {
                 "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
                 Family::new(Count::default),
             ),
+batcher_busy_delay: to.add("ankusa_batcher_busy_delay_seconds", "The longest a batch waits because deliveries are behind for want of CPU", SampledAge::default()),
             queue_oldest_due_age: to.add(
                 "ankusa_queue_oldest_due_age_seconds",
                 "How long the oldest due delivery has been due",
@@ -193,6 +197,7 @@ impl Gauges {
         self.dispatch_runnable.set(dispatch.runnable);
         self.dispatch_breakers_open.set(dispatch.breakers_open);
         self.dispatch_backlogs_resting.set(dispatch.resting);
+        self.batcher_busy_delay.set_ms(dispatch.linger_ms);
     }
 
     /// Tenants and their claimed deliveries; the series of others end.

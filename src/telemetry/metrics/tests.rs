@@ -129,6 +129,7 @@ fn every_series_comes_out_as_documented() {
         runnable: 13,
         breakers_open: 14,
         resting: 3,
+        linger_ms: 4,
     };
     metrics.gauges.set_dispatch(dispatch);
     metrics.gauges.set_tenants([("gone".to_owned(), 26)]);

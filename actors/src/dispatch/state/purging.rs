@@ -31,7 +31,7 @@ impl DispatchState {
         self.look |= self.left.is_something() || self.lanes.has_more();
         if chunk.next.is_none() {
             // A backlog that is gone is not to be told as the oldest that is due.
-            self.claims.end_rests(u64::MAX);
+            self.claims.end_all_rests();
             self.look |= self.oldest_due_at_ms.is_some();
         }
         for state in Purgeable::ALL {

@@ -14,6 +14,7 @@ impl DispatchState {
             breakers_open: counts.breakers_open,
             resting: self.claims.resting(),
             oldest_due_at_ms: self.oldest_due_at_ms,
+            linger: self.pressure.linger(),
         };
         self.args.handle.snapshot.send_if_modified(|shown| {
             let is_new = *shown != snapshot;

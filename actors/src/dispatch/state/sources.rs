@@ -15,7 +15,7 @@ impl DispatchState {
             return;
         }
         // Any tenant may have a sink now that is not left alone.
-        self.claims.end_rests(u64::MAX);
+        self.claims.end_all_rests();
         let waiting = self.attempts.take_all_but(&self.targets.keys());
         let claiming = Claiming {
             targets: &self.targets,

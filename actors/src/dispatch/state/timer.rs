@@ -17,7 +17,7 @@ impl DispatchState {
         if self.has_room() {
             let wait_ms = self.next_look_ms.saturating_sub(self.clock.now_ms());
             at = at.min(now + Duration::from_millis(wait_ms.min(1_000)));
-            at = if self.look { at.min(self.look_after) } else { at };
+            at = if self.woken || self.look { at.min(self.look_after) } else { at };
         }
         self.set_timer_at(at);
     }

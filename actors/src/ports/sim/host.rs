@@ -1,10 +1,11 @@
-//! The date and chance, both under the test's control.
+//! The date, chance and load, all under the test's control.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::ports::{Clock, Entropy};
+use crate::ports::{Clock, Cpu, Entropy};
 
 /// A date that moves with tokio's clock, so `tokio::time::pause` pauses it too.
 #[derive(Debug)]
@@ -31,6 +32,26 @@ impl Clock for SimClock {
         let passed_ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
         let steady_ms = self.epoch_ms.saturating_add(passed_ms);
         steady_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
+    }
+}
+
+/// Workers that are always as busy.
+#[derive(Debug)]
+pub struct SimCpu {
+    percent: u32,
+    since: Instant,
+}
+
+impl SimCpu {
+    /// Of the time, 0 to 100.
+    pub fn busy_percent(percent: u32) -> Self {
+        Self { percent, since: Instant::now() }
+    }
+}
+
+impl Cpu for SimCpu {
+    fn busy(&self) -> Duration {
+        self.since.elapsed() * self.percent / 100
     }
 }
 
@@ -64,8 +85,6 @@ impl Entropy for SimEntropy {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -30,6 +30,8 @@ pub(super) struct KeptUp {
     ack_cpu_us: f64,
     accepted: f64,
     delivered: f64,
+    /// Median and 99th percentile of the answers, from when each request was due.
+    ack_ms: [f64; 2],
     /// Of the node, until nothing was left to deliver: where more are acked than delivered, those are paid for as well.
     cpu_us: f64,
     /// The same of load and sink, which share its cores.
@@ -38,11 +40,20 @@ pub(super) struct KeptUp {
 
 impl fmt::Display for KeptUp {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { peak, ack_cpu_us, accepted, delivered, cpu_us, bench_cpu_us } = self;
+        let Self {
+            peak,
+            ack_cpu_us,
+            accepted,
+            delivered,
+            ack_ms: [p50, p99],
+            cpu_us,
+            bench_cpu_us,
+        } = self;
         write!(
             out,
             "a whole node: acks alone {peak:.0}/s, {ack_cpu_us:.1} us a hook; offered {:.0}/s, accepted {accepted:.0}/s, \
-             delivered {delivered:.0}/s, {cpu_us:.1} us a hook, and {bench_cpu_us:.1} of load and sink",
+             delivered {delivered:.0}/s, {cpu_us:.1} us a hook, and {bench_cpu_us:.1} of load and sink; \
+             acks p50 {p50:.1} p99 {p99:.0} ms",
             peak * SHARE
         )
     }
@@ -101,6 +112,7 @@ pub(super) fn measure(directory: &Path, options: &BenchOptions) -> Result<KeptUp
         ack_cpu_us: acks.cpu_us(),
         accepted: answers.per_second(),
         delivered: (after - before) as f64 / answers.lasted.as_secs_f64(),
+        ack_ms: [50, 99].map(|percent| answers.latency.percentile_ms(percent)),
         cpu_us: each_us(node.cpu()?.saturating_sub(cpu_before)),
         bench_cpu_us: each_us(our_cpu()?.saturating_sub(ours_before)),
     })

@@ -20,7 +20,7 @@ use ankusa_actors::queue::{BatcherConfig, DedupeConfig, NewHook, TenantsConfig};
 use ankusa_actors::sources::{Answers, LaneRules, OnVerifyFailure, Source, Sources, Switches};
 use ankusa_actors::store::StoreConfig;
 use ankusa_actors::tree::Front;
-use ankusa_node::host::{HostClock, HostEntropy};
+use ankusa_node::host::{HostClock, HostCpu, HostEntropy};
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -114,6 +114,7 @@ impl Tree {
         let (quick, scans) = (Arc::new(Quick::default()), ScanTimes::default());
         let engine = RocksEngine::new(directory, RocksOptions::default());
         let ports = Ports {
+            cpu: Arc::new(HostCpu),
             engine: Arc::new(TimedEngine::over(engine, scans.clone())),
             clock: Arc::new(HostClock),
             entropy: Arc::new(HostEntropy),
@@ -130,6 +131,10 @@ impl Tree {
         let bodies = (0..64).map(|number| Bytes::from(body(number))).collect();
         let number = AtomicU64::new(0);
         Ok(Self { node, quick, scans, modules, bodies, clock: HostClock, number })
+    }
+
+    pub(super) fn wake_dispatch(&self) {
+        self.node.handles().dispatch.wake();
     }
 
     pub(super) fn store(&self) -> &ankusa_actors::store::StoreHandle {

@@ -34,6 +34,9 @@ const WAITING: &str = "waiting";
 /// Wait between two looks at something that is to happen.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
+/// Longer than dispatch pauses between two looks.
+const SCANNED_WITHIN: Duration = Duration::from_millis(4);
+
 /// Longest wait for compaction, or for the last delivery.
 const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -304,6 +307,9 @@ async fn scans(directory: &Path, hooks: u64) -> Result<Figures, CannotInject> {
             Ok(tree.quick.taken() > number)
         })
         .await?;
+        // A single hook is claimed without a scan.
+        tree.wake_dispatch();
+        sleep(SCANNED_WITHIN).await;
         times.push(tree.scans.take());
     }
     tree.stop().await?;
@@ -311,7 +317,7 @@ async fn scans(directory: &Path, hooks: u64) -> Result<Figures, CannotInject> {
         let times = times.iter().flatten().filter(|time| time.is_of_claim == of_claim);
         times.map(|time| time.took.as_secs_f64() * 1e6).collect()
     };
-    // Everything from the start to the first delivery.
+    // Everything from the start to the scan after the first delivery.
     let (first, later) = times.split_at(times.len().min(1));
     let warm_us = super::median(us(true, later));
     Ok(Figures::Scans { first_us: us(true, first), warm_us, once_us: us(false, first) })

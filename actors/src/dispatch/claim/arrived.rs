@@ -1,0 +1,58 @@
+//! A claim without a scan, of rows that the Writer has told of ([`crate::queue::Arrivals`]).
+
+use std::collections::BTreeMap;
+
+use super::{BUSY_MS, ClaimContext, ClaimReport, Claims, claim_rows, share};
+use crate::dispatch::due::Due;
+use crate::dispatch::held::{Amount, Held};
+use crate::dispatch::writing::Writing;
+use crate::model::cf::Cf;
+use crate::model::ids::TenantOrd;
+use crate::model::keys::{DueKey, DueValue};
+use crate::ports::KvError;
+
+impl Claims {
+    /// Claims all of these, where a scan would have, or else none. Markers and floors are left to the scan that the report
+    /// asks for.
+    pub(in crate::dispatch) async fn claim_arrived(
+        &mut self,
+        keys: &[DueKey],
+        context: &ClaimContext<'_>,
+        writing: &mut Writing,
+        held: &mut Held,
+    ) -> Result<Option<ClaimReport>, KvError> {
+        // A walk may not have come to older rows of their tenants yet.
+        if keys.is_empty() || self.markers.is_walking() {
+            return Ok(None);
+        }
+        let wanted = keys.iter().map(|key| key.encode().to_vec()).collect();
+        let values = writing.store().multi_get(Cf::Index, wanted).await?;
+        let due = |(key, value): (&DueKey, Option<Vec<u8>>)| {
+            Some(Due { key: *key, value: DueValue::decode(&value?)? })
+        };
+        let dues: Option<Vec<Due>> = keys.iter().zip(values).map(due).collect();
+        let Some(dues) = dues.filter(|dues| may_all_be_claimed(dues, context, held)) else {
+            return Ok(None);
+        };
+        self.weights.learn(writing.store())?;
+        let mut report = ClaimReport::default();
+        let claimed = claim_rows(context, &self.weights, writing, held, dues, &mut report).await?;
+        self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
+        let scan_ms = context.now_ms.saturating_add(BUSY_MS);
+        report.next_ms = Some(claimed.parked_until_ms.into_iter().fold(scan_ms, u64::min));
+        Ok(Some(report))
+    }
+}
+
+/// Whether they are due, and fit into a page and the windows of their tenants.
+fn may_all_be_claimed(dues: &[Due], context: &ClaimContext<'_>, held: &Held) -> bool {
+    let (mut taken, mut by_tenant) = (Amount::default(), BTreeMap::<TenantOrd, Amount>::new());
+    dues.len() <= context.config.batch
+        && dues.iter().all(|Due { key, value }| {
+            let mine = by_tenant.entry(key.tenant).or_default();
+            let share = share(context.config, held, taken, (key.tenant, *mine), 1);
+            mine.add(value.size);
+            taken.add(value.size);
+            key.at_ms <= context.now_ms && !share.is_nothing()
+        })
+}

@@ -1,0 +1,103 @@
+//! When dispatch claims, and whether that takes a scan.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::DispatchState;
+use crate::dispatch::claim::{ClaimContext, ClaimReport};
+use crate::model::ids::Seq;
+use crate::ports::KvError;
+
+/// Wake-ups come with every fsync. While there is something to deliver, they are answered together.
+const LOOK_EVERY: Duration = Duration::from_millis(3);
+
+/// Looks at many tenants that have nothing due right now take long: this many times as long as the last one is the pause
+/// before the next.
+const LOOK_PAUSE: u32 = 3;
+
+/// But no longer than this: it may have been the disk that took so long.
+const LOOK_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+impl DispatchState {
+    pub(super) fn wants_to_claim(&self) -> bool {
+        // What hangs is no company for a row that comes now.
+        let is_alone = || self.held.total().rows <= self.attempts.hanging();
+        let looks = (self.woken || self.look) && (Instant::now() >= self.look_after || is_alone());
+        let wants = looks || self.more || self.clock.now_ms() >= self.next_look_ms;
+        wants && self.has_room()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        let (config, held) = (&self.args.config, self.held.total());
+        let has_bytes = held.rows == 0 || held.bytes < config.max_inflight_bytes;
+        held.rows < config.max_inflight && has_bytes
+    }
+
+    pub(super) async fn claim(&mut self) -> Result<(), KvError> {
+        let began = Instant::now();
+        // Whoever wakes us from here on has seen something newer.
+        let was_asked = std::mem::take(&mut self.woken) || self.look;
+        let mut report = ClaimReport::default();
+        let claimed = self.promote_and_claim(&mut report).await;
+        self.look = claimed.is_err();
+        report.dead.iter().for_each(|dead| self.announce(dead));
+        self.outcomes.look_at(report.cleared);
+        self.outcomes.extend(report.settled);
+        // A look in vain that nobody asked for is no reason to keep the next hook waiting.
+        if was_asked || report.claimed > 0 {
+            let pause = (began.elapsed() * LOOK_PAUSE).min(LOOK_PAUSE_MAX);
+            self.look_after = Instant::now() + LOOK_EVERY.max(pause);
+        }
+        claimed
+    }
+
+    async fn promote_and_claim(&mut self, report: &mut ClaimReport) -> Result<(), KvError> {
+        // Before what has joined lanes is looked at: all of that is applied.
+        let (now_ms, mark) = (self.clock.now_ms(), self.args.mark.get());
+        // After the mark: every hook up to it came while its source was there to be seen.
+        self.follow_sources();
+        self.lanes.joined(self.args.joined.take());
+        let promoted = self.lanes.promote(&mut self.writing, now_ms, mark).await?;
+        self.promoted(promoted.tenants, now_ms);
+        self.claim_due(now_ms, mark, report).await?;
+        if promoted.more {
+            self.next_look_ms = now_ms;
+        }
+        Ok(())
+    }
+
+    async fn claim_due(
+        &mut self,
+        now_ms: u64,
+        mark: Seq,
+        report: &mut ClaimReport,
+    ) -> Result<(), KvError> {
+        let context = ClaimContext {
+            config: &self.args.config,
+            targets: &self.targets,
+            rules: &self.rules,
+            attempts: &self.attempts,
+            now_ms,
+            mark,
+        };
+        let (claims, writing, held) = (&mut self.claims, &mut self.writing, &mut self.held);
+        let arrived = self.args.arrivals.take(mark);
+        let are_others_due = self.look || self.more || now_ms >= self.next_look_ms;
+        if !are_others_due
+            && !arrived.iter().any(|key| self.left.waits_for(key.tenant))
+            && let Some(claimed) = claims.claim_arrived(&arrived, &context, writing, held).await?
+        {
+            *report = claimed;
+            self.next_look_ms = self.next_look_ms.min(report.next_ms.unwrap_or(now_ms));
+            return Ok(());
+        }
+        let claimed = claims.claim(&context, writing, held, report).await;
+        self.left = std::mem::take(&mut report.left);
+        // What is left to tenants that hold their share already waits until something of theirs has finished.
+        self.more = self.left.is_something() && report.is_full && report.claimed > 0;
+        self.oldest_due_at_ms = report.oldest_due_ms;
+        self.next_look_ms = report.next_ms.unwrap_or(now_ms);
+        claimed
+    }
+}

@@ -1,0 +1,10 @@
+//! How much there is to do.
+
+use std::time::Duration;
+
+/// The threads that run the node's tasks.
+pub trait Cpu: Send + Sync + 'static {
+    /// For how long one of them has had work so far, on average. The wait for a core counts, so it tells the truth under a
+    /// quota or beside other programs too. Never goes back.
+    fn busy(&self) -> Duration;
+}
