@@ -20,6 +20,7 @@ use rocksdb::{
 };
 use tokio::task::coop::consume_budget;
 
+use super::compression::Compression;
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
 use super::threads::Worker;
@@ -55,13 +56,13 @@ impl RocksKv {
         });
         let applies = Arc::clone(&database);
         let syncs = Arc::clone(&database);
-        let watched = Arc::clone(&database);
+        let (watched, mut compression) = (Arc::clone(&database), Compression::default());
         Ok(Self {
             commit: Worker::one_by_one("ankusa-commit", "apply", move |batch| {
                 applies.apply(&batch)
             })?,
             sync: Worker::all_at_once("ankusa-sync", "sync", move || syncs.sync())?,
-            _tombstones: tombstones::Watch::start(move || watched.compact())?,
+            _tombstones: tombstones::Watch::start(move || watched.tend(&mut compression))?,
             database,
         })
     }
@@ -260,11 +261,12 @@ impl Database {
         self.db.flush_wal(true).map_err(|error| self.failed("sync", error))
     }
 
-    fn compact(&self) -> ControlFlow<()> {
+    fn tend(&self, compression: &mut Compression) -> ControlFlow<()> {
         // It would flush: what a failed write has left is for the next open to judge.
         if self.write_failed.load(Ordering::Relaxed) {
             return ControlFlow::Break(());
         }
+        compression.follow(&self.db);
         tombstones::compact(&self.db)
     }
 

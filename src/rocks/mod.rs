@@ -4,6 +4,7 @@
 //! applies and one that syncs, so group N+1 is applied while group N is synced; everything else that may touch the disk
 //! goes through the blocking pool; point reads run where they are asked for.
 
+mod compression;
 mod error;
 mod guard;
 mod info_log;

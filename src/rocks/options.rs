@@ -25,12 +25,6 @@ pub const MEMTABLES_MAX_BYTES: u64 = 256 << 20;
 const RATE_REFILL_US: i64 = 100_000;
 const RATE_FAIRNESS: i32 = 10;
 
-/// A file in which so many of so many rows in a row delete something is compacted without waiting for others to pile up,
-/// and so is one of which this part does.
-const DELETIONS_WINDOW: usize = 8_192;
-const DELETIONS_IN_WINDOW: usize = 4_096;
-const DELETIONS_OF_FILE: f64 = 0.5;
-
 /// Of the families of small rows: the level a flush is merged with, in bytes, and its files. Files double from level to
 /// level, so that the largest stay few.
 const SMALL_ROWS_LEVEL_BYTES: u64 = 16 * MIB;
@@ -204,16 +198,6 @@ impl RocksOptions {
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
             options.set_memtable_whole_key_filtering(true);
         }
-        if cf == Cf::Deliveries {
-            // It is scanned where rows were just deleted, and a scan steps over a deleted row as over any other. A flush of
-            // a queue that keeps up holds little else: it goes down a level at once, where it vanishes.
-            // `index` has a trigger of its own: `tombstones`.
-            options.add_compact_on_deletion_collector_factory(
-                DELETIONS_WINDOW,
-                DELETIONS_IN_WINDOW,
-                DELETIONS_OF_FILE,
-            );
-        }
         options.set_block_based_table_factory(&self.tables(cf, cache));
         options
     }
@@ -245,7 +229,7 @@ fn hinted_by_tag() -> Options {
 /// Bodies are written once, read once or twice and deleted: compaction should move their keys, not them.
 fn keep_bodies_in_blobs(options: &mut Options) {
     // Most hooks are delivered and deleted before their file leaves level 0: it is written fast, and what stays is
-    // compressed well once it moves down. Envelopes are text, mostly.
+    // compressed well once it moves down. Envelopes are text, mostly. See `compression` for a backlog that moves.
     let mut by_level = [DBCompressionType::Zstd; LEVELS];
     by_level[0] = DBCompressionType::Lz4;
     options.set_compression_per_level(&by_level);

@@ -68,7 +68,9 @@ pub(super) struct Watch {
 
 impl Watch {
     /// Calls `look` until that breaks.
-    pub(super) fn start(look: impl Fn() -> ControlFlow<()> + Send + 'static) -> io::Result<Self> {
+    pub(super) fn start(
+        mut look: impl FnMut() -> ControlFlow<()> + Send + 'static,
+    ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let is_time = move || stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout);
         let watch = move || while is_time() && look().is_continue() {};
