@@ -32,6 +32,9 @@ const BUSY_PERCENT_MIN: u32 = 75;
 /// With so many deliveries for a hundred acks a backlog goes by itself.
 const GAINING_PERCENT: u64 = 125;
 
+/// A larger group is no cheaper a hook, and only holds back senders that wait for each answer.
+const GROUP_HOOKS_MAX: u128 = 128;
+
 /// The beat at which all batchers hand over, so that their batches share a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Linger {
@@ -107,7 +110,12 @@ impl Pressure {
             Some(linger) => (linger.longest(now.at), linger.last_beat(now.at)),
             None => (Duration::ZERO, now.at),
         };
-        let every = if is_behind && is_busy { every + STEP } else { every.saturating_sub(STEP) };
+        let is_small = u128::from(acked) * every.as_nanos() < GROUP_HOOKS_MAX * lasted.as_nanos();
+        let every = if is_behind && is_busy && is_small {
+            every + STEP
+        } else {
+            every.saturating_sub(STEP)
+        };
         let every = every.min(self.max_linger);
         self.linger = (!every.is_zero()).then_some(Linger { every, since });
     }
@@ -136,6 +144,12 @@ mod tests {
         let mut pressure = calm();
         let lingers = [75, 75, 75, 75, 74, 74, 74].map(|busy| after(&mut pressure, busy, 64, 100));
         assert_eq!(lingers, [1, 2, 3, 3, 2, 1, 0]);
+    }
+
+    #[test]
+    fn it_grows_no_further_than_makes_a_large_group() {
+        let mut pressure = calm();
+        assert_eq!([(); 4].map(|()| after(&mut pressure, 100, 64, 1_600)), [1, 2, 1, 2]);
     }
 
     #[test]

@@ -208,8 +208,11 @@ impl BatcherState {
         yield_now().await;
         handle.bell.answered();
         let now = Instant::now();
-        let asked = dispatch.snapshot().linger.map_or(now, |linger| linger.until(now));
-        let until = asked.max(now + Duration::from_millis(config.max_delay_ms));
+        let until = now + Duration::from_millis(config.max_delay_ms);
+        let beat = dispatch.snapshot().linger.map_or(now, |linger| linger.until(now));
+        if beat > now && handle.inbox.len() < config.max_batch {
+            sleep_until(beat).await;
+        }
         while handle.inbox.len() < config.max_batch && Instant::now() < until {
             sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;
         }

@@ -69,3 +69,22 @@ async fn a_stream_of_them_puts_no_retry_off() {
     assert!(world.probe().asked().contains(&"2345 one #2".to_owned()));
     stop(node).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn room_that_another_tenant_has_left_goes_to_the_backlog_and_not_to_the_latest() {
+    let mut world = World::new(&[1, 1]);
+    world.dispatch.max_inflight = 10;
+    world.probes[0].script.slow(Duration::from_secs(20));
+    world.probes[1].script.slow(Duration::from_millis(1_400));
+    let node = world.start().await;
+    world.send_many(&node, 1, "blue", 5).await;
+    // Its marker goes with the next scan, so the end of its attempts brings on none.
+    millis(1_100).await;
+    world.send_many(&node, 0, "acme", 20).await;
+    millis(500).await;
+    world.send(&node, "latest").await;
+    millis(100).await;
+    let oldest: Vec<_> = (0..9).map(|ix| format!("acme{ix} #1")).collect();
+    assert_eq!(world.probe().attempts(), oldest);
+    stop(node).await;
+}
