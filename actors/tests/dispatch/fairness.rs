@@ -103,7 +103,7 @@ async fn a_tenant_that_has_all_it_may_is_not_asked_again_and_again() {
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_has_all_it_may_is_not_asked_when_rows_of_another_end() {
     let (alone, beside) = (reads_beside(0, 20).await, reads_beside(2_000, 20).await);
-    assert_eq!((alone, beside), (141, 141));
+    assert_eq!((alone, beside), (120, 120));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{BUSY_MS, ClaimContext, ClaimReport, Claims, claim_rows, share};
+use super::{ClaimContext, ClaimReport, Claims, claim_rows, share};
 use crate::dispatch::due::Due;
 use crate::dispatch::held::{Amount, Held};
 use crate::dispatch::writing::Writing;
@@ -10,6 +10,9 @@ use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{DueKey, DueValue};
 use crate::ports::KvError;
+
+/// The scan that follows only tidies up, and a hook that comes meanwhile waits for it: one a marker is enough.
+const SCAN_WITHIN_MS: u64 = 1_000;
 
 impl Claims {
     /// Claims all of these, where a scan would have, or else none. Markers and floors are left to the scan that the report
@@ -38,7 +41,7 @@ impl Claims {
         let mut report = ClaimReport::default();
         let claimed = claim_rows(context, &self.weights, writing, held, dues, &mut report).await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
-        let scan_ms = context.now_ms.saturating_add(BUSY_MS);
+        let scan_ms = context.now_ms.saturating_add(SCAN_WITHIN_MS);
         report.next_ms = Some(claimed.parked_until_ms.into_iter().fold(scan_ms, u64::min));
         Ok(Some(report))
     }
