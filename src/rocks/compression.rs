@@ -8,6 +8,8 @@ use ankusa_actors::model::cf::Cf;
 use rocksdb::DB;
 use tracing::warn;
 
+use super::stats::entries_and_tombstones;
+
 /// A backlog moves if one in so many entries of the latest flushes deletes a hook.
 const ENTRIES_A_TOMBSTONE: u64 = 4;
 
@@ -26,10 +28,7 @@ pub(super) enum Compression {
 impl Compression {
     /// Sets what suits the files of level 0.
     pub(super) fn follow(&mut self, db: &DB) {
-        let mut files = db.live_files().unwrap_or_default();
-        files.retain(|file| file.level == 0 && file.column_family_name == Cf::Hooks.name());
-        let entries: u64 = files.iter().map(|file| file.num_entries).sum();
-        let tombstones: u64 = files.iter().map(|file| file.num_deletions).sum();
+        let (entries, tombstones) = entries_and_tombstones(db, Cf::Hooks, ..=0);
         let suits =
             if tombstones >= entries / ENTRIES_A_TOMBSTONE { Self::Fast } else { Self::Dense };
         if entries < ENTRIES_MIN || suits == *self {

@@ -1,6 +1,7 @@
 //! Sizes and states of an open database, for the gauges.
 
 use std::fs;
+use std::ops::RangeBounds;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -34,6 +35,14 @@ pub(super) fn read(db: &DB) -> Result<StoreStats, KvError> {
         running_compactions: of_all("rocksdb.num-running-compactions")?,
         running_flushes: of_all("rocksdb.num-running-flushes")?,
     })
+}
+
+/// The entries in a family's files of these levels, and how many of them delete something.
+pub(super) fn entries_and_tombstones(db: &DB, cf: Cf, levels: impl RangeBounds<i32>) -> (u64, u64) {
+    let mut files = db.live_files().unwrap_or_default();
+    files.retain(|file| file.column_family_name == cf.name() && levels.contains(&file.level));
+    let entries = files.iter().map(|file| file.num_entries).sum();
+    (entries, files.iter().map(|file| file.num_deletions).sum())
 }
 
 /// 0 for a property RocksDB does not know, as of a family without blobs.

@@ -53,10 +53,7 @@ fn is_worth_it(db: &DB) -> bool {
     {
         return false;
     }
-    let mut files = db.live_files().unwrap_or_default();
-    files.retain(|file| file.column_family_name == Cf::Index.name());
-    let entries: u64 = files.iter().map(|file| file.num_entries).sum();
-    let tombstones: u64 = files.iter().map(|file| file.num_deletions).sum();
+    let (entries, tombstones) = stats::entries_and_tombstones(db, Cf::Index, ..);
     tombstones >= TOMBSTONES_MIN.max(entries / ENTRIES_A_TOMBSTONE)
 }
 

@@ -85,6 +85,14 @@ pub struct Gauges {
     quarantine_bytes: Sampled,
 }
 
+fn tenant_inflight(to: &mut Registrar) -> Family<Count> {
+    to.add(
+        "ankusa_dispatch_tenant_inflight",
+        "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
+        Family::new(Count::default),
+    )
+}
+
 impl Gauges {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let (store, room) = (StoreGauges::new(to), RoomSeries::new(to));
@@ -141,12 +149,12 @@ impl Gauges {
                 "ankusa_dispatch_backlogs_resting",
                 "Tenants whose backlog is left alone because all their sinks are",
             ),
-            dispatch_tenant_inflight: to.add(
-                "ankusa_dispatch_tenant_inflight",
-                "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
-                Family::new(Count::default),
+            dispatch_tenant_inflight: tenant_inflight(to),
+            batcher_busy_delay: to.add(
+                "ankusa_batcher_busy_delay_seconds",
+                "The longest a batch waits because deliveries are behind for want of CPU",
+                SampledAge::default(),
             ),
-batcher_busy_delay: to.add("ankusa_batcher_busy_delay_seconds", "The longest a batch waits because deliveries are behind for want of CPU", SampledAge::default()),
             queue_oldest_due_age: to.add(
                 "ankusa_queue_oldest_due_age_seconds",
                 "How long the oldest due delivery has been due",
