@@ -20,8 +20,12 @@ node:
   instance: default
   # The store is <data_dir>/<instance>/store. Relative to the working directory. Lost with it: every hook not delivered.
   data_dir: ./data
-  # Threads that run the node, 1 to 1024; null for one per core. Fewer leave cores idle, more than cores contend.
+  # Threads that run the node, 1 to 1024; null for one per core that dispatch_workers leaves. Fewer leave cores idle, more
+  # than cores contend.
   runtime_workers: null
+  # Threads that deliver and do nothing else, 0 to 1024; null for half the cores where the node has the roles edge and
+  # dispatch, else 0. With 0 the threads above deliver too: a burst is acked faster, and deliveries wait behind it.
+  dispatch_workers: null
 
 log:
   # The least serious line that is written: debug, info, warning, error. debug writes several lines a request.

@@ -17,16 +17,28 @@ impl Clock for HostClock {
     }
 }
 
-/// The workers of the runtime it is asked on.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct HostCpu;
+/// The workers of the node's runtimes.
+#[derive(Clone, Debug)]
+pub struct HostCpu {
+    pub main: Handle,
+    /// `None` where dispatch runs on the main one.
+    pub dispatch: Option<Handle>,
+}
 
 impl Cpu for HostCpu {
     fn busy(&self) -> Duration {
-        let metrics = Handle::current().metrics();
-        let workers = metrics.num_workers();
-        let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker));
-        busy.sum::<Duration>() / u32::try_from(workers).unwrap_or(u32::MAX)
+        let (mut busy, mut workers) = (Duration::ZERO, 0);
+        for runtime in self.dispatch.iter().chain([&self.main]).map(Handle::metrics) {
+            for worker in 0..runtime.num_workers() {
+                busy += runtime.worker_total_busy_duration(worker);
+                workers += 1;
+            }
+        }
+        busy / workers
+    }
+
+    fn dispatch_workers(&self) -> Option<Handle> {
+        self.dispatch.clone()
     }
 }
 
@@ -61,11 +73,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_that_has_run_a_task_has_been_busy() {
-        let before = HostCpu.busy();
+        let cpu = HostCpu { main: Handle::current(), dispatch: None };
+        let before = cpu.busy();
         tokio::spawn(async { HostEntropy.bits() }).await.unwrap();
         // It is told when the worker parks.
         tokio::time::sleep(Duration::from_millis(1)).await;
-        assert!(HostCpu.busy() > before);
+        assert!(cpu.busy() > before);
     }
 
     #[test]

@@ -488,3 +488,18 @@ async fn a_restart_is_counted_once_even_when_whoever_counts_crashes() {
     }
     assert_eq!((counted("dispatch").await, counted("gauges").await), (1.0, 2.0));
 }
+
+#[tokio::test]
+async fn a_tenant_whose_deliveries_wait_is_shown_by_its_name() {
+    let worker = taking().await;
+    let node =
+        TestNode::start(json!({"sources": demo(&worker), "node": {"roles": ["edge"]}})).await;
+    for body in [b"one", b"two"] {
+        assert_eq!(node.post("/webhooks/demo", body).await.status, 201);
+    }
+    let series = r#"ankusa_tenant_pending{instance="default",tenant="default"}"#;
+    until("both are shown", async || {
+        (samples(&node).await.get(series) == Some(&2.0)).then_some(())
+    })
+    .await;
+}

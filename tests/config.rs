@@ -126,6 +126,7 @@ fn a_number_out_of_bounds_is_told_with_its_bound() {
             "queue.rocksdb.max_open_files must be >= 64, got 63",
         ),
         ("tenants: {max: 4294967296}", "tenants.max must be <= 4294967295, got 4294967296"),
+        ("node: {dispatch_workers: -1}", "node.dispatch_workers must be >= 0, got -1"),
         ("node: {runtime_workers: 0}", "node.runtime_workers must be > 0, got 0"),
         ("dispatch: {sink_concurrency: 0}", "dispatch.sink_concurrency must be > 0, got 0"),
         (
@@ -205,6 +206,7 @@ fn bounds_themselves_are_in() {
         "store: {open_deadline_ms: 86400000}",
         "tenants: {max: 4294967295}",
         "node: {runtime_workers: null}",
+        "node: {dispatch_workers: 0}",
         "dispatch: {sink_concurrency: 32}",
         "dispatch: {max_stalled: 1, tenants: {start_percent: 100, max_inflight: 4096, weights: {acme: 100, b-c_1: 1}}}",
         "http: {max_body_bytes: 268435456}",

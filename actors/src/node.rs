@@ -17,8 +17,8 @@ use crate::edge::{
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
 use crate::queue::{
-    Arrivals, BatcherConfig, BatcherHandle, DedupeConfig, JoinedLanes, Ledger, SyncedMark,
-    SyncerHandle, TenantsConfig, WriterHandle,
+    Arrivals, BatcherConfig, BatcherHandle, DedupeConfig, JoinedLanes, Ledger, SoleRows,
+    SyncedMark, SyncerHandle, TenantsConfig, WriterHandle,
 };
 use crate::sources::{SourceSet, SourceSetup, SourceTable};
 use crate::steady::SteadyClock;
@@ -86,6 +86,7 @@ pub struct Handles {
     pub mark: SyncedMark,
     pub joined: JoinedLanes,
     pub arrivals: Arrivals,
+    pub sole_rows: SoleRows,
     pub writer: WriterHandle,
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
@@ -207,6 +208,7 @@ fn handles(
         mark: SyncedMark::default(),
         joined: JoinedLanes::default(),
         arrivals: Arrivals::default(),
+        sole_rows: SoleRows::default(),
         writer: WriterHandle::new(&settings.batcher),
         syncer: SyncerHandle::default(),
         dispatch: DispatchHandle::default(),

@@ -249,6 +249,7 @@ impl Tree {
             mark: self.handles.mark.clone(),
             joined: self.handles.joined.clone(),
             arrivals: self.handles.arrivals.clone(),
+            sole_rows: self.handles.sole_rows.clone(),
             syncer: self.handles.syncer.clone(),
             handle: self.handles.writer.clone(),
         };
@@ -310,6 +311,7 @@ impl Tree {
             mark: self.handles.mark.clone(),
             joined: self.handles.joined.clone(),
             arrivals: self.handles.arrivals.clone(),
+            sole_rows: self.handles.sole_rows.clone(),
             sources: self.handles.sources.table().clone(),
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,
@@ -317,6 +319,7 @@ impl Tree {
         };
         let slot = self.handles.dispatch.slot().clone();
         ChildSpec::new("dispatch", Shutdown::Drain(drain), &slot, move || (Dispatch, args.clone()))
+            .on(self.ports.cpu.dispatch_workers())
     }
 
     fn dedupe_sweeper(&self) -> ChildSpec {

@@ -13,7 +13,7 @@ use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::model::ids::Seq;
+use ankusa_actors::model::ids::{Seq, TenantOrd};
 use ankusa_actors::model::keys::HookKey;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::Lane;
@@ -248,6 +248,7 @@ async fn the_status_is_what_a_person_reads_first() {
             "lanes_blocked": 0,
             "lane_members": 0,
         },
+        "dispatch": null,
     });
     assert_eq!(admin.status(), expected);
     assert_eq!(admin.counter(Field::Pending).unwrap(), 2);
@@ -530,4 +531,19 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     node.handles().store.reopen().await.unwrap();
     let reopened = AdminError::StoreUnavailable("the store was reopened meanwhile".to_owned());
     assert_eq!(replay.await, Err(reopened));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tenants_with_the_most_pending_are_told_first_however_many_there_are() {
+    let bench = Bench::default();
+    let node = bench.start().await;
+    let admin = admin(&bench, &node);
+    assert_eq!(admin.most_pending(3).await.unwrap(), []);
+    // The ordinals 1,000 and 1,001 are read in different chunks.
+    for tenant in (1..=1_001).chain([1_001, 1_001, 1_000]) {
+        let sent = bench.sending(&node, bench.hook(&format!("t{tenant}"), "body"));
+        assert!(matches!(sent.await.unwrap(), CommitAnswer::Committed(_)));
+    }
+    let most = admin.most_pending(3).await.unwrap();
+    assert_eq!(most, [(TenantOrd(1_001), 3), (TenantOrd(1_000), 2), (TenantOrd(1), 1)]);
 }

@@ -38,8 +38,12 @@ pub struct NodeConfig {
     pub instance: String,
     /// The store is `<data_dir>/<instance>/store`. Relative to the working directory.
     pub data_dir: PathBuf,
-    /// Threads that run the node, 1 to 1024; `null` for one per core. The store and its background work have their own.
+    /// Threads that run the node, 1 to 1024; `null` for one per core that `dispatch_workers` leaves. The store and its
+    /// background work have their own.
     pub runtime_workers: Option<usize>,
+    /// Threads that run dispatch alone, 0 to 1024; with 0 it runs on the others. `null` for half the cores where the node is
+    /// an edge too, else 0.
+    pub dispatch_workers: Option<usize>,
 }
 
 impl Default for NodeConfig {
@@ -49,6 +53,7 @@ impl Default for NodeConfig {
             instance: "default".to_owned(),
             data_dir: PathBuf::from("./data"),
             runtime_workers: None,
+            dispatch_workers: None,
         }
     }
 }

@@ -92,6 +92,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("node.instance", Kind::Text),
     ("node.data_dir", Kind::Text),
     ("node.runtime_workers", Kind::WholeOrNull { min: 1, max: 1_024 }),
+    ("node.dispatch_workers", Kind::WholeOrNull { min: 0, max: 1_024 }),
     ("log.level", Kind::Word(&["debug", "info", "warning", "error"])),
     ("log.format", Kind::Word(&["text", "json"])),
     ("http.port", Kind::Port),

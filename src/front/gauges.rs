@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::dispatch::TENANTS_SHOWN;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
@@ -109,7 +110,10 @@ impl GaugesState {
             resting: count(snapshot.resting),
             linger_ms: u64::try_from(linger.as_millis()).unwrap_or(u64::MAX),
         });
-        metrics.gauges.set_tenants(self.tenants());
+        metrics.gauges.set_tenants_inflight(self.named(&admin.handles.dispatch.tenants_inflight()));
+        if let Ok(pending) = admin.most_pending(TENANTS_SHOWN).await {
+            metrics.gauges.set_tenants_pending(self.named(&pending));
+        }
         if let Ok(disk) = rustix::fs::statvfs(data_dir) {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             metrics.gauges.set_disk(bytes(disk.f_bavail), bytes(disk.f_blocks));
@@ -117,13 +121,13 @@ impl GaugesState {
     }
 
     /// By their ids. One that cannot be read now is left out.
-    fn tenants(&self) -> Vec<(String, u64)> {
+    fn named(&self, tenants: &[(TenantOrd, usize)]) -> Vec<(String, u64)> {
         let handles = &self.args.admin.handles;
         let named = |(tenant, rows): &(TenantOrd, usize)| {
             let id = handles.store.get(Cf::Tenants, &TenantKey(*tenant).encode()).ok()??;
             Some((String::from_utf8(id).ok()?, u64::try_from(*rows).unwrap_or(u64::MAX)))
         };
-        handles.dispatch.tenants_inflight().iter().filter_map(named).collect()
+        tenants.iter().filter_map(named).collect()
     }
 
     /// The board says how often, the metrics how much of that has been counted: neither forgets when this process dies.

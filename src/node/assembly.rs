@@ -50,6 +50,7 @@ type BootError = Box<dyn std::error::Error + Send + Sync>;
 
 pub(super) async fn start(
     config: &Config,
+    cpu: HostCpu,
     stop: Arc<watch::Sender<bool>>,
     found_unsafe: &Arc<watch::Sender<Unsafe>>,
 ) -> Result<Node, BootError> {
@@ -80,7 +81,7 @@ pub(super) async fn start(
     let unknown = probing::at_boot(&objects.distinct, &entropy).await?;
     let store = config.instance_dir().join("store");
     let ports = Ports {
-        cpu: Arc::new(HostCpu),
+        cpu: Arc::new(cpu),
         engine: Arc::new(RocksEngine::new(store, rocks_options(config))),
         clock: Arc::clone(&clock),
         entropy: Arc::clone(&entropy),

@@ -4,6 +4,7 @@ mod assembly;
 mod limits;
 mod memory;
 mod probing;
+mod runtimes;
 mod sockets;
 pub(crate) mod stores;
 
@@ -14,12 +15,13 @@ use std::time::{Duration, Instant};
 
 use ankusa_actors::node::Node;
 use rustix::process::{getpid, kill_process};
-use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::config::{Config, SourceStoreType};
+use crate::host::HostCpu;
+use runtimes::Runtimes;
 
 pub(crate) use assembly::rocks_options;
 
@@ -28,9 +30,6 @@ const EXIT_GAVE_UP: u8 = 70;
 
 /// How long the whole tree may take to stop on top of the drain: batchers, dispatch, writer, syncer, store.
 const STOP_EXTRA: Duration = Duration::from_secs(60);
-
-/// How long blocking work of the runtime is waited for once the tree is gone.
-const SHUTDOWN_RUNTIME: Duration = Duration::from_secs(5);
 
 /// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped, 1 refused to boot, 70 gave up. Told twice to
 /// stop it ends as if killed.
@@ -42,28 +41,20 @@ pub fn start(config: Config) -> ExitCode {
     if let Some(warning) = memory::warning(&config) {
         warn!("{warning}");
     }
-    let runtime = match runtime(&config) {
-        Ok(runtime) => runtime,
+    let runtimes = match Runtimes::start(&config) {
+        Ok(runtimes) => runtimes,
         Err(error) => {
             error!(%error, "cannot start the runtime");
             return ExitCode::FAILURE;
         }
     };
-    let code = runtime.block_on(run(config));
+    let code = runtimes.main.block_on(run(config, runtimes.cpu()));
     // Nothing of RocksDB runs any more: the store closed with the tree.
-    runtime.shutdown_timeout(SHUTDOWN_RUNTIME);
+    runtimes.shut_down();
     code
 }
 
-fn runtime(config: &Config) -> std::io::Result<Runtime> {
-    let mut builder = Builder::new_multi_thread();
-    if let Some(workers) = config.node.runtime_workers {
-        builder.worker_threads(workers);
-    }
-    builder.enable_all().thread_name("ankusa-worker").build()
-}
-
-async fn run(config: Config) -> ExitCode {
+async fn run(config: Config, cpu: HostCpu) -> ExitCode {
     let started = Instant::now();
     banner(&config);
     let mut signals = match Signals::listen() {
@@ -76,7 +67,7 @@ async fn run(config: Config) -> ExitCode {
     let (stop, stop_asked) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);
-    let mut booting = pin!(assembly::start(&config, Arc::new(stop), &found_unsafe));
+    let mut booting = pin!(assembly::start(&config, cpu, Arc::new(stop), &found_unsafe));
     let mut told_to_stop = false;
     let booted = loop {
         tokio::select! {

@@ -210,9 +210,7 @@ impl Events for Metrics {
             Event::RateLimited { tenant_id } => self.limits.rejected(tenant_id),
             Event::TenantLimited { tenant_id } => self.limits.named(tenant_id),
             Event::QuarantineDeleted { reason, entries } => self.limits.deleted(reason, entries),
-            Event::LoadShed => {
-                ingest.load_shed.inc();
-            }
+            Event::LoadShed => _ = ingest.load_shed.inc(),
             Event::CommitApplied { hooks, bytes, took } => {
                 wal.commit_duration.observe(took.as_secs_f64());
                 wal.commit_batch_size.inc_by(hooks);
@@ -246,6 +244,7 @@ impl Events for Metrics {
             }
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),
             Event::Delivered { sink, result, took } => dispatch.delivered(sink, result, took),
+            Event::BreakerMoved { sink, state } => dispatch.breaker_moved(sink, state),
             Event::DeadLettered { source_id, sink } => {
                 let labels = [("source_id", ingest.label(source_id)), ("sink", sink)];
                 dispatch.dead_lettered.of(labels).inc();

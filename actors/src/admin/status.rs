@@ -51,6 +51,20 @@ impl Admin {
             "fencing": self.handles.ledger.is_failed(),
             "buffered_hooks": self.handles.batchers.iter().map(|b| b.admission().records()).sum::<usize>(),
             "queue": counters,
+            "dispatch": self.settings.roles.dispatch.then(|| self.dispatch()),
+        })
+    }
+
+    /// What dispatch holds, whom it leaves alone, and how long it has acks wait.
+    fn dispatch(&self) -> Value {
+        let shown = self.handles.dispatch.snapshot();
+        let busy_delay = shown.linger.map(|linger| linger.longest(Instant::now()));
+        json!({
+            "running": shown.running,
+            "claimed": shown.claimed,
+            "breakers_open": shown.breakers_open,
+            "backlogs_resting": shown.resting,
+            "busy_delay_ms": millis(busy_delay.unwrap_or_default()),
         })
     }
 

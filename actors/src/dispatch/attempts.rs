@@ -91,6 +91,8 @@ pub(super) struct Done {
     pub(super) end: End,
     /// When, in Unix milliseconds.
     pub(super) at_ms: u64,
+    /// How much of the time up to then was its sink's, in milliseconds.
+    pub(super) took_ms: u64,
 }
 
 /// What the gauges show.
@@ -278,8 +280,9 @@ impl Shared {
         stalled
     }
 
-    fn end(&self, job: Job, place: &Place, end: End) {
+    fn end(&self, job: Job, place: &Place, end: End, took: Duration) {
         let (now, at_ms) = (Instant::now(), self.clock.now_ms());
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let target = Arc::clone(&job.target);
         let mut inner = self.inner();
         let before = inner.done.len();
@@ -287,7 +290,7 @@ impl Shared {
         inner.urgent |= hurries;
         let parked = inner.queues.end(&target.key, place, end.answer(), now);
         let opened_until = parked.as_ref().map(|parked| parked.until);
-        inner.done.push(Done { job, end, at_ms });
+        inner.done.push(Done { job, end, at_ms, took_ms });
         if let Some(parked) = parked {
             self.park(&mut inner, parked);
         }
@@ -298,6 +301,9 @@ impl Shared {
             let (source, sink) = (&target.source.id, target.sink.kind());
             let for_ms = until.duration_since(now).as_millis();
             warn!(%source, sink, for_ms, "a sink keeps failing and is left alone for a while");
+            self.breaker_is(&target, "open");
+        } else if place.probe {
+            self.breaker_is(&target, "closed");
         }
         if wake {
             // The actor may be on its way out: what has ended is then picked up there.
@@ -305,9 +311,13 @@ impl Shared {
         }
     }
 
+    fn breaker_is(&self, target: &Target, state: &'static str) {
+        self.events.emit(&Event::BreakerMoved { sink: target.sink.kind(), state });
+    }
+
     fn park(&self, inner: &mut Inner, parked: Parked<Job>) {
         let (at_ms, until_ms) = (self.clock.now_ms(), self.wall_ms(parked.until));
-        let done = |job| Done { job, end: End::Parked { until_ms }, at_ms };
+        let done = |job| Done { job, end: End::Parked { until_ms }, at_ms, took_ms: 0 };
         inner.done.extend(parked.items.into_iter().map(done));
     }
 
@@ -330,6 +340,9 @@ async fn run(shared: Arc<Shared>, first: Started<Job>) {
 
 async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
     let Started { item: job, place } = started;
+    if place.probe {
+        shared.breaker_is(&job.target, "half_open");
+    }
     let (delivery, sink) = (job.delivery(), Arc::clone(&job.target.sink));
     let begun = Instant::now();
     let mut under_way = Attempt { shared: Arc::clone(shared), job: Some((job, place)), begun };
@@ -370,7 +383,7 @@ impl Attempt {
         let Some((job, place)) = self.job.take() else { return };
         let (sink, result) = (job.target.sink.kind(), end.result());
         let took = self.begun.elapsed();
-        self.shared.end(job, &place, end);
+        self.shared.end(job, &place, end, took);
         self.shared.events.emit(&Event::Delivered { sink, result, took });
     }
 }

@@ -19,6 +19,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::{ClearedKey, DeliveryKey};
 use crate::model::ops::Ops;
 use crate::ports::KvError;
+use crate::queue::SoleRows;
 use crate::store::StoreHandle;
 
 /// How long an outcome waits for others to share its batch.
@@ -34,9 +35,14 @@ pub(super) struct Outcomes {
     deadline: Option<Instant>,
     /// Markers of another process may stand that no sweep has come to.
     unswept: bool,
+    sole_rows: SoleRows,
 }
 
 impl Outcomes {
+    pub(super) fn new(sole_rows: SoleRows) -> Self {
+        Self { sole_rows, ..Self::default() }
+    }
+
     pub(super) fn extend(&mut self, settled: impl IntoIterator<Item = Settled>) {
         self.settled.extend(settled);
     }
@@ -125,10 +131,10 @@ impl Outcomes {
         let ending: Vec<&Settled> = ending.collect();
         let mut next = lanes.hand_over(writing.store(), &ending, held, handover, &mut ops).await?;
         let seqs: BTreeSet<Seq> = new.keys().chain(self.cleared.keys()).copied().collect();
-        if !seqs.is_empty() {
-            let owed = self.owed(writing.store(), &seqs).await?;
-            new = owed.clear(&seqs, &going, &self.cleared, new, &mut ops);
-        }
+        let mut unknown: BTreeSet<Seq> = self.cleared.keys().copied().collect();
+        unknown.extend(self.sole_rows.others(new.keys().copied()));
+        let owed = self.owed(writing.store(), &unknown).await?;
+        new = owed.clear(&seqs, &going, &self.cleared, new, &mut ops);
         writing.apply(ops.finish()).await?;
         self.cleared = new;
         self.deadline = (!self.cleared.is_empty()).then(|| Instant::now() + MAX_WAIT);

@@ -6,7 +6,8 @@
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. What is lost with it is due again at the next start.
 //! * **Talks to:** the store, the sinks; woken by the Syncer. The batchers look whether it asks them to linger.
-//! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take.
+//! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take. It runs on workers of its
+//!   own, where the host has such ([`Cpu::dispatch_workers`]).
 
 mod attempts;
 mod backlogs;
@@ -52,11 +53,11 @@ pub use pull::{PullStep, Waiting, waiting_of};
 pub use purge::{PurgeChunk, PurgeStep, Purged};
 pub use purge_cursor::{NoCursor, PurgeCursor, Purgeable};
 pub use replay::{ReplayChunk, ReplayCursor, ReplayStep};
-pub use state::DispatchState;
+pub use state::{DispatchState, TENANTS_SHOWN};
 
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
-use crate::queue::{Arrivals, JoinedLanes, SyncedMark};
+use crate::queue::{Arrivals, JoinedLanes, SoleRows, SyncedMark};
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
@@ -103,6 +104,8 @@ pub struct DispatchArgs {
     pub joined: JoinedLanes,
     /// Rows that need no scan to be found.
     pub arrivals: Arrivals,
+    /// Hooks that go with their row, unasked.
+    pub sole_rows: SoleRows,
     /// Delivered by what they are now, whatever they were when a hook came.
     pub sources: SourceTable,
     /// Whether URLs name tenants: any of them can then have hooks of a shared source.

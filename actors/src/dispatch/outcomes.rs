@@ -76,7 +76,7 @@ pub(super) struct DeadLetter {
 impl Rules {
     /// What follows from an attempt. `unit` is chance, uniform in `[0, 1)`.
     pub(super) fn settle(&self, done: Done, unit: f64) -> Settled {
-        let Done { job, end, at_ms } = done;
+        let Done { job, end, at_ms, took_ms: _ } = done;
         let attempt = job.row.attempts.saturating_add(1);
         let (claimed, lane) = (job.claimed, job.lane);
         let (next, reason) = match end {

@@ -20,7 +20,7 @@ const STEP: Duration = Duration::from_millis(1);
 /// A linger that is not renewed ends: acks do not depend on a dispatch that has died or stalls.
 const LASTS: Duration = Duration::from_millis(200);
 
-/// A row that is delivered so long after it was due is late, in milliseconds.
+/// A row whose attempt begins so long after it was due is late, in milliseconds.
 const LATE_MS: u64 = 40;
 
 /// Fewer late deliveries in a period are not what a core is busy with.
@@ -85,7 +85,7 @@ impl Pressure {
         Self { max_linger, last: first, late_rows: 0, linger: None }
     }
 
-    /// A row was delivered, so long after it was due.
+    /// A row was delivered, by an attempt that began so long after it was due.
     pub(super) fn delivered(&mut self, after_ms: u64) {
         self.late_rows += u64::from(after_ms >= LATE_MS);
     }

@@ -173,7 +173,7 @@ pub(super) struct Parked<T> {
 pub(super) struct Place {
     tenant: TenantOrd,
     /// Its outcome decides whether the sink is well again.
-    probe: bool,
+    pub(super) probe: bool,
     /// It has left its slot.
     stalled: bool,
     /// It takes long, whether or not it has.

@@ -47,8 +47,8 @@ const SWEEP_EVERY: u64 = 60;
 /// Pages claimed, or chunks swept, before messages are looked at again.
 const STEPS_A_TURN: usize = 8;
 
-/// Tenants whose claimed rows are told.
-const TENANTS_SHOWN: usize = 32;
+/// Tenants that a gauge tells of: there can be any number, and each is a series.
+pub const TENANTS_SHOWN: usize = 32;
 
 /// How far a turn came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ impl DispatchState {
             attempts,
             writing: Writing::new(args.store.clone()),
             held: Held::default(),
-            outcomes: Outcomes::default(),
+            outcomes: Outcomes::new(args.sole_rows.clone()),
             claims,
             lanes: Lanes::new(),
             sweep: Sweep::default(),
@@ -241,7 +241,8 @@ impl DispatchState {
         // The store finds the place of a key fastest beside the last one.
         done.sort_by_cached_key(|done| done.job.claimed.row());
         for done in done.iter().filter(|done| done.end == End::Answered(Outcome::Ok)) {
-            self.pressure.delivered(done.at_ms.saturating_sub(done.job.row.at_ms));
+            let begun_ms = done.at_ms.saturating_sub(done.took_ms);
+            self.pressure.delivered(begun_ms.saturating_sub(done.job.row.at_ms));
         }
         self.pressure.judge(reading(&self.args));
         let done = done.into_iter();

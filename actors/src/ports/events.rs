@@ -196,6 +196,11 @@ pub enum Event<'a> {
         result: DeliveryResult,
         took: Duration,
     },
+    /// The breaker before a sink is `closed`, `open` or `half_open` from now on.
+    BreakerMoved {
+        sink: &'static str,
+        state: &'static str,
+    },
     DeadLettered {
         source_id: &'a str,
         sink: &'static str,

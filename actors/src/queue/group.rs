@@ -53,6 +53,8 @@ pub(super) struct NewGroup {
     pub(super) batch: Batch,
     /// Lanes its hooks join.
     pub(super) lanes: Vec<LaneKey>,
+    /// Those of its hooks that owe one row and nothing else.
+    pub(super) sole_rows: Vec<Seq>,
     pub(super) next_seq: Seq,
 }
 
@@ -74,6 +76,7 @@ struct Making<'k> {
     next: Seq,
     callers: Vec<Caller>,
     repeated: Vec<(Seq, Caller)>,
+    sole_rows: Vec<Seq>,
 }
 
 impl GroupPlan {
@@ -82,8 +85,8 @@ impl GroupPlan {
         let now = Instant::now();
         let ops = Ops::with_capacity(entries.len() * 4 + 32, entries.len() * 512 + 1024);
         let callers = Vec::with_capacity(entries.len());
-        let (next, repeated) = (self.first, Vec::new());
-        let mut making = Making { plan: self, known, ops, next, callers, repeated };
+        let (next, repeated, sole_rows) = (self.first, Vec::new(), Vec::new());
+        let mut making = Making { plan: self, known, ops, next, callers, repeated, sole_rows };
         for entry in entries {
             if now <= entry.deadline && entry.reply.start() {
                 making.take(entry);
@@ -171,6 +174,9 @@ impl Making<'_> {
             rows: &entry.rows,
             archive: self.plan.archive,
         });
+        if entry.rows.len() == 1 && !self.plan.archive {
+            self.sole_rows.push(seq);
+        }
     }
 
     fn take_key(&mut self, seq: Seq, tenant: TenantOrd, claim: KeyClaim, held: Held) {
@@ -196,7 +202,7 @@ impl Making<'_> {
         let group = Group { first, last, opened_at: now, callers: self.callers };
         let lanes = self.ops.marked_lanes();
         let batch = self.ops.finish();
-        let new = NewGroup { group, batch, lanes, next_seq };
+        let new = NewGroup { group, batch, lanes, sole_rows: self.sole_rows, next_seq };
         Built { new: Some(new), repeated: self.repeated }
     }
 }

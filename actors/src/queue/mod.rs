@@ -14,6 +14,7 @@ mod ledger;
 mod mark;
 mod recent_keys;
 mod reply;
+mod sole_rows;
 pub mod syncer;
 mod tenants;
 #[cfg(all(test, feature = "sim"))]
@@ -31,5 +32,6 @@ pub use ledger::Ledger;
 pub use mark::SyncedMark;
 pub(crate) use reply::reply;
 pub use reply::{CommitAnswer, Refusal, Reply, Waiting};
+pub use sole_rows::SoleRows;
 pub use syncer::SyncerHandle;
 pub use writer_handle::{Ended, ExpiredKey, WriterHandle};

@@ -25,6 +25,7 @@ use super::key_quota::KeyQuota;
 use super::ledger::{Group, Ledger};
 use super::mark::SyncedMark;
 use super::recent_keys::RecentKeys;
+use super::sole_rows::SoleRows;
 use super::syncer::SyncerHandle;
 use super::tenants::Tenants;
 use super::writer_handle::{CommitBatch, WriterHandle};
@@ -81,6 +82,7 @@ pub struct WriterArgs {
     pub mark: SyncedMark,
     pub joined: JoinedLanes,
     pub arrivals: Arrivals,
+    pub sole_rows: SoleRows,
     pub syncer: SyncerHandle,
     pub handle: WriterHandle,
 }
@@ -240,12 +242,13 @@ impl WriterState {
         for (seq, caller) in repeated {
             self.args.ledger.join(seq, caller);
         }
-        let Some(NewGroup { group, batch, lanes, next_seq }) = new else { return };
+        let Some(NewGroup { group, batch, lanes, sole_rows, next_seq }) = new else { return };
         let hooks = next_seq.0.saturating_sub(plan.first.0);
         self.next_seq = next_seq;
         self.last_group_hooks = group.callers.len();
         let (started, bytes) = (Instant::now(), u64::try_from(batch.bytes()).unwrap_or(u64::MAX));
         self.args.arrivals.add(&batch, group.last);
+        self.args.sole_rows.add(group.first, &sole_rows);
         let joined = self.args.joined.clone();
         let group = canary::before_apply(group);
         let applied = self.apply(group, batch, move || joined.add(lanes), myself).await;

@@ -1,12 +1,13 @@
 //! One row of a supervisor's table: how a child is started, asked to leave, and made to crash.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorCell, Message, SpawnErr};
+use tokio::runtime::Handle;
 
 use super::{Slot, Supervisor, SupervisorArgs, SupervisorMsg};
 
@@ -73,6 +74,21 @@ impl ChildSpec {
         Self::build(id, shutdown, strategy, &Slot::<SupervisorMsg>::default(), move || {
             (Supervisor, make())
         })
+    }
+
+    /// Has the child, and all it spawns, run on that runtime; with `None`, on its supervisor's.
+    #[must_use]
+    pub fn on(self, runtime: Option<Handle>) -> Self {
+        let Some(runtime) = runtime else { return self };
+        let start = move |supervisor| -> StartFuture {
+            let (mut starting, runtime) = ((self.start)(supervisor), runtime.clone());
+            // Entered, not spawned there: a start ends with the supervisor that waits for it.
+            Box::pin(poll_fn(move |context| {
+                let _entered = runtime.enter();
+                starting.as_mut().poll(context)
+            }))
+        };
+        Self { start: Box::new(start), ..self }
     }
 
     fn build<A>(

@@ -88,3 +88,25 @@ async fn room_that_another_tenant_has_left_goes_to_the_backlog_and_not_to_the_la
     assert_eq!(world.probe().attempts(), oldest);
     stop(node).await;
 }
+
+/// Reads of the store between the attempts of a hook and its end.
+async fn reads_to_reclaim(sinks: usize) -> u64 {
+    let world = World::new(&[sinks]);
+    world.probes.iter().for_each(|probe| probe.script.slow(Duration::from_millis(100)));
+    let node = world.start().await;
+    secs(2).await;
+    world.send(&node, "one").await;
+    millis(50).await;
+    let before = world.disk.counts().reads;
+    millis(100).await;
+    let reads = world.disk.counts().reads - before;
+    assert_eq!(world.hooks(), 0);
+    world.is_sound();
+    stop(node).await;
+    reads
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hook_goes_with_its_sole_row_without_a_read() {
+    assert_eq!([reads_to_reclaim(1).await, reads_to_reclaim(2).await], [0, 3]);
+}

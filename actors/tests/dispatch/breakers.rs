@@ -133,3 +133,18 @@ async fn a_restart_closes_every_breaker() {
     assert_eq!(world.probe().attempts(), ["acme0 #1", "new #1"]);
     stop(node).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_change_of_a_breaker_is_told() {
+    let mut world = World::new(&[1]);
+    world.dispatch.breaker_failures = 2;
+    let node = world.start().await;
+    world.probe().script.answer([retry("a"), retry("b"), retry("c")]);
+    world.send(&node, "one").await;
+    secs(100).await;
+    let mut told = world.events.lines();
+    told.retain(|line| line.starts_with("BreakerMoved"));
+    let moved = |state| format!("BreakerMoved {{ sink: \"http\", state: \"{state}\" }}");
+    assert_eq!(told, ["open", "half_open", "open", "half_open", "closed"].map(moved));
+    stop(node).await;
+}

@@ -21,4 +21,5 @@ mod purge;
 mod replay;
 mod retries;
 mod states;
+mod workers;
 mod world;

@@ -11,6 +11,10 @@ use crate::world::{World, millis, secs, stop};
 async fn longest_ack_ms(busy_percent: u32, sink_ms: u64, batcher: BatcherConfig) -> u128 {
     let mut world = World::new(&[1]);
     (world.busy_percent, world.batcher) = (busy_percent, batcher);
+    longest_ack_ms_in(world, sink_ms).await
+}
+
+async fn longest_ack_ms_in(world: World, sink_ms: u64) -> u128 {
     world.probe().script.slow(Duration::from_millis(sink_ms));
     let node = world.start().await;
     let ack_ms = async |hooks| {
@@ -46,4 +50,11 @@ async fn they_wait_no_longer_than_is_configured_or_than_a_tenth_of_their_deadlin
         let batcher = BatcherConfig { busy_delay_ms, start_deadline_ms, ..Default::default() };
         assert_eq!(longest_ack_ms(100, 5, batcher).await, longest_ms);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_takes_its_time_is_no_reason_while_no_row_waits_for_it() {
+    let mut world = World::new(&[1]);
+    (world.busy_percent, world.dispatch.concurrency) = (100, 1_000);
+    assert_eq!(longest_ack_ms_in(world, 50).await, 0);
 }

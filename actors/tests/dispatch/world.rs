@@ -33,6 +33,7 @@ use ankusa_actors::store::StoreConfig;
 use ankusa_actors::tree::Front;
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::runtime::Handle;
 
 pub(crate) const HTTP: &str = "Elixir.Ankusa.Sink.Http";
 pub(crate) const LOG: &str = "Elixir.Ankusa.Sink.Log";
@@ -161,6 +162,7 @@ pub(crate) struct World {
     pub(crate) routing: Routing,
     pub(crate) batcher: BatcherConfig,
     pub(crate) busy_percent: u32,
+    pub(crate) dispatch_workers: Option<Handle>,
     pub(crate) sources: Arc<Sources>,
     pub(crate) probes: Vec<Arc<Probe>>,
     alive: Arc<AtomicBool>,
@@ -192,6 +194,7 @@ impl World {
             routing: Routing::Path,
             batcher: BatcherConfig::default(),
             busy_percent: 0,
+            dispatch_workers: None,
             sources: Arc::new(sources),
             probes,
             alive: Arc::new(AtomicBool::new(true)),
@@ -245,7 +248,9 @@ impl World {
 
     pub(crate) async fn start(&self) -> Node {
         let ports = Ports {
-            cpu: Arc::new(SimCpu::busy_percent(self.busy_percent)),
+            cpu: Arc::new(
+                SimCpu::busy_percent(self.busy_percent).dispatch_on(self.dispatch_workers.clone()),
+            ),
             engine: Arc::new(Mounted {
                 engine: SimEngine::on(&self.disk),
                 alive: Arc::clone(&self.alive),

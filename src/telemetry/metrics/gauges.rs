@@ -81,6 +81,7 @@ pub struct Gauges {
     dispatch_backlogs_resting: Sampled,
     batcher_busy_delay: SampledAge,
     dispatch_tenant_inflight: Family<Count>,
+    tenant_pending: Family<Count>,
     quarantine_entries: Sampled,
     quarantine_bytes: Sampled,
 }
@@ -91,6 +92,24 @@ fn tenant_inflight(to: &mut Registrar) -> Family<Count> {
         "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
         Family::new(Count::default),
     )
+}
+
+fn tenant_pending(to: &mut Registrar) -> Family<Count> {
+    to.add(
+        "ankusa_tenant_pending",
+        "Deliveries of a tenant waiting for their first attempt, of the tenants that have the most",
+        Family::new(Count::default),
+    )
+}
+
+/// Shows these tenants; the series of others end.
+fn set_tenants(family: &Family<Count>, rows: impl IntoIterator<Item = (String, u64)>) {
+    let series = rows.into_iter().map(|(tenant, rows)| {
+        let gauge = Count::default();
+        gauge.set(rows);
+        (tenant, gauge)
+    });
+    family.replace("tenant", series);
 }
 
 impl Gauges {
@@ -150,6 +169,7 @@ impl Gauges {
                 "Tenants whose backlog is left alone because all their sinks are",
             ),
             dispatch_tenant_inflight: tenant_inflight(to),
+            tenant_pending: tenant_pending(to),
             batcher_busy_delay: to.add(
                 "ankusa_batcher_busy_delay_seconds",
                 "The longest a batch waits because deliveries are behind for want of CPU",
@@ -208,13 +228,13 @@ impl Gauges {
         self.batcher_busy_delay.set_ms(dispatch.linger_ms);
     }
 
-    /// Tenants and their claimed deliveries; the series of others end.
-    pub fn set_tenants(&self, inflight: impl IntoIterator<Item = (String, u64)>) {
-        let series = inflight.into_iter().map(|(tenant, rows)| {
-            let gauge = Count::default();
-            gauge.set(rows);
-            (tenant, gauge)
-        });
-        self.dispatch_tenant_inflight.replace("tenant", series);
+    /// Tenants and their claimed deliveries.
+    pub fn set_tenants_inflight(&self, rows: impl IntoIterator<Item = (String, u64)>) {
+        set_tenants(&self.dispatch_tenant_inflight, rows);
+    }
+
+    /// Tenants and their deliveries that wait for a first attempt.
+    pub fn set_tenants_pending(&self, rows: impl IntoIterator<Item = (String, u64)>) {
+        set_tenants(&self.tenant_pending, rows);
     }
 }

@@ -224,6 +224,7 @@ pub(super) struct DispatchSeries {
     deliveries: Family<Counter>,
     attempts: Family<Histogram>,
     sinks: RwLock<SinkSeries>,
+    breaker_transitions: Family<Counter>,
     pub(super) dead_lettered: Family<Counter>,
     purged: BTreeMap<&'static str, Counter>,
     pub(super) replayed: Counter,
@@ -239,6 +240,10 @@ impl DispatchSeries {
                 "Delivery attempts, by how long they took",
             ),
             sinks: RwLock::default(),
+            breaker_transitions: to.counters(
+                "ankusa_dispatch_breaker_transitions",
+                "Changes of the breakers before sinks, by the state they led to",
+            ),
             dead_lettered: to.counters("ankusa_dispatch_dead_lettered", "Deliveries given up"),
             purged: {
                 let purged = to.counters(
@@ -253,6 +258,10 @@ impl DispatchSeries {
                 Counter::default(),
             ),
         }
+    }
+
+    pub(super) fn breaker_moved(&self, sink: &str, state: &str) {
+        self.breaker_transitions.of([("sink", sink), ("state", state)]).inc();
     }
 
     pub(super) fn purged(&self, state: &str, rows: u64) {

@@ -68,6 +68,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::ScrubFinished,
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
+        Event::BreakerMoved { sink: "http", state: "open" },
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },
         Event::Replayed { rows: 7 },
@@ -132,8 +133,9 @@ fn every_series_comes_out_as_documented() {
         linger_ms: 4,
     };
     metrics.gauges.set_dispatch(dispatch);
-    metrics.gauges.set_tenants([("gone".to_owned(), 26)]);
-    metrics.gauges.set_tenants([("b".to_owned(), 27), ("a".to_owned(), 28)]);
+    metrics.gauges.set_tenants_inflight([("gone".to_owned(), 26)]);
+    metrics.gauges.set_tenants_inflight([("b".to_owned(), 27), ("a".to_owned(), 28)]);
+    metrics.gauges.set_tenants_pending([("a".to_owned(), 29)]);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
         std::fs::write(golden, metrics.encode()).unwrap();

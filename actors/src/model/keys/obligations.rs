@@ -121,7 +121,8 @@ impl ClearedKey {
     }
 }
 
-/// `?k`: where the body of the hook lies, if it is held outside. The value is a term.
+/// `?k`: where the body of the hook lies, if it is held outside. The value is a term. This release writes none, and
+/// looks for none when a hook goes that it has committed with a sole row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimRefKey(pub Seq);
 

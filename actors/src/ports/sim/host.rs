@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::ports::{Clock, Cpu, Entropy};
@@ -40,18 +41,29 @@ impl Clock for SimClock {
 pub struct SimCpu {
     percent: u32,
     since: Instant,
+    dispatch_workers: Option<Handle>,
 }
 
 impl SimCpu {
     /// Of the time, 0 to 100.
     pub fn busy_percent(percent: u32) -> Self {
-        Self { percent, since: Instant::now() }
+        Self { percent, since: Instant::now(), dispatch_workers: None }
+    }
+
+    /// With workers for dispatch alone.
+    #[must_use]
+    pub fn dispatch_on(self, dispatch_workers: Option<Handle>) -> Self {
+        Self { dispatch_workers, ..self }
     }
 }
 
 impl Cpu for SimCpu {
     fn busy(&self) -> Duration {
         self.since.elapsed() * self.percent / 100
+    }
+
+    fn dispatch_workers(&self) -> Option<Handle> {
+        self.dispatch_workers.clone()
     }
 }
 

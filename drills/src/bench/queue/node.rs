@@ -114,7 +114,7 @@ impl Tree {
         let (quick, scans) = (Arc::new(Quick::default()), ScanTimes::default());
         let engine = RocksEngine::new(directory, RocksOptions::default());
         let ports = Ports {
-            cpu: Arc::new(HostCpu),
+            cpu: Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None }),
             engine: Arc::new(TimedEngine::over(engine, scans.clone())),
             clock: Arc::new(HostClock),
             entropy: Arc::new(HostEntropy),

@@ -1,0 +1,94 @@
+//! The threads that run the node: those that deliver, and those that do everything else.
+//!
+//! On one runtime an attempt waits in line behind every connection that is ready, and holds its slot meanwhile: under load
+//! deliveries fall behind with CPU to spare. Apart, each side also finds its memory in the cache of its own core.
+
+use std::io;
+use std::num::NonZeroUsize;
+use std::thread::available_parallelism;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::config::{Config, Role};
+use crate::host::HostCpu;
+
+/// How long the blocking work of each is waited for once the tree is gone.
+const SHUTDOWN: Duration = Duration::from_secs(5);
+
+pub(super) struct Runtimes {
+    pub(super) main: Runtime,
+    dispatch: Option<Runtime>,
+}
+
+impl Runtimes {
+    pub(super) fn start(config: &Config) -> io::Result<Self> {
+        let workers = Workers::of(config, available_parallelism().map_or(1, NonZeroUsize::get));
+        let runtime = |name, workers| {
+            Builder::new_multi_thread()
+                .worker_threads(workers)
+                .thread_name(name)
+                .enable_all()
+                .build()
+        };
+        let dispatch = (workers.dispatch > 0).then(|| runtime("ankusa-dispatch", workers.dispatch));
+        Ok(Self { main: runtime("ankusa-worker", workers.main)?, dispatch: dispatch.transpose()? })
+    }
+
+    pub(super) fn cpu(&self) -> HostCpu {
+        let dispatch = self.dispatch.as_ref().map(|runtime| runtime.handle().clone());
+        HostCpu { main: self.main.handle().clone(), dispatch }
+    }
+
+    pub(super) fn shut_down(self) {
+        for runtime in self.dispatch.into_iter().chain([self.main]) {
+            runtime.shutdown_timeout(SHUTDOWN);
+        }
+    }
+}
+
+/// How many each has.
+struct Workers {
+    /// > 0.
+    main: usize,
+    /// With 0 dispatch runs on the main ones.
+    dispatch: usize,
+}
+
+impl Workers {
+    fn of(config: &Config, cores: usize) -> Self {
+        let dispatch = match (config.has_role(Role::Dispatch), config.node.dispatch_workers) {
+            (false, _) => 0,
+            (true, Some(workers)) => workers,
+            (true, None) if config.has_role(Role::Edge) => cores / 2,
+            (true, None) => 0,
+        };
+        let main = config.node.runtime_workers.unwrap_or(cores.saturating_sub(dispatch).max(1));
+        Self { main, dispatch }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn workers(node: &str, cores: usize) -> (usize, usize) {
+        let config = Config { node: serde_saphyr::from_str(node).unwrap(), ..Config::default() };
+        let Workers { main, dispatch } = Workers::of(&config, cores);
+        (main, dispatch)
+    }
+
+    #[test]
+    fn edge_and_dispatch_halve_the_cores_and_a_role_alone_has_them_all() {
+        assert_eq!([1, 2, 5].map(|cores| workers("{}", cores)), [(1, 0), (1, 1), (3, 2)]);
+        assert_eq!(workers("{roles: [edge], dispatch_workers: 2}", 8), (8, 0));
+        assert_eq!(workers("{roles: [dispatch]}", 8), (8, 0));
+    }
+
+    #[test]
+    fn what_is_configured_counts_and_the_main_runtime_is_never_without_a_worker() {
+        assert_eq!(workers("{dispatch_workers: 0}", 8), (8, 0));
+        assert_eq!(workers("{dispatch_workers: 9}", 8), (1, 9));
+        assert_eq!(workers("{runtime_workers: 2, dispatch_workers: 3}", 8), (2, 3));
+    }
+}
