@@ -148,6 +148,8 @@ async fn status_and_tree_say_how_the_node_is() {
         node.accepted(body).await;
     }
     until("both were tried", async || (node.counter("scheduled").await == 2).then_some(())).await;
+    let holds_none = async || (node.status().await["dispatch"]["claimed"] == 0).then_some(());
+    until("dispatch has said so", holds_none).await;
     let mut status = node.ctl(&["status", "--json"]).await.value();
     assert!(status["uptime_ms"].take().as_u64().unwrap() > 0);
     let bytes = status["queue"]["bytes"].take().as_u64().unwrap();

@@ -93,6 +93,9 @@ impl GaugesState {
         }
         if let Some(queue) = self.queue() {
             metrics.gauges.set_queue(queue);
+            if let Ok(most) = admin.most_pending(TENANTS_SHOWN).await {
+                metrics.set_tenants_pending(queue.pending, self.named(&most));
+            }
         }
         if let Some(held) = admin.handles.quarantine.size() {
             metrics.gauges.set_quarantine(held.entries, held.bytes);
@@ -111,9 +114,6 @@ impl GaugesState {
             linger_ms: u64::try_from(linger.as_millis()).unwrap_or(u64::MAX),
         });
         metrics.gauges.set_tenants_inflight(self.named(&admin.handles.dispatch.tenants_inflight()));
-        if let Ok(pending) = admin.most_pending(TENANTS_SHOWN).await {
-            metrics.gauges.set_tenants_pending(self.named(&pending));
-        }
         if let Ok(disk) = rustix::fs::statvfs(data_dir) {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             metrics.gauges.set_disk(bytes(disk.f_bavail), bytes(disk.f_blocks));

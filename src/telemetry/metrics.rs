@@ -150,6 +150,13 @@ impl Metrics {
         )
     }
 
+    /// The rows that wait for a first attempt: `all` of the node, and those of the tenants with the `most`. A tenant that
+    /// only a URL has named counts among the others.
+    pub fn set_tenants_pending(&self, all: u64, mut most: Vec<(String, u64)>) {
+        most.retain(|(tenant, _)| self.limits.is_named(tenant));
+        self.gauges.set_tenants_pending(all, most);
+    }
+
     /// Everything, as [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();

@@ -7,6 +7,7 @@ use ankusa_actors::ports::StoreStats;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
+use super::parts::OTHER;
 use super::series::{Family, Sampled, SampledAge};
 use super::store_gauges::{RoomGauges, RoomSeries, StoreGauges};
 
@@ -95,11 +96,13 @@ fn tenant_inflight(to: &mut Registrar) -> Family<Count> {
 }
 
 fn tenant_pending(to: &mut Registrar) -> Family<Count> {
-    to.add(
+    let family = to.add(
         "ankusa_tenant_pending",
-        "Deliveries of a tenant waiting for their first attempt, of the tenants that have the most",
+        "Deliveries waiting for their first attempt, of the tenants that have the most and of all others",
         Family::new(Count::default),
-    )
+    );
+    family.of([("tenant", OTHER)]);
+    family
 }
 
 /// Shows these tenants; the series of others end.
@@ -233,8 +236,10 @@ impl Gauges {
         set_tenants(&self.dispatch_tenant_inflight, rows);
     }
 
-    /// Tenants and their deliveries that wait for a first attempt.
-    pub fn set_tenants_pending(&self, rows: impl IntoIterator<Item = (String, u64)>) {
+    /// Tenants and their deliveries that wait for a first attempt; what they leave of `all` is that of the others.
+    pub(super) fn set_tenants_pending(&self, all: u64, mut rows: Vec<(String, u64)>) {
+        let others = rows.iter().fold(all, |left, (_, rows)| left.saturating_sub(*rows));
+        rows.push((OTHER.to_owned(), others));
         set_tenants(&self.tenant_pending, rows);
     }
 }

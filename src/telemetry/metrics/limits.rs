@@ -86,6 +86,12 @@ impl LimitSeries {
         tenants.counters.entry(tenant.to_owned()).or_insert_with(counter);
     }
 
+    /// Whether a tenant may have series of its own.
+    pub(super) fn is_named(&self, tenant: &str) -> bool {
+        let tenants = self.tenants.read().unwrap_or_else(PoisonError::into_inner);
+        tenant != OTHER && tenants.counters.contains_key(tenant)
+    }
+
     pub(super) fn rejected(&self, tenant: &str) {
         let tenants = self.tenants.read().unwrap_or_else(PoisonError::into_inner);
         tenants.counters.get(tenant).unwrap_or(&self.other).inc();

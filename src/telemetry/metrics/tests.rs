@@ -135,7 +135,7 @@ fn every_series_comes_out_as_documented() {
     metrics.gauges.set_dispatch(dispatch);
     metrics.gauges.set_tenants_inflight([("gone".to_owned(), 26)]);
     metrics.gauges.set_tenants_inflight([("b".to_owned(), 27), ("a".to_owned(), 28)]);
-    metrics.gauges.set_tenants_pending([("a".to_owned(), 29)]);
+    metrics.set_tenants_pending(33, vec![("acme".to_owned(), 29), ("stranger".to_owned(), 3)]);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
         std::fs::write(golden, metrics.encode()).unwrap();
