@@ -112,43 +112,35 @@ impl Admin {
 
     /// Tenants with rows that are not finished, by the counters.
     pub(super) async fn tenants_with_rows(&self) -> Result<Vec<TenantOrd>, AdminError> {
-        let mut with_rows = Vec::new();
-        for field in UNFINISHED {
-            with_rows.extend(self.tenants_with(field).await?.into_iter().map(|(tenant, _)| tenant));
-        }
-        with_rows.sort_unstable();
-        with_rows.dedup();
-        Ok(with_rows)
+        Ok(self.tenants_with(&UNFINISHED).await?.into_iter().map(|(tenant, _)| tenant).collect())
     }
 
-    /// The tenants with the most rows waiting for their first attempt, at most `count` of them, and how many each. Reads a
-    /// counter of every tenant, unless the node has no such rows.
+    /// The tenants with the most rows waiting for their first attempt, at most `count` of them, and how many each. Reads the
+    /// counters of every tenant, unless the node has no such rows.
     pub async fn most_pending(&self, count: usize) -> Result<Vec<(TenantOrd, usize)>, AdminError> {
         if self.counter(Field::Pending)? == 0 {
             return Ok(Vec::new());
         }
-        let mut most = self.tenants_with(Field::Pending).await?;
+        let mut most = self.tenants_with(&[Field::Pending]).await?;
         most.sort_unstable_by_key(|(tenant, rows)| (Reverse(*rows), *tenant));
         let shown = |(tenant, rows)| Some((tenant, usize::try_from(rows).ok()?));
         Ok(most.into_iter().filter_map(shown).take(count).collect())
     }
 
-    /// This counter of every tenant where it is not 0.
-    async fn tenants_with(&self, field: Field) -> Result<Vec<(TenantOrd, i64)>, AdminError> {
+    /// Every tenant of which one of these counters is not 0, and the first such. Those of a tenant are read in one scan: a
+    /// row that moves from one to another would be missed between two reads.
+    async fn tenants_with(&self, fields: &[Field]) -> Result<Vec<(TenantOrd, i64)>, AdminError> {
         let next_ord = self.handles.store.get(Cf::Default, META_NEXT_ORD)?;
         let next_ord = next_ord.as_deref().and_then(read_tolerant).unwrap_or(0);
         let end = u32::try_from(next_ord).unwrap_or(u32::MAX);
         let (mut with, mut first) = (Vec::new(), TenantOrd::FIRST.0);
         while first < end {
-            let next = end.min(first.saturating_add(TENANTS_AT_ONCE));
-            let tenants = (first..next).map(TenantOrd);
-            let keys = tenants.clone().map(|tenant| CounterKey { tenant, field }.encode().to_vec());
-            let values = self.handles.store.multi_get(Cf::Counters, keys.collect()).await?;
-            let counts = values.iter().map(|value| value.as_deref().and_then(counters::read));
-            with.extend(
-                tenants.zip(counts.map(Option::unwrap_or_default)).filter(|(_, n)| *n != 0),
-            );
-            first = next;
+            let last = end.min(first.saturating_add(TENANTS_AT_ONCE)) - 1;
+            for (tenant, counts) in self.counted(TenantOrd(first), TenantOrd(last)).await? {
+                let mut counts = fields.iter().filter_map(|field| counts.get(field));
+                with.extend(counts.find(|count| **count != 0).map(|count| (tenant, *count)));
+            }
+            first = last + 1;
         }
         Ok(with)
     }
