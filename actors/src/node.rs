@@ -1,5 +1,8 @@
 //! One running node: the tree, and the handles everything outside it holds.
 
+#[cfg(feature = "sim")]
+mod builder;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -28,6 +31,9 @@ use crate::supervision::{Board, Slot, Supervisor, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 use crate::upkeep::quarantine_reaper::QuarantineReaperMsg;
 use crate::upkeep::{RecountHandle, ScrubHandle};
+
+#[cfg(feature = "sim")]
+pub use builder::NodeBuilder;
 
 /// What the node does ("Roles"). Every role shares the one database, so they run in one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

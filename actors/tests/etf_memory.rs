@@ -3,6 +3,8 @@
 // Counting needs an allocator, and an allocator is unsafe by its nature.
 #![allow(unsafe_code, clippy::unwrap_used, clippy::expect_used)]
 
+#[allow(dead_code)] // The `model` binary uses the rest.
+#[path = "model/terms/mod.rs"]
 mod terms;
 
 use std::alloc::{GlobalAlloc, Layout, System};

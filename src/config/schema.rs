@@ -1,7 +1,7 @@
 //! Every key there is, with its type and bounds: one row a key.
 //!
 //! The file is held against this table before serde sees it, so that a mistake is told in one documented shape whatever
-//! it is, and all mistakes at once. `tests/config.rs` holds the table, the structs and `config/reference.yml` together.
+//! it is, and all mistakes at once. `tests/config/file.rs` holds the table, the structs and `config/reference.yml` together.
 
 mod stores;
 

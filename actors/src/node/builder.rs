@@ -1,0 +1,105 @@
+//! Builds the [`Ports`] and [`NodeSettings`] of a node under test, so that a test names only what it changes.
+
+use std::sync::Arc;
+
+use ractor::ActorProcessingErr;
+
+use super::{Node, NodeSettings, Ports, Roles};
+use crate::dispatch::DispatchConfig;
+use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
+use crate::model::value_version::ValueVersion;
+use crate::ports::sim::{JournalEvents, SimClock, SimCpu, SimEntropy};
+use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
+use crate::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
+use crate::sources::SourceSetup;
+use crate::store::StoreConfig;
+use crate::tree::{Front, MakeFront};
+
+/// A node under test, before it starts. Every port except the engine defaults to a simulated one.
+#[must_use]
+pub struct NodeBuilder {
+    ports: Ports,
+    settings: NodeSettings,
+    front: MakeFront,
+}
+
+impl NodeBuilder {
+    /// The initial time of the default clock, in Unix milliseconds.
+    pub const EPOCH_MS: u64 = 1_700_000_000_000;
+
+    /// A node on `engine` with [`Self::default_settings`], an idle CPU and no listeners.
+    pub fn on(engine: Arc<dyn Engine>) -> Self {
+        Self {
+            ports: Ports {
+                engine,
+                clock: Arc::new(SimClock::at(Self::EPOCH_MS)),
+                cpu: Arc::new(SimCpu::busy_percent(0)),
+                entropy: Arc::new(SimEntropy::seeded(7)),
+                events: Arc::<JournalEvents>::default(),
+            },
+            settings: Self::default_settings(),
+            front: Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() }),
+        }
+    }
+
+    /// The edge role alone, with hooks under `/webhooks` and every limit at its default.
+    pub fn default_settings() -> NodeSettings {
+        NodeSettings {
+            instance: "test".to_owned(),
+            roles: Roles { edge: true, dispatch: false, storage: false },
+            value_version: ValueVersion::V0,
+            ingest: IngestConfig {
+                routing: Routing::Path,
+                prefix: "/webhooks".to_owned(),
+                max_body_bytes: 1 << 20,
+                trusted_proxies: Arc::default(),
+            },
+            rate_limits: RateLimitsConfig::default(),
+            quarantine: QuarantineConfig::default(),
+            routes: None,
+            batcher: BatcherConfig::default(),
+            tenants: TenantsConfig::default(),
+            dedupe: DedupeConfig::default(),
+            store: StoreConfig::default(),
+            dispatch: DispatchConfig::default(),
+        }
+    }
+
+    pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
+        self.ports.clock = clock;
+        self
+    }
+
+    pub fn cpu(mut self, cpu: Arc<dyn Cpu>) -> Self {
+        self.ports.cpu = cpu;
+        self
+    }
+
+    pub fn entropy(mut self, entropy: Arc<dyn Entropy>) -> Self {
+        self.ports.entropy = entropy;
+        self
+    }
+
+    pub fn events(mut self, events: Arc<dyn Events>) -> Self {
+        self.ports.events = events;
+        self
+    }
+
+    pub fn settings(mut self, settings: NodeSettings) -> Self {
+        self.settings = settings;
+        self
+    }
+
+    pub fn front(mut self, front: MakeFront) -> Self {
+        self.front = front;
+        self
+    }
+
+    /// Starts the node.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub async fn start(self, sources: impl Into<SourceSetup>) -> Result<Node, ActorProcessingErr> {
+        Node::start(self.ports, self.settings, sources, self.front).await
+    }
+}

@@ -1,0 +1,193 @@
+//! What a long backlog costs while its sink is down.
+
+use std::time::Duration;
+
+use ankusa_actors::dispatch::Purgeable;
+use ankusa_actors::edge::Routing;
+use ankusa_actors::model::counters::Field;
+use ankusa_actors::node::Node;
+use ankusa_actors::ports::Outcome;
+
+use crate::dispatch::purge::purge;
+use crate::dispatch::world::{EPOCH_MS, HTTP, World, millis, retry, secs, stop};
+
+const BACKLOG: usize = 1_000;
+
+/// `s0` is down and has a backlog of `acme`, ten times what may be claimed; `s1` is of `other_owner`.
+async fn down(other_owner: &str, routing: Routing) -> (World, Node) {
+    let mut world = World::new(&[1, 1]);
+    world.owners(&["acme", other_owner]);
+    world.routing = routing;
+    (world.dispatch.max_inflight, world.dispatch.batch) = (100, 10);
+    world.probe().script.answer_otherwise(retry("down"));
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", BACKLOG).await;
+    secs(5).await;
+    assert_eq!(world.snapshot(&node).breakers_open, 1);
+    (world, node)
+}
+
+/// Rows that are not as they were committed.
+fn rewritten(world: &World) -> usize {
+    world.rows().iter().filter(|row| row.error.is_some()).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_rests_while_every_sink_of_its_tenant_is_left_alone_and_no_longer() {
+    let (world, node) = down("blue", Routing::Path).await;
+    let at_first = rewritten(&world);
+    assert!(at_first < BACKLOG / 4, "{at_first}");
+    let markers = || world.index().matches('A').count();
+    let markers_at_first = markers();
+    for _ in 0..10 {
+        world.send(&node, "late").await;
+        secs(2).await;
+    }
+    assert_eq!(rewritten(&world), at_first + 10, "what comes later is parked");
+    assert!(markers() <= markers_at_first + 1, "{}", markers());
+    assert_eq!(world.snapshot(&node).oldest_due_at_ms, Some(EPOCH_MS));
+    world.is_sound();
+
+    world.probe().script.answer_otherwise(Outcome::Ok);
+    secs(7).await;
+    assert_eq!((world.hooks(), world.snapshot(&node).oldest_due_at_ms), (0, None));
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_parked_where_a_hook_for_a_sink_that_works_may_be_in_it() {
+    for (other_owner, routing, may_be) in [
+        ("acme", Routing::Path, true),
+        ("default", Routing::TenantPath, true),
+        ("default", Routing::Path, false),
+        ("blue", Routing::TenantPath, false),
+    ] {
+        let (world, node) = down(other_owner, routing).await;
+        assert_eq!(rewritten(&world) == BACKLOG, may_be, "{other_owner} {routing:?}");
+        stop(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_does_not_wait_for_the_walk_past_the_markers_of_another() {
+    let mut world = World::new(&[1, 1]);
+    world.roles.dispatch = false;
+    let node = world.start().await;
+    world.send_many(&node, 1, "blue", 3_000).await;
+    for _ in 0..3_000 {
+        world.send(&node, "hangs").await;
+        secs(1).await;
+    }
+    stop(node).await;
+
+    world.roles.dispatch = true;
+    world.dispatch.tenants.max_inflight = Some(200);
+    world.probe().script.slow(Duration::from_secs(3_600));
+    let node = world.start().await;
+    millis(500).await;
+    assert_eq!(world.probes[1].attempts().len(), 3_000);
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_ends_a_rest() {
+    let (world, node) = down("blue", Routing::Path).await;
+    assert_eq!(world.snapshot(&node).resting, 1);
+    purge(&world, &node, "acme", &[Purgeable::Pending]).await;
+    millis(100).await;
+    let shown = world.snapshot(&node);
+    assert_eq!((shown.resting, shown.oldest_due_at_ms), (0, None));
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_does_not_rest_while_rows_of_it_meet_another_fate() {
+    let mut world = World::new(&[2]);
+    world.roles.dispatch = false;
+    (world.dispatch.max_inflight, world.dispatch.batch) = (100, 10);
+    let world = world.next_life(&[vec![HTTP, "Gone"]]);
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", BACKLOG).await;
+    stop(node).await;
+
+    let mut next = world.next_life(&[vec![HTTP]]);
+    next.roles.dispatch = true;
+    next.probe().script.answer_otherwise(retry("down"));
+    let node = next.start().await;
+    secs(5).await;
+    assert_eq!(usize::try_from(next.count(Field::Dead)), Ok(BACKLOG));
+    stop(node).await;
+}
+
+/// Reads of the store for a hundred hooks of `blue`, beside so many seconds of another's backlog, which is then delivered.
+async fn reads_beside(seconds: usize) -> u64 {
+    let mut world = World::new(&[1, 1]);
+    world.roles.dispatch = false;
+    let node = world.start().await;
+    for _ in 0..seconds {
+        world.send(&node, "slow").await;
+        secs(1).await;
+    }
+    stop(node).await;
+
+    world.roles.dispatch = true;
+    world.dispatch.tenants.max_inflight = Some(10);
+    world.probe().script.slow(Duration::from_secs(20));
+    let node = world.start().await;
+    let mut reads = 0;
+    // The first time, the markers are walked.
+    for _ in 0..2 {
+        reads = world.disk.counts().reads;
+        for _ in 0..100 {
+            world.send_to(&node, 1, "blue", "quick").await;
+            millis(20).await;
+        }
+    }
+    let reads = world.disk.counts().reads - reads;
+    world.probe().script.slow(Duration::ZERO);
+    secs(30).await;
+    assert_eq!(world.hooks(), 0);
+    assert_eq!(world.index(), "", "the markers that were passed over go too");
+    world.is_sound();
+    stop(node).await;
+    reads
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_markers_of_a_backlog_are_not_read_for_the_hooks_of_others() {
+    let (short, long) = (reads_beside(20).await, reads_beside(2_000).await);
+    assert!(long <= short + 10, "{long} against {short}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_rest_one_page_is_claimed_until_the_probe_has_ended() {
+    let (world, node) = down("blue", Routing::Path).await;
+    world.probe().script.answer_otherwise(Outcome::Ok);
+    world.probe().script.slow(Duration::from_secs(20));
+    secs(35).await;
+    let shown = world.snapshot(&node);
+    assert_eq!((shown.running, shown.claimed), (1, 10));
+    world.probe().script.slow(Duration::ZERO);
+    secs(12).await;
+    assert_eq!(world.hooks(), 0);
+    world.is_sound();
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sink_that_works_again_does_not_wait_for_the_probe_of_another() {
+    let mut world = World::new(&[2]);
+    (world.dispatch.max_inflight, world.dispatch.batch) = (100, 10);
+    world.probes.iter().for_each(|probe| probe.script.answer_otherwise(retry("down")));
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", BACKLOG).await;
+    secs(5).await;
+    assert_eq!(world.snapshot(&node).resting, 1);
+    world.probes[0].script.slow(Duration::from_secs(20));
+    world.probes[1].script.answer_otherwise(Outcome::Ok);
+    secs(35).await;
+    assert_eq!(world.snapshot(&node).claimed, 87, "until the other's rows fill the window");
+    stop(node).await;
+}

@@ -1,0 +1,33 @@
+//! Tests of the actors, on simulated ports and virtual time.
+#![allow(
+    unreachable_pub,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::disallowed_methods
+)]
+
+mod admin;
+mod commit;
+mod common;
+mod dedupe;
+mod dispatch;
+mod edge;
+mod edge_answers;
+mod failed_writes;
+mod full_disk;
+mod limits;
+mod machine;
+mod model_based;
+mod quarantine;
+mod queue_batcher;
+mod queue_fence;
+mod queue_writer;
+mod recount;
+mod route_store;
+mod scrubber;
+mod shutdown;
+mod source_store;
+mod store;
+mod supervision;
+mod tree;

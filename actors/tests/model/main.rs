@@ -1,0 +1,11 @@
+//! Tests of the pure model: stored formats, verification and egress rules. `etf_memory` needs its own allocator.
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod egress;
+mod etf;
+mod etf_differential;
+mod keys_golden;
+mod stored_values;
+mod terms;
+mod values_golden;
+mod verify;

@@ -1,0 +1,17 @@
+//! Deterministic simulation of the whole supervision tree: seeded plans and scripted stories.
+#![allow(
+    unreachable_pub,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::disallowed_methods
+)]
+
+mod determinism;
+mod scripts;
+mod seeds;
+mod simulation;
+
+#[allow(dead_code)] // The `actors` binary uses the rest.
+#[path = "../actors/common/mod.rs"]
+mod common;

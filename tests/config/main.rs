@@ -1,0 +1,5 @@
+//! Tests of the configuration file and the command line.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod command_line;
+mod file;

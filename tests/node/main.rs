@@ -1,0 +1,26 @@
+//! Whole-node tests: the real binary on a real disk and real sockets.
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod admin_port;
+mod answers;
+mod common;
+mod control_socket;
+mod crash_children;
+mod damaged_store;
+mod dedupe_http;
+mod hostile;
+mod http2;
+mod http_sink;
+mod ingest_exact;
+mod ingest_http;
+mod ingest_limits;
+mod kill;
+mod limits;
+mod openapi;
+mod providers;
+mod queue_operations;
+mod routes;
+mod rust_sdk;
+mod sources_api;
+mod stop;
+mod tls;

@@ -1,0 +1,9 @@
+//! Tests of the RocksDB adapter. `rocks_overdue` and `rocks_wal_bound` each need their own process.
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod contract;
+mod guard;
+mod model_based;
+
+#[path = "../../actors/tests/actors/machine/mod.rs"]
+mod machine;
