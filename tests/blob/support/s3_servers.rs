@@ -108,10 +108,6 @@ pub fn moto() -> &'static Server {
 }
 
 impl Server {
-    pub fn endpoint(&self) -> String {
-        format!("http://127.0.0.1:{}", self.port)
-    }
-
     /// A store of this server, in a bucket that is made if there is none.
     pub async fn spec(&self, bucket: &str) -> S3Spec {
         let made = raw(self.port, "PUT", &format!("/{bucket}"), &[], b"").await;

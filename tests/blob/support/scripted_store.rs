@@ -212,11 +212,6 @@ impl ScriptedStore {
         self.memory.lock().unwrap().asked.clone()
     }
 
-    /// The method and the target of each.
-    pub fn lines(&self) -> Vec<String> {
-        self.asked().iter().map(Asked::line).collect()
-    }
-
     /// How many requests there were.
     pub fn count(&self) -> usize {
         self.memory.lock().unwrap().asked.len()

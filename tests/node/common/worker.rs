@@ -1,5 +1,4 @@
 //! Workers to deliver to, on loopback: one that speaks HTTP and remembers, one that does what it should not.
-// Shared by several test programs, each of which uses a part of it.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
