@@ -65,6 +65,16 @@ http:
   # Proxies in front of this node: CIDR blocks or single addresses, as in [10.1.0.0/16]. Only what they put into
   # X-Forwarded-For says who a client is; everybody else is who they connect as.
   trusted_proxies: []
+  # Request headers and query parameters that are not stored with a hook, so that they reach no disk, archive or sink.
+  # Each list holds up to 64 complete names, in any case. See docs/stored-headers.md.
+  store_headers:
+    # Headers to drop. A bearer source's token header is dropped too. A header that a source names in forward_headers or
+    # ordered.by is kept.
+    drop: [authorization, proxy-authorization, cookie, x-api-key]
+    # Headers whose value is replaced by sha256:<hex>. drop takes precedence.
+    hash: []
+    # Query parameters to drop; "*" drops the whole query. The rest is delivered in x-ankusa-query.
+    drop_query: [access_token, hub.verify_token]
   # HTTP/2 on this port, with prior knowledge (h2c) and over TLS. The limits above hold there too.
   http2:
     # Off, this port speaks HTTP/1.1 alone.
@@ -438,6 +448,11 @@ sources:
     # Only these of the provider's headers are told to sinks. Default: all but credentials and those of one connection,
     # which are never told.
     forward_headers: [stripe-version]
+    # Each list given here replaces the list of that name in http.store_headers for this source.
+    store_headers:
+      drop: [authorization, cookie, x-internal-auth]
+      hash: [x-customer-email]
+      drop_query: [key]
     sinks: [{type: log}]
   # Signed with a key of which the provider shows the public half.
   discord:

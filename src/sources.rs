@@ -9,6 +9,7 @@ use ankusa_actors::model::forward::ForwardPolicy;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::rate_limit::{LimitError, Limits};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
+use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoreHeadersError, StoredHeaders};
 use ankusa_actors::ports::Clock;
 use ankusa_actors::sources::{BuildSource, LaneRules, Source, Switches};
 use serde::Deserialize;
@@ -27,6 +28,7 @@ pub(crate) struct SourceRules {
     routing: Routing,
     outbound: Outbound,
     max_body_bytes: u64,
+    store_headers: StoreHeadersConfig,
 }
 
 impl SourceRules {
@@ -39,7 +41,8 @@ impl SourceRules {
         })?;
         let outbound = Outbound::new(egress, Arc::clone(clock));
         let max_body_bytes = config.http.max_body_bytes as u64;
-        Ok(Self { routing: config.http.routing, outbound, max_body_bytes })
+        let store_headers = config.http.store_headers.clone();
+        Ok(Self { routing: config.http.routing, outbound, max_body_bytes, store_headers })
     }
 
     /// Every mistake of a source that is well formed; `key` is where it stands, empty for the API.
@@ -104,6 +107,14 @@ impl BuildSource for SourceRules {
             sinks::build(sink, &self.outbound).map_err(told)
         });
         let sinks = sinks.collect::<Result<Vec<_>, String>>()?;
+        let stored_headers = StoredHeaders::new(&self.store_headers, spec, &verifier);
+        if let Some(header) = stored_headers.kept_token_header() {
+            warn!(
+                source = %id,
+                header,
+                "the source's token is stored with every hook because forward_headers or ordered.by names its header"
+            );
+        }
         Ok(Source {
             id: id.to_owned(),
             tenant: spec.tenant.clone(),
@@ -116,6 +127,7 @@ impl BuildSource for SourceRules {
             sinks,
             lanes: LaneRules::new(spec.sinks.iter().map(|sink| sink.ordered().cloned())),
             forward: ForwardPolicy::new(spec.forward_headers.as_deref()),
+            stored_headers,
             trust_url_tenant: spec.trust_url_tenant,
             rate_limit,
             switches: Switches::of(spec),
@@ -158,6 +170,9 @@ pub(crate) fn check_spec(
         let key = format!("{}.{}", child(key, "dedupe"), error.key);
         errors.push(ConfigError::at(key, error.sentence));
     }
+    if let Some(lists) = &source.store_headers {
+        errors.extend(store_headers_errors(key, lists.errors(source)));
+    }
     if anyone_names_a_tenant(routing, source) {
         let text = "must be true: with http.routing tenant_path, anyone who knows the URL of this source puts hooks \
                     into any tenant, because it verifies nothing and its tenant is default";
@@ -166,6 +181,15 @@ pub(crate) fn check_spec(
     if source.sinks.is_empty() {
         errors.push(ConfigError::at(child(key, "sinks"), "must hold at least one sink"));
     }
+}
+
+/// Converts errors in the `store_headers` mapping under `key` to configuration errors.
+pub(crate) fn store_headers_errors(key: &str, errors: Vec<StoreHeadersError>) -> Vec<ConfigError> {
+    let section = child(key, "store_headers");
+    let at_key = |error: StoreHeadersError| {
+        ConfigError::at(format!("{section}.{}", error.key), error.problem)
+    };
+    errors.into_iter().map(at_key).collect()
 }
 
 /// Whether whoever knows its URL puts hooks into any tenant, and nobody said that this is meant.

@@ -12,12 +12,14 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 
 use crate::model::dedupe::DedupeRule;
-use crate::model::forward::ForwardPolicy;
+use crate::model::envelope::Envelope;
+use crate::model::forward::{self, ForwardPolicy};
 use crate::model::ids::DEFAULT_TENANT;
 pub use crate::model::ordering::LaneRules;
 use crate::model::rate_limit::Limits;
 use crate::model::source::SourceSpec;
 pub use crate::model::source::{Answers, OnVerifyFailure};
+use crate::model::stored_headers::StoredHeaders;
 use crate::model::stored_source::SourceName;
 use crate::model::verify::Verifier;
 use crate::ports::Sink;
@@ -44,6 +46,8 @@ pub struct Source {
     pub dedupe: Option<DedupeRule>,
     /// Which of the provider's headers its sinks are told.
     pub forward: ForwardPolicy,
+    /// The headers and query parameters that are stored with its hooks.
+    pub stored_headers: StoredHeaders,
     /// Whether the tenant of a catch URL counts although nothing proves that its sender belongs to it.
     pub trust_url_tenant: bool,
     /// How many of its verified hooks are taken.
@@ -76,6 +80,13 @@ impl Source {
         (self.tenant == DEFAULT_TENANT || self.tenant == tenant).then_some(tenant)
     }
 
+    /// Returns the provider's headers of `envelope` that this source's sinks receive.
+    pub fn forwarded_headers(&self, envelope: &Envelope) -> Vec<(Bytes, Bytes)> {
+        let mut headers = forward::headers(envelope, &self.forward);
+        headers.retain(|(name, _)| !self.stored_headers.withholds(name));
+        headers
+    }
+
     /// What `modules` must say for these sinks.
     pub fn modules_of(sinks: &[Arc<dyn Sink>]) -> Arc<[&'static str]> {
         sinks.iter().map(|sink| sink.module()).collect()
@@ -93,6 +104,7 @@ impl fmt::Debug for Source {
             .field("lanes", &self.lanes)
             .field("dedupe", &self.dedupe)
             .field("forward", &self.forward)
+            .field("stored_headers", &self.stored_headers)
             .field("trust_url_tenant", &self.trust_url_tenant)
             .field("rate_limit", &self.rate_limit)
             .field("switches", &self.switches)

@@ -60,6 +60,7 @@ fn source(id: &str, verify: &str) -> Source {
         lanes: LaneRules::default(),
         dedupe: None,
         forward: ForwardPolicy::default(),
+        stored_headers: Default::default(),
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),

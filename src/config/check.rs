@@ -20,7 +20,7 @@ use super::error::{ConfigError, ConfigErrors};
 use super::key::{child, element};
 use crate::front::tls;
 use crate::host::HostClock;
-use crate::sources::{NAME, SourceRules, check_limit, check_spec};
+use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_errors};
 
 /// The longest path of a unix socket, in bytes: `sun_path` without its closing zero.
 const MAX_SOCKET_BYTES: usize = 107;
@@ -99,6 +99,7 @@ fn check_http(config: &Config, errors: &mut Vec<ConfigError>) {
             errors.push(ConfigError::at(key, format!("{entry:?} {problem}")));
         }
     }
+    errors.extend(store_headers_errors("http", config.http.store_headers.errors()));
     let (http, admin) = (&config.http, &config.admin);
     if admin.enabled && http.port == admin.port && http.port != 0 {
         errors.push(ConfigError::must(

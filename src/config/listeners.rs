@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use ankusa_actors::edge::{IngestConfig, Routing};
 use ankusa_actors::model::network::Network;
+use ankusa_actors::model::stored_headers::StoreHeadersConfig;
 
 /// Section `http`: the listener hooks arrive on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +40,8 @@ pub struct HttpConfig {
     pub max_header_bytes: usize,
     /// Networks whose word on the client's address counts: what they put into X-Forwarded-For. Default none.
     pub trusted_proxies: Vec<String>,
+    /// Headers and query parameters that are not stored with a hook.
+    pub store_headers: StoreHeadersConfig,
     pub http2: Http2Config,
     pub tls: TlsConfig,
 }
@@ -59,6 +62,7 @@ impl Default for HttpConfig {
             max_headers: 100,
             max_header_bytes: 65_536,
             trusted_proxies: Vec::new(),
+            store_headers: StoreHeadersConfig::default(),
             http2: Http2Config::default(),
             tls: TlsConfig::default(),
         }

@@ -39,6 +39,7 @@ const SHOWN: &[&str] = &[
     "signed",
     "signed_body",
     "status",
+    "store_headers",
     "tenant",
     "timeout_ms",
     "timestamp_format",

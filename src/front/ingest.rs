@@ -310,7 +310,9 @@ fn of_http2(parts: &Parts) -> Vec<(Bytes, Bytes)> {
     let host = parts.uri.authority().filter(|_| !parts.headers.contains_key(HOST));
     let host = host.map(|host| {
         let name = Bytes::from_static(HOST.as_str().as_bytes());
-        (name, Bytes::copy_from_slice(host.as_str().as_bytes()))
+        // `user:password@` is a credential, and not part of a Host header.
+        let host = host.as_str().rsplit('@').next().unwrap_or_default();
+        (name, Bytes::copy_from_slice(host.as_bytes()))
     });
     let copied = |(name, value): (&HeaderName, &HeaderValue)| {
         let name = Bytes::copy_from_slice(name.as_str().as_bytes());

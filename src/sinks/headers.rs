@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::envelope::{Envelope, VerificationTerm};
@@ -16,6 +17,7 @@ static X_ID: HeaderName = HeaderName::from_static("x-ankusa-id");
 static X_IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("x-ankusa-idempotency-key");
 static X_SOURCE: HeaderName = HeaderName::from_static("x-ankusa-source");
 static X_TENANT: HeaderName = HeaderName::from_static("x-ankusa-tenant");
+static X_QUERY: HeaderName = HeaderName::from_static("x-ankusa-query");
 static X_DEDUPE_KEY: HeaderName = HeaderName::from_static("x-ankusa-dedupe-key");
 static X_REPLAY_ID: HeaderName = HeaderName::from_static("x-ankusa-replay-id");
 static X_RECEIVED_AT: HeaderName = HeaderName::from_static("x-ankusa-received-at");
@@ -31,7 +33,7 @@ static OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-s
 static TRUE: HeaderValue = HeaderValue::from_static("true");
 
 /// The most names the node sets itself.
-const OWN_HEADERS: usize = 14;
+const OWN_HEADERS: usize = 15;
 
 /// The most headers of a provider that are passed on; more than that an HTTP server does not take by default.
 const MAX_FORWARDED: usize = 256;
@@ -174,6 +176,9 @@ fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
         Some(content_type.and_then(Result::ok).unwrap_or_else(|| OCTET_STREAM.clone())),
     );
     set(&X_TENANT, envelope.tenant_id.as_ref().and_then(|tenant| values.of(tenant.as_bytes())));
+    // Many servers reject or misread header bytes outside ASCII. Percent-encoded, they mean the same in a query.
+    let query = envelope.query.as_ref().map(|query| utf8_percent_encode(query, CONTROLS));
+    set(&X_QUERY, query.and_then(|query| owned(query.to_string())));
     set(&X_DEDUPE_KEY, dedupe_key(envelope).and_then(|key| values.of(&header_form(key))));
     set(&X_REPLAY_ID, delivery.replay_id.as_ref().and_then(|id| values.of(id.as_bytes())));
     set(&X_RECEIVED_AT, Some(envelope.received_at_ms.into()));

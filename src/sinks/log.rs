@@ -69,6 +69,7 @@ mod tests {
             received_at_ms: 1_688_169_000_086,
             method: "POST".into(),
             path: "/in/github".into(),
+            query: None,
             headers: vec![],
             content_type: None,
             body: Bytes::from_static(b"hunter2"),

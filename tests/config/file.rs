@@ -569,6 +569,10 @@ fn a_source_is_refused_at_the_key_that_is_wrong() {
             source("verify: {type: stripe, secret: s, tolerance_seconds: 0}"),
             "sources.a.verify.tolerance_seconds must be > 0, got 0",
         ),
+        (
+            "http: {store_headers: {drop: [\"x a\"]}}".to_owned(),
+            "http.store_headers.drop[0]: must be a complete header name, got \"x a\"",
+        ),
         (source("forward_headers: x-a"), "sources.a.forward_headers must be a list, got \"x-a\""),
         (sink("secret: s"), "sources.a.sinks[0].url: is required"),
         (
@@ -1067,6 +1071,7 @@ fn the_reference_shows_every_key_with_its_default() {
         ("admin.tokens[].scopes[]", "admin.tokens"),
         ("dispatch.tenants.weights.*", "dispatch.tenants.weights"),
         ("http.trusted_proxies[]", "http.trusted_proxies"),
+        ("http.store_headers.hash[]", "http.store_headers.hash"),
         ("rate_limits.tenants.*", "rate_limits.tenants"),
         ("routes.trusted_proxies[]", "routes.trusted_proxies"),
         ("routes.ip_rules.rules[].action", "routes.ip_rules.rules"),

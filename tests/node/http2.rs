@@ -110,6 +110,7 @@ async fn what_is_stored_is_what_http_1_would_have_had() {
     let expected = [["host", "node.test"], ["x-a", "1"], ["x-a", "3"], ["x-b", "2"]];
     assert_eq!(headers, [&expected[..], &[["content-length", "4"]]].concat());
     assert_eq!((&*envelope.path, &*envelope.method), ("/webhooks/demo", "POST"));
+    assert_eq!(envelope.query.as_deref(), Some("q=1"));
     assert_eq!(envelope.body, "body");
 }
 

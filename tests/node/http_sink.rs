@@ -56,6 +56,7 @@ fn hook() -> Envelope {
         received_at_ms: 1_688_169_000_086,
         method: "POST".into(),
         path: "/in/github".into(),
+        query: None,
         headers: vec![],
         content_type: None,
         body: Bytes::from_static(b"{}"),

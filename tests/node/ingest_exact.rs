@@ -91,7 +91,7 @@ async fn the_stored_hook_is_the_request_as_it_was_received() {
     let bodies = bodies().into_iter().filter(|body| body.len() < 100_000);
     for (seq, body) in (1..).zip(bodies) {
         let lines: &[&[u8]] = &[
-            b"POST /webhooks/demo?secret=1 HTTP/1.1",
+            b"POST /webhooks/demo?order=1 HTTP/1.1",
             b"Host: node.test",
             b"X-B: 1",
             b"X-A:first ",
@@ -100,7 +100,7 @@ async fn the_stored_hook_is_the_request_as_it_was_received() {
             b"Content-Type: application/x-thing; charset=\"latin-1\"",
             b"x-a: second",
             b"X-Empty: ",
-            b"Cookie: kept=here",
+            b"Cookie: dropped=here",
             b"x-ankusa-id: forged",
             b"X-B: 3",
         ];
@@ -121,7 +121,6 @@ async fn the_stored_hook_is_the_request_as_it_was_received() {
             ("content-type", "application/x-thing; charset=\"latin-1\""),
             ("x-a", "second"),
             ("x-empty", ""),
-            ("cookie", "kept=here"),
             ("x-ankusa-id", "forged"),
             ("x-b", "3"),
             ("content-length", &length),
@@ -133,6 +132,7 @@ async fn the_stored_hook_is_the_request_as_it_was_received() {
         assert!(envelope.body == body, "another body of {length} bytes");
         let facts = (envelope.id.as_str(), envelope.method.as_str(), envelope.path.as_str());
         assert_eq!(facts, (id.as_str(), "POST", "/webhooks/demo"));
+        assert_eq!(envelope.query.as_deref(), Some("order=1"));
         let source = (envelope.source_id.as_str(), envelope.tenant_id.as_deref());
         assert_eq!(source, ("demo", None));
         let content_type = "application/x-thing; charset=\"latin-1\"";

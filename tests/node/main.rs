@@ -23,4 +23,5 @@ mod routes;
 mod rust_sdk;
 mod sources_api;
 mod stop;
+mod stored_headers;
 mod tls;

@@ -22,7 +22,6 @@ use super::queues::{New, Parked, Place, Queues, Started};
 use super::targets::Target;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
-use crate::model::forward;
 use crate::model::keys::{ClaimedKey, LaneKey};
 use crate::model::ops::Claimed;
 use crate::ports::{Clock, Delivery, DeliveryResult, Event, Events, Outcome};
@@ -48,7 +47,7 @@ impl Job {
             envelope: Arc::clone(&self.envelope),
             attempt: self.row.attempts.saturating_add(1),
             replay_id: self.row.replay.clone(),
-            forwarded: forward::headers(&self.envelope, &self.target.source.forward),
+            forwarded: self.target.source.forwarded_headers(&self.envelope),
         }
     }
 }

@@ -204,6 +204,7 @@ mod tests {
             lanes: LaneRules::default(),
             dedupe: None,
             forward: ForwardPolicy::All,
+            stored_headers: Default::default(),
             trust_url_tenant: false,
             rate_limit: Limits::default(),
             switches: Switches::default(),

@@ -24,7 +24,9 @@ pub struct Envelope {
     pub received_at_ms: u64,
     pub method: String,
     pub path: String,
-    /// Arrival order and duplicates kept, names and values as received.
+    /// The query string, without the question mark and without dropped parameters.
+    pub query: Option<String>,
+    /// Arrival order and duplicates kept, names and values as received, subject to `store_headers`.
     pub headers: Vec<(Bytes, Bytes)>,
     pub content_type: Option<Bytes>,
     pub body: Bytes,
@@ -81,7 +83,7 @@ impl Envelope {
     /// Appends the stored value to `out`.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
         version.begin(KIND, out);
-        TermWriter::versioned(out).map(13, |map| {
+        TermWriter::versioned(out).map(13 + usize::from(self.query.is_some()), |map| {
             map.key("body").binary(&self.body);
             map.key("content_type").optional_binary(self.content_type.as_deref());
             map.key("dedupe_key").optional_binary(self.dedupe_key.as_deref());
@@ -93,6 +95,10 @@ impl Envelope {
             map.key("id").text(self.id.as_str());
             map.key("method").text(&self.method);
             map.key("path").text(&self.path);
+            // Omitted rather than nil, so that a hook without a query has the same bytes in every release.
+            if let Some(query) = &self.query {
+                map.key("query").text(query);
+            }
             map.key("received_at").uint(self.received_at_ms);
             // The key it is stored under carries the seq.
             map.key("seq").nil();
@@ -112,10 +118,13 @@ impl Envelope {
         const FIXED: usize = 288;
         /// The tags and lengths of a tuple of two binaries.
         const HEADER: usize = 12;
+        /// The key `query`, and the tag and length of its value.
+        const QUERY: usize = 12;
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize =
             self.headers.iter().map(|(name, value)| HEADER + name.len() + value.len()).sum();
-        let texts = self.method.len() + self.path.len() + self.source_id.len();
+        let query = self.query.as_ref().map_or(0, |query| QUERY + query.len());
+        let texts = self.method.len() + self.path.len() + query + self.source_id.len();
         let optional = length(&self.content_type) + length(&self.dedupe_key);
         let tenant = self.tenant_id.as_ref().map_or(0, String::len);
         FIXED + self.body.len() + headers + texts + optional + tenant + length(&self.verification)
@@ -154,6 +163,7 @@ struct Fields<'a> {
     received_at_ms: Option<u64>,
     method: Option<&'a str>,
     path: Option<String>,
+    query: Option<String>,
     headers: Vec<(Bytes, Bytes)>,
     content_type: Option<Bytes>,
     body: Option<Bytes>,
@@ -193,6 +203,10 @@ impl<'a> Fields<'a> {
             "method" => self.method = Some(value.text()?),
             // Nothing forbids other bytes in a request line, and a hook is worth more than its path.
             "path" => self.path = Some(String::from_utf8_lossy(value.binary()?).into_owned()),
+            "query" => {
+                let query = value.optional_binary()?;
+                self.query = query.map(|query| String::from_utf8_lossy(query).into_owned());
+            }
             "received_at" => self.received_at_ms = Some(value.uint()?),
             "source_id" => self.source_id = Some(value.text()?),
             "tenant_id" => self.tenant_id = value.optional_text()?,
@@ -213,6 +227,7 @@ impl<'a> Fields<'a> {
             received_at_ms: self.received_at_ms.ok_or(missing("received_at"))?,
             method: self.method.ok_or(missing("method"))?.to_owned(),
             path: self.path.ok_or(missing("path"))?,
+            query: self.query,
             headers: self.headers,
             content_type: self.content_type,
             body: self.body.ok_or(missing("body"))?,

@@ -102,6 +102,7 @@ mod tests {
             received_at_ms: 0,
             method: "POST".into(),
             path: "/in/github".into(),
+            query: None,
             headers: headers.iter().map(header).collect(),
             content_type: None,
             body: Bytes::new(),

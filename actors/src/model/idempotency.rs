@@ -63,6 +63,7 @@ mod tests {
             received_at_ms: 1_688_169_000_086,
             method: "POST".into(),
             path: "/in/github".into(),
+            query: None,
             headers: Vec::new(),
             content_type: None,
             body: Bytes::new(),

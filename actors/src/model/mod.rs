@@ -32,6 +32,7 @@ pub mod route;
 pub mod sink_spec;
 pub mod source;
 pub mod standard_webhooks;
+pub mod stored_headers;
 pub mod stored_source;
 pub mod value_version;
 pub mod verify;

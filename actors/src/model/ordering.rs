@@ -159,7 +159,7 @@ pub fn lane(source_id: &str, sink: u16, key: &[u8]) -> u128 {
     digest.iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
 }
 
-fn is_header_name(name: &str) -> bool {
+pub(super) fn is_header_name(name: &str) -> bool {
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !name.is_empty() && name.bytes().all(is_token)
 }

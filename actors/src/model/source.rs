@@ -7,6 +7,7 @@ use super::handshake::{Handshake, HandshakeSpec, Response, ResponseSpec};
 use super::ids::DEFAULT_TENANT;
 use super::rate_limit::RateLimit;
 use super::sink_spec::{self, SinkSpec};
+use super::stored_headers::StoreHeadersSpec;
 use super::verify::{Verifier, VerifySpec, VerifySpecError, VerifyType};
 
 /// The mapping under `sources.<id>` ("Sources").
@@ -41,6 +42,9 @@ pub struct SourceSpec {
     /// connection. Those are never told, listed or not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forward_headers: Option<Vec<String>>,
+    /// Headers and query parameters that are not stored. Default: the lists of `http.store_headers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_headers: Option<StoreHeadersSpec>,
     /// Must be said of a shared source that verifies nothing once tenants are named by URLs: whoever knows the URL can
     /// then put hooks into any tenant.
     #[serde(default)]
@@ -95,6 +99,7 @@ impl SourceSpec {
             sinks,
             dedupe: None,
             forward_headers: None,
+            store_headers: None,
             trust_url_tenant: false,
             rate_limit: None,
         }
@@ -154,6 +159,7 @@ mod tests {
             "on_verify_failure": "accept_flag", "handshake": {"type": "meta", "verify_token": ["t"]},
             "response": {"status": 202, "body": "ok", "content_type": "text/x"}, "sinks": [{"type": "log"}],
             "dedupe": {"header": "x-id", "ttl_seconds": 60}, "forward_headers": ["X-A"],
+            "store_headers": {"drop": [], "hash": ["x-b"], "drop_query": ["key"]},
             "trust_url_tenant": true, "rate_limit": {"rate": 5, "burst": 10}});
         let spec: SourceSpec = from_value(written.clone()).unwrap();
         assert_eq!(to_value(&spec).unwrap(), written);

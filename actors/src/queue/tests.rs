@@ -39,6 +39,7 @@ fn entry(tenant: &str, body: &str, deadline: Instant) -> (CommitEntry, Waiting) 
         received_at_ms: 0,
         method: "POST".to_owned(),
         path: "/src".to_owned(),
+        query: None,
         headers: Vec::new(),
         content_type: None,
         body: Bytes::copy_from_slice(body.as_bytes()),

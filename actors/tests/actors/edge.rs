@@ -338,6 +338,7 @@ async fn a_stored_hook_is_the_request_as_it_came_with_an_id_and_the_time_it_came
         received_at_ms: EPOCH_MS + 1_234,
         method: "POST".to_owned(),
         path: "/webhooks/owned".to_owned(),
+        query: None,
         headers: request.headers,
         content_type: Some(Bytes::from_static(b"text/plain")),
         body: Bytes::from_static(b"\x00 any \xff bytes"),

@@ -41,6 +41,7 @@ fn minimal() -> Envelope {
         received_at_ms: 1_688_169_000_086,
         method: "POST".to_owned(),
         path: "/in/github".to_owned(),
+        query: None,
         headers: Vec::new(),
         content_type: None,
         body: Bytes::new(),
@@ -74,7 +75,10 @@ fn verified() -> Envelope {
 
 #[test]
 fn an_envelope_is_written_and_read_as_the_golden_bytes() {
-    for (name, envelope) in [("minimal", minimal()), ("verified", verified())] {
+    let with_query = Envelope { query: Some("order=4711&note=a%20b".to_owned()), ..minimal() };
+    for (name, envelope) in
+        [("minimal", minimal()), ("verified", verified()), ("with_query", with_query)]
+    {
         for (version, stored) in versions(ENVELOPES, name) {
             assert_eq!(envelope.encode(version), stored, "{name} {version:?}");
             assert_eq!(Envelope::decode(&stored).as_ref(), Ok(&envelope), "{name} {version:?}");

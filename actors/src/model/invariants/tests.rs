@@ -26,6 +26,7 @@ fn envelope(tenant: &str) -> Bytes {
         received_at_ms: NOW_MS,
         method: "POST".to_owned(),
         path: "/in/github".to_owned(),
+        query: None,
         headers: Vec::new(),
         content_type: None,
         body: Bytes::from_static(b"{}"),

@@ -139,6 +139,7 @@ mod tests {
             received_at_ms: 0,
             method: "POST".to_owned(),
             path: "/s".to_owned(),
+            query: None,
             headers: Vec::new(),
             content_type: None,
             body: Bytes::new(),

@@ -31,6 +31,7 @@ fn late_commit(seq: u64, at_ms: u64) -> Batch {
         received_at_ms: at_ms,
         method: "POST".to_owned(),
         path: "/s".to_owned(),
+        query: None,
         headers: Vec::new(),
         content_type: None,
         body: Bytes::from(format!("late{seq}")),

@@ -150,7 +150,7 @@ pub(crate) fn verification() -> impl Strategy<Value = VerificationTerm> {
 
 pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
     let id = (any::<u64>(), any::<u128>()).prop_map(|(ms, random)| HookId::v7(ms, random));
-    let texts = ("[A-Z]{1,7}", "/\\PC{0,30}", name(), optional(name()));
+    let texts = ("[A-Z]{1,7}", "/\\PC{0,30}", name(), optional(name()), optional("\\PC{1,30}"));
     let blobs = (optional(blob(30)), optional(blob(30)), blob(400));
     let headers = vec((blob(20), blob(40)), 0..8);
     (id, any::<u64>(), texts, blobs, headers, optional(verification())).prop_map(
@@ -161,6 +161,7 @@ pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
             received_at_ms,
             method: texts.0,
             path: texts.1,
+            query: texts.4,
             headers,
             content_type: blobs.0,
             body: blobs.2,

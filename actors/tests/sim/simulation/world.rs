@@ -361,6 +361,7 @@ impl World {
             received_at_ms: now_ms,
             method: "POST".to_owned(),
             path: "/webhooks/src".to_owned(),
+            query: None,
             headers,
             content_type: None,
             body: Bytes::copy_from_slice(body.as_bytes()),

@@ -218,6 +218,7 @@ fn source(id: &str, sink: Arc<dyn Sink>) -> Source {
         lanes: LaneRules::default(),
         dedupe: None,
         forward: ForwardPolicy::All,
+        stored_headers: Default::default(),
         trust_url_tenant: false,
         rate_limit: Limits::default(),
         switches: Switches::default(),

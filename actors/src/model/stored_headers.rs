@@ -1,0 +1,312 @@
+//! The `store_headers` policy: which request headers and query parameters are stored with a hook.
+//!
+//! It applies after verification, dedupe key extraction and lane assignment, which all see the request as received.
+//! It applies before the envelope is built, so a dropped value never reaches the store, the quarantine pen or the
+//! archive.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::digest::sha256_hex;
+use super::ordering::{OrderBy, is_header_name};
+use super::source::SourceSpec;
+use super::verify::{Tokens, Verifier, fields};
+
+/// The maximum number of names in each list. Every header of every request is compared with each name.
+pub const MAX_NAMES: usize = 64;
+
+/// The `drop_query` entry that matches every parameter.
+const WHOLE_QUERY: &str = "*";
+
+/// The section `http.store_headers`: the lists for sources that do not set their own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StoreHeadersConfig {
+    /// Headers that are not stored.
+    pub drop: Vec<String>,
+    /// Headers whose value is stored as `sha256:<hex>`. `drop` takes precedence.
+    pub hash: Vec<String>,
+    /// Query parameters that are not stored; `*` matches all.
+    pub drop_query: Vec<String>,
+}
+
+impl Default for StoreHeadersConfig {
+    fn default() -> Self {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        Self {
+            drop: owned(&["authorization", "proxy-authorization", "cookie", "x-api-key"]),
+            hash: Vec::new(),
+            drop_query: owned(&["access_token", "hub.verify_token"]),
+        }
+    }
+}
+
+/// The mapping under a source's `store_headers`. Each list that is present replaces the node's list of that name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StoreHeadersSpec {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop_query: Option<Vec<String>>,
+}
+
+/// A configuration error under `store_headers`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {problem}")]
+pub struct StoreHeadersError {
+    /// The key below `store_headers`, such as `drop[2]`.
+    pub key: String,
+    pub problem: String,
+}
+
+impl StoreHeadersConfig {
+    /// Returns an error for each invalid name and each list that is too long.
+    pub fn errors(&self) -> Vec<StoreHeadersError> {
+        list_errors(&self.drop, &self.hash, &self.drop_query)
+    }
+}
+
+impl StoreHeadersSpec {
+    /// Returns the errors of [`StoreHeadersConfig::errors`], and one for each dropped header that `source` needs.
+    pub fn errors(&self, source: &SourceSpec) -> Vec<StoreHeadersError> {
+        let [drop, hash, drop_query] = [&self.drop, &self.hash, &self.drop_query]
+            .map(|list| list.as_deref().unwrap_or_default());
+        let mut errors = list_errors(drop, hash, drop_query);
+        for (at, name) in drop.iter().enumerate().filter(|(_, name)| is_needed(source, name)) {
+            let problem = format!(
+                "cannot drop {name:?}: the source names it in forward_headers or ordered.by"
+            );
+            errors.push(StoreHeadersError { key: format!("drop[{at}]"), problem });
+        }
+        errors
+    }
+}
+
+fn list_errors(drop: &[String], hash: &[String], drop_query: &[String]) -> Vec<StoreHeadersError> {
+    let mut errors = Vec::new();
+    let mut check = |list: &str, names: &[String], kind: &str, is_valid: fn(&str) -> bool| {
+        if names.len() > MAX_NAMES {
+            let problem = format!("must have at most {MAX_NAMES} names, got {}", names.len());
+            errors.push(StoreHeadersError { key: list.to_owned(), problem });
+        }
+        for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_valid(name)) {
+            let problem = format!("must be a {kind} name, got {name:?}");
+            errors.push(StoreHeadersError { key: format!("{list}[{at}]"), problem });
+        }
+    };
+    // `*` is legal in a header name, but a user who writes it expects a wildcard and would store a secret.
+    let is_exact_header = |name: &str| is_header_name(name) && !name.contains('*');
+    check("drop", drop, "complete header", is_exact_header);
+    check("hash", hash, "complete header", is_exact_header);
+    check("drop_query", drop_query, "complete parameter", |name| {
+        name == WHOLE_QUERY || !(name.is_empty() || name.contains('*'))
+    });
+    errors
+}
+
+/// Whether the source forwards this header by name or orders a sink by it.
+fn is_needed(source: &SourceSpec, name: &str) -> bool {
+    let orders_by =
+        |by: &OrderBy| matches!(by, OrderBy::Header(it) if it.eq_ignore_ascii_case(name));
+    is_forwarded(source, name)
+        || source.sinks.iter().filter_map(|sink| sink.ordered()).any(orders_by)
+}
+
+fn is_forwarded(source: &SourceSpec, name: &str) -> bool {
+    contains(source.forward_headers.as_deref().unwrap_or_default(), name.as_bytes())
+}
+
+fn contains(names: &[String], name: &[u8]) -> bool {
+    names.iter().any(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// The effective policy of one source. The default stores everything.
+#[derive(Clone, Debug, Default)]
+pub struct StoredHeaders {
+    drop: Vec<String>,
+    hash: Vec<String>,
+    drop_query: Vec<String>,
+    /// The verifier's token header.
+    token_header: Option<String>,
+    /// Whether `forward_headers` names the token header.
+    forwards_token: bool,
+    /// The verifier's tokens: a query parameter with one of them as its value is dropped, whatever its name.
+    tokens: Option<Tokens>,
+}
+
+impl StoredHeaders {
+    /// Combines the node's lists with those of `source`, whose verifier is `verifier`.
+    pub fn new(node: &StoreHeadersConfig, source: &SourceSpec, verifier: &Verifier) -> Self {
+        let own = source.store_headers.clone().unwrap_or_default();
+        let bearer = match verifier {
+            Verifier::Bearer(bearer) => Some(bearer),
+            // A signature is valid for one body only, and a certificate is not sent in a header.
+            Verifier::None | Verifier::Signature(_) | Verifier::Mtls(_) => None,
+        };
+        let token_header =
+            bearer.map(|it| it.header.as_deref().unwrap_or("authorization").to_owned());
+        let mut drop = own.drop.unwrap_or_else(|| node.drop.clone());
+        drop.extend(token_header.clone());
+        drop.retain(|name| !is_needed(source, name));
+        Self {
+            drop,
+            hash: own.hash.unwrap_or_else(|| node.hash.clone()),
+            drop_query: own.drop_query.unwrap_or_else(|| node.drop_query.clone()),
+            forwards_token: token_header.as_ref().is_some_and(|name| is_forwarded(source, name)),
+            token_header,
+            tokens: bearer.map(|it| it.tokens.clone()),
+        }
+    }
+
+    /// Returns the headers to store, in their original order.
+    pub fn headers(&self, mut headers: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
+        headers.retain(|(name, _)| !contains(&self.drop, name));
+        for (_, value) in headers.iter_mut().filter(|(name, _)| contains(&self.hash, name)) {
+            *value = format!("sha256:{}", sha256_hex(value)).into();
+        }
+        headers
+    }
+
+    /// Returns the query string to store, or `None` if nothing is left. The remaining parameters keep their bytes.
+    pub fn query(&self, query: &str) -> Option<String> {
+        if contains(&self.drop_query, WHOLE_QUERY.as_bytes()) {
+            return None;
+        }
+        let is_dropped = |pair: &str| {
+            // A sender may not have escaped the `+` of a base64 token, which decodes to a space.
+            let raw_value = pair.split_once('=').map_or(pair, |(_, value)| value);
+            self.is_token(raw_value.as_bytes())
+                || fields(pair.as_bytes())
+                    .any(|(name, value)| contains(&self.drop_query, &name) || self.is_token(&value))
+        };
+        let kept: Vec<&str> = query.split('&').filter(|pair| !is_dropped(pair)).collect();
+        Some(kept.join("&")).filter(|query| !query.is_empty())
+    }
+
+    /// Whether a stored header must be kept from sinks. A hook stored under an earlier policy or by an earlier release
+    /// can still hold a header that is now dropped.
+    pub fn withholds(&self, name: &[u8]) -> bool {
+        contains(&self.drop, name)
+            || (!self.forwards_token && contains(self.token_header.as_slice(), name))
+    }
+
+    /// Returns the name of the token header if it is stored because the source needs it.
+    pub fn kept_token_header(&self) -> Option<&str> {
+        self.token_header.as_deref().filter(|name| !contains(&self.drop, name.as_bytes()))
+    }
+
+    fn is_token(&self, text: &[u8]) -> bool {
+        self.tokens.as_ref().is_some_and(|tokens| tokens.contains(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    const SENT: [&str; 7] =
+        ["Authorization", "X-B", "Proxy-Authorization", "Cookie", "X-Api-Key", "X-Token", "x-b"];
+
+    fn policy(node: Value, source: Value) -> StoredHeaders {
+        let source: SourceSpec = from_value(source).unwrap();
+        StoredHeaders::new(&from_value(node).unwrap(), &source, &source.verify.build().unwrap())
+    }
+
+    fn bearer() -> Value {
+        json!({"type": "bearer", "secret": ["new", "o+ld"], "token_header": "x-token"})
+    }
+
+    /// The stored form of `SENT`, each with the value `abc`.
+    fn stored(policy: &StoredHeaders) -> Vec<String> {
+        let headers = policy.headers(SENT.map(|name| (name.into(), "abc".into())).into());
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        headers.iter().map(|(name, value)| format!("{}={}", text(name), text(value))).collect()
+    }
+
+    #[test]
+    fn credential_headers_and_the_token_header_are_dropped_by_default() {
+        assert_eq!(stored(&policy(json!({}), json!({}))), ["X-B=abc", "X-Token=abc", "x-b=abc"]);
+        assert_eq!(stored(&policy(json!({}), json!({"verify": bearer()}))), ["X-B=abc", "x-b=abc"]);
+    }
+
+    #[test]
+    fn an_empty_drop_list_still_drops_the_token_header() {
+        let in_authorization = json!({"type": "bearer", "secret": "t"});
+        for (verify, token) in [(bearer(), "X-Token"), (in_authorization, "Authorization")] {
+            let policy =
+                policy(json!({}), json!({"verify": verify, "store_headers": {"drop": []}}));
+            let others = SENT.iter().filter(|name| **name != token);
+            assert_eq!(
+                stored(&policy),
+                others.map(|name| format!("{name}=abc")).collect::<Vec<_>>()
+            );
+        }
+    }
+
+    #[test]
+    fn a_source_replaces_only_the_lists_it_sets_and_drop_wins_over_hash() {
+        let node = json!({"drop": SENT, "hash": ["x-token"]});
+        let source = json!({"store_headers": {"hash": ["COOKIE", "x-b"], "drop_query": []}});
+        assert_eq!(stored(&policy(node.clone(), source)), [""; 0]);
+        let source = json!({"store_headers": {"drop": SENT[..5]}});
+        let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        assert_eq!(stored(&policy(node, source)), [format!("X-Token=sha256:{abc}")]);
+    }
+
+    #[test]
+    fn a_header_named_for_forwarding_or_ordering_is_kept() {
+        let node = json!({"drop": SENT});
+        let forwards =
+            policy(node.clone(), json!({"verify": bearer(), "forward_headers": ["X-TOKEN"]}));
+        assert_eq!(stored(&forwards), ["X-Token=abc"]);
+        assert!(!forwards.withholds(b"x-token") && forwards.withholds(b"x-b"));
+
+        let sinks = json!([{"type": "log", "ordered": {"by": {"header": "x-token"}}}]);
+        let orders = policy(node, json!({"verify": bearer(), "sinks": sinks}));
+        assert_eq!(stored(&orders), ["X-Token=abc"]);
+        assert!(orders.withholds(b"x-token"), "only forward_headers sends a token to a sink");
+    }
+
+    #[test]
+    fn credentials_are_removed_from_the_query_and_the_rest_keeps_its_bytes() {
+        let default = policy(json!({}), json!({"verify": bearer()}));
+        for (sent, kept) in [
+            ("b=%7e+&&a=1;%zz&a", Some("b=%7e+&&a=1;%zz&a")),
+            ("a=1&Access%5FToken=x&b=2&access_token", Some("a=1&b=2")),
+            ("t=new&u=o%2Bld&v=o+ld&new&w=news", Some("w=news")),
+            ("hub.verify_token=x", None),
+            ("", None),
+        ] {
+            assert_eq!(default.query(sent).as_deref(), kept, "{sent}");
+        }
+        assert_eq!(policy(json!({"drop_query": ["*"]}), json!({})).query("a=1"), None);
+        let own = policy(json!({}), json!({"store_headers": {"drop_query": ["a"]}}));
+        assert_eq!(own.query("a=1&access_token=x").as_deref(), Some("access_token=x"));
+    }
+
+    #[test]
+    fn invalid_names_long_lists_and_conflicts_are_errors() {
+        let source: SourceSpec = from_value(json!({"forward_headers": ["x-a"], "store_headers": {
+            "drop": ["a b", "X-A", "x-secret-*"], "hash": vec!["x"; 65], "drop_query": ["*", "", "utm_*"],
+        }}))
+        .unwrap();
+        let errors = source.store_headers.as_ref().unwrap().errors(&source);
+        assert_eq!(
+            errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            [
+                r#"drop[0]: must be a complete header name, got "a b""#,
+                r#"drop[2]: must be a complete header name, got "x-secret-*""#,
+                "hash: must have at most 64 names, got 65",
+                r#"drop_query[1]: must be a complete parameter name, got """#,
+                r#"drop_query[2]: must be a complete parameter name, got "utm_*""#,
+                r#"drop[1]: cannot drop "X-A": the source names it in forward_headers or ordered.by"#,
+            ]
+        );
+        assert_eq!(StoreHeadersConfig::default().errors(), []);
+    }
+}
