@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 pub use super::blob_body::{BlobBody, BlobSource};
 pub use super::blob_key::{BlobKey, BlobKeyError};
+use super::blob_listing::{BlobListing, BlobPage};
 
 /// Which of the configured stores something is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +38,8 @@ impl BlobScope {
     }
 }
 
-/// What is asked of a store: the `verb` label of its metrics.
+/// The kind of an operation: the `verb` label of its metrics. `head` and `get_range_of` count as `GetRange`, and
+/// `list_page` as `List`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BlobVerb {
     Put,
@@ -72,8 +74,18 @@ pub struct BlobEntry {
     pub bytes: u64,
 }
 
+/// The size and version of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlobMeta {
+    pub bytes: u64,
+    /// An opaque value that changes whenever the content does, such as an ETag. `None` if the store reports none.
+    pub version: Option<String>,
+}
+
 /// A store of objects. A deadline of `None` is the store's own (`op_deadline_ms`); one that is given is kept to if it is
 /// earlier. Nothing is sent past it.
+///
+/// The default methods are correct but slow: they are built on `list`. Adapters and wrappers override all of them.
 #[async_trait]
 pub trait Blob: Send + Sync + 'static {
     /// Writes the whole object, over what is there. Durable when it returns.
@@ -124,6 +136,43 @@ pub trait Blob: Send + Sync + 'static {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError>;
+
+    /// Returns the size and version of an object without reading it.
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        let listed = self.list(key.as_str(), deadline).await?;
+        let entry = listed.into_iter().find(|entry| entry.key == key.as_str());
+        entry.map(|entry| BlobMeta { bytes: entry.bytes, version: None }).ok_or(BlobError::NotFound)
+    }
+
+    /// Like `get_range`, but only from the `version` that `head` returned. [`BlobReader`](super::BlobReader) is built on
+    /// it.
+    ///
+    /// # Errors
+    /// [`BlobError::replaced`] if the object has another version.
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        let read = self.get_range(key, offset, length, deadline).await?;
+        if length > 0 && self.head(key, deadline).await?.version.as_deref() != Some(version) {
+            return Err(BlobError::replaced(key));
+        }
+        Ok(read)
+    }
+
+    /// Returns one page of a listing, under its own deadline. [`BlobPager`](super::BlobPager) reads all pages and checks
+    /// them against each other.
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        Ok(query.page(self.list(&query.prefix, deadline).await?, Vec::new(), None))
+    }
 }
 
 /// The largest object a `get` or a `get_range` holds in memory, in bytes.
@@ -189,6 +238,11 @@ impl BlobError {
     /// More than [`GET_MAX_BYTES`] at once.
     pub fn too_much() -> Self {
         Self::Misconfigured(format!("{GET_MAX_BYTES} bytes are the most that is read at once"))
+    }
+
+    /// The object no longer has the version being read. A new read may succeed, so this is a `transport` error.
+    pub fn replaced(key: &BlobKey) -> Self {
+        Self::Transport(format!("{key} was replaced while it was being read"))
     }
 
     /// The word of it in metrics, logs and answers.

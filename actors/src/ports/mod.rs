@@ -3,6 +3,8 @@
 mod blob;
 mod blob_body;
 mod blob_key;
+mod blob_listing;
+mod blob_reader;
 mod clock;
 #[cfg(feature = "sim")]
 pub mod contract;
@@ -15,10 +17,12 @@ pub mod sim;
 mod sink;
 
 pub use blob::{
-    Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobKey, BlobKeyError, BlobScope, BlobSource,
-    BlobStores, BlobVerb, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobKey, BlobKeyError, BlobMeta, BlobScope,
+    BlobSource, BlobStores, BlobVerb, GET_MAX_BYTES, is_range_asked,
 };
 pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
+pub use blob_listing::{BlobListing, BlobPage, BlobPager};
+pub use blob_reader::{BlobReader, READ_CHUNK_BYTES};
 pub use clock::Clock;
 pub use cpu::Cpu;
 pub use entropy::Entropy;

@@ -16,12 +16,16 @@ use crate::ports::{Blob, BlobBody, BlobEntry, BlobError, BlobKey};
 mod creates;
 mod listings;
 mod objects;
+mod pages;
 mod sources;
+mod versions;
 
 pub use creates::*;
 pub use listings::*;
 pub use objects::*;
+pub use pages::*;
 pub use sources::*;
+pub use versions::*;
 
 /// A store, and how much is asked of it.
 #[derive(Clone)]
@@ -152,6 +156,11 @@ pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
     ("a_listing_is_in_the_order_of_bytes", |t| Box::pin(a_listing_is_in_the_order_of_bytes(t))),
     ("a_prefix_is_any_text", |t| Box::pin(a_prefix_is_any_text(t))),
     ("a_listing_goes_on_to_its_end", |t| Box::pin(a_listing_goes_on_to_its_end(t))),
+    ("a_delimiter_groups_keys", |t| Box::pin(a_delimiter_groups_keys(t))),
+    ("a_listing_starts_after_a_name", |t| Box::pin(a_listing_starts_after_a_name(t))),
+    ("head_returns_the_size", |t| Box::pin(head_returns_the_size(t))),
+    ("a_reader_returns_its_range", |t| Box::pin(a_reader_returns_its_range(t))),
+    ("a_reader_never_mixes_versions", |t| Box::pin(a_reader_never_mixes_versions(t))),
 ];
 
 /// Runs the whole contract, each property over the trial it is given: with a store of its own, or below its name.

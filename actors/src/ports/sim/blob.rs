@@ -1,6 +1,6 @@
 //! Object storage in memory, with faults on demand. It outlives the node that writes to it, as a bucket does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
 use crate::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobVerb, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobVerb,
+    GET_MAX_BYTES, is_range_asked,
 };
 
 mod fault;
@@ -22,11 +23,27 @@ use fault::{Effect, Faults};
 /// How much of a body is read at a time, in bytes: a source is asked more than once.
 const READ_AT_ONCE_BYTES: u64 = 1 << 20;
 
+/// The default number of names on a page of a listing.
+const PAGE_NAMES: usize = 1_000;
+
 #[derive(Debug)]
 struct Object {
     bytes: Bytes,
     /// They are no longer what was written.
     damaged: bool,
+    /// The number of the write that stored it.
+    version: u64,
+}
+
+impl Object {
+    fn len(&self) -> u64 {
+        u64::try_from(self.bytes.len()).unwrap_or(u64::MAX)
+    }
+
+    fn range(&self, offset: u64, length: u64) -> Bytes {
+        let index = |at| usize::try_from(at).unwrap_or(usize::MAX).min(self.bytes.len());
+        self.bytes.slice(index(offset)..index(offset.saturating_add(length)))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +52,9 @@ struct State {
     faults: Faults,
     delay: Duration,
     journal: Vec<String>,
+    writes: u64,
+    page_names: Option<usize>,
+    scripted_pages: VecDeque<BlobPage>,
 }
 
 /// A store of objects.
@@ -60,6 +80,16 @@ impl SimBlob {
     /// Every call from now on takes this long. One whose deadline is earlier ends then, and has done nothing.
     pub fn slow(&self, delay: Duration) {
         self.state().delay = delay;
+    }
+
+    /// Limits the pages of `list_page` to this many names.
+    pub fn page_names(&self, names: usize) {
+        self.state().page_names = Some(names.max(1));
+    }
+
+    /// Returns these pages from the next calls of `list_page`, whatever they request.
+    pub fn script_pages(&self, pages: Vec<BlobPage>) {
+        self.state().scripted_pages = pages.into();
     }
 
     /// Everything that is stored.
@@ -90,12 +120,12 @@ impl SimBlob {
         let mut bytes = object.bytes.to_vec();
         let Some(byte) = bytes.get_mut(offset) else { return false };
         *byte ^= 1;
-        *object = Object { bytes: bytes.into(), damaged: true };
+        *object = Object { bytes: bytes.into(), damaged: true, ..*object };
         true
     }
 
     /// Every call, as it was made: `put a/b 12`, `put_if_absent a/b 12`, `get a/b`, `get_range a/b 0+4`, `delete a/b`,
-    /// `list a/`.
+    /// `list a/`, `head a/b`, `list_page a/`. A `get_range_of` appears as `get_range`.
     pub fn journal(&self) -> Vec<String> {
         self.state().journal.clone()
     }
@@ -167,7 +197,29 @@ impl SimBlob {
 
 impl State {
     fn land(&mut self, key: &str, bytes: Bytes) {
-        self.objects.insert(key.to_owned(), Object { bytes, damaged: false });
+        self.writes += 1;
+        self.objects.insert(key.to_owned(), Object { bytes, damaged: false, version: self.writes });
+    }
+
+    fn entries(&self, prefix: &str) -> impl Iterator<Item = BlobEntry> {
+        let from = self.objects.range(prefix.to_owned()..);
+        let below = from.take_while(move |(key, _)| key.starts_with(prefix));
+        below.map(|(key, object)| BlobEntry { key: key.clone(), bytes: object.len() })
+    }
+
+    /// A token is the last name of the previous page.
+    fn page(&self, query: &BlobListing) -> BlobPage {
+        let start_after = query.token.clone().or_else(|| query.start_after.clone());
+        let rest = BlobListing { start_after, ..query.clone() };
+        let mut page = rest.page(self.entries(&query.prefix), Vec::new(), None);
+        let limit = self.page_names.unwrap_or(PAGE_NAMES);
+        if let Some([last, _more, ..]) = page.names().get(limit - 1..) {
+            let last = (*last).to_owned();
+            page.entries.retain(|entry| entry.key <= last);
+            page.prefixes.retain(|prefix| *prefix <= last);
+            page.next = Some(last);
+        }
+        page
     }
 }
 
@@ -243,10 +295,7 @@ impl Blob for SimBlob {
             return Ok(Bytes::new());
         }
         self.begin(format!("get_range {key} {offset}+{length}"), deadline).await?;
-        self.read((BlobVerb::GetRange, key), |object| {
-            let place = |at| usize::try_from(at).unwrap_or(usize::MAX).min(object.bytes.len());
-            Ok(object.bytes.slice(place(offset)..place(offset.saturating_add(length))))
-        })
+        self.read((BlobVerb::GetRange, key), |object| Ok(object.range(offset, length)))
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -267,11 +316,44 @@ impl Blob for SimBlob {
         if let Some((error, _effect)) = state.faults.hit(BlobVerb::List, prefix) {
             return Err(error);
         }
-        let below = state.objects.iter().filter(|(key, _)| key.starts_with(prefix));
-        let entry = |(key, object): (&String, &Object)| BlobEntry {
-            key: key.clone(),
-            bytes: u64::try_from(object.bytes.len()).unwrap_or(u64::MAX),
-        };
-        Ok(below.map(entry).collect())
+        Ok(state.entries(prefix).collect())
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.begin(format!("head {key}"), deadline).await?;
+        self.read((BlobVerb::GetRange, key), |object| {
+            Ok(BlobMeta { bytes: object.len(), version: Some(object.version.to_string()) })
+        })
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.begin(format!("get_range {key} {offset}+{length}"), deadline).await?;
+        self.read((BlobVerb::GetRange, key), |object| match object.version.to_string() == version {
+            true => Ok(object.range(offset, length)),
+            false => Err(BlobError::replaced(key)),
+        })
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        self.begin(format!("list_page {}", query.prefix), deadline).await?;
+        let mut state = self.state();
+        match state.faults.hit(BlobVerb::List, &query.prefix) {
+            Some((error, _effect)) => Err(error),
+            None => Ok(state.scripted_pages.pop_front().unwrap_or_else(|| state.page(query))),
+        }
     }
 }

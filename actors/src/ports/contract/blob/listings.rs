@@ -83,6 +83,11 @@ pub async fn a_listing_goes_on_to_its_end(trial: &BlobTrial) {
     let expected: Vec<_> = objects.into_iter().map(|(key, body)| (key, len(body.len()))).collect();
     assert_eq!(expected.len(), trial.many_objects);
     assert_eq!(trial.list("pages/").await, expected);
+    let keys: Vec<_> = expected.iter().map(|(key, _)| key.clone()).collect();
+    assert_eq!(trial.names("pages/", false, None).await, keys);
+    assert_eq!(trial.names("pages/", false, Some(&keys[9])).await, keys[10..]);
+    let parts: Vec<_> = (0..7).map(|part| format!("pages/part={part}/")).collect();
+    assert_eq!(trial.names("pages/", true, None).await, parts);
     let some: Vec<_> =
         expected.iter().filter(|(key, _)| key.starts_with("pages/part=3/")).cloned().collect();
     assert_eq!(trial.list("pages/part=3").await, some);

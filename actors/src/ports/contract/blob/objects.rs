@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::{BlobTrial, len};
 use crate::ports::{
-    BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, BlobError, BlobKey, GET_MAX_BYTES,
+    BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, BlobError, BlobKey, BlobListing, GET_MAX_BYTES,
 };
 
 pub async fn a_put_object_comes_back(trial: &BlobTrial) {
@@ -152,6 +152,9 @@ pub async fn nothing_is_done_past_the_deadline(trial: &BlobTrial) {
     assert_eq!(store.get(&key, over).await, Err(BlobError::Deadline));
     assert_eq!(store.get_range(&key, 0, 1, over).await, Err(BlobError::Deadline));
     assert_eq!(store.list(&trial.prefix, over).await, Err(BlobError::Deadline));
+    assert_eq!(store.head(&key, over).await, Err(BlobError::Deadline));
+    assert_eq!(store.get_range_of(&key, "1", 0, 1, over).await, Err(BlobError::Deadline));
+    assert_eq!(store.list_page(&BlobListing::default(), over).await, Err(BlobError::Deadline));
     assert_eq!(trial.list("").await, [("k".to_owned(), 4)]);
     assert_eq!(trial.get("k").await.unwrap(), &b"kept"[..]);
 }
@@ -201,7 +204,12 @@ pub async fn every_character_of_a_key_is_kept(trial: &BlobTrial) {
         let below = format!("in/{key}/object");
         trial.create(&below, &b"below"[..]).await.unwrap_or_else(|e| panic!("{below:?}: {e}"));
     }
+    let mut groups: Vec<_> =
+        kept().map(|key| format!("in/{}/", key.split('/').next().unwrap_or(key))).collect();
+    groups.sort();
+    assert_eq!(trial.names("in/", true, None).await, groups);
     for key in kept() {
+        assert_eq!(trial.head(key).await.unwrap().bytes, len(key.len()), "{key:?}");
         assert_eq!(trial.get(key).await.unwrap(), key.as_bytes(), "{key:?}");
         assert_eq!(trial.range(key, 1, 1).await.unwrap(), key.as_bytes()[1..2], "{key:?}");
         assert_eq!(trial.list(key).await, [((*key).to_owned(), len(key.len()))], "{key:?}");

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::ports::contract::blob::{BlobTrial, holds_for};
+use crate::ports::{BlobPager, BlobReader};
 
 fn key(key: &str) -> BlobKey {
     BlobKey::new(key).unwrap()
@@ -118,4 +119,110 @@ async fn every_call_is_in_the_journal() {
     let calls = ["put a/b 2", "put_if_absent c 0", "get a/b", "get_range a/b 1+4", "delete c"];
     assert_eq!(store.take_journal(), [&calls[..], &["list a/"]].concat());
     assert_eq!(store.journal(), Vec::<String>::new());
+}
+
+/// Implements only the required methods.
+struct Minimal(Arc<SimBlob>);
+
+#[async_trait]
+impl Blob for Minimal {
+    async fn put(&self, k: &BlobKey, b: BlobBody, d: Option<Instant>) -> Result<(), BlobError> {
+        self.0.put(k, b, d).await
+    }
+
+    async fn put_if_absent(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        self.0.put_if_absent(key, body, deadline).await
+    }
+
+    async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
+        self.0.get(key, deadline).await
+    }
+
+    async fn get_range(
+        &self,
+        key: &BlobKey,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        self.0.get_range(key, offset, length, deadline).await
+    }
+
+    async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
+        self.0.delete(key, deadline).await
+    }
+
+    async fn list(&self, prefix: &str, d: Option<Instant>) -> Result<Vec<BlobEntry>, BlobError> {
+        self.0.list(prefix, d).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_default_methods_satisfy_the_contract() {
+    holds_for(async |_name| BlobTrial::of(Arc::new(Minimal(SimBlob::empty())))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_contract_holds_with_one_name_per_page() {
+    holds_for(async |_name| {
+        let store = SimBlob::empty();
+        store.page_names(1);
+        BlobTrial { many_objects: 30, ..BlobTrial::of(store) }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pager_and_a_reader_repeat_the_request_that_failed() {
+    let store = SimBlob::empty();
+    store.page_names(1);
+    store.plant("a", "1");
+    store.plant("b", "2");
+    let mut pager = BlobPager::new(Arc::clone(&store) as _, BlobListing::default());
+    store.fail(BlobFault::refuse(BlobVerb::List, refused()).after(1));
+    assert_eq!(pager.next().await.unwrap().unwrap().names(), ["a"]);
+    assert_eq!(pager.next().await, Err(refused()));
+    assert_eq!(pager.next().await.unwrap().unwrap().names(), ["b"]);
+    assert_eq!(pager.next().await, Ok(None));
+
+    let mut reader = BlobReader::open(Arc::clone(&store) as _, key("b")).await.unwrap();
+    store.fail(BlobFault::refuse(BlobVerb::GetRange, refused()));
+    assert_eq!(reader.next().await, Err(refused()));
+    assert_eq!(reader.next().await.unwrap().unwrap(), "2");
+    assert_eq!(reader.next().await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pager_rejects_pages_that_repeat_go_backwards_or_loop() {
+    let store = SimBlob::empty();
+    store.plant("e", "");
+    let page = |names: &[&str], next: &str| {
+        let entry = |name: &&str| BlobEntry { key: (*name).to_owned(), bytes: 0 };
+        let delimited = BlobListing { delimited: true, ..BlobListing::default() };
+        delimited.page(names.iter().map(entry), Vec::new(), Some(next.to_owned()))
+    };
+    let read = async |pages: Vec<BlobPage>| {
+        store.script_pages(pages);
+        let mut pager = BlobPager::new(Arc::clone(&store) as _, BlobListing::default());
+        let mut names = Vec::new();
+        while let Some(page) = pager.next().await? {
+            names.extend(page.names().into_iter().map(str::to_owned));
+        }
+        Ok::<_, BlobError>(names.join(" "))
+    };
+    for wrong in [
+        vec![page(&["a"], "1"), page(&["a"], "e")],
+        vec![page(&["a", "a"], "e")],
+        vec![page(&["b"], "1"), page(&[], "2"), page(&["a", "c"], "e")],
+        vec![page(&[], "e"), page(&[], "1"), page(&[], "e")],
+    ] {
+        assert_eq!(read(wrong.clone()).await.unwrap_err().as_str(), "transport", "{wrong:?}");
+    }
+    let continued = vec![page(&["a", "d/1"], "1"), page(&["d/2"], "d/2")];
+    assert_eq!(read(continued).await.unwrap(), "a d/ e");
 }
