@@ -11,6 +11,7 @@
 //! | [`body`], [`checksum`], [`multipart`] | bytes on their way |
 //! | [`begun`] | uploads that must end |
 //! | [`read_back`] | what is in the way of a create |
+//! | [`version`] | HEAD, and reads that are conditional on a version |
 //! | [`cached`], [`side`] | credentials that expire, and those who give them out |
 //! | [`xml`] | what S3 and Azure write |
 //! | [`observed`] | any store, with what is asked of it told |
@@ -47,4 +48,5 @@ pub mod s3;
 pub mod side;
 pub mod spec_error;
 pub mod transport;
+mod version;
 pub mod xml;

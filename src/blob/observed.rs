@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobEvent, BlobKey, BlobScope, BlobVerb, Event, Events,
+    Blob, BlobBody, BlobEntry, BlobError, BlobEvent, BlobKey, BlobListing, BlobMeta, BlobPage,
+    BlobScope, BlobVerb, Event, Events,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -58,6 +59,7 @@ fn len(bytes: &Bytes) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Observed {
     async fn put(
@@ -109,6 +111,31 @@ impl Blob for Observed {
     ) -> Result<Vec<BlobEntry>, BlobError> {
         self.told((BlobVerb::List, prefix), |_| 0, self.inner.list(prefix, deadline)).await
     }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.told((BlobVerb::GetRange, key.as_str()), |_| 0, self.inner.head(key, deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        let get = self.inner.get_range_of(key, version, offset, length, deadline);
+        self.told((BlobVerb::GetRange, key.as_str()), len, get).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let list = self.inner.list_page(query, deadline);
+        self.told((BlobVerb::List, &query.prefix), |_| 0, list).await
+    }
 }
 
 #[cfg(test)]
@@ -157,6 +184,9 @@ mod tests {
         assert_eq!(store.get(&a, None).await.unwrap(), "0123456789");
         assert_eq!(store.get_range(&a, 7, 100, None).await.unwrap(), "789");
         assert_eq!(store.list("", None).await.unwrap().len(), 2);
+        let version = store.head(&a, None).await.unwrap().version.unwrap();
+        assert_eq!(store.get_range_of(&a, &version, 8, 9, None).await.unwrap(), "89");
+        assert_eq!(store.list_page(&BlobListing::default(), None).await.unwrap().entries.len(), 2);
         assert_eq!(store.delete(&a, None).await, Ok(()));
         assert_eq!(store.get(&a, None).await, Err(BlobError::NotFound));
         assert_eq!(store.put(&a, body(), soon).await, Err(BlobError::Deadline));
@@ -181,6 +211,9 @@ mod tests {
                 "claims put_if_absent already_exists 0 20ms",
                 "claims get ok 10 20ms",
                 "claims get_range ok 3 20ms",
+                "claims list ok 0 20ms",
+                "claims get_range ok 0 20ms",
+                "claims get_range ok 2 20ms",
                 "claims list ok 0 20ms",
                 "claims delete ok 0 20ms",
                 "claims get not_found 0 20ms",

@@ -1,9 +1,80 @@
-//! One page of a listing: names, sizes, and where the next page begins.
+//! Listings: the List Blobs request, and the names, sizes and marker on each page.
 
-use ankusa_actors::ports::BlobEntry;
+use std::collections::BTreeSet;
 
-use super::percent::decoded;
+use ankusa_actors::ports::{BlobEntry, BlobError, BlobListing};
+use http::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::objects::Container;
+use super::percent::{decoded, encoded};
+use crate::blob::transport::Ask;
 use crate::blob::xml::{Element, XmlError, read};
+
+impl Container {
+    pub(super) async fn list(
+        &self,
+        prefix: &str,
+        deadline: Instant,
+    ) -> Result<Vec<BlobEntry>, BlobError> {
+        let mut entries = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
+        loop {
+            let (page, _prefixes) = self.page(&query, deadline).await?;
+            entries.extend(page.entries);
+            let Some(next) = page.next else { break };
+            if !seen.insert(next.clone()) {
+                return Err(unlisted("its pages go round in a circle"));
+            }
+            query.token = Some(next);
+        }
+        // Azure sorts by UTF-16 code units, and may list directories first.
+        entries.sort_unstable_by(|one, two| one.key.cmp(&two.key));
+        if entries.windows(2).any(|two| matches!(two, [one, two] if one.key == two.key)) {
+            return Err(unlisted("an object is in it twice"));
+        }
+        Ok(entries)
+    }
+
+    /// Requests one page, and returns it with its prefixes. This API version has no start key, so the caller filters.
+    pub(super) async fn page(
+        &self,
+        listing: &BlobListing,
+        deadline: Instant,
+    ) -> Result<(Page, Vec<String>), BlobError> {
+        let prefix = listing.prefix.as_str();
+        let marker = listing.token.as_deref().unwrap_or_default();
+        let delimiter = if listing.delimited { "/" } else { "" };
+        let mut query = String::from("restype=container&comp=list");
+        for (name, value) in [("prefix", prefix), ("delimiter", delimiter), ("marker", marker)] {
+            if !value.is_empty() {
+                query.push_str(&format!("&{name}={}", encoded(value)));
+            }
+        }
+        let mut url = self.url.clone();
+        url.set_query(Some(&query));
+        let answer = self.send(&Ask::new(Method::GET, url), deadline).await?;
+        if answer.status != StatusCode::OK {
+            return Err(self.language.error(&answer));
+        }
+        let (page, prefixes) =
+            parse_page(&answer.body).map_err(|error| unlisted(&error.to_string()))?;
+        if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
+            return Err(unlisted("an object in it does not begin with the prefix"));
+        }
+        // Another page in its place would leave a gap.
+        if page.this.as_ref().is_some_and(|this| this != marker) {
+            return Err(unlisted("a page came that was not asked for"));
+        }
+        Ok((page, prefixes))
+    }
+}
+
+/// An inconsistent listing is an error, never a shorter listing.
+fn unlisted(why: &str) -> BlobError {
+    BlobError::Transport(format!("the listing: {why}"))
+}
 
 /// One answer of List Blobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +92,10 @@ pub struct Page {
 /// # Errors
 /// It is none: a page that is cut off, or lacks the name or size of an object, is not a shorter one.
 pub fn parse_listing(document: &[u8]) -> Result<Page, XmlError> {
+    Ok(parse_page(document)?.0)
+}
+
+fn parse_page(document: &[u8]) -> Result<(Page, Vec<String>), XmlError> {
     let mut reading = Reading::default();
     read(document, |element| reading.ended(element))?;
     if !reading.has_objects {
@@ -28,12 +103,13 @@ pub fn parse_listing(document: &[u8]) -> Result<Page, XmlError> {
     }
     let next = reading.next.ok_or(XmlError::Unexpected("it does not say whether it goes on"))?;
     let next = Some(next).filter(|marker| !marker.is_empty());
-    Ok(Page { entries: reading.entries, next, this: reading.this })
+    Ok((Page { entries: reading.entries, next, this: reading.this }, reading.prefixes))
 }
 
 #[derive(Default)]
 struct Reading {
     entries: Vec<BlobEntry>,
+    prefixes: Vec<String>,
     has_objects: bool,
     next: Option<String>,
     this: Option<String>,
@@ -52,10 +128,9 @@ impl Reading {
             }
             ["EnumerationResults", "NextMarker"] => self.next = Some(element.text.to_owned()),
             ["EnumerationResults", "Blobs", "Blob"] => self.object_ended()?,
-            ["EnumerationResults", "Blobs", "Blob", "Name"] => {
-                let name = element.text.to_owned();
-                let name = if element.is_encoded { decoded(&name) } else { Some(name) };
-                self.key = Some(name.ok_or(XmlError::Unexpected("a name is encoded wrongly"))?);
+            ["EnumerationResults", "Blobs", "Blob", "Name"] => self.key = Some(name(element)?),
+            ["EnumerationResults", "Blobs", "BlobPrefix", "Name"] => {
+                self.prefixes.push(name(element)?)
             }
             ["EnumerationResults", "Blobs", "Blob", "Properties", "Content-Length"] => {
                 let bytes = element.text.parse();
@@ -80,6 +155,12 @@ impl Reading {
         self.entries.push(BlobEntry { key, bytes });
         Ok(())
     }
+}
+
+fn name(element: &Element<'_>) -> Result<String, XmlError> {
+    let name =
+        if element.is_encoded { decoded(element.text) } else { Some(element.text.to_owned()) };
+    name.ok_or(XmlError::Unexpected("a name is encoded wrongly"))
 }
 
 #[cfg(test)]

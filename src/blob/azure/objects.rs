@@ -1,22 +1,21 @@
 //! What is asked of a container for each operation.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, Entropy, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
+    GET_MAX_BYTES, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, ETAG, HeaderName, HeaderValue, IF_MATCH, RANGE};
+use http::header::{HeaderName, HeaderValue, RANGE};
 use http::{Method, StatusCode};
 use tokio::time::Instant;
 use url::Url;
 
 use super::blocks::BLOCKS_MAX;
 use super::dialect::Language;
-use super::listing::{Page, parse_listing};
 use super::percent::encoded;
 use super::refusal::says_it_exists;
 use crate::blob::answer::Answer;
@@ -25,6 +24,7 @@ use crate::blob::checksum::{DigestKind, base64_digest, check};
 use crate::blob::multipart::parts;
 use crate::blob::read_back;
 use crate::blob::transport::{Ask, Dialect as _, PAGE_MAX_BYTES, Transport};
+use crate::blob::version;
 
 /// More than any object has: ranges that begin behind it begin here, since not every server reads larger numbers.
 const OBJECT_MAX_BYTES: u64 = 1 << 50;
@@ -70,6 +70,7 @@ impl Azure {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Azure {
     async fn put(
@@ -128,9 +129,7 @@ impl Blob for Azure {
         if !is_range_asked(length)? {
             return Ok(Bytes::new());
         }
-        let offset = offset.min(OBJECT_MAX_BYTES);
-        let deadline = self.0.transport.deadline(deadline);
-        self.0.range(key, offset..offset + length, None, deadline).await
+        self.0.range(key, None, offset, length, self.0.transport.deadline(deadline)).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -150,28 +149,34 @@ impl Blob for Azure {
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let deadline = self.0.transport.deadline(deadline);
-        let mut entries = Vec::new();
-        let mut seen = BTreeSet::new();
-        let mut marker = String::new();
-        loop {
-            let page = self.0.page(prefix, &marker, deadline).await?;
-            // Another page in its place would leave a gap.
-            if page.this.is_some_and(|this| this != marker) {
-                return Err(unlisted("a page came that was not asked for"));
-            }
-            entries.extend(page.entries);
-            let Some(next) = page.next else { break };
-            if !seen.insert(next.clone()) {
-                return Err(unlisted("its pages go round in a circle"));
-            }
-            marker = next;
+        self.0.list(prefix, deadline).await
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.0.head(key, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
         }
-        // Its order is not ours: it is that of UTF-16, and folders may come first.
-        entries.sort_unstable_by(|one, two| one.key.cmp(&two.key));
-        if entries.windows(2).any(|two| matches!(two, [one, two] if one.key == two.key)) {
-            return Err(unlisted("an object is in it twice"));
-        }
-        Ok(entries)
+        self.0.range(key, Some(version), offset, length, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let (page, prefixes) = self.0.page(query, self.0.transport.deadline(deadline)).await?;
+        Ok(query.page(page.entries, prefixes, page.next))
     }
 }
 
@@ -199,7 +204,7 @@ impl Container {
         }
     }
 
-    async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
+    pub(super) async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
         self.transport.send(&self.language, ask, deadline).await
     }
 
@@ -243,31 +248,39 @@ impl Container {
         self.write(&ask, over, deadline).await
     }
 
-    /// Those bytes of the object, cut to what there is; of that version of it, if one is given, or `already_exists` if
-    /// there is another by now.
+    async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError> {
+        let answer = self.send(&Ask::new(Method::HEAD, self.object(key)?), deadline).await?;
+        if !answer.status.is_success() {
+            return Err(self.language.error(&answer));
+        }
+        version::meta(&answer)
+    }
+
+    /// Reads up to `length` bytes at `offset`, from the version with this ETag if one is given.
     async fn range(
         &self,
         key: &BlobKey,
-        range: Range<u64>,
-        etag: Option<&HeaderValue>,
+        etag: Option<&str>,
+        offset: u64,
+        length: u64,
         deadline: Instant,
     ) -> Result<Bytes, BlobError> {
+        let offset = offset.min(OBJECT_MAX_BYTES);
+        let range = offset..offset + length;
         let mut ask = Ask::new(Method::GET, self.object(key)?);
         let last = range.end.saturating_sub(1);
         insert(&mut ask, RANGE.as_str(), &format!("bytes={}-{last}", range.start))?;
-        if let Some(etag) = etag {
-            ask.headers.insert(IF_MATCH, etag.clone());
-        }
+        version::if_match(&mut ask, etag)?;
         // A refusal must fit in, too.
         ask.answer_max_bytes = (range.end - range.start).max(PAGE_MAX_BYTES);
         let answer = self.send(&ask, deadline).await?;
+        version::check_version(&answer, "etag", key, etag)?;
         match answer.status {
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
             StatusCode::PARTIAL_CONTENT if is_range(&answer, &range) => Ok(answer.body),
             StatusCode::PARTIAL_CONTENT => {
                 Err(BlobError::Integrity("another range came than was asked for".to_owned()))
             }
-            StatusCode::PRECONDITION_FAILED if etag.is_some() => Err(BlobError::AlreadyExists),
             status if status.is_success() => {
                 Err(BlobError::Misconfigured(format!("{status}: the range was not heard")))
             }
@@ -282,44 +295,18 @@ impl Container {
         body: &BlobBody,
         deadline: Instant,
     ) -> Result<bool, BlobError> {
-        let answer = self.send(&Ask::new(Method::HEAD, self.object(key)?), deadline).await?;
-        if !answer.status.is_success() {
-            return Err(self.language.error(&answer));
-        }
-        let bytes = answer.header(CONTENT_LENGTH.as_str()).and_then(|bytes| bytes.parse().ok());
-        if bytes != Some(body.bytes()) {
+        let meta = self.head(key, deadline).await?;
+        if meta.bytes != body.bytes() {
             return Ok(false);
         }
-        let etag = answer.headers.get(ETAG);
-        let range = |at, length| self.range(key, at..at + length, etag, deadline);
+        let range = |at, length| self.range(key, meta.version.as_deref(), at, length, deadline);
         let at_once = self.transport.options().multipart_part_bytes;
-        read_back::holds(body, at_once, deadline, range).await
+        match read_back::holds(body, at_once, deadline, range).await {
+            // Another writer replaced it during the comparison.
+            Err(error) if error == BlobError::replaced(key) => Ok(false),
+            compared => compared,
+        }
     }
-
-    async fn page(&self, prefix: &str, marker: &str, deadline: Instant) -> Result<Page, BlobError> {
-        let mut query = String::from("restype=container&comp=list");
-        for (name, value) in [("prefix", prefix), ("marker", marker)] {
-            if !value.is_empty() {
-                query.push_str(&format!("&{name}={}", encoded(value)));
-            }
-        }
-        let mut url = self.url.clone();
-        url.set_query(Some(&query));
-        let answer = self.send(&Ask::new(Method::GET, url), deadline).await?;
-        if answer.status != StatusCode::OK {
-            return Err(self.language.error(&answer));
-        }
-        let page = parse_listing(&answer.body).map_err(|error| unlisted(&error.to_string()))?;
-        if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
-            return Err(unlisted("an object in it does not begin with the prefix"));
-        }
-        Ok(page)
-    }
-}
-
-/// A listing that is not to be believed: never a shorter one.
-fn unlisted(why: &str) -> BlobError {
-    BlobError::Transport(format!("the listing: {why}"))
 }
 
 /// Whether an answer is that range of its object, up to the end of one of them.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ankusa_actors::ports::{BlobEntry, BlobError};
+use ankusa_actors::ports::{BlobEntry, BlobError, BlobListing};
 use http::Method;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use crate::blob::answer::short;
 use crate::blob::transport::Ask;
 
 /// What is asked for of it. A size is a tenth of all that is told of an object.
-const FIELDS: &str = "kind,nextPageToken,items(name,size)";
+const FIELDS: &str = "kind,nextPageToken,prefixes,items(name,size)";
 
 /// Every object whose key begins with `prefix`.
 ///
@@ -24,27 +24,17 @@ pub(super) async fn all(
     prefix: &str,
     deadline: Instant,
 ) -> Result<Vec<BlobEntry>, BlobError> {
-    let broken = |why: String| BlobError::Transport(format!("its listing: {why}"));
     let mut entries = Vec::new();
     let mut tokens = BTreeSet::new();
-    let mut token: Option<String> = None;
+    let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
     loop {
-        let mut query = vec![("prefix", prefix), ("fields", FIELDS)];
-        if let Some(token) = &token {
-            query.push(("pageToken", token));
-        }
-        let ask = Ask::new(Method::GET, gcs.places.objects(&query)?);
-        let answer = gcs.transport.send(gcs, &ask, deadline).await?;
-        if !answer.status.is_success() {
-            return Err(error(&answer, About::Bucket, gcs.transport.now_ms()));
-        }
-        let page = parse_listing(&answer.body).map_err(broken)?;
+        let (page, _prefixes) = page(gcs, &query, deadline).await?;
         entries.extend(page.entries);
         let Some(next) = page.next else { break };
         if !tokens.insert(next.clone()) {
             return Err(broken("it goes round in circles".to_owned()));
         }
-        token = Some(next);
+        query.token = Some(next);
     }
     entries.sort_unstable_by(|one: &BlobEntry, other| one.key.cmp(&other.key));
     // One page in the place of another is a page that is missing.
@@ -56,6 +46,29 @@ pub(super) async fn all(
         before = Some(entry);
     }
     Ok(entries)
+}
+
+/// Requests one page, and returns it with its prefixes.
+pub(super) async fn page(
+    gcs: &Gcs,
+    listing: &BlobListing,
+    deadline: Instant,
+) -> Result<(Page, Vec<String>), BlobError> {
+    let mut query = vec![("prefix", listing.prefix.as_str()), ("fields", FIELDS)];
+    query.extend(listing.delimited.then_some(("delimiter", "/")));
+    // The offset is inclusive. The caller filters the page.
+    query.extend(listing.start_after.as_deref().map(|name| ("startOffset", name)));
+    query.extend(listing.token.as_deref().map(|token| ("pageToken", token)));
+    let ask = Ask::new(Method::GET, gcs.places.objects(&query)?);
+    let answer = gcs.transport.send(gcs, &ask, deadline).await?;
+    if !answer.status.is_success() {
+        return Err(error(&answer, About::Bucket, gcs.transport.now_ms()));
+    }
+    parse_page(&answer.body).map_err(broken)
+}
+
+fn broken(why: String) -> BlobError {
+    BlobError::Transport(format!("its listing: {why}"))
 }
 
 /// A page, and what to ask for the next with.
@@ -71,6 +84,7 @@ pub struct Page {
 struct Told {
     kind: String,
     items: Option<Vec<Item>>,
+    prefixes: Option<Vec<String>>,
     next_page_token: Option<String>,
 }
 
@@ -96,13 +110,18 @@ const KIND: &str = "storage#objects";
 /// # Errors
 /// What is wrong with it: nothing is left out silently.
 pub fn parse_listing(body: &[u8]) -> Result<Page, String> {
+    Ok(parse_page(body)?.0)
+}
+
+fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), String> {
     let told: Told = serde_json::from_slice(body).map_err(|error| short(&error.to_string()))?;
     if told.kind != KIND {
         return Err(format!("{:?} is no listing", short(&told.kind)));
     }
     let entries = told.items.unwrap_or_default().into_iter().map(entry);
     let next = told.next_page_token.filter(|token| !token.is_empty());
-    Ok(Page { entries: entries.collect::<Result<_, _>>()?, next })
+    let page = Page { entries: entries.collect::<Result<_, _>>()?, next };
+    Ok((page, told.prefixes.unwrap_or_default()))
 }
 
 fn entry(item: Item) -> Result<BlobEntry, String> {

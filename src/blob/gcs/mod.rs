@@ -25,7 +25,8 @@ mod token;
 use std::sync::Arc;
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, Entropy, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
+    GET_MAX_BYTES, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -51,6 +52,7 @@ use super::body::read_in_time;
 use super::checksum::{self, DigestKind};
 use super::read_back;
 use super::transport::{Ask, Transport};
+use super::version::check_version;
 
 /// What every object is, to the store.
 const CONTENT: &str = "application/octet-stream";
@@ -179,27 +181,42 @@ impl Gcs {
         deadline: Instant,
     ) -> Result<(), BlobError> {
         let part_bytes = part_bytes(self.transport.options().multipart_part_bytes);
-        let range = |offset, length| self.range(key, offset, length, deadline);
+        let range = |offset, length| self.range(key, None, offset, length, deadline);
         match read_back::holds(body, part_bytes, deadline, range).await? {
             true => Ok(()),
             false => Err(BlobError::AlreadyExists),
         }
     }
 
-    /// `length` bytes at `offset`, or as many as there are.
+    async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError> {
+        let ask = Ask::new(Method::GET, self.places.object(key, &[("fields", UPLOADED_FIELDS)])?);
+        let answer = self.transport.send(self, &ask, deadline).await?;
+        if !answer.status.is_success() {
+            return Err(error(&answer, About::Object, self.transport.now_ms()));
+        }
+        let no_size = || BlobError::Transport("the object's metadata has no size".to_owned());
+        let object = parse_uploaded(&answer.body).ok_or_else(no_size)?;
+        Ok(BlobMeta { bytes: object.bytes, version: object.generation })
+    }
+
+    /// Reads up to `length` bytes at `offset`, from this generation if one is given.
     async fn range(
         &self,
         key: &BlobKey,
+        generation: Option<&str>,
         offset: u64,
         length: u64,
         deadline: Instant,
     ) -> Result<Bytes, BlobError> {
         let offset = offset.min(LAST_BYTE);
         let last = offset.saturating_add(length).saturating_sub(1).min(LAST_BYTE);
-        let mut ask = Ask::new(Method::GET, self.places.object(key, &[("alt", "media")])?);
+        let mut query = vec![("alt", "media")];
+        query.extend(generation.map(|generation| ("ifGenerationMatch", generation)));
+        let mut ask = Ask::new(Method::GET, self.places.object(key, &query)?);
         ask.headers.insert(RANGE, header(&format!("bytes={offset}-{last}"))?);
         ask.answer_max_bytes = length.max(SAID_MAX_BYTES);
         let answer = self.transport.send(self, &ask, deadline).await?;
+        check_version(&answer, "x-goog-generation", key, generation)?;
         match answer.status {
             StatusCode::PARTIAL_CONTENT => part_of(&answer, offset, length),
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
@@ -247,6 +264,7 @@ fn related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
     body
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Store {
     async fn put(
@@ -297,7 +315,7 @@ impl Blob for Store {
         if !is_range_asked(length)? {
             return Ok(Bytes::new());
         }
-        self.0.range(key, offset, length, self.0.transport.deadline(deadline)).await
+        self.0.range(key, None, offset, length, self.0.transport.deadline(deadline)).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -320,5 +338,33 @@ impl Blob for Store {
         let Self(gcs) = self;
         let deadline = gcs.transport.deadline(deadline);
         listing::all(gcs, prefix, deadline).await
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.0.head(key, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.0.range(key, Some(version), offset, length, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let (page, prefixes) =
+            listing::page(&self.0, query, self.0.transport.deadline(deadline)).await?;
+        Ok(query.page(page.entries, prefixes, page.next))
     }
 }

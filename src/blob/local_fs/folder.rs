@@ -134,7 +134,7 @@ impl Folder {
         };
         let stat = fstat(&fd).map_err(|errno| failed("look at", key.as_str(), errno))?;
         match Kind::of(&stat) {
-            Kind::Object => Ok(Found::Object(Object::new(fd, stat.st_size))),
+            Kind::Object => Ok(Found::Object(Object::new(fd, stat))),
             Kind::Folder => Ok(Found::Folder),
             Kind::Link | Kind::Other => Err(is_no_file(key)),
         }

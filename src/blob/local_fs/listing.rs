@@ -1,152 +1,134 @@
-//! Walks through all folders: for what is stored, and for what was left unfinished.
+//! Lists objects by walking directories in the byte order of their keys.
+//!
+//! A directory's path ends in `/` here, so sorting the children of each directory orders all keys. The root's path is
+//! empty. A walk reads only the directories that can contain a name of its page, and keeps one of them open.
 
-use std::sync::Weak;
-
-use ankusa_actors::ports::{BlobEntry, BlobError, is_unfinished};
-use rustix::fs::{
-    AtFlags, Dir, FlockOperation, Mode, OFlags, Stat, flock, openat, statat, unlinkat,
-};
+use ankusa_actors::ports::{BlobEntry, BlobError, BlobListing, BlobPage, is_unfinished};
+use rustix::fs::{AtFlags, Dir, FileType, Stat, statat};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
 use super::folder::{Folder, Kind, failed};
-use super::{Place, in_time};
+use super::in_time;
 
-/// What a file system keeps at its top for itself, unreadable to most.
-const LOST_AND_FOUND: &str = "lost+found";
+/// The file system's own directory at its root, usually unreadable.
+const LOST_AND_FOUND: &str = "lost+found/";
 
-/// Every object whose key begins with `prefix`, in the order of the keys' bytes.
-pub(super) fn list(
+/// Returns a page of at most `limit` names. A token is the last name of the previous page.
+pub(super) fn page(
     root: &Folder,
-    prefix: &str,
+    query: &BlobListing,
+    limit: usize,
     deadline: Option<Instant>,
-) -> Result<Vec<BlobEntry>, BlobError> {
-    let mut found = Vec::new();
-    // Of folders, those on the way to the prefix, and all below it.
-    let leads_there = |path: &str| match path.len().checked_sub(prefix.len()) {
-        Some(_at_least_as_long) => path.starts_with(prefix),
-        None => prefix.strip_prefix(path).is_some_and(|rest| rest.starts_with('/')),
-    };
-    let mut walk = Walk::from(root);
-    while let Some(folder) = walk.next_folder()? {
-        in_time(deadline)?;
-        folder.each(|name, path, stat| {
-            match Kind::of(&stat) {
-                Kind::Folder if leads_there(&path) => walk.ahead.push(path),
-                Kind::Object if path.starts_with(prefix) && !is_unfinished(name) => {
-                    let bytes = u64::try_from(stat.st_size).unwrap_or(0);
-                    found.push(BlobEntry { key: path, bytes });
-                }
-                // Of another prefix; or no object of anybody's.
-                Kind::Folder | Kind::Object | Kind::Link | Kind::Other => {}
-            }
-            Ok(())
-        })?;
-    }
-    found.sort_unstable_by(|one, two| one.key.cmp(&two.key));
-    Ok(found)
-}
-
-/// Removes the files that were left unfinished and that nobody writes to. Answers how many; ends early when there is
-/// no `place` any more.
-pub(super) fn sweep(root: &Folder, place: &Weak<Place>) -> Result<u64, BlobError> {
-    let mut swept = 0;
-    let mut walk = Walk::from(root);
-    while let Some(folder) = walk.next_folder()? {
-        if place.strong_count() == 0 {
+) -> Result<BlobPage, BlobError> {
+    let start_after = query.token.clone().or_else(|| query.start_after.clone());
+    let query = BlobListing { start_after, ..query.clone() };
+    let mut walk = Walk { root, query: &query, deadline, pending: vec![String::new()], open: None };
+    let mut page = BlobPage::default();
+    while let Some(entry) = walk.next()? {
+        if page.entries.len() + page.prefixes.len() == limit {
+            page.next = page.names().last().map(|name| (*name).to_owned());
             break;
         }
-        folder.each(|name, path, stat| {
-            match Kind::of(&stat) {
-                Kind::Folder => walk.ahead.push(path),
-                Kind::Object if is_unfinished(name) => {
-                    swept += u64::from(remove_left(&folder.folder, name, &path)?);
-                }
-                Kind::Object | Kind::Link | Kind::Other => {}
+        match query.group_of(&entry.key) {
+            // One object proves that the directory is not empty, so the rest of it is skipped.
+            Some(group) => {
+                while walk.pending.pop_if(|path| path.starts_with(group)).is_some() {}
+                page.prefixes.push(group.to_owned());
             }
-            Ok(())
-        })?;
+            None => page.entries.push(entry),
+        }
     }
-    Ok(swept)
+    Ok(page)
 }
 
-/// Removes a file that nobody has locked. Answers whether it did.
-fn remove_left(folder: &Folder, name: &str, path: &str) -> Result<bool, BlobError> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match openat(folder.fd(), name, flags, Mode::empty()) {
-        Ok(file) => file,
-        // Done by now.
-        Err(Errno::NOENT) => return Ok(false),
-        Err(errno) => return Err(failed("open", path, errno)),
-    };
-    if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
-        return Ok(false);
-    }
-    match unlinkat(folder.fd(), name, AtFlags::empty()) {
-        Ok(()) => Ok(true),
-        Err(Errno::NOENT) => Ok(false),
-        Err(errno) => Err(failed("remove", path, errno)),
-    }
-}
-
-/// A walk through the folders below one, which holds one of them open at a time.
 struct Walk<'a> {
     root: &'a Folder,
-    /// The paths of those that were seen and not entered.
-    ahead: Vec<String>,
+    query: &'a BlobListing,
+    deadline: Option<Instant>,
+    /// The paths still to visit, in descending order.
+    pending: Vec<String>,
+    /// The directory of the previous object, and its path.
+    open: Option<(String, Option<Folder>)>,
 }
 
-/// One of them.
-struct Visited {
-    folder: Folder,
-    path: String,
-}
-
-impl<'a> Walk<'a> {
-    fn from(root: &'a Folder) -> Self {
-        Self { root, ahead: vec![String::new()] }
-    }
-
-    fn next_folder(&mut self) -> Result<Option<Visited>, BlobError> {
-        while let Some(path) = self.ahead.pop() {
-            match self.root.again()?.below(&path) {
-                Ok(Some(folder)) => return Ok(Some(Visited { folder, path })),
-                // Gone meanwhile.
-                Ok(None) => {}
-                Err(BlobError::Forbidden(_)) if path == LOST_AND_FOUND => {}
-                Err(error) => return Err(error),
+impl Walk<'_> {
+    /// Returns the next object of the listing.
+    fn next(&mut self) -> Result<Option<BlobEntry>, BlobError> {
+        while let Some(path) = self.pending.pop() {
+            in_time(self.deadline)?;
+            let (directory, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
+            if self.open.as_ref().is_none_or(|(open, _)| open != directory) {
+                self.open = Some((directory.to_owned(), open(self.root, directory)?));
+            }
+            let Some((_, Some(folder))) = &self.open else { continue };
+            if name.is_empty() {
+                let names = children(folder, directory)?.into_iter();
+                let paths = names.map(|name| format!("{directory}{name}"));
+                let mut paths: Vec<_> = paths.filter(|path| is_needed(self.query, path)).collect();
+                paths.sort_unstable();
+                self.pending.extend(paths.into_iter().rev());
+            } else if let Some(stat) = stat(folder, name, directory)?
+                && Kind::of(&stat) == Kind::Object
+            {
+                let bytes = u64::try_from(stat.st_size).unwrap_or(0);
+                return Ok(Some(BlobEntry { key: path, bytes }));
             }
         }
         Ok(None)
     }
 }
 
-impl Visited {
-    /// Shows what is in it: the name, the path and what it is. A name that is no text is no key's.
-    fn each(
-        &self,
-        mut show: impl FnMut(&str, String, Stat) -> Result<(), BlobError>,
-    ) -> Result<(), BlobError> {
-        let failed = |doing, errno| failed(doing, &self.path, errno);
-        let entries = Dir::read_from(self.folder.fd()).map_err(|errno| failed("read", errno))?;
-        for entry in entries {
-            let entry = entry.map_err(|errno| failed("read", errno))?;
-            let Ok(name) = entry.file_name().to_str() else { continue };
-            if matches!(name, "." | "..") {
-                continue;
-            }
-            let stat = match statat(self.folder.fd(), name, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(stat) => stat,
-                // Gone meanwhile, or renamed: an unfinished one.
-                Err(Errno::NOENT) => continue,
-                Err(errno) => return Err(failed("look at", errno)),
-            };
-            let path = match self.path.as_str() {
-                "" => name.to_owned(),
-                above => format!("{above}/{name}"),
-            };
-            show(name, path, stat)?;
+/// Returns whether a file is in the listing, or a directory can contain one that is.
+fn is_needed(query: &BlobListing, path: &str) -> bool {
+    if !path.ends_with('/') {
+        return query.includes(path) && !is_unfinished(path);
+    }
+    if let Some(group) = query.group_of(path) {
+        return query.includes(group);
+    }
+    let start = query.start_after.as_deref().unwrap_or_default();
+    let overlaps_prefix = path.starts_with(&query.prefix) || query.prefix.starts_with(path);
+    overlaps_prefix && (path > start || start.starts_with(path))
+}
+
+/// Opens a directory, unless it has been removed.
+pub(super) fn open(root: &Folder, directory: &str) -> Result<Option<Folder>, BlobError> {
+    match root.again()?.below(directory.trim_end_matches('/')) {
+        Err(BlobError::Forbidden(_)) if directory == LOST_AND_FOUND => Ok(None),
+        opened => opened,
+    }
+}
+
+/// Returns the names of a directory's regular files and, with a trailing `/`, its subdirectories. Names that are not
+/// UTF-8 cannot be part of a key.
+pub(super) fn children(folder: &Folder, directory: &str) -> Result<Vec<String>, BlobError> {
+    let unreadable = |errno| failed("read", directory.trim_end_matches('/'), errno);
+    let mut names = Vec::new();
+    for entry in Dir::read_from(folder.fd()).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        let Ok(name) = entry.file_name().to_str() else { continue };
+        let mut kind = entry.file_type();
+        // Some file systems do not store the type in the directory.
+        if kind == FileType::Unknown
+            && let Some(stat) = stat(folder, name, directory)?
+        {
+            kind = FileType::from_raw_mode(stat.st_mode);
         }
-        Ok(())
+        if kind == FileType::RegularFile {
+            names.push(name.to_owned());
+        } else if kind == FileType::Directory && !matches!(name, "." | "..") {
+            names.push(format!("{name}/"));
+        }
+    }
+    Ok(names)
+}
+
+/// Returns `None` if the file has been removed or renamed.
+fn stat(folder: &Folder, name: &str, directory: &str) -> Result<Option<Stat>, BlobError> {
+    match statat(folder.fd(), name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(stat) => Ok(Some(stat)),
+        Err(Errno::NOENT) => Ok(None),
+        Err(errno) => Err(failed("look at", directory.trim_end_matches('/'), errno)),
     }
 }

@@ -23,12 +23,12 @@
 //! | `EROFS`, `EISDIR`, `ENOTDIR`, `ELOOP`, `ENAMETOOLONG`, `EFBIG`, `EINVAL` | `misconfigured` |
 //! | `ENOSPC`, `EDQUOT`, `EIO` and the rest, and a root that is gone | `transport` |
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobScope, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
+    GET_MAX_BYTES, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -39,21 +39,23 @@ use tracing::{info, warn};
 use super::body::read_in_time;
 use super::spec_error::BlobSpecError;
 use super::transport::World;
-use folder::{Folder, Found, is_a_folder};
-use object::Object;
+use folder::Folder;
+use place::{Place, split};
 use unfinished::Unfinished;
 
 mod folder;
 mod listing;
 mod object;
+mod place;
 mod root;
+mod sweep;
 mod unfinished;
 
 /// How much of a body is read and written at a time, in bytes: what a write holds in memory of one that lies elsewhere.
 const AT_ONCE_BYTES: u64 = 4 << 20;
 
-/// So many folders are remembered to be on the disk: more than a node writes to in a day.
-const SETTLED_MAX: usize = 10_000;
+/// The number of names on a page of a listing.
+const PAGE_NAMES: usize = 1_000;
 
 /// Where the objects are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,17 +84,9 @@ pub struct LocalFs {
     opened: OnceCell<()>,
 }
 
-/// The folder, as the threads that wait for the disk know it.
-struct Place {
-    root: PathBuf,
-    /// Folders whose names are on the disk, by their inodes: one that was made anew is another.
-    settled: Mutex<BTreeMap<String, u64>>,
-}
-
 impl LocalFs {
     pub fn new(spec: &LocalFsSpec) -> Self {
-        let (root, settled) = (spec.root.clone(), Mutex::default());
-        Self { place: Arc::new(Place { root, settled }), opened: OnceCell::new() }
+        Self { place: Arc::new(Place::new(spec.root.clone())), opened: OnceCell::new() }
     }
 
     pub fn root(&self) -> &Path {
@@ -175,82 +169,10 @@ impl LocalFs {
     }
 }
 
-impl Place {
-    fn root(&self) -> Result<Folder, BlobError> {
-        Folder::root(&self.root)
-    }
-
-    /// The object, for one who reads.
-    fn object(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
-        let (above, name) = split(key);
-        let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
-        match folder.find(name, key)? {
-            Found::Object(object) => Ok(Some(object)),
-            Found::Folder | Found::Nothing => Ok(None),
-        }
-    }
-
-    /// What is there, for one who writes.
-    fn in_the_way(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
-        let (above, name) = split(key);
-        let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
-        match folder.find(name, key)? {
-            Found::Object(object) => Ok(Some(object)),
-            Found::Folder => Err(is_a_folder(key)),
-            Found::Nothing => Ok(None),
-        }
-    }
-
-    fn begin(&self, key: &BlobKey) -> Result<Unfinished, BlobError> {
-        let (folder, name) = self.folder_for(key)?;
-        folder.takes(name, key)?;
-        Unfinished::new(folder, name, key)
-    }
-
-    fn settle(&self, key: &BlobKey, object: &Object) -> Result<(), BlobError> {
-        object.sync(key)?;
-        self.folder_for(key)?.0.sync(key.as_str())
-    }
-
-    /// The folder an object is to be in, made where it is missing, and on the disk; and the name of its file.
-    fn folder_for<'a>(&self, key: &'a BlobKey) -> Result<(Folder, &'a str), BlobError> {
-        let (above, name) = split(key);
-        let mut folder = self.root()?;
-        let mut path = String::new();
-        for part in above.split('/').filter(|part| !part.is_empty()) {
-            if !path.is_empty() {
-                path.push('/');
-            }
-            path.push_str(part);
-            let below = folder.enter_or_make(part, &path)?;
-            if !self.is_settled(&path, &below)? {
-                folder.sync(&path)?;
-                self.remember(&path, below.inode()?);
-            }
-            folder = below;
-        }
-        Ok((folder, name))
-    }
-
-    fn is_settled(&self, path: &str, folder: &Folder) -> Result<bool, BlobError> {
-        let inode = folder.inode()?;
-        let settled = self.settled.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(settled.get(path) == Some(&inode))
-    }
-
-    fn remember(&self, path: &str, inode: u64) {
-        let mut settled = self.settled.lock().unwrap_or_else(PoisonError::into_inner);
-        if settled.len() >= SETTLED_MAX {
-            settled.clear();
-        }
-        settled.insert(path.to_owned(), inode);
-    }
-}
-
 /// Removes what crashes left, until there is no store any more that wants it.
 fn sweep(place: &Weak<Place>) {
     let Some(root) = place.upgrade().map(|place| place.root.clone()) else { return };
-    let swept = Folder::root(&root).and_then(|folder| listing::sweep(&folder, place));
+    let swept = Folder::root(&root).and_then(|folder| sweep::sweep(&folder, place));
     match swept {
         Ok(0) => {}
         Ok(files) => {
@@ -260,11 +182,6 @@ fn sweep(place: &Weak<Place>) {
             warn!(root = %root.display(), %error, "cannot remove what unfinished writes have left");
         }
     }
-}
-
-/// The folders of a key, and the name in the last of them.
-fn split(key: &BlobKey) -> (&str, &str) {
-    key.as_str().rsplit_once('/').unwrap_or(("", key.as_str()))
 }
 
 fn in_time(deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -292,6 +209,7 @@ async fn blocking<T: Send + 'static>(
     done.unwrap_or_else(|error| Err(BlobError::Transport(error.to_string())))
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for LocalFs {
     async fn put(
@@ -370,7 +288,47 @@ impl Blob for LocalFs {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        let prefix = prefix.to_owned();
-        self.at(deadline, move |place| listing::list(&place.root()?, &prefix, deadline)).await
+        let query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
+        let list = move |place: &Place| listing::page(&place.root()?, &query, usize::MAX, deadline);
+        Ok(self.at(deadline, list).await?.entries)
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        let named = key.clone();
+        let head =
+            move |place: &Place| Ok(place.object(&named)?.ok_or(BlobError::NotFound)?.meta());
+        self.at(deadline, head).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        let (named, version) = (key.clone(), version.to_owned());
+        let read = move |place: &Place| {
+            let object = place.object(&named)?.ok_or(BlobError::NotFound)?;
+            if object.meta().version != Some(version) {
+                return Err(BlobError::replaced(&named));
+            }
+            object.read(offset, length, &named)
+        };
+        self.at(deadline, read).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let query = query.clone();
+        self.at(deadline, move |place| listing::page(&place.root()?, &query, PAGE_NAMES, deadline))
+            .await
     }
 }

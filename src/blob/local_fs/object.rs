@@ -4,8 +4,9 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 
-use ankusa_actors::ports::{BlobError, BlobKey};
+use ankusa_actors::ports::{BlobError, BlobKey, BlobMeta};
 use bytes::Bytes;
+use rustix::fs::Stat;
 use rustix::io::Errno;
 
 use super::folder::failed;
@@ -13,12 +14,19 @@ use super::folder::failed;
 pub(super) struct Object {
     file: File,
     bytes: u64,
+    version: String,
 }
 
 impl Object {
-    /// A size the system answers is none below zero.
-    pub(super) fn new(fd: OwnedFd, size: i64) -> Self {
-        Self { file: fd.into(), bytes: u64::try_from(size).unwrap_or(0) }
+    pub(super) fn new(fd: OwnedFd, stat: Stat) -> Self {
+        let Stat { st_ino, st_size, st_mtime, st_mtime_nsec, .. } = stat;
+        // Every put creates a new inode. Inode numbers are reused, so the time and size are included.
+        let version = format!("{st_ino}-{st_mtime}.{st_mtime_nsec}-{st_size}");
+        Self { file: fd.into(), bytes: u64::try_from(st_size).unwrap_or(0), version }
+    }
+
+    pub(super) fn meta(&self) -> BlobMeta {
+        BlobMeta { bytes: self.bytes, version: Some(self.version.clone()) }
     }
 
     pub(super) const fn bytes(&self) -> u64 {

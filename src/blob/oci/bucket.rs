@@ -1,6 +1,8 @@
 //! One bucket: how its requests are made, signed and understood, and the ones that take one request.
 
-use ankusa_actors::ports::{BlobBody, BlobEntry, BlobError, BlobKey, GET_MAX_BYTES};
+use ankusa_actors::ports::{
+    BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, GET_MAX_BYTES,
+};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,8 +20,9 @@ use super::super::body::{read_in_time, total};
 use super::super::checksum::{DigestKind, base64_digest, check};
 use super::super::read_back;
 use super::super::transport::{Ask, Dialect, Transport};
+use super::super::version;
 use super::instance_principal::InstancePrincipal;
-use super::listing::{Pages, parse_listing};
+use super::listing::{Page, Pages, parse_page};
 use super::refused::{error, parse_error};
 use super::signing::{CONTENT_SHA256, GENERIC, Identity, sign, value};
 
@@ -164,10 +167,20 @@ impl Bucket {
         Ok(answer.body)
     }
 
-    /// `length` is more than nothing.
+    pub(super) async fn head(
+        &self,
+        key: &BlobKey,
+        deadline: Instant,
+    ) -> Result<BlobMeta, BlobError> {
+        let ask = Ask::new(Method::HEAD, self.object(key));
+        version::head(|| self.send(&ask, deadline), self.get_range(key, None, 0, 1, deadline)).await
+    }
+
+    /// Reads a range that is not empty, from the version with this ETag if one is given.
     pub(super) async fn get_range(
         &self,
         key: &BlobKey,
+        etag: Option<&str>,
         offset: u64,
         length: u64,
         deadline: Instant,
@@ -175,8 +188,10 @@ impl Bucket {
         let last = offset.saturating_add(length.saturating_sub(1));
         let mut ask = Ask::new(Method::GET, self.object(key));
         ask.headers.insert(RANGE, value(&format!("bytes={offset}-{last}"))?);
+        version::if_match(&mut ask, etag)?;
         ask.answer_max_bytes = length.max(ANSWER_LEAST_BYTES);
         let answer = self.send(&ask, deadline).await?;
+        version::check_version(&answer, "etag", key, etag)?;
         match answer.status {
             StatusCode::PARTIAL_CONTENT => {}
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(Bytes::new()),
@@ -197,7 +212,7 @@ impl Bucket {
         deadline: Instant,
     ) -> Result<bool, BlobError> {
         let at_once = self.transport.options().multipart_part_bytes;
-        let range = |at, length| self.get_range(key, at, length, deadline);
+        let range = |at, length| self.get_range(key, None, at, length, deadline);
         read_back::holds(body, at_once, deadline, range).await
     }
 
@@ -217,23 +232,35 @@ impl Bucket {
         deadline: Instant,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let mut pages = Pages::default();
-        loop {
-            let mut query = format!("fields={}&limit={PAGE_NAMES}", encoded("name,size"));
-            if !prefix.is_empty() {
-                query.push_str(&format!("&prefix={}", encoded(prefix)));
-            }
-            if let Some(start) = pages.start() {
-                query.push_str(&format!("&start={}", encoded(start)));
-            }
-            let ask = Ask::new(Method::GET, self.url("/o", Some(&query)));
-            let answer = self.send(&ask, deadline).await?;
-            if answer.status != StatusCode::OK {
-                return Err(error(&answer, self.now_ms()));
-            }
-            if !pages.add(parse_listing(&answer.body)?)? {
-                return pages.into_entries();
+        let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
+        while pages.add(self.page(&query, deadline).await?.0)? {
+            query.token = pages.start().map(str::to_owned);
+        }
+        pages.into_entries()
+    }
+
+    /// Requests one page, and returns it with its prefixes. A token is the first name of its page.
+    pub(super) async fn page(
+        &self,
+        listing: &BlobListing,
+        deadline: Instant,
+    ) -> Result<(Page, Vec<String>), BlobError> {
+        let prefix = Some(listing.prefix.as_str()).filter(|prefix| !prefix.is_empty());
+        // `start` is inclusive. The caller filters the page.
+        let start = listing.token.as_deref().or(listing.start_after.as_deref());
+        let delimiter = listing.delimited.then_some("/");
+        let mut query = format!("fields={}&limit={PAGE_NAMES}", encoded("name,size"));
+        for (name, value) in [("prefix", prefix), ("start", start), ("delimiter", delimiter)] {
+            if let Some(value) = value {
+                query.push_str(&format!("&{name}={}", encoded(value)));
             }
         }
+        let ask = Ask::new(Method::GET, self.url("/o", Some(&query)));
+        let answer = self.send(&ask, deadline).await?;
+        if answer.status != StatusCode::OK {
+            return Err(error(&answer, self.now_ms()));
+        }
+        parse_page(&answer.body)
     }
 }
 

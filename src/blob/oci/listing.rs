@@ -17,6 +17,7 @@ pub struct Page {
 #[derive(Deserialize)]
 struct Listed {
     objects: Vec<Object>,
+    prefixes: Option<Vec<String>>,
     #[serde(rename = "nextStartWith", default)]
     next_start_with: Option<String>,
 }
@@ -32,6 +33,11 @@ struct Object {
 /// # Errors
 /// `transport`: it is cut off, or none. The same again may be whole.
 pub fn parse_listing(body: &[u8]) -> Result<Page, BlobError> {
+    Ok(parse_page(body)?.0)
+}
+
+/// Reads a page and its prefixes.
+pub(super) fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), BlobError> {
     let max = usize::try_from(PAGE_MAX_BYTES).unwrap_or(usize::MAX);
     if body.len() > max {
         return Err(BlobError::Transport(format!("a page of {} bytes", body.len())));
@@ -40,7 +46,7 @@ pub fn parse_listing(body: &[u8]) -> Result<Page, BlobError> {
         .map_err(|error| BlobError::Transport(short(&format!("no page of a listing: {error}"))))?;
     let entry = |object: Object| BlobEntry { key: object.name, bytes: object.size };
     let entries = listed.objects.into_iter().map(entry).collect();
-    Ok(Page { entries, next_start: listed.next_start_with })
+    Ok((Page { entries, next_start: listed.next_start_with }, listed.prefixes.unwrap_or_default()))
 }
 
 /// The pages so far.

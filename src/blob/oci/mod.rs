@@ -18,7 +18,8 @@ mod spec;
 use std::sync::Arc;
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobScope, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
+    is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -89,6 +90,7 @@ impl Oci {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Oci {
     async fn put(
@@ -123,7 +125,7 @@ impl Blob for Oci {
         if !is_range_asked(length)? {
             return Ok(Bytes::new());
         }
-        self.0.get_range(key, offset, length, self.0.transport.deadline(deadline)).await
+        self.0.get_range(key, None, offset, length, self.0.transport.deadline(deadline)).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -136,5 +138,34 @@ impl Blob for Oci {
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         self.0.list(prefix, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.0.head(key, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.0
+            .get_range(key, Some(version), offset, length, self.0.transport.deadline(deadline))
+            .await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let (page, prefixes) = self.0.page(query, self.0.transport.deadline(deadline)).await?;
+        Ok(query.page(page.entries, prefixes, page.next_start))
     }
 }

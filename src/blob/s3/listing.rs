@@ -18,10 +18,30 @@ pub struct ListPage {
     pub asked_for: Option<String>,
 }
 
+impl ListPage {
+    /// Checks that this is the page that `sent` requested, if the page repeats its token. A store may repeat nothing, the
+    /// encoded token, or the token of the next page.
+    pub(super) fn check_token(&self, sent: Option<&str>) -> Result<(), BlobError> {
+        let Some(repeated) = self.asked_for.as_deref() else { return Ok(()) };
+        let is_sent = |token: &str| sent == Some(token);
+        if is_sent(repeated)
+            || decoded(repeated).is_some_and(|token| is_sent(&token))
+            || self.next == self.asked_for
+        {
+            return Ok(());
+        }
+        let why = "its listing is wrong: a page came that was not asked for";
+        Err(BlobError::Transport(why.to_owned()))
+    }
+}
+
 /// What has been read of a page.
 #[derive(Default)]
 struct Page {
     entries: Vec<BlobEntry>,
+    /// Common prefixes are an error unless the request had a delimiter.
+    is_delimited: bool,
+    prefixes: Vec<String>,
     /// Of the entry that is being read.
     key: Option<String>,
     bytes: Option<u64>,
@@ -37,11 +57,20 @@ struct Page {
 /// # Errors
 /// `transport`: it is none, it is not whole, or it lacks what every page has.
 pub fn parse_listing(xml: &[u8]) -> Result<ListPage, BlobError> {
-    read(xml).map_err(|why| BlobError::Transport(format!("its listing cannot be read: {why}")))
+    Ok(parse_page(xml, false)?.0)
 }
 
-fn read(xml: &[u8]) -> Result<ListPage, String> {
-    let mut page = Page::default();
+/// Reads one page and its common prefixes.
+pub(super) fn parse_page(
+    xml: &[u8],
+    is_delimited: bool,
+) -> Result<(ListPage, Vec<String>), BlobError> {
+    read(xml, is_delimited)
+        .map_err(|why| BlobError::Transport(format!("its listing cannot be read: {why}")))
+}
+
+fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), String> {
+    let mut page = Page { is_delimited, ..Page::default() };
     elements(xml, |path, text| page.element(path, text)).map_err(|error| error.to_string())?;
     if let Some(wrong) = page.wrong {
         return Err(wrong.to_owned());
@@ -52,13 +81,15 @@ fn read(xml: &[u8]) -> Result<ListPage, String> {
     }
     // There are stores that say so and do not do it. A key that was never encoded gives them away; without one, each
     // means the same.
-    if page.is_encoded && page.entries.iter().all(|entry| may_be_encoded(&entry.key)) {
-        for entry in &mut page.entries {
-            entry.key = decoded(&entry.key).ok_or("a key is encoded wrong")?;
+    let keys = page.entries.iter_mut().map(|entry| &mut entry.key);
+    let names: Vec<&mut String> = keys.chain(&mut page.prefixes).collect();
+    if page.is_encoded && names.iter().all(|name| may_be_encoded(name)) {
+        for name in names {
+            *name = decoded(name).ok_or("a key is encoded wrong")?;
         }
     }
-    let Page { entries, next, asked_for, .. } = page;
-    Ok(ListPage { entries, next: next.filter(|_| is_truncated), asked_for })
+    let Page { entries, prefixes, next, asked_for, .. } = page;
+    Ok((ListPage { entries, next: next.filter(|_| is_truncated), asked_for }, prefixes))
 }
 
 impl Page {
@@ -82,7 +113,8 @@ impl Page {
                 self.asked_for = Some(text.to_owned()).filter(|token| !token.is_empty());
             }
             ["ListBucketResult", "EncodingType"] => self.is_encoded = text.trim() == "url",
-            ["ListBucketResult", "CommonPrefixes"] => {
+            ["ListBucketResult", "CommonPrefixes", "Prefix"] => self.prefixes.push(text.to_owned()),
+            ["ListBucketResult", "CommonPrefixes"] if !self.is_delimited => {
                 self.wrong = Some("it has folders, which nobody asked for");
             }
             ["ListBucketResult", ..] => {}
@@ -113,10 +145,7 @@ impl Pages {
     /// `transport`: it is another page than was asked for, which would leave a gap; or the next one was there already, and
     /// it would go on for ever.
     pub fn add(&mut self, page: ListPage) -> Result<Option<String>, BlobError> {
-        if !self.expects(&page) {
-            let why = "its listing is wrong: a page came that was not asked for";
-            return Err(BlobError::Transport(why.to_owned()));
-        }
+        page.check_token(self.next.as_deref())?;
         self.entries.extend(page.entries);
         self.next.clone_from(&page.next);
         let Some(next) = page.next else { return Ok(None) };
@@ -124,16 +153,6 @@ impl Pages {
             return Ok(Some(next));
         }
         Err(BlobError::Transport("its listing runs in a circle".to_owned()))
-    }
-
-    /// Whether it is the page that was asked for, as far as it says. A store may repeat nothing, or encoded, or the wrong
-    /// one of the two tokens of its page.
-    fn expects(&self, page: &ListPage) -> bool {
-        let Some(told) = &page.asked_for else { return true };
-        let is_asked = |token: &str| self.next.as_deref() == Some(token);
-        is_asked(told)
-            || decoded(told).is_some_and(|token| is_asked(&token))
-            || page.next == page.asked_for
     }
 
     /// Those of them that begin with `prefix`, in the order of their keys, each once. Stores are known to read `a//` as

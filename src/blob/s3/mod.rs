@@ -6,6 +6,7 @@
 //! | [`address`] | where the bucket is, and how keys are written into addresses |
 //! | [`signing`], [`credentials`] | who asks, proved on every attempt |
 //! | [`dialect`], [`refusal`] | what an answer means |
+//! | [`reads`] | metadata, ranges and listing requests |
 //! | [`listing`], [`xml`] | pages of a listing |
 //! | [`multipart`] | large objects |
 //!
@@ -17,6 +18,7 @@ pub mod credentials;
 mod dialect;
 mod listing;
 mod multipart;
+mod reads;
 mod refusal;
 mod signing;
 mod spec;
@@ -24,14 +26,15 @@ mod spec;
 use std::sync::Arc;
 
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobScope, GET_MAX_BYTES, is_range_asked,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
+    GET_MAX_BYTES, is_range_asked,
 };
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{HOST, IF_NONE_MATCH, RANGE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::header::{HOST, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use tokio::time::Instant;
 use url::Url;
 
@@ -42,6 +45,7 @@ pub use dialect::completion_status;
 pub use listing::{ListPage, Pages, parse_listing};
 use multipart::PARTS_MAX;
 pub use multipart::{list_of, parse_upload_id};
+pub use reads::part_of;
 pub use refusal::{error, parse_error, refusal};
 pub use signing::Keys;
 use signing::{CONTENT_SHA256, NOTHINGS_SHA256};
@@ -54,7 +58,7 @@ use super::multipart::parts;
 use super::options::Sse;
 use super::read_back;
 use super::spec_error::BlobSpecError;
-use super::transport::{Ask, Dialect, PAGE_MAX_BYTES, Transport, World};
+use super::transport::{Ask, Dialect, Transport, World};
 
 const CHECKSUM_SHA256: HeaderName = HeaderName::from_static("x-amz-checksum-sha256");
 
@@ -63,9 +67,6 @@ const COMPARED_AT_ONCE_BYTES: u64 = 8 << 20;
 
 /// As much is sent before an answer is waited for, in bytes: the system takes it all at once.
 const UNHEARD_BYTES: u64 = 64 << 10;
-
-/// No object reaches this far, and no store can count further.
-const OFFSET_MAX: u64 = i64::MAX.unsigned_abs();
 
 /// One bucket as a store.
 struct Store(Arc<S3>);
@@ -143,10 +144,6 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn len(bytes: &Bytes) -> u64 {
-    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
-}
-
 impl S3 {
     /// A request without a body.
     fn ask(&self, method: Method, url: Url) -> Ask {
@@ -202,7 +199,7 @@ impl S3 {
             Ok(_) => Ok(()),
             // A store that refuses before it has everything may hang up, and what it said is lost with what was sent.
             Err(error @ BlobError::Transport(_)) if if_absent && body.bytes() > UNHEARD_BYTES => {
-                let there = self.range(key, 0, 1, deadline).await;
+                let there = self.range(key, None, 0, 1, deadline).await;
                 Err(there.map_or(error, |_| BlobError::AlreadyExists))
             }
             Err(error) => Err(elsewhere(error)),
@@ -216,47 +213,8 @@ impl S3 {
         body: &BlobBody,
         deadline: Instant,
     ) -> Result<bool, BlobError> {
-        let range = |offset, length| self.range(key, offset, length, deadline);
+        let range = |offset, length| self.range(key, None, offset, length, deadline);
         read_back::holds(body, COMPARED_AT_ONCE_BYTES, deadline, range).await
-    }
-
-    async fn range(
-        &self,
-        key: &BlobKey,
-        offset: u64,
-        length: u64,
-        deadline: Instant,
-    ) -> Result<Bytes, BlobError> {
-        let first = offset.min(OFFSET_MAX);
-        let last = first.saturating_add(length.saturating_sub(1)).min(OFFSET_MAX);
-        let mut ask = self.ask(Method::GET, self.address.of_key(key.as_str(), &[]));
-        ask.headers.insert(RANGE, header_value(&format!("bytes={first}-{last}"))?);
-        ask.answer_max_bytes = length.max(PAGE_MAX_BYTES);
-        let answer = self.transport.send(&self.dialect, &ask, deadline).await?;
-        match answer.status {
-            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
-            StatusCode::PARTIAL_CONTENT => part_of(&answer, first, length),
-            // All there is: a store may take no notice of a range, or not of one of nothing.
-            status if status.is_success() => {
-                let at = |offset: u64| {
-                    usize::try_from(offset.min(len(&answer.body))).unwrap_or(usize::MAX)
-                };
-                Ok(answer.body.slice(at(offset)..at(offset.saturating_add(length))))
-            }
-            _refused => Err(self.refused(&answer).1),
-        }
-    }
-
-    async fn page(
-        &self,
-        prefix: &str,
-        token: Option<&str>,
-        deadline: Instant,
-    ) -> Result<ListPage, BlobError> {
-        let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
-        query.extend(token.map(|token| ("continuation-token", token)));
-        let ask = self.ask(Method::GET, self.address.of_bucket(&query));
-        parse_listing(&self.send(&ask, deadline).await.map_err(elsewhere)?.body)
     }
 }
 
@@ -268,32 +226,7 @@ fn elsewhere(error: BlobError) -> BlobError {
     error
 }
 
-/// The bytes of an answer to a range, if it is the one that was asked for.
-///
-/// # Errors
-/// `integrity`: it is another, or does not say which.
-pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
-    let wrong = || {
-        BlobError::Integrity(format!("{length} bytes from {first} on were asked for, others came"))
-    };
-    let told = answer.header("content-range").and_then(|range| {
-        let (range, whole) = range.strip_prefix("bytes ")?.split_once('/')?;
-        let (from, to) = range.split_once('-')?;
-        Some((
-            from.parse::<u64>().ok()?,
-            to.parse::<u64>().ok()?.checked_add(1)?,
-            whole.parse::<u64>().ok(),
-        ))
-    });
-    let Some((from, to, whole)) = told else { return Err(wrong()) };
-    // Where the store does not say how long the object is, it cannot be told whether this is all there is of it.
-    let end = whole.unwrap_or(to).min(first.saturating_add(length));
-    if from != first || to != end || to.checked_sub(from) != Some(len(&answer.body)) {
-        return Err(wrong());
-    }
-    Ok(answer.body.clone())
-}
-
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Store {
     async fn put(
@@ -341,7 +274,7 @@ impl Blob for Store {
         if !is_range_asked(length)? {
             return Ok(Bytes::new());
         }
-        self.0.range(key, offset, length, self.0.transport.deadline(deadline)).await
+        self.0.range(key, None, offset, length, self.0.transport.deadline(deadline)).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
@@ -360,13 +293,40 @@ impl Blob for Store {
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let deadline = self.0.transport.deadline(deadline);
         let mut pages = Pages::default();
-        let mut token = None;
+        let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
         loop {
-            let page = self.0.page(prefix, token.as_deref(), deadline).await?;
-            token = pages.add(page)?;
-            if token.is_none() {
+            query.token = pages.add(self.0.page(&query, deadline).await?.0)?;
+            if query.token.is_none() {
                 return pages.into_listing(prefix);
             }
         }
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.0.head(key, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.0.range(key, Some(version), offset, length, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let (page, prefixes) = self.0.page(query, self.0.transport.deadline(deadline)).await?;
+        page.check_token(query.token.as_deref())?;
+        Ok(query.page(page.entries, prefixes, page.next))
     }
 }

@@ -1,0 +1,102 @@
+//! Blocking operations on the store's root directory: resolves keys to files and creates their directories durably.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use ankusa_actors::ports::{BlobError, BlobKey};
+
+use super::folder::{Folder, Found, is_a_folder};
+use super::object::Object;
+use super::unfinished::Unfinished;
+
+/// So many folders are remembered to be on the disk: more than a node writes to in a day.
+const SETTLED_MAX: usize = 10_000;
+
+/// The folder, as the threads that wait for the disk know it.
+pub(super) struct Place {
+    pub(super) root: PathBuf,
+    /// Folders whose names are on the disk, by their inodes: one that was made anew is another.
+    settled: Mutex<BTreeMap<String, u64>>,
+}
+
+impl Place {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root, settled: Mutex::default() }
+    }
+
+    pub(super) fn root(&self) -> Result<Folder, BlobError> {
+        Folder::root(&self.root)
+    }
+
+    /// The object, for one who reads.
+    pub(super) fn object(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
+        let (above, name) = split(key);
+        let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
+        match folder.find(name, key)? {
+            Found::Object(object) => Ok(Some(object)),
+            Found::Folder | Found::Nothing => Ok(None),
+        }
+    }
+
+    /// What is there, for one who writes.
+    pub(super) fn in_the_way(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
+        let (above, name) = split(key);
+        let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
+        match folder.find(name, key)? {
+            Found::Object(object) => Ok(Some(object)),
+            Found::Folder => Err(is_a_folder(key)),
+            Found::Nothing => Ok(None),
+        }
+    }
+
+    pub(super) fn begin(&self, key: &BlobKey) -> Result<Unfinished, BlobError> {
+        let (folder, name) = self.folder_for(key)?;
+        folder.takes(name, key)?;
+        Unfinished::new(folder, name, key)
+    }
+
+    pub(super) fn settle(&self, key: &BlobKey, object: &Object) -> Result<(), BlobError> {
+        object.sync(key)?;
+        self.folder_for(key)?.0.sync(key.as_str())
+    }
+
+    /// The folder an object is to be in, made where it is missing, and on the disk; and the name of its file.
+    fn folder_for<'a>(&self, key: &'a BlobKey) -> Result<(Folder, &'a str), BlobError> {
+        let (above, name) = split(key);
+        let mut folder = self.root()?;
+        let mut path = String::new();
+        for part in above.split('/').filter(|part| !part.is_empty()) {
+            if !path.is_empty() {
+                path.push('/');
+            }
+            path.push_str(part);
+            let below = folder.enter_or_make(part, &path)?;
+            if !self.is_settled(&path, &below)? {
+                folder.sync(&path)?;
+                self.remember(&path, below.inode()?);
+            }
+            folder = below;
+        }
+        Ok((folder, name))
+    }
+
+    fn is_settled(&self, path: &str, folder: &Folder) -> Result<bool, BlobError> {
+        let inode = folder.inode()?;
+        let settled = self.settled.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(settled.get(path) == Some(&inode))
+    }
+
+    fn remember(&self, path: &str, inode: u64) {
+        let mut settled = self.settled.lock().unwrap_or_else(PoisonError::into_inner);
+        if settled.len() >= SETTLED_MAX {
+            settled.clear();
+        }
+        settled.insert(path.to_owned(), inode);
+    }
+}
+
+/// The folders of a key, and the name in the last of them.
+pub(super) fn split(key: &BlobKey) -> (&str, &str) {
+    key.as_str().rsplit_once('/').unwrap_or(("", key.as_str()))
+}

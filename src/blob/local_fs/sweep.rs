@@ -1,0 +1,48 @@
+//! Removes the temporary files of writes that a crash interrupted.
+
+use std::sync::Weak;
+
+use ankusa_actors::ports::{BlobError, is_unfinished};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, unlinkat};
+use rustix::io::Errno;
+
+use super::folder::{Folder, failed};
+use super::listing::{children, open};
+use super::place::Place;
+
+/// Removes every temporary file that no writer has locked, and returns their number. Stops when the store is dropped.
+pub(super) fn sweep(root: &Folder, place: &Weak<Place>) -> Result<u64, BlobError> {
+    let mut swept = 0;
+    let mut pending = vec![String::new()];
+    while let Some(directory) = pending.pop().filter(|_| place.strong_count() > 0) {
+        let Some(folder) = open(root, &directory)? else { continue };
+        for name in children(&folder, &directory)? {
+            let path = format!("{directory}{name}");
+            if name.ends_with('/') {
+                pending.push(path);
+            } else if is_unfinished(&name) {
+                swept += u64::from(remove_left(&folder, &name, &path)?);
+            }
+        }
+    }
+    Ok(swept)
+}
+
+/// Removes a file that nobody has locked. Answers whether it did.
+fn remove_left(folder: &Folder, name: &str, path: &str) -> Result<bool, BlobError> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = match openat(folder.fd(), name, flags, Mode::empty()) {
+        Ok(file) => file,
+        // Done by now.
+        Err(Errno::NOENT) => return Ok(false),
+        Err(errno) => return Err(failed("open", path, errno)),
+    };
+    if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+        return Ok(false);
+    }
+    match unlinkat(folder.fd(), name, AtFlags::empty()) {
+        Ok(()) => Ok(true),
+        Err(Errno::NOENT) => Ok(false),
+        Err(errno) => Err(failed("remove", path, errno)),
+    }
+}

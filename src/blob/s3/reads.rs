@@ -1,0 +1,108 @@
+//! Requests that read part of a bucket: an object's metadata, a range, or a page of a listing.
+
+use ankusa_actors::ports::{BlobError, BlobKey, BlobListing, BlobMeta};
+use bytes::Bytes;
+use http::header::RANGE;
+use http::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::listing::{ListPage, parse_page};
+use super::{S3, elsewhere, header_value};
+use crate::blob::answer::Answer;
+use crate::blob::transport::PAGE_MAX_BYTES;
+use crate::blob::version;
+
+/// The largest offset that stores accept.
+const OFFSET_MAX: u64 = i64::MAX.unsigned_abs();
+
+impl S3 {
+    pub(super) async fn head(
+        &self,
+        key: &BlobKey,
+        deadline: Instant,
+    ) -> Result<BlobMeta, BlobError> {
+        let ask = self.ask(Method::HEAD, self.address.of_key(key.as_str(), &[]));
+        let send = || self.transport.send(&self.dialect, &ask, deadline);
+        version::head(send, self.range(key, None, 0, 1, deadline)).await
+    }
+
+    /// Reads a range, from the version with this ETag if one is given.
+    pub(super) async fn range(
+        &self,
+        key: &BlobKey,
+        etag: Option<&str>,
+        offset: u64,
+        length: u64,
+        deadline: Instant,
+    ) -> Result<Bytes, BlobError> {
+        let first = offset.min(OFFSET_MAX);
+        let last = first.saturating_add(length.saturating_sub(1)).min(OFFSET_MAX);
+        let mut ask = self.ask(Method::GET, self.address.of_key(key.as_str(), &[]));
+        ask.headers.insert(RANGE, header_value(&format!("bytes={first}-{last}"))?);
+        version::if_match(&mut ask, etag)?;
+        ask.answer_max_bytes = length.max(PAGE_MAX_BYTES);
+        let answer = self.transport.send(&self.dialect, &ask, deadline).await?;
+        version::check_version(&answer, "etag", key, etag)?;
+        match answer.status {
+            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
+            StatusCode::PARTIAL_CONTENT => part_of(&answer, first, length),
+            // All there is: a store may take no notice of a range, or not of one of nothing.
+            status if status.is_success() => {
+                let at = |offset: u64| {
+                    usize::try_from(offset.min(len(&answer.body))).unwrap_or(usize::MAX)
+                };
+                Ok(answer.body.slice(at(offset)..at(offset.saturating_add(length))))
+            }
+            _refused => Err(self.refused(&answer).1),
+        }
+    }
+
+    /// Requests one page, and returns it with its common prefixes.
+    pub(super) async fn page(
+        &self,
+        listing: &BlobListing,
+        deadline: Instant,
+    ) -> Result<(ListPage, Vec<String>), BlobError> {
+        let prefix = listing.prefix.as_str();
+        let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+        query.extend(listing.delimited.then_some(("delimiter", "/")));
+        match (&listing.token, &listing.start_after) {
+            (Some(token), _) => query.push(("continuation-token", token)),
+            // MinIO rejects a start key outside the prefix. The caller filters the page in any case.
+            (None, Some(after)) if after.starts_with(prefix) => query.push(("start-after", after)),
+            (None, _) => {}
+        }
+        let ask = self.ask(Method::GET, self.address.of_bucket(&query));
+        parse_page(&self.send(&ask, deadline).await.map_err(elsewhere)?.body, listing.delimited)
+    }
+}
+
+/// The bytes of an answer to a range, if it is the one that was asked for.
+///
+/// # Errors
+/// `integrity`: it is another, or does not say which.
+pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
+    let wrong = || {
+        BlobError::Integrity(format!("{length} bytes from {first} on were asked for, others came"))
+    };
+    let told = answer.header("content-range").and_then(|range| {
+        let (range, whole) = range.strip_prefix("bytes ")?.split_once('/')?;
+        let (from, to) = range.split_once('-')?;
+        Some((
+            from.parse::<u64>().ok()?,
+            to.parse::<u64>().ok()?.checked_add(1)?,
+            whole.parse::<u64>().ok(),
+        ))
+    });
+    let Some((from, to, whole)) = told else { return Err(wrong()) };
+    // Where the store does not say how long the object is, it cannot be told whether this is all there is of it.
+    let end = whole.unwrap_or(to).min(first.saturating_add(length));
+    if from != first || to != end || to.checked_sub(from) != Some(len(&answer.body)) {
+        return Err(wrong());
+    }
+    Ok(answer.body.clone())
+}
+
+fn len(bytes: &Bytes) -> u64 {
+    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+}
