@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::contract::blob::{BlobTrial, holds_for};
+use ankusa_actors::ports::contract::blob::{BlobTrial, head_returns_a_version, holds_for};
 use ankusa_actors::ports::{
-    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobScope, BlobSource, GET_MAX_BYTES,
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobScope, BlobSource,
+    GET_MAX_BYTES,
 };
 use ankusa_node::blob::local_fs::{self, LocalFs, LocalFsSpec};
 use ankusa_node::blob::transport::World;
@@ -124,6 +125,7 @@ async fn until(what: &str, mut look: impl FnMut() -> bool) {
 async fn files_keep_the_contract_of_object_stores() {
     let dir = tempfile::tempdir().unwrap();
     holds_for(async |name| BlobTrial::of(Arc::new(at(&dir.path().join(name))))).await;
+    head_returns_a_version(&BlobTrial::of(Arc::new(at(dir.path())))).await;
 }
 
 #[tokio::test]
@@ -700,4 +702,36 @@ async fn object_store_reads_what_we_write_and_writes_what_we_read() {
         }
     }
     agree(&store.fs, &oracle, &model).await;
+}
+
+#[tokio::test]
+async fn a_delimited_listing_omits_directories_without_an_object() {
+    let store = Store::new();
+    store.put("deleted/deep/k", b"").await.unwrap();
+    store.delete("deleted/deep/k").await.unwrap();
+    store.plant("writing/k.tmp.1", b"");
+    store.put("kept/z/k", b"").await.unwrap();
+    fs::create_dir(store.path("kept/empty")).unwrap();
+    let query = BlobListing { delimited: true, ..BlobListing::default() };
+    assert_eq!(store.fs.list_page(&query, None).await.unwrap().names(), ["kept/"]);
+}
+
+#[test]
+fn a_page_reads_only_the_directories_it_needs() {
+    as_nobody(async {
+        let store = Store::new();
+        allow(store.dir.path(), 0o777);
+        store.put("day/a/k", b"").await.unwrap();
+        store.plant("day/b/k", b"");
+        store.plant("later/k", b"");
+        allow(&store.path("day/b"), 0o000);
+        let names =
+            async |query| store.fs.list_page(&query, None).await.map(|page| page.names().join(" "));
+        assert_eq!(word(names(BlobListing::default()).await), "forbidden");
+        let delimited = BlobListing { delimited: true, ..BlobListing::default() };
+        assert_eq!(names(delimited).await.unwrap(), "day/ later/");
+        let after = BlobListing { start_after: Some("day/c".into()), ..BlobListing::default() };
+        assert_eq!(names(after).await.unwrap(), "later/k");
+        allow(&store.path("day/b"), 0o755);
+    });
 }

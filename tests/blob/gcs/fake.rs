@@ -252,7 +252,7 @@ impl State {
 }
 
 /// Those that are known: a misspelled precondition is no precondition.
-const PARAMETERS: [&str; 10] = [
+const PARAMETERS: [&str; 12] = [
     "uploadType",
     "upload_id",
     "name",
@@ -261,6 +261,8 @@ const PARAMETERS: [&str; 10] = [
     "kmsKeyName",
     "alt",
     "prefix",
+    "delimiter",
+    "startOffset",
     "pageToken",
     "maxResults",
 ];

@@ -68,6 +68,9 @@ impl State {
                 Said::error(404, "notFound", &message)
             };
         };
+        if !self.holds(asked.parameter("ifGenerationMatch"), name) {
+            return condition_not_met();
+        }
         if !as_media {
             return Said::json(&masked(object.described(), asked.parameter("fields")));
         }
@@ -111,19 +114,25 @@ impl State {
             Some(Ok(after)) => String::from_utf8(after).unwrap(),
             Some(Err(_)) => return Said::error(400, "invalid", "Invalid page token"),
         };
-        let of_prefix = self.objects.values().filter(|object| object.name.starts_with(prefix));
-        let mut rest = of_prefix.filter(|object| object.name > after).peekable();
-        let page: Vec<&Object> = rest.by_ref().take(most.min(self.page_max)).collect();
+        let from = asked.parameter("startOffset").unwrap_or_default();
+        let keys = self.objects.keys().filter(|name| name.as_str() >= from);
+        let names = crate::support::listed(keys, prefix, asked.parameter("delimiter"));
+        let mut rest = names.into_iter().filter(|name| *name > after.as_str()).peekable();
+        let page: Vec<&str> = rest.by_ref().take(most.min(self.page_max)).collect();
         let fields = asked.parameter("fields");
         let of_items = fields.and_then(|fields| fields.split_once("items(")?.1.strip_suffix(')'));
+        let (items, prefixes): (Vec<&str>, Vec<&str>) =
+            page.iter().partition(|name| self.objects.contains_key(**name));
         let mut told = json!({"kind": "storage#objects"});
-        if !page.is_empty() {
-            let items = page.iter().map(|object| masked(object.described(), of_items));
+        if !items.is_empty() {
+            let items = items.iter().map(|name| masked(self.objects[*name].described(), of_items));
             told["items"] = items.collect();
         }
+        if !prefixes.is_empty() && fields.is_none_or(|fields| fields.contains("prefixes")) {
+            told["prefixes"] = json!(prefixes);
+        }
         if rest.peek().is_some() {
-            let last = page.last().map(|object| object.name.as_str()).unwrap();
-            told["nextPageToken"] = STANDARD.encode(last).into();
+            told["nextPageToken"] = STANDARD.encode(page.last().unwrap()).into();
         }
         Said::json(&told)
     }

@@ -238,7 +238,7 @@ impl Objects {
         if let Some(name) = path.strip_prefix("/o/").and_then(name) {
             return match method {
                 "PUT" => self.put(request, &name),
-                "GET" => self.get(request, &name),
+                "GET" | "HEAD" => self.get(request, &name),
                 "DELETE" => self.delete(&name),
                 _ => refused(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"),
             };
@@ -279,6 +279,10 @@ impl Objects {
         let Some(object) = kept.objects.get(name) else {
             return refused(StatusCode::NOT_FOUND, "ObjectNotFound");
         };
+        let etag = md5(&object.body);
+        if header(request, "if-match").is_some_and(|wanted| wanted != etag) {
+            return refused(StatusCode::PRECONDITION_FAILED, "IfMatchFailed");
+        }
         let length = object.body.len();
         let mut answer = match header(request, "range") {
             None => ok(object.body.clone()),
@@ -297,6 +301,10 @@ impl Objects {
                 answer
             }
         };
+        answer.headers_mut().insert("etag", etag.parse().unwrap());
+        if request.method() == Method::HEAD {
+            answer.headers_mut().insert("content-length", length.into());
+        }
         // Of the whole object, whatever range of it is sent.
         let (header, digest) = if object.in_parts {
             ("opc-multipart-md5", format!("{}-2", md5(&object.body)))
@@ -319,20 +327,19 @@ impl Objects {
         let limit: usize = of("limit").parse().unwrap_or(100).min(1_000);
         let with_sizes = of("fields").split(',').any(|field| field == "size");
         let kept = self.kept.lock().unwrap();
-        let mut names = kept
-            .objects
-            .iter()
-            .filter(|(name, _)| name.starts_with(of("prefix")) && name.as_str() >= of("start"));
-        let mut objects = Vec::new();
-        for (name, object) in names.by_ref().take(limit) {
-            objects.push(if with_sizes {
-                json!({ "name": name, "size": object.body.len() })
-            } else {
-                json!({ "name": name })
-            });
+        let keys = kept.objects.keys().filter(|name| name.as_str() >= of("start"));
+        let delimiter = query.get("delimiter").map(String::as_str);
+        let mut names = crate::support::listed(keys, of("prefix"), delimiter).into_iter();
+        let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
+        for name in names.by_ref().take(limit) {
+            match kept.objects.get(name).map(|object| object.body.len()) {
+                Some(size) if with_sizes => objects.push(json!({ "name": name, "size": size })),
+                Some(_) => objects.push(json!({ "name": name })),
+                None => prefixes.push(name),
+            }
         }
-        let mut page = json!({ "objects": objects, "prefixes": [] });
-        if let Some((next, _)) = names.next() {
+        let mut page = json!({ "objects": objects, "prefixes": prefixes });
+        if let Some(next) = names.next() {
             page["nextStartWith"] = json!(next);
         }
         ok(Bytes::from(page.to_string()))

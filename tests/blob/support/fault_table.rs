@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ankusa_actors::ports::contract::blob::{BlobTrial, head_returns_a_version};
 use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobVerb, Clock, Entropy, Event, Events};
 use ankusa_drills_proxy::{Fault, Proxy, Rule, Seen};
 use ankusa_node::blob::options::TransportOptions;
@@ -150,6 +151,7 @@ fn rows((digest, of_another): (&str, &str)) -> Vec<Row> {
 /// Holds every row against the subject.
 pub async fn holds_for(subject: Subject) {
     let bench = Bench::new(subject).await;
+    head_returns_a_version(&BlobTrial::of(Arc::clone(&bench.sound))).await;
     let mut wrong = Vec::new();
     for row in rows(bench.subject.digest) {
         bench.hold(&row, &world(), &mut wrong).await;

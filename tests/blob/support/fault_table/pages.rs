@@ -1,6 +1,8 @@
 //! A listing of three pages, of which some come twice, in another order, in half or not at all.
 
-use ankusa_actors::ports::{BlobEntry, BlobError};
+use std::sync::Arc;
+
+use ankusa_actors::ports::{Blob, BlobEntry, BlobError, BlobListing, BlobPager};
 use ankusa_drills_proxy::{Fault, Rule};
 
 use super::{Bench, Word, options, word, world};
@@ -90,7 +92,9 @@ fn rows() -> Vec<Listing> {
 /// What is not as a row says.
 pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     let mut wrong = Vec::new();
-    for row in rows() {
+    let both_ways =
+        [false, true].into_iter().flat_map(|paged| rows().into_iter().map(move |row| (row, paged)));
+    for (row, paged) in both_ways {
         if row.needs_names && !bench.subject.pages_say_which {
             continue;
         }
@@ -102,7 +106,8 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
         let store = bench.store(options, world());
         drop(bench.proxy.take_seen());
         bench.proxy.break_by(row.script.iter().map(|says| said(says, &pages)));
-        let listed = store.list(&prefix, None).await;
+        let listed =
+            if paged { by_pages(store, &prefix).await } else { store.list(&prefix, None).await };
         bench.proxy.heal();
         let sent = bench.proxy.take_seen().len();
         let all: Vec<BlobEntry> = keys
@@ -115,12 +120,21 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
         if word(&done) != row.word || sent > row.sent || !is_whole {
             let word = word(&done);
             wrong.push(format!(
-                "{} on list: {word} after {sent}, whole: {is_whole}, not {} after {}",
+                "{} on list (paged: {paged}): {word} after {sent}, whole: {is_whole}, not {} after {}",
                 row.what, row.word, row.sent
             ));
         }
     }
     wrong
+}
+
+async fn by_pages(store: Arc<dyn Blob>, prefix: &str) -> Result<Vec<BlobEntry>, BlobError> {
+    let query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
+    let (mut pager, mut entries) = (BlobPager::new(store, query), Vec::new());
+    while let Some(page) = pager.next().await? {
+        entries.extend(page.entries);
+    }
+    Ok(entries)
 }
 
 /// Two keys on each but the last. A page is asked for with the key it begins with.

@@ -74,3 +74,9 @@ pub async fn a_reader_never_mixes_versions(trial: &BlobTrial) {
         assert_eq!(rest(reader).await, expected, "{replacement:?}");
     }
 }
+
+/// Not part of [`BLOB_CONTRACT`](super::BLOB_CONTRACT), because the default `head` returns no version.
+pub async fn head_returns_a_version(trial: &BlobTrial) {
+    trial.put("versioned", &b"1"[..]).await;
+    assert!(trial.head("versioned").await.unwrap().version.is_some());
+}
