@@ -2,9 +2,9 @@
 
 use super::load::Claimable;
 use super::page::Percents;
-use super::writing::Writing;
 use crate::model::ops::Ops;
 use crate::ports::KvError;
+use crate::store::RowWriter;
 
 /// Whether hooks are deleted before they are sent, and outcomes change nothing any more.
 pub(super) fn deletes_before_send() -> bool {
@@ -24,7 +24,7 @@ pub(super) fn keeps_slots() -> bool {
 
 /// Deletes what is about to be sent.
 pub(super) async fn before_send(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     claimable: &Claimable,
 ) -> Result<(), KvError> {
     if !deletes_before_send() {
@@ -35,7 +35,7 @@ pub(super) async fn before_send(
         let marker = ops.delivered(&job.claimed);
         ops.reclaim(job.claimed.seq, [marker], false);
     }
-    writing.apply(ops.finish()).await
+    writer.apply(ops.finish()).await
 }
 
 /// Whether a lane hands on to its next member although its head is not done.

@@ -21,11 +21,11 @@ use super::outcomes::{DeadLetter, Rules, Settled};
 use super::page::{Page, Weighted, window};
 use super::targets::{Targets, owners};
 use super::weights::Weights;
-use super::writing::Writing;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ActiveKey, ClearedKey};
 use crate::model::ops::Ops;
 use crate::ports::KvError;
+use crate::store::RowWriter;
 
 /// After so long every tenant is looked at from its oldest marker again.
 const FLOORS_LAST: Duration = Duration::from_secs(300);
@@ -123,7 +123,7 @@ impl Claims {
     pub(super) async fn claim(
         &mut self,
         context: &ClaimContext<'_>,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         held: &mut Held,
         report: &mut ClaimReport,
     ) -> Result<(), KvError> {
@@ -132,15 +132,15 @@ impl Claims {
             self.markers.forget_floor();
             self.floors_since = Instant::now();
         }
-        self.markers.verify(writing).await?;
-        self.weights.learn(writing.store())?;
+        self.markers.verify(writer).await?;
+        self.weights.learn(writer.store())?;
         self.end_rests(context.now_ms);
         let second = context.now_ms / 1_000;
-        let seen = self.markers.read(writing.store(), second).await?;
-        let Taken { scans, unserved, is_full } = self.take(context, writing, held, &seen).await?;
+        let seen = self.markers.read(writer.store(), second).await?;
+        let Taken { scans, unserved, is_full } = self.take(context, writer, held, &seen).await?;
         let mut dues: Vec<Due> = scans.iter().flat_map(|scan| &scan.taken).copied().collect();
         dues.sort_unstable_by_key(|due| (due.key.at_ms, due.key.seq, due.key.sink));
-        let claimed = claim_rows(context, &self.weights, writing, held, dues, report).await?;
+        let claimed = claim_rows(context, &self.weights, writer, held, dues, report).await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
         report.left = match unserved {
             Some(_) => Left::ForWantOfRoom,
@@ -152,14 +152,14 @@ impl Claims {
 
         self.floors.raise(&scans, context.now_ms, self.stamp_ms);
         self.note_backlogs(context, &scans, &claimed);
-        let found_more = self.remove_markers(writing, &seen, &scans, second).await?;
+        let found_more = self.remove_markers(writer, &seen, &scans, second).await?;
         self.markers.walk_on(&seen, unserved);
         let idle_ms = if self.markers.is_walking() || found_more {
             context.now_ms.saturating_add(WALK_MS)
         } else if report.claimed > 0 {
             context.now_ms.saturating_add(BUSY_MS)
         } else {
-            let next_ms = Markers::next_ms(writing.store(), second).await?;
+            let next_ms = Markers::next_ms(writer.store(), second).await?;
             next_ms.unwrap_or(u64::MAX).min(context.now_ms.saturating_add(MAX_SLEEP_MS))
         };
         let this_second = scans.iter().filter_map(|scan| scan.next_ms);
@@ -221,7 +221,7 @@ impl Claims {
     async fn take(
         &self,
         context: &ClaimContext<'_>,
-        writing: &Writing,
+        writer: &RowWriter,
         held: &Held,
         seen: &Seen,
     ) -> Result<Taken, KvError> {
@@ -249,7 +249,7 @@ impl Claims {
                 continue;
             }
             let bytes_before = scan.taken_bytes;
-            let rows = scan.take(writing.store(), until, share).await?;
+            let rows = scan.take(writer.store(), until, share).await?;
             page.took(rows);
             taken.rows += rows;
             taken.bytes += scan.taken_bytes - bytes_before;
@@ -270,7 +270,7 @@ impl Claims {
     /// brought something to light for the next claim.
     async fn remove_markers(
         &mut self,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         seen: &Seen,
         scans: &[TenantScan],
         second: u64,
@@ -288,7 +288,7 @@ impl Claims {
                 continue;
             }
             // Its floor was above: a row may have shown up below it.
-            match first_due(writing.store(), *marker).await? {
+            match first_due(writer.store(), *marker).await? {
                 None => empty.push(*marker),
                 Some(at_ms) => {
                     self.floors.lower(marker.tenant, at_ms);
@@ -300,7 +300,7 @@ impl Claims {
         let open_second = second.min(self.stamp_ms / 1_000);
         self.markers.raise_floor(seen, &empty, &self.backlogs, open_second);
         found_more |= self.markers.revisit(&self.backlogs);
-        self.markers.remove(writing, empty).await?;
+        self.markers.remove(writer, empty).await?;
         Ok(found_more)
     }
 }
@@ -338,7 +338,7 @@ fn share(
 async fn claim_rows(
     context: &ClaimContext<'_>,
     weights: &Weights,
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     held: &mut Held,
     dues: Vec<Due>,
     report: &mut ClaimReport,
@@ -351,11 +351,11 @@ async fn claim_rows(
     let mut ops = Ops::with_capacity(count * 4 + 16, count * 96 + 1_024);
     let ClaimContext { targets, rules, attempts, now_ms, config: _, mark: _ } = *context;
     let claiming = Claiming { targets, rules, attempts, now_ms };
-    for loaded in load(writing.store(), dues).await? {
+    for loaded in load(writer.store(), dues).await? {
         claiming.claim(loaded, &mut ops, &mut claimable);
     }
-    writing.apply(ops.finish()).await?;
-    canary::before_send(writing, &claimable).await?;
+    writer.apply(ops.finish()).await?;
+    canary::before_send(writer, &claimable).await?;
     for mut job in claimable.jobs.drain(..) {
         job.ticket = held.insert(&job.claimed);
         let weight = weights.of(job.claimed.tenant);

@@ -14,7 +14,6 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use super::reclaim::{after, scan};
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::counters::Field;
@@ -26,7 +25,7 @@ use crate::model::keys::{
 };
 use crate::model::reason::ReasonClass;
 use crate::ports::{Direction, KvError, Pair, Scan};
-use crate::store::StoreHandle;
+use crate::store::{StoreHandle, after, scan};
 
 /// Dead rows read at a time, so that no call holds the store for long.
 const CHUNK: usize = 512;

@@ -1,11 +1,10 @@
 //! The rows one tenant has due.
 
-use super::reclaim::{after, scan};
 use crate::model::cf::Cf;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DueKey, DueValue};
 use crate::ports::KvError;
-use crate::store::StoreHandle;
+use crate::store::{StoreHandle, after, scan};
 
 /// Scans for one turn of one tenant. More than one is needed only where rows are in the way that are not synced yet.
 const MAX_SCANS: usize = 8;

@@ -1,6 +1,5 @@
 //! What the store says of ordering lanes. Reads only.
 
-use super::reclaim::{after, scan};
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{
@@ -8,7 +7,7 @@ use crate::model::keys::{
 };
 use crate::model::ops::Member;
 use crate::ports::{KvError, Pair};
-use crate::store::StoreHandle;
+use crate::store::{StoreHandle, after, scan};
 
 /// Heads read at a time.
 const CHUNK: usize = 512;

@@ -14,15 +14,13 @@ use super::held::Held;
 use super::lane_reads::{are_marked, first_member, heads_of, real};
 use super::load::{Claiming, load};
 use super::outcomes::Settled;
-use super::reclaim::{after, scan};
-use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DueKey, DueKind, DueValue, LaneKey, LaneMarkerKey, LaneMemberKey};
 use crate::model::ops::{LaneWas, Member, Ops};
 use crate::ports::KvError;
 use crate::queue::Joined;
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Markers looked at in one batch.
 const PAGE: usize = 256;
@@ -142,15 +140,15 @@ impl Lanes {
 
     /// A process that died between the removal of a marker and the look behind it may have left a lane to be found by
     /// nobody. Gives markers back to lanes that have members and no head, and answers whether there were such.
-    pub(super) async fn sweep(&mut self, writing: &mut Writing) -> Result<bool, KvError> {
+    pub(super) async fn sweep(&mut self, writer: &mut RowWriter) -> Result<bool, KvError> {
         let Some(start) = self.sweep.clone() else { return Ok(false) };
         let range = start..LaneMemberKey::all().end;
-        let page = writing.store().scan(scan(Cf::Index, range, CHUNK)).await?;
+        let page = writer.store().scan(scan(Cf::Index, range, CHUNK)).await?;
         let members = real(&page.pairs).filter_map(LaneMemberKey::decode);
         let mut lanes: Vec<LaneKey> = members.map(LaneMemberKey::of).collect();
         lanes.dedup();
-        let heads = heads_of(writing.store(), &lanes).await?;
-        let marked = are_marked(writing.store(), &lanes).await?;
+        let heads = heads_of(writer.store(), &lanes).await?;
+        let marked = are_marked(writer.store(), &lanes).await?;
         let mut ops = Ops::default();
         for ((lane, head), is_marked) in lanes.iter().zip(heads).zip(marked) {
             if head.is_none() && !is_marked {
@@ -159,7 +157,7 @@ impl Lanes {
             }
         }
         let found = !ops.is_empty();
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
         self.sweep = match (page.pairs.last(), lanes.as_slice()) {
             // A long lane is passed over whole.
             (Some(_), [lane]) if page.more => {
@@ -174,16 +172,16 @@ impl Lanes {
     /// Makes the first members of idle lanes due, a page at a time.
     pub(super) async fn promote(
         &mut self,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         now_ms: u64,
         mark: Seq,
     ) -> Result<Promoted, KvError> {
-        self.verify(writing).await?;
-        self.step_walk(writing.store()).await?;
+        self.verify(writer).await?;
+        self.step_walk(writer.store()).await?;
         let lanes: Vec<LaneKey> = self.waiting.iter().take(PAGE).copied().collect();
         let mut promoted = Promoted::default();
         if !lanes.is_empty() {
-            self.promote_page(writing, &lanes, now_ms, mark, &mut promoted).await?;
+            self.promote_page(writer, &lanes, now_ms, mark, &mut promoted).await?;
             for lane in &lanes {
                 self.waiting.remove(lane);
             }
@@ -205,14 +203,14 @@ impl Lanes {
 
     async fn promote_page(
         &mut self,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         lanes: &[LaneKey],
         now_ms: u64,
         mark: Seq,
         promoted: &mut Promoted,
     ) -> Result<(), KvError> {
-        let heads = heads_of(writing.store(), lanes).await?;
-        let marked = are_marked(writing.store(), lanes).await?;
+        let heads = heads_of(writer.store(), lanes).await?;
+        let marked = are_marked(writer.store(), lanes).await?;
         let (mut ops, mut empty) = (Ops::default(), Vec::new());
         // Without a marker, a head has taken on what joined. To remove the marker all the same would remove that of a hook
         // which joins meanwhile.
@@ -226,7 +224,7 @@ impl Lanes {
                 }
                 None => LaneWas::Idle,
             };
-            match self.first(writing.store(), *lane, mark).await? {
+            match self.first(writer.store(), *lane, mark).await? {
                 Next::Member(member) => {
                     ops.promote(member, was, now_ms);
                     promoted.tenants.insert(lane.tenant);
@@ -242,24 +240,24 @@ impl Lanes {
         }
         // Remembered first: a removal that fails may have landed.
         self.removed.extend(empty);
-        writing.apply(ops.finish()).await?;
-        self.verify(writing).await
+        writer.apply(ops.finish()).await?;
+        self.verify(writer).await
     }
 
     /// Looks again at lanes whose markers were removed although they had no head: a commit may have slipped a member in
     /// meanwhile. If it landed before the removal, the member is seen here; if after, the marker stands.
-    async fn verify(&mut self, writing: &mut Writing) -> Result<(), KvError> {
+    async fn verify(&mut self, writer: &mut RowWriter) -> Result<(), KvError> {
         if self.removed.is_empty() {
             return Ok(());
         }
         let mut ops = Ops::default();
         for lane in &self.removed {
-            if first_member(writing.store(), *lane, Seq(0)).await?.is_some() {
+            if first_member(writer.store(), *lane, Seq(0)).await?.is_some() {
                 ops.mark_lane(*lane);
                 self.unsynced.insert(*lane);
             }
         }
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
         self.removed.clear();
         Ok(())
     }

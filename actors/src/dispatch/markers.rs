@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::backlogs::Backlogs;
-use super::reclaim::{after, scan};
-use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{ActiveKey, DueKey, is_sentinel};
 use crate::model::ops::Ops;
 use crate::ports::{Direction, KvError, Pair, Scan};
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Markers read at a time, oldest first.
 const PAGE: usize = 256;
@@ -176,7 +174,7 @@ impl Markers {
     /// row is seen here; if after, the marker stands.
     pub(super) async fn remove(
         &mut self,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         markers: Vec<ActiveKey>,
     ) -> Result<(), KvError> {
         if markers.is_empty() {
@@ -186,23 +184,23 @@ impl Markers {
         markers.iter().for_each(|marker| ops.unmark_active(*marker));
         // Remembered first: a removal that fails may have landed.
         self.removed.extend(markers);
-        writing.apply(ops.finish()).await?;
-        self.verify(writing).await
+        writer.apply(ops.finish()).await?;
+        self.verify(writer).await
     }
 
     /// Looks again at what was removed.
-    pub(super) async fn verify(&mut self, writing: &mut Writing) -> Result<(), KvError> {
+    pub(super) async fn verify(&mut self, writer: &mut RowWriter) -> Result<(), KvError> {
         if self.removed.is_empty() {
             return Ok(());
         }
         let mut ops = Ops::default();
         for marker in self.removed.clone() {
-            if first_due(writing.store(), marker).await?.is_some() {
+            if first_due(writer.store(), marker).await?.is_some() {
                 ops.mark_active(marker);
                 self.lower_floor(marker.second);
             }
         }
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
         self.removed.clear();
         Ok(())
     }

@@ -33,13 +33,11 @@ mod pull;
 mod purge;
 mod purge_cursor;
 mod queues;
-mod reclaim;
 mod recover;
 mod replay;
 mod state;
 mod targets;
 mod weights;
-mod writing;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -165,14 +165,6 @@ impl Settled {
         None
     }
 
-    /// Whether its row is gone, and its hook to be looked at.
-    pub(super) const fn clears(&self) -> bool {
-        match self.change {
-            Change::Delivered | Change::NoHook => true,
-            Change::Retry { .. } | Change::Park { .. } | Change::Dead(_) | Change::NoRow => false,
-        }
-    }
-
     /// Whether it ends the row, and so hands its lane on.
     pub(super) const fn ends_the_row(&self) -> bool {
         match self.change {

@@ -5,8 +5,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::reclaim::{after, scan};
-use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -14,7 +12,7 @@ use crate::model::ids::TenantOrd;
 use crate::model::keys::{ClaimedKey, DeliveryKey, DueKey, DueValue, HookKey, LaneMemberKey};
 use crate::model::ops::Ops;
 use crate::ports::KvError;
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows looked at in one batch.
 const CHUNK: usize = 512;
@@ -102,7 +100,7 @@ async fn source_ids(
 
 /// One chunk. Answers where the next one begins, and whether a row is due now.
 pub(super) async fn pull(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     step: &PullStep,
     now_ms: u64,
 ) -> Result<(Option<Vec<u8>>, bool), KvError> {
@@ -110,14 +108,14 @@ pub(super) async fn pull(
     if let Some(from) = &step.from {
         range.start = range.start.max(from.clone());
     }
-    let page = writing.store().scan(scan(Cf::Index, range, CHUNK)).await?;
+    let page = writer.store().scan(scan(Cf::Index, range, CHUNK)).await?;
     let later = page.pairs.iter().filter_map(|(key, value)| {
         let (key, value) = (DueKey::decode(key)?, DueValue::decode(value)?);
         (key.at_ms > now_ms).then_some((key, value))
     });
     let later: Vec<(DueKey, DueValue)> = later.collect();
     let rows: Vec<DeliveryKey> = later.iter().map(|(key, _)| key.row()).collect();
-    let ids = source_ids(writing.store(), &rows).await?;
+    let ids = source_ids(writer.store(), &rows).await?;
     let mut ops = Ops::default();
     for (key, value) in &later {
         if ids.get(&key.row()) == Some(&step.source_id) {
@@ -126,7 +124,7 @@ pub(super) async fn pull(
     }
     let moves = !ops.is_empty();
     if moves {
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
     }
     let next = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
     Ok((next, moves))

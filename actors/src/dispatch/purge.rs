@@ -18,13 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::attempts::Attempts;
-use super::flush::Outcomes;
 use super::held::Held;
 use super::lane_reads::{heads_of, lane_of_head};
 use super::lanes::Lanes;
 use super::purge_cursor::{PurgeCursor, Purgeable};
-use super::reclaim::{Cleared, after, scan};
-use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::ids::{Seq, TenantOrd};
@@ -34,7 +31,8 @@ use crate::model::keys::{
 };
 use crate::model::ops::{Claimed, Member, Ops};
 use crate::ports::KvError;
-use crate::store::StoreHandle;
+use crate::queue::reclaim::Owed;
+use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows removed in one batch.
 pub(super) const CHUNK: usize = 500;
@@ -87,12 +85,10 @@ impl Purged {
     }
 }
 
-/// What dispatch holds and a purge works on.
+/// The parts of dispatch that a purge works on. Every outcome must have been written first.
 pub(super) struct Purging<'a> {
-    pub(super) writing: &'a mut Writing,
+    pub(super) writer: &'a mut RowWriter,
     pub(super) held: &'a mut Held,
-    /// Everything that has ended must be written.
-    pub(super) outcomes: &'a mut Outcomes,
     pub(super) attempts: &'a Attempts,
     pub(super) lanes: &'a mut Lanes,
     /// Rows of hooks behind it are not synced: a fence may still take them back.
@@ -113,7 +109,7 @@ impl Purging<'_> {
         // The clock may have been set back over a restart: what was due again then is not to be passed over.
         cursor.began_ms = cursor.began_ms.min(self.now_ms);
         let is_whole = cursor.is_at_start_of(step.tenant, first);
-        let (chosen, left) = choose(self.writing.store(), step, &cursor).await?;
+        let (chosen, left) = choose(self.writer.store(), step, &cursor).await?;
         let purged = self.remove(step.tenant, chosen).await?;
         let removed = cursor.removed || purged.total() > 0;
         let next = match left {
@@ -129,26 +125,18 @@ impl Purging<'_> {
             return Ok(Purged::default());
         }
         let seqs: BTreeSet<Seq> = chosen.rows().map(|row| row.seq).collect();
-        let store = self.writing.store();
+        let store = self.writer.store();
         let rows = Rows::read(store, &chosen).await?;
-        let owed = self.outcomes.owed(store, &seqs).await?;
+        let owed = Owed::look(store, &seqs).await?;
         let mut ops = Ops::with_capacity(CHUNK * 6, CHUNK * 160);
         let markers = chosen.remove(tenant, &rows, &mut ops);
-        let mut new = Cleared::new();
-        for marker in markers {
-            new.entry(marker.seq).or_default().insert(marker);
-        }
-        let going = chosen.rows().collect();
-        let standing = self.outcomes.markers_of(&seqs);
-        let stay = owed.clear(&seqs, &going, &standing, new, &mut ops);
+        owed.clear(&chosen.rows().collect(), markers, &mut ops);
         // Before it is written: from here on nothing that comes of these claims is settled.
         let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
         self.attempts.forget(&keys);
         chosen.claimed.iter().for_each(|claimed| self.held.remove(claimed));
-        self.writing.apply(ops.finish()).await?;
+        self.writer.apply(ops.finish()).await?;
         self.lanes.look_at(rows.lanes);
-        self.outcomes.forget_markers(&seqs);
-        self.outcomes.look_at(stay.into_values().flatten());
         Ok(chosen.counts())
     }
 }

@@ -2,8 +2,6 @@
 
 use super::held::Held;
 use super::lane_reads::{heads_of, lane_of_head};
-use super::reclaim::{after, scan};
-use super::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::counters;
 use crate::model::counters::Field;
@@ -15,7 +13,7 @@ use crate::model::keys::{
 };
 use crate::model::ops::{Claimed, Ops};
 use crate::ports::KvError;
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows or tenants looked at in one batch.
 const CHUNK: usize = 512;
@@ -23,14 +21,14 @@ const CHUNK: usize = 512;
 /// Every claim that is not `held` here is nobody's: its row is due now. A claim without its row is dropped; a row
 /// without its hook is found when it is claimed. Durable when this returns. Answers how many rows are due again.
 pub(super) async fn recover_claims(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     held: &Held,
     now_ms: u64,
 ) -> Result<usize, KvError> {
     let mut range = ClaimedKey::all();
     let mut recovered = 0;
     loop {
-        let page = writing.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
         let orphans: Vec<Claimed> = page
             .pairs
             .iter()
@@ -39,20 +37,20 @@ pub(super) async fn recover_claims(
             })
             .filter(|claimed| !held.contains(&claimed.key()))
             .collect();
-        recovered += recover_chunk(writing, &orphans, now_ms).await?;
+        recovered += recover_chunk(writer, &orphans, now_ms).await?;
         match page.pairs.last() {
             Some((last, _)) if page.more => range.start = after(last),
             Some(_) | None => break,
         }
     }
     if recovered > 0 {
-        writing.store().sync().await?;
+        writer.store().sync().await?;
     }
     Ok(recovered)
 }
 
 async fn recover_chunk(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     orphans: &[Claimed],
     now_ms: u64,
 ) -> Result<usize, KvError> {
@@ -60,9 +58,9 @@ async fn recover_chunk(
         return Ok(0);
     }
     let keys = orphans.iter().map(|claimed| claimed.row().encode().to_vec()).collect();
-    let rows = writing.store().multi_get(Cf::Deliveries, keys).await?;
+    let rows = writer.store().multi_get(Cf::Deliveries, keys).await?;
     let rows: Vec<_> = rows.into_iter().map(|row| Some(DeliveryRow::decode(&row?))).collect();
-    let heads = heads_among(writing.store(), orphans, &rows).await?;
+    let heads = heads_among(writer.store(), orphans, &rows).await?;
     let mut ops = Ops::default();
     for ((claimed, row), lane) in orphans.iter().zip(rows).zip(heads) {
         match (row, lane) {
@@ -80,7 +78,7 @@ async fn recover_chunk(
             }
         }
     }
-    writing.apply(ops.finish()).await?;
+    writer.apply(ops.finish()).await?;
     Ok(orphans.len())
 }
 
@@ -108,16 +106,16 @@ async fn heads_among(
 /// Makes every row due now that is due after `horizon_ms`, later than any wait could have made it: it was stamped by a
 /// clock that has been set back since, and would wait until the date has come round again. Answers how many.
 pub(super) async fn pull_back(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     now_ms: u64,
     horizon_ms: u64,
 ) -> Result<usize, KvError> {
     let mut range = ActiveKey::after(horizon_ms / 1_000);
     let mut pulled = 0;
     loop {
-        let page = writing.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
         for marker in page.pairs.iter().filter_map(|(key, _)| ActiveKey::decode(key)) {
-            pulled += pull_second(writing, marker, now_ms).await?;
+            pulled += pull_second(writer, marker, now_ms).await?;
         }
         match page.pairs.last() {
             Some((last, _)) if page.more => range.start = after(last),
@@ -128,7 +126,7 @@ pub(super) async fn pull_back(
 
 /// The rows of one marker, and then the marker: only dispatch makes rows due later than now, so none can slip in.
 async fn pull_second(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     marker: ActiveKey,
     now_ms: u64,
 ) -> Result<usize, KvError> {
@@ -136,7 +134,7 @@ async fn pull_second(
     let mut range = DueKey::due_between(marker.tenant, from_ms, from_ms.saturating_add(999));
     let mut pulled = 0;
     loop {
-        let page = writing.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
         let mut ops = Ops::default();
         for (key, value) in &page.pairs {
             if let (Some(key), Some(value)) = (DueKey::decode(key), DueValue::decode(value)) {
@@ -148,7 +146,7 @@ async fn pull_second(
         if next.is_none() {
             ops.unmark_active(marker);
         }
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
         match next {
             Some(next) => range.start = next,
             None => return Ok(pulled),
@@ -161,12 +159,12 @@ async fn pull_second(
 /// A marker is removed, and then it is looked whether a commit has slipped a row in. A process that dies in between
 /// would leave that row to be found by nobody.
 pub(super) async fn restore_markers(
-    writing: &mut Writing,
+    writer: &mut RowWriter,
     mut found: impl FnMut(DueKey),
 ) -> Result<(), KvError> {
     let mut range = TenantKey::all();
     loop {
-        let page = writing.store().scan(scan(Cf::Tenants, range.clone(), CHUNK)).await?;
+        let page = writer.store().scan(scan(Cf::Tenants, range.clone(), CHUNK)).await?;
         let tenants: Vec<TenantOrd> = page
             .pairs
             .iter()
@@ -175,13 +173,13 @@ pub(super) async fn restore_markers(
             .map(|TenantKey(tenant)| tenant)
             .collect();
         let mut ops = Ops::default();
-        for tenant in with_rows(writing.store(), &tenants).await? {
-            if let Some(due) = unmarked(writing.store(), tenant).await? {
+        for tenant in with_rows(writer.store(), &tenants).await? {
+            if let Some(due) = unmarked(writer.store(), tenant).await? {
                 found(due);
                 ops.mark_active(due.active());
             }
         }
-        writing.apply(ops.finish()).await?;
+        writer.apply(ops.finish()).await?;
         match page.pairs.last() {
             Some((last, _)) if page.more => range.start = after(last),
             Some(_) | None => return Ok(()),

@@ -30,13 +30,13 @@ use super::load::Claiming;
 use super::outcomes::{Change, DeadLetter, Rules, Settled};
 use super::pressure::{Pressure, Reading};
 use super::queues::{Limits, Queues};
-use super::reclaim::Sweep;
 use super::targets::Targets;
-use super::writing::Writing;
 use super::{DispatchArgs, DispatchMsg};
 use crate::model::ids::TenantOrd;
 use crate::model::retry::RetryPolicy;
 use crate::ports::{Clock, KvError, Outcome};
+use crate::queue::reclaim::Sweep;
+use crate::store::RowWriter;
 
 /// Between two looks at what no message tells: clocks that were set, a store that is open again, markers left over.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ pub struct DispatchState {
     targets: Targets,
     rules: Rules,
     attempts: Attempts,
-    writing: Writing,
+    writer: RowWriter,
     held: Held,
     outcomes: Outcomes,
     claims: Claims,
@@ -125,12 +125,12 @@ impl DispatchState {
             targets: Targets::new(args.sources.now()),
             rules: Rules { retry, attempt_timeout_ms, version: args.version },
             attempts,
-            writing: Writing::new(args.store.clone()),
+            writer: RowWriter::new(args.store.clone()),
             held: Held::default(),
             outcomes: Outcomes::new(args.sole_rows.clone()),
             claims,
             lanes: Lanes::new(),
-            sweep: Sweep::default(),
+            sweep: Sweep::of_dispatch(),
             pressure: Pressure::new(args.max_linger, reading(&args)),
             stopping: false,
             started: false,
@@ -193,7 +193,7 @@ impl DispatchState {
         self.housekeepings += 1;
         self.held.tidy(now);
         self.args.handle.tenants.send_replace(self.held.most(TENANTS_SHOWN).into());
-        if self.housekeepings.is_multiple_of(SWEEP_EVERY) {
+        if self.housekeepings.is_multiple_of(SWEEP_EVERY) && !self.sweep.is_under_way() {
             self.sweep.begin();
         }
     }
@@ -211,14 +211,10 @@ impl DispatchState {
             self.claim().await?;
             self.attempts.fill();
         }
+        // One chunk per turn: an archived backlog has a marker for each of its hooks.
+        self.sweep.step(&mut self.writer).await?;
         for _ in 0..STEPS_A_TURN {
-            if self.sweep.is_under_way() {
-                self.sweep.step(&mut self.writing).await?;
-                if !self.sweep.is_under_way() {
-                    self.outcomes.set_unswept(false);
-                }
-            }
-            self.look |= self.lanes.sweep(&mut self.writing).await?;
+            self.look |= self.lanes.sweep(&mut self.writer).await?;
         }
         let sweeps = self.sweep.is_under_way() || self.lanes.is_sweeping();
         let is_done = !self.wants_to_claim() && !sweeps && !self.outcomes.is_urgent();
@@ -262,9 +258,9 @@ impl DispatchState {
                 max_bytes: self.args.config.max_inflight_bytes,
                 claims: !self.stopping,
             };
-            let (writing, held) = (&mut self.writing, &mut self.held);
+            let (writer, held) = (&mut self.writer, &mut self.held);
             let (written, next) =
-                self.outcomes.write(writing, held, &mut self.lanes, &handover).await?;
+                self.outcomes.write(writer, held, &mut self.lanes, &handover).await?;
             for job in next.jobs {
                 let weight = self.claims.weight(job.claimed.tenant);
                 self.attempts.push(job, weight);

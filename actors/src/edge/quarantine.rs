@@ -30,7 +30,7 @@ use crate::model::keys::QuarantinePart;
 use crate::model::quarantine::{HeldKey, size_of};
 use crate::ports::{KvError, Lane};
 use crate::queue::{CommitAnswer, Refusal};
-use crate::store::{StoreConfig, StoreHandle};
+use crate::store::{RowWriter, StoreConfig, StoreHandle, not_settled};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Hooks in one batch.
@@ -79,8 +79,6 @@ pub struct QuarantineArgs {
 /// A failed write.
 struct Fencing {
     since: Instant,
-    /// The open it happened in: the store must have been reopened since.
-    failed_in: u64,
     keys: Vec<HeldKey>,
     /// Refused once their keys are gone.
     callers: Vec<Held>,
@@ -90,6 +88,7 @@ struct Fencing {
 
 pub struct QuarantineState {
     args: QuarantineArgs,
+    writer: RowWriter,
     /// The open of the store whose rows were counted. What failed in an earlier one may show up in a later.
     counted_in: u64,
     fencing: Option<Fencing>,
@@ -110,7 +109,9 @@ impl Actor for Quarantine {
     ) -> Result<QuarantineState, ActorProcessingErr> {
         let needs_barrier = args.handle.starts();
         args.handle.forget_size();
-        let mut state = QuarantineState { args, counted_in: 0, fencing: None, counting: None };
+        let writer = RowWriter::new(args.store.clone());
+        let mut state =
+            QuarantineState { args, writer, counted_in: 0, fencing: None, counting: None };
         state.begin_count(needs_barrier);
         for _ in 0..PAGES_AT_BOOT {
             match state.count_page().await {
@@ -212,26 +213,24 @@ impl QuarantineState {
         for one in &held {
             one.key.put(&one.summary, one.envelope.clone(), &mut batch);
         }
-        let generation = self.args.store.state().generation;
         // Broken on purpose, for a drill to catch; never in a release.
         let written = if cfg!(feature = "canary-held-unsynced") {
-            self.args.store.apply(batch, Lane::Commit).await
+            self.writer.apply_on(batch, Lane::Commit).await
         } else {
-            self.args.store.apply_synced(batch, Lane::Commit).await
+            self.writer.apply_synced(batch, Lane::Commit).await
         };
         match written {
             Ok(()) => held.into_iter().map(Held::into_reply).for_each(|reply| reply.send(HELD)),
             Err(error) => {
                 warn!(%error, hooks = held.len(), "hooks were not put into the quarantine; fencing");
                 let keys = held.iter().map(|one| one.key.clone()).collect();
-                self.begin_fence(generation, keys, held, false, myself);
+                self.begin_fence(keys, held, false, myself);
             }
         }
     }
 
     fn begin_fence(
         &mut self,
-        failed_in: u64,
         keys: Vec<HeldKey>,
         callers: Vec<Held>,
         recount: bool,
@@ -239,7 +238,7 @@ impl QuarantineState {
     ) {
         self.args.handle.block(true);
         let since = Instant::now();
-        self.fencing = Some(Fencing { since, failed_in, keys, callers, recount });
+        self.fencing = Some(Fencing { since, keys, callers, recount });
         myself.send_after(RETRY, || QuarantineMsg::Fence);
     }
 
@@ -247,7 +246,7 @@ impl QuarantineState {
     async fn fence(&mut self, myself: &ActorRef<QuarantineMsg>) {
         let Some(mut fencing) = self.fencing.take() else { return };
         self.args.handle.refuse_waiting();
-        match self.clear_away(&mut fencing).await {
+        match self.clear_away(&fencing.keys).await {
             Ok(()) => {
                 let took_ms = fencing.since.elapsed().as_millis();
                 info!(took_ms, "the quarantine is fenced; holding hooks again");
@@ -274,21 +273,15 @@ impl QuarantineState {
         }
     }
 
-    async fn clear_away(&self, fencing: &mut Fencing) -> Result<(), KvError> {
-        let store = &self.args.store;
-        let state = store.state();
-        if state.generation <= fencing.failed_in || !state.open || state.failing.is_some() {
-            return Err(not_yet("the store has not been reopened yet"));
-        }
+    async fn clear_away(&mut self, keys: &[HeldKey]) -> Result<(), KvError> {
+        self.writer.check_reopened()?;
         let mut batch = Batch::default();
-        for key in &fencing.keys {
+        for key in keys {
             key.delete(&mut batch);
         }
-        let written = store.apply_synced(batch, Lane::Commit).await;
-        if written.is_err() {
-            fencing.failed_in = state.generation;
-        }
-        written
+        self.writer.apply_synced(batch, Lane::Commit).await?;
+        self.writer.settled();
+        Ok(())
     }
 
     /// The size and the rows: nothing else changes either meanwhile.
@@ -338,11 +331,10 @@ impl QuarantineState {
         if gone.entries == 0 {
             return Ok(gone);
         }
-        let generation = store.state().generation;
-        if let Err(error) = store.apply_synced(batch, Lane::Commit).await {
+        if let Err(error) = self.writer.apply_synced(batch, Lane::Commit).await {
             warn!(%error, "held hooks were not deleted; counting again once the store is open again");
             self.args.handle.forget_size();
-            self.begin_fence(generation, Vec::new(), Vec::new(), true, myself);
+            self.begin_fence(Vec::new(), Vec::new(), true, myself);
             return Err(error);
         }
         self.args.handle.take_from_size(gone);
@@ -377,13 +369,13 @@ impl QuarantineState {
     async fn count_page(&mut self) -> Result<(), KvError> {
         let Some(counting) = &mut self.counting else { return Ok(()) };
         let store = &self.args.store;
-        let state = store.state();
-        // What has failed in this open may be there in the next.
-        if !state.open || state.failing.is_some() {
-            return Err(not_yet("the store has not been reopened yet"));
+        let generation = store.state().generation;
+        // A write that failed in this generation may appear in the next.
+        if !self.writer.can_settle() {
+            return Err(not_settled());
         }
         if let Some(held) = counting.page(store).await? {
-            (self.counting, self.counted_in) = (None, state.generation);
+            (self.counting, self.counted_in) = (None, generation);
             self.args.handle.set_size(held);
         }
         Ok(())

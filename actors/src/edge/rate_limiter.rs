@@ -22,7 +22,7 @@ use crate::model::failure::FailureClass;
 use crate::model::keys::{RateLimitKey, is_sentinel};
 use crate::model::rate_limit::TenantLimit;
 use crate::ports::{Direction, Event, Events, KvError, Lane, Scan};
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Tenants that can have a limit of their own set; the ones in the configuration do not count.
@@ -68,8 +68,7 @@ pub struct RateLimiterState {
     args: RateLimiterArgs,
     /// What the rows say; `None` while that is not known.
     rows: Option<BTreeMap<String, TenantLimit>>,
-    /// The open in which a write failed: rows are believed once there is a later one.
-    failed_in: Option<u64>,
+    writer: RowWriter,
 }
 
 pub struct RateLimiter;
@@ -84,10 +83,11 @@ impl Actor for RateLimiter {
         myself: ActorRef<RateLimiterMsg>,
         args: RateLimiterArgs,
     ) -> Result<RateLimiterState, ActorProcessingErr> {
-        let mut state = RateLimiterState { args, rows: None, failed_in: None };
+        let writer = RowWriter::new(args.store.clone());
+        let mut state = RateLimiterState { args, rows: None, writer };
         if let Err(error) = state.read_back().await {
             // Limits that cannot be read refuse the boot; they are never taken for none. Later they are waited for.
-            if state.args.store.state().open && !state.args.handle.has_read() {
+            if state.writer.can_settle() && !state.args.handle.has_read() {
                 return Err(error.into());
             }
             myself.cast(RateLimiterMsg::ReadBack)?;
@@ -133,11 +133,9 @@ impl RateLimiterState {
                 batch.put(Cf::Default, &key, &serde_json::to_vec(limit).unwrap_or_default());
             }
         }
-        let store = &self.args.store;
-        let generation = store.state().generation;
-        if let Err(error) = store.apply_synced(batch, Lane::Commit).await {
+        if let Err(error) = self.writer.apply_synced(batch, Lane::Commit).await {
             warn!(%error, tenant, "a rate limit was not written; it is looked up once the store is open again");
-            (self.rows, self.failed_in) = (None, Some(generation));
+            self.rows = None;
             myself.send_after(RETRY, || RateLimiterMsg::ReadBack);
             return Err(error.into());
         }
@@ -168,9 +166,7 @@ impl RateLimiterState {
     }
 
     async fn read_back(&mut self) -> Result<(), KvError> {
-        let state = self.args.store.state();
-        let is_settled = state.failing.is_none() && state.open;
-        if self.failed_in.is_some_and(|failed| state.generation <= failed || !is_settled) {
+        if !self.writer.can_settle() {
             return Err(unknown());
         }
         let rows = read(&self.args.store).await?;
@@ -178,7 +174,8 @@ impl RateLimiterState {
         for tenant_id in rows.keys() {
             self.args.events.emit(&Event::TenantLimited { tenant_id });
         }
-        (self.rows, self.failed_in) = (Some(rows), None);
+        self.rows = Some(rows);
+        self.writer.settled();
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use super::ledger::{Group, Ledger};
 use crate::model::batch::Batch;
 use crate::ports::{KvError, Lane};
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle};
 
 /// Answers before the group is applied.
 pub(super) fn before_apply(mut group: Group) -> Group {
@@ -21,13 +21,21 @@ pub(super) fn acks_before_sync() -> bool {
 }
 
 /// Applies a group: as one batch, or, broken, its hooks first and then what they owe.
-pub(super) async fn apply(store: &StoreHandle, batch: Batch) -> Result<(), KvError> {
+pub(super) async fn apply(rows: &mut RowWriter, batch: Batch) -> Result<(), KvError> {
     if cfg!(feature = "canary-split-batch") {
         let [hooks, others] = batch.split_off_hooks();
-        store.apply(hooks, Lane::Commit).await?;
-        return store.apply(others, Lane::Commit).await;
+        rows.apply_on(hooks, Lane::Commit).await?;
+        return rows.apply_on(others, Lane::Commit).await;
     }
-    store.apply(batch, Lane::Commit).await
+    rows.apply_on(batch, Lane::Commit).await
+}
+
+/// Fails until the store has been reopened after the failure; or, broken, does not wait for that.
+pub(super) fn check_reopened(rows: &mut RowWriter) -> Result<(), KvError> {
+    if cfg!(feature = "canary-no-reopen-after-eio") {
+        rows.settled();
+    }
+    rows.check_reopened()
 }
 
 /// Refuses what is to be fenced before it is.

@@ -26,25 +26,6 @@ const CHUNK_BYTES: usize = 16 << 20;
 /// Rows of one hook read at a time: a sink index has 16 bits.
 const MAX_ROWS: usize = 1 << 16;
 
-/// An error of RocksDB is latched until it is reopened, and only a reopened store can be trusted to show what is on the
-/// disk: recovery writes what it found into synced files.
-///
-/// # Errors
-/// `not_running` until then: try again.
-pub(super) fn wait_for_reopen(
-    store: &StoreHandle,
-    after_generation: Option<u64>,
-) -> Result<(), KvError> {
-    let state = store.state();
-    let reopened = after_generation.is_none_or(|failed| state.generation > failed)
-        || cfg!(feature = "canary-no-reopen-after-eio");
-    if reopened && state.open && state.failing.is_none() {
-        return Ok(());
-    }
-    let class = state.failing.unwrap_or(FailureClass::NotRunning);
-    Err(KvError { class, op: "fence", detail: "the store has not been reopened yet".to_owned() })
-}
-
 /// Deletes whatever the store holds of these seqs, durably.
 pub(super) async fn delete(
     store: &StoreHandle,

@@ -13,6 +13,7 @@ mod key_quota;
 mod ledger;
 mod mark;
 mod recent_keys;
+pub mod reclaim;
 mod reply;
 mod sole_rows;
 pub mod syncer;

@@ -35,7 +35,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::{HookKey, META_NEXT_SEQ, is_sentinel, read_u64};
 use crate::model::ops::Ops;
 use crate::ports::{Clock, Direction, Event, Events, KvError, Lane, Scan};
-use crate::store::{StoreConfig, StoreHandle};
+use crate::store::{RowWriter, StoreConfig, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 mod collect;
@@ -87,19 +87,13 @@ pub struct WriterArgs {
     pub handle: WriterHandle,
 }
 
-/// A fence under way.
-#[derive(Clone, Copy, Debug)]
-struct Fencing {
-    since: Instant,
-    /// The store must have been reopened since the failure: an error of RocksDB is latched until then.
-    after_generation: Option<u64>,
-}
-
 pub struct WriterState {
     args: WriterArgs,
     /// What ordinals are given out from, and what is known of keys; `None` until the store has been read.
     known: Option<Known>,
-    fencing: Option<Fencing>,
+    rows: RowWriter,
+    /// When the fence in progress began.
+    fencing: Option<Instant>,
     next_seq: Seq,
     last_group_hooks: usize,
     /// What the log says was synced, at least.
@@ -122,6 +116,7 @@ impl Actor for Writer {
     ) -> Result<WriterState, ActorProcessingErr> {
         args.handle.awake();
         let mut state = WriterState {
+            rows: RowWriter::new(args.store.clone()),
             args,
             known: None,
             fencing: None,
@@ -178,6 +173,7 @@ impl WriterState {
         let keys = RecentKeys::new(self.args.handle.key_epoch().clone());
         let quota = KeyQuota::new(self.args.dedupe.clone());
         self.known = Some(Known { tenants, keys, quota });
+        self.rows.settled();
         self.args.handle.commits_again();
         Ok(())
     }
@@ -275,11 +271,10 @@ impl WriterState {
             group.refuse();
             return false;
         }
-        let generation = self.args.store.state().generation;
-        if let Err(error) = canary::heeded(canary::apply(&self.args.store, batch).await) {
+        if let Err(error) = canary::heeded(canary::apply(&mut self.rows, batch).await) {
             warn!(%error, hooks, "a group was not applied; fencing");
             self.args.ledger.fail();
-            self.fence(Some(generation), myself).await;
+            self.fence(None, myself).await;
             return false;
         }
         before_it_is_synced();
@@ -321,18 +316,20 @@ impl WriterState {
         if self.fencing.is_none() && self.args.ledger.is_clean() {
             return;
         }
-        let begin = Fencing { since: Instant::now(), after_generation };
-        let fencing = *self.fencing.get_or_insert(begin);
-        match self.try_fence(fencing).await {
+        if let Some(generation) = after_generation {
+            self.rows.failed_in(generation);
+        }
+        let since = *self.fencing.get_or_insert_with(Instant::now);
+        match self.try_fence().await {
             Ok(()) => {
-                info!(took_ms = fencing.since.elapsed().as_millis(), "fenced; committing again");
+                info!(took_ms = since.elapsed().as_millis(), "fenced; committing again");
                 self.fencing = None;
                 self.args.ledger.fenced();
                 let _ = myself.cast(WriterMsg::Commit);
             }
             Err(not_yet) => {
                 self.args.handle.is_blocked(not_yet.class);
-                self.give_up_callers(fencing, &not_yet);
+                self.give_up_callers(since, &not_yet);
                 // Nobody waits for a fence: what came meanwhile is refused by its guards.
                 self.args.handle.refuse_waiting();
                 myself.send_after(FENCE_RETRY, || WriterMsg::Fence { after_generation: None });
@@ -340,9 +337,9 @@ impl WriterState {
         }
     }
 
-    fn give_up_callers(&self, fencing: Fencing, not_yet: &KvError) {
+    fn give_up_callers(&self, since: Instant, not_yet: &KvError) {
         let deadline = Duration::from_millis(self.args.store_config.fence_deadline_ms);
-        if fencing.since.elapsed() < deadline {
+        if since.elapsed() < deadline {
             return;
         }
         let callers = self.args.ledger.abandon_callers();
@@ -351,11 +348,12 @@ impl WriterState {
         }
     }
 
-    async fn try_fence(&mut self, fencing: Fencing) -> Result<(), KvError> {
+    async fn try_fence(&mut self) -> Result<(), KvError> {
         // From here on no fsync answers any of them, even one that is under way.
         let spans = self.args.ledger.fence();
         canary::before_fence(&self.args.ledger);
-        fence::wait_for_reopen(&self.args.store, fencing.after_generation)?;
+        // RocksDB latches an error until it is reopened, and only a reopened store shows what is on the disk.
+        canary::check_reopened(&mut self.rows)?;
         if !canary::fences_nothing() {
             fence::delete(&self.args.store, &spans, self.args.mark.get()).await?;
         }

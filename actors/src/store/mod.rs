@@ -14,10 +14,12 @@ mod config;
 mod handle;
 mod not_open;
 mod offline;
+mod paging;
 pub mod ready;
 mod recount;
 mod reopen;
 mod room;
+mod row_writer;
 mod state;
 
 use std::sync::Arc;
@@ -28,9 +30,11 @@ pub use boot::BootError;
 pub use config::StoreConfig;
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};
 pub use offline::{OfflineError, OfflineRecount, recount_offline};
+pub use paging::{after, scan};
 pub use recount::{RECOUNT_ROWS_MAX, Recount, Recounted};
 pub use reopen::{PROBE_RETRY, ReopenPlan};
 pub use room::{Recovery, RoomLimits};
+pub use row_writer::{RowWriter, not_settled};
 pub use state::{LOOK_EVERY, StoreActorState};
 
 use crate::model::failure::FailureClass;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::{ClaimContext, ClaimReport, Claims, claim_rows, share};
 use crate::dispatch::due::Due;
 use crate::dispatch::held::{Amount, Held};
-use crate::dispatch::writing::Writing;
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{DueKey, DueValue};
 use crate::ports::KvError;
+use crate::store::RowWriter;
 
 /// The scan that follows only tidies up, and a hook that comes meanwhile waits for it: one a marker is enough.
 const SCAN_WITHIN_MS: u64 = 1_000;
@@ -21,7 +21,7 @@ impl Claims {
         &mut self,
         keys: &[DueKey],
         context: &ClaimContext<'_>,
-        writing: &mut Writing,
+        writer: &mut RowWriter,
         held: &mut Held,
     ) -> Result<Option<ClaimReport>, KvError> {
         // A walk may not have come to older rows of their tenants yet.
@@ -29,7 +29,7 @@ impl Claims {
             return Ok(None);
         }
         let wanted = keys.iter().map(|key| key.encode().to_vec()).collect();
-        let values = writing.store().multi_get(Cf::Index, wanted).await?;
+        let values = writer.store().multi_get(Cf::Index, wanted).await?;
         let due = |(key, value): (&DueKey, Option<Vec<u8>>)| {
             Some(Due { key: *key, value: DueValue::decode(&value?)? })
         };
@@ -37,9 +37,9 @@ impl Claims {
         let Some(dues) = dues.filter(|dues| may_all_be_claimed(dues, context, held)) else {
             return Ok(None);
         };
-        self.weights.learn(writing.store())?;
+        self.weights.learn(writer.store())?;
         let mut report = ClaimReport::default();
-        let claimed = claim_rows(context, &self.weights, writing, held, dues, &mut report).await?;
+        let claimed = claim_rows(context, &self.weights, writer, held, dues, &mut report).await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
         let scan_ms = context.now_ms.saturating_add(SCAN_WITHIN_MS);
         report.next_ms = Some(claimed.parked_until_ms.into_iter().fold(scan_ms, u64::min));

@@ -42,7 +42,10 @@ impl DispatchState {
         let claimed = self.promote_and_claim(&mut report).await;
         self.look = claimed.is_err();
         report.dead.iter().for_each(|dead| self.announce(dead));
-        self.outcomes.look_at(report.cleared);
+        // Rows whose hook is missing were deleted with a marker.
+        if !report.cleared.is_empty() {
+            self.sweep.begin();
+        }
         self.outcomes.extend(report.settled);
         // A look in vain that nobody asked for is no reason to keep the next hook waiting.
         if was_asked || report.claimed > 0 {
@@ -58,7 +61,7 @@ impl DispatchState {
         // After the mark: every hook up to it came while its source was there to be seen.
         self.follow_sources();
         self.lanes.joined(self.args.joined.take());
-        let promoted = self.lanes.promote(&mut self.writing, now_ms, mark).await?;
+        let promoted = self.lanes.promote(&mut self.writer, now_ms, mark).await?;
         self.promoted(promoted.tenants, now_ms);
         self.claim_due(now_ms, mark, report).await?;
         if promoted.more {
@@ -81,18 +84,18 @@ impl DispatchState {
             now_ms,
             mark,
         };
-        let (claims, writing, held) = (&mut self.claims, &mut self.writing, &mut self.held);
+        let (claims, writer, held) = (&mut self.claims, &mut self.writer, &mut self.held);
         let arrived = self.args.arrivals.take(mark);
         let are_others_due = self.look || self.more || now_ms >= self.next_look_ms;
         if !are_others_due
             && !arrived.iter().any(|key| self.left.waits_for(key.tenant))
-            && let Some(claimed) = claims.claim_arrived(&arrived, &context, writing, held).await?
+            && let Some(claimed) = claims.claim_arrived(&arrived, &context, writer, held).await?
         {
             *report = claimed;
             self.next_look_ms = self.next_look_ms.min(report.next_ms.unwrap_or(now_ms));
             return Ok(());
         }
-        let claimed = claims.claim(&context, writing, held, report).await;
+        let claimed = claims.claim(&context, writer, held, report).await;
         self.left = std::mem::take(&mut report.left);
         // What is left to tenants that hold their share already waits until something of theirs has finished.
         self.more = self.left.is_something() && report.is_full && report.claimed > 0;

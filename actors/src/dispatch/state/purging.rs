@@ -2,9 +2,9 @@
 
 use super::DispatchState;
 use crate::dispatch::purge::Purging;
-use crate::dispatch::writing::not_settled;
 use crate::dispatch::{PurgeChunk, PurgeStep, Purgeable};
 use crate::ports::{Event, KvError};
+use crate::store::not_settled;
 
 impl DispatchState {
     /// Removes a chunk of a tenant's rows.
@@ -18,9 +18,8 @@ impl DispatchState {
         // Whatever has ended is written first, so that what is left of a claimed row is in the queues or an attempt.
         self.flush().await?;
         let mut purging = Purging {
-            writing: &mut self.writing,
+            writer: &mut self.writer,
             held: &mut self.held,
-            outcomes: &mut self.outcomes,
             attempts: &self.attempts,
             lanes: &mut self.lanes,
             mark: self.args.mark.get(),

@@ -2,10 +2,10 @@
 
 use super::DispatchState;
 use crate::dispatch::replay::{Replaying, Revived};
-use crate::dispatch::writing::not_settled;
 use crate::dispatch::{ReplayChunk, ReplayStep};
 use crate::model::ids::HookId;
 use crate::ports::{Event, KvError};
+use crate::store::not_settled;
 
 impl DispatchState {
     /// Makes a chunk of dead letters pending again.
@@ -18,7 +18,7 @@ impl DispatchState {
         }
         let now_ms = self.clock.now_ms();
         let replaying = Replaying {
-            store: self.writing.store(),
+            store: self.writer.store(),
             version: self.args.version,
             now_ms,
             new_id: HookId::v7(now_ms, self.args.entropy.bits()),
@@ -27,7 +27,7 @@ impl DispatchState {
         // Remembered first: a write that fails may have landed.
         self.lanes.rejoined(ops.marked_lanes());
         self.promoted(tenants, now_ms);
-        self.writing.apply(ops.finish()).await?;
+        self.writer.apply(ops.finish()).await?;
         self.args.events.emit(&Event::Replayed { rows: chunk.moved });
         Ok(chunk)
     }

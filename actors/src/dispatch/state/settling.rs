@@ -10,16 +10,16 @@ impl DispatchState {
     /// Compares memory with the store where they may disagree: at the start, and after a write that failed. False while
     /// that is not possible yet.
     pub(super) async fn settle(&mut self) -> Result<bool, KvError> {
-        if self.writing.is_settled() {
+        if self.writer.is_settled() {
             return Ok(true);
         }
-        if !self.writing.can_settle() {
+        if !self.writer.can_settle() {
             return Ok(false);
         }
-        let written = self.outcomes.forget_written(self.writing.store(), &mut self.held).await?;
+        let written = self.outcomes.forget_written(self.writer.store(), &mut self.held).await?;
         self.written(written);
         let now_ms = self.clock.now_ms();
-        let recovered = recover_claims(&mut self.writing, &self.held, now_ms).await?;
+        let recovered = recover_claims(&mut self.writer, &self.held, now_ms).await?;
         if recovered > 0 {
             info!(recovered, "claimed rows that nobody was working on are due again");
         }
@@ -27,10 +27,9 @@ impl DispatchState {
             self.pull_back(now_ms).await?;
             self.started = true;
         }
-        self.writing.settled();
+        self.writer.settled();
         self.lanes.begin();
         self.sweep.begin();
-        self.outcomes.set_unswept(true);
         self.look = true;
         Ok(true)
     }
@@ -42,7 +41,7 @@ impl DispatchState {
             return Ok(());
         }
         let (claims, look) = (&mut self.claims, &mut self.look);
-        restore_markers(&mut self.writing, |due| {
+        restore_markers(&mut self.writer, |due| {
             claims.put(due.tenant, due.at_ms);
             *look = true;
         })
@@ -55,7 +54,7 @@ impl DispatchState {
 
     async fn pull_back(&mut self, now_ms: u64) -> Result<(), KvError> {
         let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
-        let pulled = pull_back(&mut self.writing, now_ms, horizon_ms).await?;
+        let pulled = pull_back(&mut self.writer, now_ms, horizon_ms).await?;
         if pulled > 0 {
             warn!(pulled, "rows were due later than they can be: the clock was set back; due now");
         }

@@ -4,8 +4,8 @@ use super::DispatchState;
 use crate::dispatch::PullStep;
 use crate::dispatch::load::Claiming;
 use crate::dispatch::pull::pull;
-use crate::dispatch::writing::not_settled;
 use crate::ports::KvError;
+use crate::store::not_settled;
 
 impl DispatchState {
     /// Takes on the sources as they are now. Rows that wait for a sink that was changed go to what it is now; what is
@@ -46,7 +46,7 @@ impl DispatchState {
             return Err(not_settled());
         }
         let now_ms = self.clock.now_ms();
-        let (next, moved) = pull(&mut self.writing, step, now_ms).await?;
+        let (next, moved) = pull(&mut self.writer, step, now_ms).await?;
         if moved {
             self.claims.put(step.tenant, now_ms);
             self.look = true;

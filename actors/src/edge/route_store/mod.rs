@@ -1,7 +1,7 @@
 //! Keeps the routes of the guard: their rows in the store, and the set that every request is held against.
 //!
 //! A change is durable before anybody sees it, and counts for every request before it is answered. A write that failed
-//! may have landed all the same: the rows are then made durable and read again before anything else is believed of them.
+//! may have landed all the same: the rows are then read again, after the store has been reopened.
 //!
 //! * **Owns:** nothing but what its rows say. Without it the guard goes on with the routes as they were last.
 //! * **Talks to:** the store.
@@ -25,7 +25,7 @@ use crate::model::cf::Cf;
 use crate::model::keys::{META_ROUTE_RULES, RouteKey};
 use crate::model::route::{self, IpRules, Route, RouteSet, RouteSpec};
 use crate::ports::{Clock, Entropy, KvError, Lane};
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Wait before rows that could not be read, or that may have changed under a failed write, are read again.
@@ -63,8 +63,8 @@ pub struct RouteStoreState {
     set: Arc<RouteSet>,
     unreadable: BTreeMap<String, String>,
     rules_unreadable: Option<String>,
-    /// What is above is what the store holds, durably.
-    is_loaded: bool,
+    /// Settled while the fields above match what the store holds durably.
+    writer: RowWriter,
 }
 
 pub struct RouteStore;
@@ -80,11 +80,11 @@ impl Actor for RouteStore {
         args: RouteStoreArgs,
     ) -> Result<RouteStoreState, ActorProcessingErr> {
         let mut state = RouteStoreState {
+            writer: RowWriter::new(args.store.clone()),
             args,
             set: Arc::default(),
             unreadable: BTreeMap::new(),
             rules_unreadable: None,
-            is_loaded: false,
         };
         // A store that is closed is no reason not to start: until it is open, every request is answered 503.
         state.load_or_later(&myself).await;
@@ -118,10 +118,11 @@ impl RouteStoreState {
 
     /// Reads every row, unless what is known is what the store holds.
     async fn load(&mut self) -> Result<(), KvError> {
-        if self.is_loaded {
+        if self.writer.is_settled() {
             return Ok(());
         }
-        // What a failed write has left behind may be seen, but not yet be there to stay.
+        self.writer.check_reopened()?;
+        // A predecessor may have applied a change and crashed before its fsync.
         self.args.store.sync().await?;
         let rows = rows::read(&self.args.store).await?;
         for (id, why) in &rows.unreadable {
@@ -143,7 +144,7 @@ impl RouteStoreState {
         }
         let (routes, unreadable) = (self.set.routes().len(), self.unreadable.len());
         info!(routes, unreadable, "the routes were read");
-        self.is_loaded = true;
+        self.writer.settled();
         self.publish();
         Ok(())
     }
@@ -165,7 +166,7 @@ impl RouteStoreState {
             set.insert_new(route);
         }
         if set.routes().len() > self.set.routes().len() {
-            self.args.store.apply_synced(batch, Lane::Background).await?;
+            self.writer.apply_synced(batch, Lane::Background).await?;
             self.set = Arc::new(set);
         }
         Ok(())
@@ -285,9 +286,8 @@ impl RouteStoreState {
         myself: &ActorRef<RouteStoreMsg>,
         batch: Batch,
     ) -> Result<(), RouteStoreError> {
-        let written = self.args.store.apply_synced(batch, Lane::Background).await;
+        let written = self.writer.apply_synced(batch, Lane::Background).await;
         if written.is_err() {
-            self.is_loaded = false;
             myself.send_after(LOAD_AGAIN, || RouteStoreMsg::Load);
         }
         Ok(written?)

@@ -1,7 +1,7 @@
 //! Keeps the sources of the API: their rows in the store, and the set that everybody reads.
 //!
 //! A change is durable before anybody sees it, and seen by everybody before it is answered. A write that failed may have
-//! landed all the same: the rows are then made durable and read again before anything else is believed of them.
+//! landed all the same: the rows are then read again, after the store has been reopened.
 //!
 //! Rows that cannot be read stay where they are. Their names are taken, their sources answer that they are unavailable,
 //! and a change of the API replaces or removes them.
@@ -30,7 +30,7 @@ use crate::model::source::SourceSpec;
 use crate::model::stored_source::{self, SourceName};
 use crate::ports::{Event, Events, KvError, Lane};
 use crate::sources::{BuildSource, SourceSet, Sources, StoreSetup, StoredSource};
-use crate::store::StoreHandle;
+use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Wait before rows that could not be read, or that may have changed under a failed write, are read again.
@@ -69,8 +69,8 @@ pub struct SourceStoreState {
     unreadable: BTreeMap<SourceName, String>,
     /// Of every name there ever was.
     revisions: BTreeMap<SourceName, u64>,
-    /// What is above is what the store holds, durably.
-    is_loaded: bool,
+    /// Settled while the fields above match what the store holds durably.
+    writer: RowWriter,
 }
 
 pub struct SourceStore;
@@ -86,11 +86,11 @@ impl Actor for SourceStore {
         args: SourceStoreArgs,
     ) -> Result<SourceStoreState, ActorProcessingErr> {
         let mut state = SourceStoreState {
+            writer: RowWriter::new(args.store.clone()),
             args,
             stored: BTreeMap::new(),
             unreadable: BTreeMap::new(),
             revisions: BTreeMap::new(),
-            is_loaded: false,
         };
         // A store that is closed is no reason not to start: until it is open, hooks of these sources are refused.
         state.load_or_later(&myself).await;
@@ -124,10 +124,11 @@ impl SourceStoreState {
 
     /// Reads every row, unless what is known is what the store holds.
     async fn load(&mut self) -> Result<(), KvError> {
-        if self.is_loaded {
+        if self.writer.is_settled() {
             return Ok(());
         }
-        // What a failed write has left behind may be seen, but not yet be there to stay.
+        self.writer.check_reopened()?;
+        // A predecessor may have applied a change and crashed before its fsync.
         self.args.store.sync().await?;
         let rows = rows::read(&self.args.store).await?;
         self.revisions = rows.revisions;
@@ -145,7 +146,7 @@ impl SourceStoreState {
         }
         let (sources, unreadable) = (self.stored.len(), self.unreadable.len());
         info!(sources, unreadable, "the sources of the API were read");
-        self.is_loaded = true;
+        self.writer.settled();
         self.publish();
         Ok(())
     }
@@ -251,9 +252,8 @@ impl SourceStoreState {
         myself: &ActorRef<SourceStoreMsg>,
         batch: Batch,
     ) -> Result<(), SourceStoreError> {
-        let written = self.args.store.apply_synced(batch, Lane::Background).await;
+        let written = self.writer.apply_synced(batch, Lane::Background).await;
         if written.is_err() {
-            self.is_loaded = false;
             myself.send_after(LOAD_AGAIN, || SourceStoreMsg::Load);
         }
         Ok(written?)

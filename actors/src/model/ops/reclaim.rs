@@ -1,7 +1,6 @@
 //! The archive's obligations, and the end of a hook ("Reclamation: a hook is deleted by its obligations").
 //!
-//! Whoever clears an obligation puts a marker in the same batch and then looks: no row of the seq and no archive
-//! obligation means the hook goes, in one batch with its markers; else only the markers go.
+//! Clearing an obligation puts a marker, unless the same batch withdraws it. `queue::reclaim` decides when it may.
 
 use super::Ops;
 use crate::model::cf::Cf;

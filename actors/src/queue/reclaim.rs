@@ -1,0 +1,282 @@
+//! Reclamation: a hook is deleted with its last obligation.
+//!
+//! A hook's obligations are its delivery rows, which only Dispatch deletes, and its archive obligation (`?a`), which only
+//! the Compactor clears. None is added after the commit. Each actor reads what else a hook owes before it writes, and if
+//! that is nothing, deletes the hook in the same batch.
+//!
+//! The two can race: each reads the other's obligation just before it is cleared, and neither deletes the hook. A marker
+//! (`?c`) covers that case, crashes included:
+//!
+//! 1. The Compactor puts a marker whenever it clears `?a` and does not delete the hook.
+//! 2. Only Dispatch removes the marker of a hook that still has an obligation. Its reads and writes are sequential, so
+//!    every row it deletes afterwards is deleted knowing that `?a` is gone.
+//! 3. Either actor may delete a marked hook that owes nothing. Deletes are idempotent and move no counter.
+//!
+//! A delivery therefore writes no marker, and a hook that is delivered before it is archived never gets one. A hook caught
+//! in the race is deleted by [`reclaim`] or by the next [`Sweep`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::cf::Cf;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{ArchiveKey, ClaimRefKey, ClearedKey, DeliveryKey, is_sentinel};
+use crate::model::ops::Ops;
+use crate::ports::{KvError, Lane};
+use crate::store::{Lease, RowWriter, StoreHandle, after, scan};
+
+/// Markers checked in one step of a sweep.
+const CHUNK: usize = 512;
+
+/// Seqs no further apart than this are read in one scan.
+const MAX_GAP: u64 = 16;
+
+/// A scan costs about as much as this many point reads.
+const LOOKUPS_A_SCAN: usize = 16;
+
+/// Keys read in one scan.
+const PAGE_ROWS: usize = 1_024;
+
+/// Markers in the store, by hook.
+pub type Cleared = BTreeMap<Seq, BTreeSet<ClearedKey>>;
+
+/// Clears the archive obligations of `hooks` in one synced batch with `ops`, which holds the segment's catalogue row.
+/// Hooks without delivery rows are deleted in that batch. Returns the markers of the others, for [`reclaim`].
+///
+/// # Errors
+/// The batch may have landed if `writer` is unsettled afterwards. Otherwise nothing was written.
+pub async fn clear_archive(
+    writer: &mut RowWriter,
+    mut ops: Ops,
+    hooks: &[(Seq, TenantOrd)],
+) -> Result<Cleared, KvError> {
+    let seqs = hooks.iter().map(|(seq, _)| *seq).collect();
+    let (store, no_rows) = (writer.store(), BTreeSet::new());
+    let owed = Owed::look_beyond(store, store.lease()?, BTreeSet::new(), &seqs).await?;
+    let mut markers = Cleared::new();
+    for &(seq, tenant) in hooks {
+        let marker = ops.clear_archive(seq, tenant);
+        if owed.only(seq, &no_rows) {
+            ops.unmark_cleared(marker);
+            owed.delete(seq, &mut ops);
+        } else {
+            markers.entry(seq).or_default().insert(marker);
+        }
+    }
+    writer.apply_synced(ops.finish(), Lane::Background).await?;
+    Ok(markers)
+}
+
+/// Deletes those of the marked hooks that owe nothing. The others keep their markers.
+///
+/// # Errors
+/// The markers remain, and a [`Sweep`] finds them.
+pub async fn reclaim(writer: &mut RowWriter, markers: Cleared) -> Result<(), KvError> {
+    check_marked(writer, markers, false).await
+}
+
+async fn check_marked(
+    writer: &mut RowWriter,
+    markers: Cleared,
+    owns_rows: bool,
+) -> Result<(), KvError> {
+    if markers.is_empty() {
+        return Ok(());
+    }
+    let seqs: BTreeSet<Seq> = markers.keys().copied().collect();
+    let mut owed = Owed::look(writer.store(), &seqs).await?;
+    for (seq, markers) in markers {
+        owed.markers.entry(seq).or_default().extend(markers);
+    }
+    let (mut ops, no_rows) = (Ops::default(), BTreeSet::new());
+    for seq in seqs {
+        if owed.only(seq, &no_rows) {
+            owed.delete(seq, &mut ops);
+        } else if owns_rows {
+            owed.markers_of(seq).for_each(|marker| ops.unmark_cleared(marker));
+        }
+    }
+    writer.apply(ops.finish()).await
+}
+
+/// The obligations of some hooks at the time they were read. Keep it until the batch built from it has been written.
+pub struct Owed {
+    archive: BTreeSet<Seq>,
+    /// This and the next two are read only for hooks without an archive obligation.
+    rows: BTreeSet<DeliveryKey>,
+    claim_refs: BTreeSet<Seq>,
+    markers: Cleared,
+    /// Prevents a reopen before the write: a reopen can lose an unsynced delete that these reads relied on.
+    _lease: Lease,
+}
+
+impl Owed {
+    pub async fn look(store: &StoreHandle, seqs: &BTreeSet<Seq>) -> Result<Self, KvError> {
+        let lease = store.lease()?;
+        let archive = with(store, seqs, |seq| ArchiveKey(seq).encode()).await?;
+        Self::look_beyond(store, lease, archive, seqs).await
+    }
+
+    /// Reads the rest for the hooks that are not in `archive`. Markers must be read after `?a`: a marker found for a hook
+    /// that was seen with `?a` could be a new one, which rule 2 does not allow anyone to remove.
+    async fn look_beyond(
+        store: &StoreHandle,
+        lease: Lease,
+        archive: BTreeSet<Seq>,
+        seqs: &BTreeSet<Seq>,
+    ) -> Result<Self, KvError> {
+        let others: BTreeSet<Seq> = seqs.difference(&archive).copied().collect();
+        let (rows, refs, marker_keys) = tokio::join!(
+            keys_of(store, Cf::Deliveries, &others, |seq| DeliveryKey { seq, sink: 0 }.encode()),
+            with(store, &others, |seq| ClaimRefKey(seq).encode()),
+            keys_of(store, Cf::Index, &others, |seq| ClearedKey::delivery(seq, 0).encode()),
+        );
+        let marker_keys = marker_keys?;
+        let markers = marker_keys.iter().filter_map(|key| ClearedKey::decode(key));
+        Ok(Self {
+            archive,
+            rows: rows?.iter().filter_map(|key| DeliveryKey::decode(key)).collect(),
+            claim_refs: refs?,
+            markers: by_hook(markers.filter(|marker| others.contains(&marker.seq))),
+            _lease: lease,
+        })
+    }
+
+    /// For Dispatch, whose batch `ops` deletes the rows in `going`: also deletes the hooks that owe nothing else, and
+    /// withdraws `markers`, which the batch would have put for those rows. A hook that was not read counts as owing
+    /// nothing else.
+    pub fn clear(
+        &self,
+        going: &BTreeSet<DeliveryKey>,
+        markers: impl IntoIterator<Item = ClearedKey>,
+        ops: &mut Ops,
+    ) {
+        markers.into_iter().for_each(|marker| ops.unmark_cleared(marker));
+        let mut seqs: Vec<Seq> = going.iter().map(|row| row.seq).collect();
+        seqs.dedup();
+        for seq in seqs.into_iter().filter(|seq| self.only(*seq, going)) {
+            self.delete(seq, ops);
+        }
+    }
+
+    /// Whether the hook owes nothing but the rows in `going`.
+    fn only(&self, seq: Seq, going: &BTreeSet<DeliveryKey>) -> bool {
+        let every = DeliveryKey { seq, sink: 0 }..=DeliveryKey { seq, sink: u16::MAX };
+        !self.archive.contains(&seq) && self.rows.range(every).all(|row| going.contains(row))
+    }
+
+    fn delete(&self, seq: Seq, ops: &mut Ops) {
+        ops.reclaim(seq, self.markers_of(seq), self.claim_refs.contains(&seq));
+    }
+
+    fn markers_of(&self, seq: Seq) -> impl Iterator<Item = ClearedKey> {
+        self.markers.get(&seq).into_iter().flatten().copied()
+    }
+}
+
+fn by_hook(markers: impl Iterator<Item = ClearedKey>) -> Cleared {
+    let mut cleared = Cleared::new();
+    for marker in markers {
+        cleared.entry(marker.seq).or_default().insert(marker);
+    }
+    cleared
+}
+
+/// Those of `seqs` whose key is in the index.
+async fn with<const SIZE: usize>(
+    store: &StoreHandle,
+    seqs: &BTreeSet<Seq>,
+    key: fn(Seq) -> [u8; SIZE],
+) -> Result<BTreeSet<Seq>, KvError> {
+    if runs(seqs).len() * LOOKUPS_A_SCAN <= seqs.len() {
+        let keys = keys_of(store, Cf::Index, seqs, key).await?;
+        let is_there =
+            |seq: &Seq| keys.binary_search_by(|at| at.as_slice().cmp(&key(*seq))).is_ok();
+        return Ok(seqs.iter().copied().filter(is_there).collect());
+    }
+    let keys = seqs.iter().map(|seq| key(*seq).to_vec()).collect();
+    let found = store.multi_get(Cf::Index, keys).await?;
+    Ok(seqs.iter().zip(found).filter(|(_, value)| value.is_some()).map(|(seq, _)| *seq).collect())
+}
+
+/// The keys of one kind that these hooks have, and those of some hooks between them. `lowest` is the first a hook can have.
+async fn keys_of<const SIZE: usize>(
+    store: &StoreHandle,
+    cf: Cf,
+    seqs: &BTreeSet<Seq>,
+    lowest: fn(Seq) -> [u8; SIZE],
+) -> Result<Vec<Vec<u8>>, KvError> {
+    let mut keys = Vec::new();
+    for (first, last) in runs(seqs) {
+        let mut start = Some(lowest(first).to_vec());
+        while let Some(from) = start {
+            let page = store.scan(scan(cf, from..lowest(last.plus(1)).to_vec(), PAGE_ROWS)).await?;
+            start = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
+            keys.extend(page.pairs.into_iter().map(|(key, _)| key));
+        }
+    }
+    Ok(keys)
+}
+
+/// The seqs as few spans, none of which holds a large gap. Hooks are delivered about in the order they came, so a batch
+/// is one span or a handful.
+fn runs(seqs: &BTreeSet<Seq>) -> Vec<(Seq, Seq)> {
+    let mut runs: Vec<(Seq, Seq)> = Vec::new();
+    for seq in seqs {
+        match runs.last_mut() {
+            Some((_, last)) if seq.0 - last.0 <= MAX_GAP => *last = *seq,
+            Some(_) | None => runs.push((*seq, *seq)),
+        }
+    }
+    runs
+}
+
+/// A pass over every marker in the store, which deletes the marked hooks that owe nothing.
+#[derive(Debug, Default)]
+pub struct Sweep {
+    /// The key to resume at; `None` when no sweep is in progress.
+    from: Option<Vec<u8>>,
+    owns_rows: bool,
+}
+
+impl Sweep {
+    /// The sweep of Dispatch, which also removes the markers of hooks that still have an obligation.
+    pub(crate) fn of_dispatch() -> Self {
+        Self { from: None, owns_rows: true }
+    }
+
+    /// Starts again at the first marker.
+    pub fn begin(&mut self) {
+        self.from = Some(ClearedKey::all().start);
+    }
+
+    pub fn is_under_way(&self) -> bool {
+        self.from.is_some()
+    }
+
+    /// Checks one chunk of markers.
+    pub async fn step(&mut self, writer: &mut RowWriter) -> Result<(), KvError> {
+        let Some(from) = self.from.clone() else { return Ok(()) };
+        let page = writer.store().scan(scan(Cf::Index, from..ClearedKey::all().end, CHUNK)).await?;
+        let real = page.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
+        let markers = by_hook(real.filter_map(|(key, _)| ClearedKey::decode(key)));
+        check_marked(writer, markers, self.owns_rows).await?;
+        self.from = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seqs_close_together_are_one_span() {
+        let spans = |seqs: &[u64]| {
+            let seqs = seqs.iter().copied().map(Seq).collect();
+            runs(&seqs).into_iter().map(|(first, last)| (first.0, last.0)).collect::<Vec<_>>()
+        };
+        assert_eq!(spans(&[]), []);
+        assert_eq!(spans(&[7]), [(7, 7)]);
+        assert_eq!(spans(&[1, 2, 18, 35, 36]), [(1, 18), (35, 36)]);
+    }
+}

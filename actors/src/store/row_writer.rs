@@ -1,0 +1,120 @@
+//! The rule for failed writes, shared by every actor that writes rows.
+//!
+//! A batch whose write failed may have landed, or may appear when the store is next opened. Counters are blind merges, so
+//! writing it again could count it twice. After a failure the owner therefore waits until the store has been reopened
+//! ([`RowWriter::can_settle`]), compares its memory with the rows, and then calls [`RowWriter::settled`].
+
+use super::StoreHandle;
+use crate::model::batch::Batch;
+use crate::model::failure::FailureClass;
+use crate::ports::{KvError, Lane};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Known {
+    /// The owner's memory matches the store.
+    Settled,
+    /// The owner has just started, and a predecessor may have left work unfinished.
+    Start,
+    /// A write failed in this generation of the store.
+    FailedIn(u64),
+}
+
+/// One actor's writes, and whether the outcome of all of them is known.
+pub struct RowWriter {
+    store: StoreHandle,
+    known: Known,
+}
+
+impl RowWriter {
+    /// Starts unsettled.
+    pub fn new(store: StoreHandle) -> Self {
+        Self { store, known: Known::Start }
+    }
+
+    pub fn store(&self) -> &StoreHandle {
+        &self.store
+    }
+
+    /// Applies a background batch without an fsync, for work that is redone after a power cut. Skips an empty batch.
+    ///
+    /// # Errors
+    /// If the store was closed, nothing was written and [`RowWriter::is_settled`] is unchanged. Otherwise the batch may
+    /// have landed, and the writer is unsettled.
+    pub async fn apply(&mut self, batch: Batch) -> Result<(), KvError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        self.apply_on(batch, Lane::Background).await
+    }
+
+    /// Applies a batch on the given lane, without an fsync.
+    ///
+    /// # Errors
+    /// As [`RowWriter::apply`].
+    pub async fn apply_on(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
+        // The lease prevents a reopen between the write and reading its generation.
+        let lease = self.store.lease()?;
+        let written = self.store.apply(batch, lane).await;
+        written.inspect_err(|_| self.failed_in(lease.generation()))
+    }
+
+    /// Applies a batch and fsyncs it.
+    ///
+    /// # Errors
+    /// As [`RowWriter::apply`].
+    pub async fn apply_synced(&mut self, batch: Batch, lane: Lane) -> Result<(), KvError> {
+        let lease = self.store.lease()?;
+        let written = self.store.apply_synced(batch, lane).await;
+        written.inspect_err(|_| self.failed_in(lease.generation()))
+    }
+
+    /// Records a failure in this generation of the store, such as another actor's fsync of this writer's batches.
+    pub fn failed_in(&mut self, generation: u64) {
+        self.known = Known::FailedIn(match self.known {
+            Known::FailedIn(earlier) => earlier.max(generation),
+            Known::Settled | Known::Start => generation,
+        });
+    }
+
+    /// Whether the owner's memory is known to match the store.
+    pub fn is_settled(&self) -> bool {
+        self.known == Known::Settled
+    }
+
+    /// Whether reads show the final outcome of every write so far: the store is open, healthy, and was reopened after
+    /// the last failure.
+    pub fn can_settle(&self) -> bool {
+        self.check_reopened().is_ok()
+    }
+
+    /// [`RowWriter::can_settle`] as a result.
+    ///
+    /// # Errors
+    /// The store's current failure, or `not_running`. Retry later.
+    pub fn check_reopened(&self) -> Result<(), KvError> {
+        let state = self.store.state();
+        let reopened = match self.known {
+            Known::Settled | Known::Start => true,
+            Known::FailedIn(generation) => state.generation > generation,
+        };
+        if reopened && state.open && state.failing.is_none() {
+            return Ok(());
+        }
+        let class = state.failing.unwrap_or(FailureClass::NotRunning);
+        Err(KvError { class, ..not_settled() })
+    }
+
+    /// The owner has compared its memory with the store, and no write has failed since.
+    pub fn settled(&mut self) {
+        self.known = Known::Settled;
+    }
+}
+
+/// The error for a request that has to wait until the store has been reopened.
+pub fn not_settled() -> KvError {
+    KvError {
+        class: FailureClass::NotRunning,
+        op: "apply",
+        detail: "the store has not been reopened yet".to_owned(),
+    }
+}
