@@ -20,8 +20,8 @@ use crate::edge::{
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
 use crate::queue::{
-    Arrivals, BatcherConfig, BatcherHandle, DedupeConfig, JoinedLanes, Ledger, SoleRows,
-    SyncedMark, SyncerHandle, TenantsConfig, WriterHandle,
+    BatcherConfig, BatcherHandle, DedupeConfig, Ledger, SyncedMark, SyncerHandle, TenantsConfig,
+    WriterHandle,
 };
 use crate::sources::{SourceSet, SourceSetup, SourceTable};
 use crate::steady::SteadyClock;
@@ -90,9 +90,6 @@ pub struct Handles {
     pub store: StoreHandle,
     pub ledger: Ledger,
     pub mark: SyncedMark,
-    pub joined: JoinedLanes,
-    pub arrivals: Arrivals,
-    pub sole_rows: SoleRows,
     pub writer: WriterHandle,
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
@@ -212,9 +209,6 @@ fn handles(
         readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
         store,
         mark: SyncedMark::default(),
-        joined: JoinedLanes::default(),
-        arrivals: Arrivals::default(),
-        sole_rows: SoleRows::default(),
         writer: WriterHandle::new(&settings.batcher),
         syncer: SyncerHandle::default(),
         dispatch: DispatchHandle::default(),

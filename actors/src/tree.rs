@@ -220,13 +220,14 @@ impl Tree {
     }
 
     fn syncer(&self) -> ChildSpec {
+        let dispatch = self.handles.dispatch.clone();
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             ledger: self.handles.ledger.clone(),
             mark: self.handles.mark.clone(),
             writer: self.handles.writer.clone(),
-            dispatch: self.handles.dispatch.clone(),
+            subscribers: vec![Arc::new(move |synced| dispatch.synced(synced))],
             handle: self.handles.syncer.clone(),
         };
         let slot = self.handles.syncer.slot().clone();
@@ -247,9 +248,6 @@ impl Tree {
             store: self.handles.store.clone(),
             ledger: self.handles.ledger.clone(),
             mark: self.handles.mark.clone(),
-            joined: self.handles.joined.clone(),
-            arrivals: self.handles.arrivals.clone(),
-            sole_rows: self.handles.sole_rows.clone(),
             syncer: self.handles.syncer.clone(),
             handle: self.handles.writer.clone(),
         };
@@ -309,9 +307,6 @@ impl Tree {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             mark: self.handles.mark.clone(),
-            joined: self.handles.joined.clone(),
-            arrivals: self.handles.arrivals.clone(),
-            sole_rows: self.handles.sole_rows.clone(),
             sources: self.handles.sources.table().clone(),
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,

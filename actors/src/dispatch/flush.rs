@@ -28,14 +28,9 @@ pub(super) struct Outcomes {
     settled: VecDeque<Settled>,
     /// When the next batch is written at the latest.
     deadline: Option<Instant>,
-    sole_rows: SoleRows,
 }
 
 impl Outcomes {
-    pub(super) fn new(sole_rows: SoleRows) -> Self {
-        Self { sole_rows, ..Self::default() }
-    }
-
     pub(super) fn extend(&mut self, settled: impl IntoIterator<Item = Settled>) {
         self.settled.extend(settled);
     }
@@ -74,6 +69,7 @@ impl Outcomes {
         held: &mut Held,
         lanes: &mut Lanes,
         handover: &Handover<'_>,
+        sole_rows: &SoleRows,
     ) -> Result<(Vec<Settled>, HandedOver), KvError> {
         let count = self.settled.len().min(BATCH);
         let mut ops = Ops::with_capacity(count * 6 + 16, count * 256 + 1_024);
@@ -88,7 +84,7 @@ impl Outcomes {
         let ending = ending.filter(|settled| settled.lane.is_some() && settled.ends_the_row());
         let ending: Vec<&Settled> = ending.collect();
         let mut next = lanes.hand_over(writer.store(), &ending, held, handover, &mut ops).await?;
-        let unknown = self.sole_rows.others(going.iter().map(|row| row.seq));
+        let unknown = sole_rows.others(going.iter().map(|row| row.seq));
         let owed = Owed::look(writer.store(), &unknown.into_iter().collect()).await?;
         owed.clear(&going, markers, &mut ops);
         writer.apply(ops.finish()).await?;

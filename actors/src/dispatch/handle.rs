@@ -4,12 +4,16 @@ use std::sync::Arc;
 
 use ractor::RpcReplyPort;
 use ractor::rpc::CallResult;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use super::{DispatchMsg, Linger, PullStep, PurgeChunk, PurgeStep, ReplayChunk, ReplayStep};
 use crate::model::ids::TenantOrd;
 use crate::ports::KvError;
+use crate::queue::Synced;
 use crate::supervision::{Doorbell, Slot};
+
+/// [`Synced`] messages queued for a dispatch that is stuck. Beyond this the oldest are dropped, and it scans instead.
+const MAX_SYNCED: usize = 512;
 
 /// Where dispatch stands, as of a moment ago: for the gauges and the batchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,6 +54,7 @@ pub enum DispatchError {
 pub struct DispatchHandle {
     slot: Slot<DispatchMsg>,
     pub(super) bell: Doorbell<DispatchMsg>,
+    pub(super) synced: broadcast::Sender<Arc<Synced>>,
     pub(super) snapshot: Arc<watch::Sender<DispatchSnapshot>>,
     pub(super) tenants: Arc<watch::Sender<TenantsInflight>>,
 }
@@ -60,6 +65,7 @@ impl Default for DispatchHandle {
         Self {
             bell: Doorbell::new(&slot, || DispatchMsg::Wake),
             slot,
+            synced: broadcast::Sender::new(MAX_SYNCED),
             snapshot: Arc::new(watch::channel(DispatchSnapshot::default()).0),
             tenants: Arc::new(watch::channel(TenantsInflight::default()).0),
         }
@@ -74,6 +80,12 @@ impl DispatchHandle {
     /// There may be rows to claim. Costs nothing while dispatch has not looked yet, or does not run.
     pub fn wake(&self) {
         self.bell.ring();
+    }
+
+    /// Queues the Syncer's message and wakes dispatch. Never waits; without a running dispatch the message is dropped.
+    pub fn synced(&self, synced: &Arc<Synced>) {
+        let _ = self.synced.send(Arc::clone(synced));
+        self.wake();
     }
 
     /// As of a second ago, and of the 32 tenants that hold the most: there can be any number.

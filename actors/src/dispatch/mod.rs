@@ -5,7 +5,7 @@
 //! claimed, attempted and settled once per life of this process: what it says of a row is kept until the store has it.
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. What is lost with it is due again at the next start.
-//! * **Talks to:** the store, the sinks; woken by the Syncer. The batchers look whether it asks them to linger.
+//! * **Talks to:** the store, the sinks; receives `Synced` from the Syncer. The batchers look whether it asks them to linger.
 //! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take. It runs on workers of its
 //!   own, where the host has such ([`Cpu::dispatch_workers`]).
 
@@ -14,6 +14,7 @@ mod backlogs;
 mod breaker;
 mod canary;
 mod claim;
+mod commits;
 mod config;
 pub mod dlq;
 mod due;
@@ -55,7 +56,7 @@ pub use state::{DispatchState, TENANTS_SHOWN};
 
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
-use crate::queue::{Arrivals, JoinedLanes, SoleRows, SyncedMark};
+use crate::queue::SyncedMark;
 use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
@@ -98,12 +99,6 @@ pub struct DispatchArgs {
     pub store: StoreHandle,
     /// How far rows may be claimed.
     pub mark: SyncedMark,
-    /// Lanes that may have something to promote.
-    pub joined: JoinedLanes,
-    /// Rows that need no scan to be found.
-    pub arrivals: Arrivals,
-    /// Hooks that go with their row, unasked.
-    pub sole_rows: SoleRows,
     /// Delivered by what they are now, whatever they were when a hook came.
     pub sources: SourceTable,
     /// Whether URLs name tenants: any of them can then have hooks of a shared source.

@@ -22,6 +22,7 @@ use super::attempts::{Attempts, AttemptsArgs, End};
 use super::breaker::BreakerPolicy;
 use super::canary;
 use super::claim::Claims;
+use super::commits::Commits;
 use super::flush::Outcomes;
 use super::held::Held;
 use super::lanes::{Handover, Lanes};
@@ -70,6 +71,7 @@ pub struct DispatchState {
     writer: RowWriter,
     held: Held,
     outcomes: Outcomes,
+    commits: Commits,
     claims: Claims,
     lanes: Lanes,
     sweep: Sweep,
@@ -127,7 +129,8 @@ impl DispatchState {
             attempts,
             writer: RowWriter::new(args.store.clone()),
             held: Held::default(),
-            outcomes: Outcomes::new(args.sole_rows.clone()),
+            outcomes: Outcomes::default(),
+            commits: Commits::new(args.handle.synced.subscribe(), args.mark.get()),
             claims,
             lanes: Lanes::new(),
             sweep: Sweep::of_dispatch(),
@@ -164,6 +167,7 @@ impl DispatchState {
 
     /// Does whatever there is to do, and sees to it that it is called again in time.
     pub(super) async fn turn(&mut self) {
+        self.commits.receive();
         self.keep_house();
         self.follow_sources();
         let worked = self.work().await;
@@ -191,6 +195,7 @@ impl DispatchState {
         }
         self.next_housekeeping = now + HOUSEKEEPING;
         self.housekeepings += 1;
+        self.look |= self.commits.check(self.args.mark.get());
         self.held.tidy(now);
         self.args.handle.tenants.send_replace(self.held.most(TENANTS_SHOWN).into());
         if self.housekeepings.is_multiple_of(SWEEP_EVERY) && !self.sweep.is_under_way() {
@@ -259,8 +264,9 @@ impl DispatchState {
                 claims: !self.stopping,
             };
             let (writer, held) = (&mut self.writer, &mut self.held);
+            let sole_rows = &self.commits.sole_rows;
             let (written, next) =
-                self.outcomes.write(writer, held, &mut self.lanes, &handover).await?;
+                self.outcomes.write(writer, held, &mut self.lanes, &handover, sole_rows).await?;
             for job in next.jobs {
                 let weight = self.claims.weight(job.claimed.tenant);
                 self.attempts.push(job, weight);

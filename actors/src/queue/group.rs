@@ -2,16 +2,18 @@
 
 use tokio::time::Instant;
 
+use super::arrivals::Arrivals;
 use super::canary;
 use super::key_quota::KeyQuota;
 use super::ledger::{Caller, Group};
 use super::recent_keys::{KeyClaim, RecentKeys};
 use super::reply::{CommitAnswer, Refusal};
+use super::synced::Hints;
 use super::tenants::{Resolved, Tenants};
 use super::writer_handle::CommitEntry;
 use crate::model::batch::Batch;
 use crate::model::ids::{Seq, TenantOrd};
-use crate::model::keys::{DedupeKey, DedupeValue, Held, LaneKey};
+use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops};
 
 /// What the group is built from, besides its entries.
@@ -51,10 +53,6 @@ pub(super) struct Built {
 pub(super) struct NewGroup {
     pub(super) group: Group,
     pub(super) batch: Batch,
-    /// Lanes its hooks join.
-    pub(super) lanes: Vec<LaneKey>,
-    /// Those of its hooks that owe one row and nothing else.
-    pub(super) sole_rows: Vec<Seq>,
     pub(super) next_seq: Seq,
 }
 
@@ -199,10 +197,11 @@ impl Making<'_> {
         self.ops.set_next_seq(next_seq);
         self.ops.set_synced_through(self.plan.synced_through);
         let last = Seq(next_seq.0.saturating_sub(1));
-        let group = Group { first, last, opened_at: now, callers: self.callers };
         let lanes = self.ops.marked_lanes();
         let batch = self.ops.finish();
-        let new = NewGroup { group, batch, lanes, sole_rows: self.sole_rows, next_seq };
+        let hints = Hints { due: Arrivals::in_batch(&batch), lanes, sole_rows: self.sole_rows };
+        let group = Group { first, last, opened_at: now, callers: self.callers, hints };
+        let new = NewGroup { group, batch, next_seq };
         Built { new: Some(new), repeated: self.repeated }
     }
 }

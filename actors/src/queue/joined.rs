@@ -1,61 +1,45 @@
-//! Which ordering lanes hooks have joined since dispatch looked.
+//! The ordering lanes that hooks have joined since Dispatch last promoted.
 //!
-//! The lane markers in the store say the same and more, and survive a crash; but between those that stand lie all that
-//! were taken away, and a look through them costs as much as there were lanes. So dispatch reads the markers at its
-//! start and when it is told that something was lost here, and is told of every other lane.
+//! The lane markers in the store record the same and survive a crash, but scanning them steps over every deleted marker.
+//! So Dispatch scans them only at its start and when lanes were lost here.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::model::keys::LaneKey;
 
-/// Lanes remembered. It is memory, and without dispatch nobody takes them.
+/// Lanes kept while Dispatch has no capacity to claim.
 const MAX: usize = 65_536;
 
-#[derive(Debug, Default)]
-struct Lanes {
-    joined: BTreeSet<LaneKey>,
-    /// There were too many: the markers have to be read.
-    lost: bool,
-}
-
-/// What was joined.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// The lanes that were joined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined {
     pub lanes: BTreeSet<LaneKey>,
-    /// Others too, and which is not known.
+    /// Unknown lanes were joined too: the markers have to be scanned.
     pub lost: bool,
 }
 
-/// Shared by the Writer and dispatch; survives both.
+/// Collected by Dispatch from [`super::Synced`] messages.
 #[derive(Clone, Debug, Default)]
 pub struct JoinedLanes {
-    lanes: Arc<Mutex<Lanes>>,
+    joined: Joined,
 }
 
 impl JoinedLanes {
-    /// Hooks were applied that have joined these. To be said before they can be taken for synced.
-    pub fn add(&self, lanes: impl IntoIterator<Item = LaneKey>) {
-        let mut lanes = lanes.into_iter().peekable();
-        // A store without lanes does without the lock.
-        if lanes.peek().is_none() {
-            return;
+    pub fn add(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
+        self.joined.lanes.extend(lanes);
+        if self.joined.lost || self.joined.lanes.len() > MAX {
+            self.lose();
         }
-        let mut known = self.lanes();
-        known.joined.extend(lanes);
-        if known.lost || known.joined.len() > MAX {
-            *known = Lanes { joined: BTreeSet::new(), lost: true };
-        }
+    }
+
+    /// Records that unknown lanes were joined.
+    pub fn lose(&mut self) {
+        self.joined = Joined { lanes: BTreeSet::new(), lost: true };
     }
 
     /// Everything since the last call.
-    pub fn take(&self) -> Joined {
-        let Lanes { joined, lost } = std::mem::take(&mut *self.lanes());
-        Joined { lanes: joined, lost }
-    }
-
-    fn lanes(&self) -> MutexGuard<'_, Lanes> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn take(&mut self) -> Joined {
+        std::mem::take(&mut self.joined)
     }
 }
 
@@ -70,7 +54,7 @@ mod tests {
 
     #[test]
     fn each_lane_is_told_once_until_it_is_taken() {
-        let joined = JoinedLanes::default();
+        let mut joined = JoinedLanes::default();
         joined.add([lane(2), lane(1)]);
         joined.add([lane(2)]);
         joined.add([]);
@@ -81,7 +65,7 @@ mod tests {
 
     #[test]
     fn more_than_can_be_remembered_are_lost_and_that_is_told() {
-        let joined = JoinedLanes::default();
+        let mut joined = JoinedLanes::default();
         joined.add((0..MAX).map(lane));
         assert_eq!(joined.take().lanes.len(), MAX);
         joined.add((0..=MAX).map(lane));

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::admission::Permit;
 use super::reply::{CommitAnswer, Refusal, Reply};
+use super::synced::Hints;
 use crate::model::ids::Seq;
 use crate::sync::{Arc, Mutex, MutexGuard};
 
@@ -33,6 +34,8 @@ pub struct Group {
     pub last: Seq,
     pub opened_at: Instant,
     pub callers: Vec<Caller>,
+    /// Reported to subscribers once the group is synced.
+    pub hints: Hints,
 }
 
 impl Group {
@@ -227,7 +230,8 @@ mod tests {
         assert!(reply.start());
         let permit = Admission::new(1, 1).admit("acme", 1, 100).unwrap();
         let callers = vec![Caller { reply, answer: CommitAnswer::Committed(Seq(first)), permit }];
-        (Group { first: Seq(first), last: Seq(last), opened_at: Instant::now(), callers }, waiting)
+        let (opened_at, hints) = (Instant::now(), Hints::default());
+        (Group { first: Seq(first), last: Seq(last), opened_at, callers, hints }, waiting)
     }
 
     fn spans(groups: &[Group]) -> Vec<(u64, u64)> {

@@ -21,8 +21,13 @@ fn group(seq: u64, room: &Arc<Admission>) -> (Group, Waiting) {
         answer: CommitAnswer::Committed(Seq(seq)),
         permit: room.admit("acme", 1, 100).unwrap(),
     };
-    let group =
-        Group { first: Seq(seq), last: Seq(seq), opened_at: Instant::now(), callers: vec![caller] };
+    let group = Group {
+        first: Seq(seq),
+        last: Seq(seq),
+        opened_at: Instant::now(),
+        callers: vec![caller],
+        hints: crate::queue::Hints::default(),
+    };
     (group, waiting)
 }
 

@@ -16,6 +16,7 @@ mod recent_keys;
 pub mod reclaim;
 mod reply;
 mod sole_rows;
+mod synced;
 pub mod syncer;
 mod tenants;
 #[cfg(all(test, feature = "sim"))]
@@ -34,5 +35,6 @@ pub use mark::SyncedMark;
 pub(crate) use reply::reply;
 pub use reply::{CommitAnswer, Refusal, Reply, Waiting};
 pub use sole_rows::SoleRows;
+pub use synced::{Hints, Subscriber, Synced};
 pub use syncer::SyncerHandle;
 pub use writer_handle::{Ended, ExpiredKey, WriterHandle};

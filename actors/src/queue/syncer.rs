@@ -4,7 +4,7 @@
 //! not their sum. The answers are sent in one block without an await: a crash cannot fall between two of them.
 //!
 //! * **Owns:** nothing: what is unanswered is in the ledger, how far the log is synced in the mark.
-//! * **Talks to:** the store (sync), the Writer (room, fence), dispatch (there is work).
+//! * **Talks to:** the store (sync), the Writer (room, fence), its subscribers (one [`Synced`] per fsync).
 //! * **Supervised by:** `queue`, one_for_all with the Writer.
 
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use tracing::warn;
 use super::canary;
 use super::ledger::{Group, Ledger};
 use super::mark::SyncedMark;
+use super::synced::{Hints, Subscriber, Synced};
 use super::writer_handle::WriterHandle;
-use crate::dispatch::DispatchHandle;
 use crate::ports::{Event, Events};
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
@@ -66,7 +66,7 @@ pub struct SyncerArgs {
     pub ledger: Ledger,
     pub mark: SyncedMark,
     pub writer: WriterHandle,
-    pub dispatch: DispatchHandle,
+    pub subscribers: Vec<Subscriber>,
     pub handle: SyncerHandle,
 }
 
@@ -109,12 +109,11 @@ impl Actor for Syncer {
 impl SyncerState {
     /// Fsync after fsync, until nothing that is applied is unsynced.
     async fn sync_applied(&self) {
-        let SyncerArgs { events, store, ledger, mark, writer, dispatch, handle } = &self.args;
+        let SyncerArgs { events, store, ledger, writer, handle, .. } = &self.args;
         handle.bell.answered();
         while let Some(last) = ledger.syncable() {
             if canary::acks_before_sync() {
-                ledger.take_synced(last).into_iter().for_each(answer);
-                mark.raise(last);
+                self.finish(ledger.take_synced(last));
             }
             let (generation, started) = (store.state().generation, Instant::now());
             if let Err(error) = canary::heeded(store.sync().await) {
@@ -125,19 +124,24 @@ impl SyncerState {
             }
             let groups = ledger.take_synced(last);
             let count = u64::try_from(groups.len()).unwrap_or(u64::MAX);
-            if let Some(group) = groups.last() {
-                mark.raise(group.last);
-            }
-            groups.into_iter().for_each(answer);
+            self.finish(groups);
             writer.wake();
-            dispatch.wake();
             events.emit(&Event::WalSynced { groups: count, took: started.elapsed() });
         }
     }
-}
 
-fn answer(group: Group) {
-    for caller in group.callers {
-        caller.reply.send(caller.answer);
+    /// Raises the mark over synced groups, answers their callers and notifies the subscribers.
+    fn finish(&self, groups: Vec<Group>) {
+        let (Some(oldest), Some(newest)) = (groups.first(), groups.last()) else { return };
+        let (first, last, mut hints) = (oldest.first, newest.last, Hints::default());
+        self.args.mark.raise(last);
+        for mut group in groups {
+            hints.append(&mut group.hints);
+            for caller in group.callers {
+                caller.reply.send(caller.answer);
+            }
+        }
+        let synced = Arc::new(Synced { first, last, hints });
+        self.args.subscribers.iter().for_each(|notify| notify(&synced));
     }
 }

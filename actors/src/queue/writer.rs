@@ -15,17 +15,14 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::arrivals::Arrivals;
 use super::canary;
 use super::config::{BatcherConfig, DedupeConfig, TenantsConfig};
 use super::fence;
 use super::group::{Built, GroupPlan, Known, NewGroup};
-use super::joined::JoinedLanes;
 use super::key_quota::KeyQuota;
 use super::ledger::{Group, Ledger};
 use super::mark::SyncedMark;
 use super::recent_keys::RecentKeys;
-use super::sole_rows::SoleRows;
 use super::syncer::SyncerHandle;
 use super::tenants::Tenants;
 use super::writer_handle::{CommitBatch, WriterHandle};
@@ -80,9 +77,6 @@ pub struct WriterArgs {
     pub store: StoreHandle,
     pub ledger: Ledger,
     pub mark: SyncedMark,
-    pub joined: JoinedLanes,
-    pub arrivals: Arrivals,
-    pub sole_rows: SoleRows,
     pub syncer: SyncerHandle,
     pub handle: WriterHandle,
 }
@@ -238,16 +232,13 @@ impl WriterState {
         for (seq, caller) in repeated {
             self.args.ledger.join(seq, caller);
         }
-        let Some(NewGroup { group, batch, lanes, sole_rows, next_seq }) = new else { return };
+        let Some(NewGroup { group, batch, next_seq }) = new else { return };
         let hooks = next_seq.0.saturating_sub(plan.first.0);
         self.next_seq = next_seq;
         self.last_group_hooks = group.callers.len();
         let (started, bytes) = (Instant::now(), u64::try_from(batch.bytes()).unwrap_or(u64::MAX));
-        self.args.arrivals.add(&batch, group.last);
-        self.args.sole_rows.add(group.first, &sole_rows);
-        let joined = self.args.joined.clone();
         let group = canary::before_apply(group);
-        let applied = self.apply(group, batch, move || joined.add(lanes), myself).await;
+        let applied = self.apply(group, batch, myself).await;
         drop(rooms);
         if applied {
             let took = started.elapsed();
@@ -256,13 +247,7 @@ impl WriterState {
     }
 
     /// Applies a group and hands it to the Syncer. False where it was not applied: it is refused, or being fenced.
-    async fn apply(
-        &mut self,
-        group: Group,
-        batch: Batch,
-        before_it_is_synced: impl FnOnce(),
-        myself: &ActorRef<WriterMsg>,
-    ) -> bool {
+    async fn apply(&mut self, group: Group, batch: Batch, myself: &ActorRef<WriterMsg>) -> bool {
         let (last, hooks) = (group.last, group.callers.len());
         if let Err(group) = self.args.ledger.enter(group) {
             // An fsync failed in between, and its fence is in our mailbox. This group was never applied, and whatever was
@@ -277,7 +262,6 @@ impl WriterState {
             self.fence(None, myself).await;
             return false;
         }
-        before_it_is_synced();
         if let Some(known) = &mut self.known {
             known.keys.applied(last, self.args.mark.get());
         }

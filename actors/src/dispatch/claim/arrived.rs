@@ -1,4 +1,4 @@
-//! A claim without a scan, of rows that the Writer has told of ([`crate::queue::Arrivals`]).
+//! A claim without a scan, of rows that the Syncer has reported ([`crate::queue::Arrivals`]).
 
 use std::collections::BTreeMap;
 

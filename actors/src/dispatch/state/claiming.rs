@@ -56,11 +56,11 @@ impl DispatchState {
     }
 
     async fn promote_and_claim(&mut self, report: &mut ClaimReport) -> Result<(), KvError> {
-        // Before what has joined lanes is looked at: all of that is applied.
+        self.commits.receive();
         let (now_ms, mark) = (self.clock.now_ms(), self.args.mark.get());
         // After the mark: every hook up to it came while its source was there to be seen.
         self.follow_sources();
-        self.lanes.joined(self.args.joined.take());
+        self.lanes.joined(self.commits.joined.take());
         let promoted = self.lanes.promote(&mut self.writer, now_ms, mark).await?;
         self.promoted(promoted.tenants, now_ms);
         self.claim_due(now_ms, mark, report).await?;
@@ -85,7 +85,7 @@ impl DispatchState {
             mark,
         };
         let (claims, writer, held) = (&mut self.claims, &mut self.writer, &mut self.held);
-        let arrived = self.args.arrivals.take(mark);
+        let arrived = self.commits.arrivals.take();
         let are_others_due = self.look || self.more || now_ms >= self.next_look_ms;
         if !are_others_due
             && !arrived.iter().any(|key| self.left.waits_for(key.tenant))
