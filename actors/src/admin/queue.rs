@@ -34,8 +34,8 @@ impl Admin {
 
     /// `GET /v1/wal`; the object is empty when the store cannot be read.
     pub async fn wal(&self) -> Value {
-        let wal = match (self.next_seq(), self.store_stats().await) {
-            (Ok(next_seq), Ok(stats)) => json!({
+        let wal = match (self.store_stats().await, self.next_seq()) {
+            (Ok(stats), Ok(next_seq)) => json!({
                 "next_seq": next_seq.0,
                 "hooks": stats.hooks,
                 "deliveries": stats.deliveries,

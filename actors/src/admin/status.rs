@@ -28,6 +28,8 @@ impl Admin {
     /// Roles, seqs, queue counters, sync mark, uptime. Parts that need the store are null while it is closed.
     pub fn status(&self) -> Value {
         let opened = self.handles.store.notes();
+        // Before the next seq, which must not appear to be at or below it.
+        let synced = self.handles.mark.get();
         let counters: Map<String, Value> = SHOWN
             .into_iter()
             .map(|field| (field.as_str().to_owned(), json!(self.counter(field).ok())))
@@ -46,7 +48,7 @@ impl Admin {
             },
             "scrub": self.scrub(),
             "next_seq": self.next_seq().ok().map(|seq| seq.0),
-            "synced_through": self.handles.mark.get().0,
+            "synced_through": synced.0,
             "unsynced_groups": self.handles.ledger.open_groups(),
             "fencing": self.handles.ledger.is_failed(),
             "buffered_hooks": self.handles.batchers.iter().map(|b| b.admission().records()).sum::<usize>(),

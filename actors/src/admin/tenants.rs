@@ -47,18 +47,20 @@ impl FromStr for TenantCursor {
 impl Admin {
     /// `GET /v1/queue`: what the node holds in all.
     pub async fn queue(&self) -> Result<Value, AdminError> {
-        let (next_seq, stats) = (self.next_seq()?, self.store_stats().await?);
+        // The next seq and the next ordinal only grow. Read last, they cover everything that the mark and the counters show.
+        let (synced, counters) = (self.handles.mark.get(), self.counters(TenantOrd::NODE).await?);
+        let (stats, next_seq) = (self.store_stats().await?, self.next_seq()?);
         let next_ord = self.handles.store.get(Cf::Default, META_NEXT_ORD)?;
         let next_ord = next_ord.as_deref().and_then(read_tolerant);
         Ok(json!({
             "instance": self.settings.instance,
             "next_seq": next_seq.0,
-            "synced_through": self.handles.mark.get().0,
+            "synced_through": synced.0,
             "hooks": stats.hooks,
             "deliveries": stats.deliveries,
             "disk_bytes": stats.disk_bytes,
             "tenants": next_ord.map_or(0, |next| next.saturating_sub(TenantOrd::FIRST.0.into())),
-            "queue": self.counters(TenantOrd::NODE).await?,
+            "queue": counters,
         }))
     }
 

@@ -24,10 +24,10 @@ use crate::model::keys::{
     CounterKey, DeadByTenantKey, DeadKey, DeadValue, HookKey, TenantKey, TenantNameKey, is_sentinel,
 };
 use crate::model::reason::ReasonClass;
-use crate::ports::{Direction, KvError, Pair, Scan};
+use crate::ports::{Direction, KvError, Moment, Pair, Scan};
 use crate::store::{StoreHandle, after, scan};
 
-/// Dead rows read at a time, so that no call holds the store for long.
+/// Dead rows read at a time.
 const CHUNK: usize = 512;
 
 /// Dead rows looked at for one page.
@@ -109,12 +109,22 @@ pub struct DeadEntry {
     pub reason: String,
 }
 
-/// Up to `limit` of the dead letters that were asked for, behind `after`.
+/// Up to `limit` of the dead letters that match the filter, after `after`. The total and the entries come from one snapshot.
 ///
 /// # Errors
 /// The store's.
 pub async fn dead(
     store: &StoreHandle,
+    filter: &DeadFilter,
+    after: Option<DeadCursor>,
+    limit: usize,
+) -> Result<DeadLetters, KvError> {
+    let filter = filter.clone();
+    store.read_snapshot(move |store| list(store, &filter, after, limit)).await
+}
+
+fn list(
+    store: &dyn Moment,
     filter: &DeadFilter,
     after: Option<DeadCursor>,
     limit: usize,
@@ -125,22 +135,38 @@ pub async fn dead(
     let key = CounterKey { tenant: search.tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
     let total = store.get(Cf::Counters, &key.encode())?;
     let total = total.and_then(|total| counters::read(&total)).unwrap_or(0);
-    let (found, next) = search.page(after, limit).await?;
+    let (found, next) = search.page(after, limit)?;
     let mut entries = Vec::with_capacity(found.len());
     for chunk in found.chunks(CHUNK_ENTRIES) {
-        entries.extend(read(store, chunk).await?);
+        entries.extend(read(store, chunk)?);
     }
     Ok(DeadLetters { total: u64::try_from(total).unwrap_or(0), entries, next })
 }
 
+/// One page of the index, read without a snapshot, and the cursor of the next.
+pub(crate) async fn find(
+    store: &StoreHandle,
+    filter: &DeadFilter,
+    direction: Direction,
+    after: Option<DeadCursor>,
+    limit: usize,
+) -> Result<(Vec<Found>, Option<DeadCursor>), KvError> {
+    let filter = filter.clone();
+    let page = move |store: &dyn Moment| match Search::new(store, &filter, direction)? {
+        Some(search) => search.page(after, limit),
+        None => Ok((Vec::new(), None)),
+    };
+    store.read_live(page).await
+}
+
 /// What the index says of one.
 #[derive(Clone)]
-pub(super) struct Found {
-    pub(super) key: DeadKey,
+pub(crate) struct Found {
+    pub(crate) key: DeadKey,
     source_id: String,
     /// Empty where the hook could not be read.
-    pub(super) hook_id: String,
-    pub(super) tenant: Option<TenantOrd>,
+    pub(crate) hook_id: String,
+    pub(crate) tenant: Option<TenantOrd>,
 }
 
 impl Found {
@@ -158,8 +184,8 @@ impl Found {
 }
 
 /// A walk over the dead letters that a filter takes.
-pub(super) struct Search<'a> {
-    store: &'a StoreHandle,
+struct Search<'a> {
+    store: &'a dyn Moment,
     filter: &'a DeadFilter,
     /// Whose order is read; `None` for the node's.
     tenant: Option<TenantOrd>,
@@ -169,8 +195,8 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `None` for a tenant without an ordinal: nothing has come for it.
-    pub(super) fn new(
-        store: &'a StoreHandle,
+    fn new(
+        store: &'a dyn Moment,
         filter: &'a DeadFilter,
         direction: Direction,
     ) -> Result<Option<Self>, KvError> {
@@ -181,7 +207,7 @@ impl<'a> Search<'a> {
     }
 
     /// Up to `limit` rows, and where to go on if there are rows behind the last one looked at.
-    pub(super) async fn page(
+    fn page(
         &self,
         mut after: Option<DeadCursor>,
         limit: usize,
@@ -194,10 +220,10 @@ impl<'a> Search<'a> {
         while looked < MAX_LOOKED {
             let want = if self.is_selective() { CHUNK } else { CHUNK.min(limit - found.len()) };
             let scan = Scan { direction: self.direction, ..scan(Cf::Index, range.clone(), want) };
-            let page = self.store.scan(scan).await?;
+            let page = self.store.scan(scan)?;
             looked += page.pairs.len();
-            let rows = self.decode(&page.pairs).await?;
-            let takes = self.takes(&rows).await?;
+            let rows = self.decode(&page.pairs)?;
+            let takes = self.takes(&rows)?;
             let mut left = rows.len();
             for (row, taken) in rows.into_iter().zip(takes) {
                 if found.len() == limit {
@@ -250,7 +276,7 @@ impl<'a> Search<'a> {
     }
 
     /// In a tenant's order the keys say nothing but when.
-    async fn decode(&self, pairs: &[Pair]) -> Result<Vec<Found>, KvError> {
+    fn decode(&self, pairs: &[Pair]) -> Result<Vec<Found>, KvError> {
         let Some(tenant) = self.tenant else {
             let real = pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
             let found = real.filter_map(|(key, value)| {
@@ -262,21 +288,21 @@ impl<'a> Search<'a> {
             .iter()
             .filter_map(|(key, _)| DeadByTenantKey::decode(key).map(DeadByTenantKey::dead))
             .collect();
-        let encoded = keys.iter().map(|key| key.encode().to_vec()).collect();
-        let values = self.store.multi_get(Cf::Index, encoded).await?;
+        let encoded: Vec<_> = keys.iter().map(|key| key.encode().to_vec()).collect();
+        let values = self.store.multi_get(Cf::Index, &encoded)?;
         let found = keys.into_iter().zip(values);
         Ok(found.map(|(key, value)| Found::new(key, value.as_deref(), Some(tenant))).collect())
     }
 
-    async fn takes(&self, rows: &[Found]) -> Result<Vec<bool>, KvError> {
+    fn takes(&self, rows: &[Found]) -> Result<Vec<bool>, KvError> {
         let DeadFilter { source_id, class, tenant_id: _, since_ms: _, until_ms: _ } = self.filter;
         let of_source =
             |row: &Found| source_id.as_ref().is_none_or(|source_id| *source_id == row.source_id);
         let mut takes: Vec<bool> = rows.iter().map(of_source).collect();
         let Some(class) = class else { return Ok(takes) };
         let asked = rows.iter().zip(&takes).filter(|(_, takes)| **takes);
-        let keys = asked.map(|(row, _)| row.key.row().encode().to_vec()).collect();
-        let mut stored = self.store.multi_get(Cf::Deliveries, keys).await?.into_iter();
+        let keys: Vec<_> = asked.map(|(row, _)| row.key.row().encode().to_vec()).collect();
+        let mut stored = self.store.multi_get(Cf::Deliveries, &keys)?.into_iter();
         for takes in takes.iter_mut().filter(|takes| **takes) {
             let row = stored.next().flatten();
             *takes = ReasonClass::of(&reason(row)) == *class;
@@ -285,11 +311,11 @@ impl<'a> Search<'a> {
     }
 }
 
-async fn read(store: &StoreHandle, found: &[Found]) -> Result<Vec<DeadEntry>, KvError> {
-    let rows = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
-    let hooks = found.iter().map(|dead| HookKey(dead.key.seq).encode().to_vec()).collect();
+fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<DeadEntry>, KvError> {
+    let rows: Vec<_> = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+    let hooks: Vec<_> = found.iter().map(|dead| HookKey(dead.key.seq).encode().to_vec()).collect();
     let (rows, hooks) =
-        tokio::join!(store.multi_get(Cf::Deliveries, rows), store.multi_get(Cf::Hooks, hooks));
+        (store.multi_get(Cf::Deliveries, &rows), store.multi_get(Cf::Hooks, &hooks));
     let mut names = BTreeMap::new();
     for tenant in found.iter().filter_map(|dead| dead.tenant) {
         if let Entry::Vacant(name) = names.entry(tenant) {
@@ -298,10 +324,6 @@ async fn read(store: &StoreHandle, found: &[Found]) -> Result<Vec<DeadEntry>, Kv
     }
     let mut entries = Vec::with_capacity(found.len());
     for ((dead, row), hook) in found.iter().zip(rows?).zip(hooks?) {
-        // It may have gone since the index was read.
-        if row.is_none() && store.get(Cf::Index, &dead.key.encode())?.is_none() {
-            continue;
-        }
         let name = dead.tenant.and_then(|tenant| names.get(&tenant)).cloned().flatten();
         entries.push(entry(dead, row, hook, name));
     }

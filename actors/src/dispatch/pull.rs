@@ -11,7 +11,7 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{ClaimedKey, DeliveryKey, DueKey, DueValue, HookKey, LaneMemberKey};
 use crate::model::ops::Ops;
-use crate::ports::KvError;
+use crate::ports::{KvError, Moment};
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
 /// Rows looked at in one batch.
@@ -44,27 +44,32 @@ pub async fn waiting_of(
     tenant: TenantOrd,
     source_id: &str,
 ) -> Result<Waiting, KvError> {
+    let source_id = source_id.to_owned();
     let due = |key: &[u8]| DueKey::decode(key).map(|key| key.row());
     let member = |key: &[u8]| LaneMemberKey::decode(key).map(|key| key.row());
     let claimed = |key: &[u8]| ClaimedKey::decode(key).map(|key| key.row());
-    Ok(Waiting {
-        pending: count(store, DueKey::of_tenant(tenant), source_id, due).await?
-            + count(store, LaneMemberKey::of_tenant(tenant), source_id, member).await?,
-        inflight: count(store, ClaimedKey::of_tenant(tenant), source_id, claimed).await?,
-    })
+    // One snapshot: a row that moves from one state to another between two scans would be missed.
+    let waiting = move |store: &dyn Moment| {
+        Ok(Waiting {
+            pending: count(store, DueKey::of_tenant(tenant), &source_id, due)?
+                + count(store, LaneMemberKey::of_tenant(tenant), &source_id, member)?,
+            inflight: count(store, ClaimedKey::of_tenant(tenant), &source_id, claimed)?,
+        })
+    };
+    store.read_snapshot(waiting).await
 }
 
-async fn count(
-    store: &StoreHandle,
+fn count(
+    store: &dyn Moment,
     range: Range<Vec<u8>>,
     source_id: &str,
     row: impl Fn(&[u8]) -> Option<DeliveryKey>,
 ) -> Result<u64, KvError> {
     let (mut range, mut counted) = (range, 0_u64);
     loop {
-        let page = store.scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let page = store.scan(scan(Cf::Index, range.clone(), CHUNK))?;
         let rows: Vec<_> = page.pairs.iter().filter_map(|(key, _)| row(key)).collect();
-        let ids = source_ids(store, &rows).await?;
+        let ids = source_ids(store, &rows)?;
         let own = ids.values().filter(|id| id.as_str() == source_id).count();
         counted = counted.saturating_add(u64::try_from(own).unwrap_or(u64::MAX));
         match page.pairs.last() {
@@ -75,13 +80,13 @@ async fn count(
 }
 
 /// Whose the rows are, as far as that can be read.
-async fn source_ids(
-    store: &StoreHandle,
+fn source_ids(
+    store: &dyn Moment,
     rows: &[DeliveryKey],
 ) -> Result<BTreeMap<DeliveryKey, String>, KvError> {
-    let keys = rows.iter().map(|row| row.encode().to_vec()).collect();
+    let keys: Vec<_> = rows.iter().map(|row| row.encode().to_vec()).collect();
     let mut ids = BTreeMap::new();
-    for (row, value) in rows.iter().zip(store.multi_get(Cf::Deliveries, keys).await?) {
+    for (row, value) in rows.iter().zip(store.multi_get(Cf::Deliveries, &keys)?) {
         let Some(value) = value else { continue };
         let said = DeliveryRow::decode(&value).ok().and_then(|row| row.source_id);
         let id = match said {
@@ -115,7 +120,7 @@ pub(super) async fn pull(
     });
     let later: Vec<(DueKey, DueValue)> = later.collect();
     let rows: Vec<DeliveryKey> = later.iter().map(|(key, _)| key.row()).collect();
-    let ids = source_ids(writer.store(), &rows).await?;
+    let ids = writer.store().read_live(move |store| source_ids(store, &rows)).await?;
     let mut ops = Ops::default();
     for (key, value) in &later {
         if ids.get(&key.row()) == Some(&step.source_id) {

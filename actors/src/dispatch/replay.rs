@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, Search};
+use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, find};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
@@ -99,7 +99,7 @@ impl Replaying<'_> {
         };
         let until_ms = until_ms.min(step.filter.until_ms.unwrap_or(u64::MAX));
         let filter = DeadFilter { until_ms: Some(until_ms), ..step.filter.clone() };
-        let (found, next) = self.page(&filter, Direction::Forward, after, CHUNK).await?;
+        let (found, next) = find(self.store, &filter, Direction::Forward, after, CHUNK).await?;
         let next = next.map(|after| ReplayCursor { id, until_ms, after });
         let chunk = ReplayChunk { id, moved: 0, skipped: 0, next };
         let mut revived = Revived { chunk, ops: Ops::default(), tenants: BTreeSet::new() };
@@ -112,21 +112,9 @@ impl Replaying<'_> {
 
     /// Not the date: the clock may have been set back since a row died.
     async fn newest_ms(&self) -> Result<u64, KvError> {
-        let (newest, _) = self.page(&DeadFilter::default(), Direction::Reverse, None, 1).await?;
+        let (newest, _) =
+            find(self.store, &DeadFilter::default(), Direction::Reverse, None, 1).await?;
         Ok(newest.first().map_or(0, |dead| dead.key.at_ms))
-    }
-
-    async fn page(
-        &self,
-        filter: &DeadFilter,
-        direction: Direction,
-        after: Option<DeadCursor>,
-        limit: usize,
-    ) -> Result<(Vec<Found>, Option<DeadCursor>), KvError> {
-        match Search::new(self.store, filter, direction)? {
-            Some(search) => search.page(after, limit).await,
-            None => Ok((Vec::new(), None)),
-        }
     }
 
     async fn revive(

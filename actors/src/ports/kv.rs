@@ -122,6 +122,11 @@ pub trait Moment {
 
     /// As [`Kv::multi_get`].
     fn multi_get(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, KvError>;
+
+    /// As [`Kv::get`].
+    fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        Ok(self.multi_get(cf, &[key.to_vec()])?.pop().flatten())
+    }
 }
 
 /// What is done with a [`Moment`].
@@ -160,8 +165,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Those of `look`; or it was not run to its end.
     async fn at_one_moment(&self, look: Look) -> Result<(), KvError>;
 
-    /// [`at_one_moment`](Kv::at_one_moment) for a caller that knows that nobody writes until it is done: nothing is held,
-    /// so nothing has to be let go of afterwards.
+    /// [`at_one_moment`](Kv::at_one_moment) for a caller that needs no isolation from concurrent writes. It may skip
+    /// the snapshot.
     ///
     /// # Errors
     /// Those of `at_one_moment`.

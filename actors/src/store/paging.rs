@@ -1,9 +1,10 @@
-//! Helpers for reading a key range one page at a time.
+//! Helpers for reads that take several calls.
 
 use std::ops::Range;
 
+use super::{StoreHandle, recount};
 use crate::model::cf::Cf;
-use crate::ports::{Direction, Scan};
+use crate::ports::{Direction, KvError, Moment, Scan};
 
 /// A forward scan of up to `max_rows` rows, with no limit on bytes.
 pub fn scan(cf: Cf, range: Range<Vec<u8>>, max_rows: usize) -> Scan {
@@ -13,4 +14,23 @@ pub fn scan(cf: Cf, range: Range<Vec<u8>>, max_rows: usize) -> Scan {
 /// The smallest key above `key`.
 pub fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
+}
+
+impl StoreHandle {
+    /// Runs `read` off the runtime on one snapshot of the store, so that counters and rows agree with each other.
+    pub async fn read_snapshot<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
+    ) -> Result<T, KvError> {
+        recount::at_one_moment(self.lease()?.kv(), read).await
+    }
+
+    /// Runs `read` off the runtime without a snapshot: for the only writer of the rows it reads, or for a caller that
+    /// checks them again. Releasing a snapshot can trigger compactions.
+    pub async fn read_live<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
+    ) -> Result<T, KvError> {
+        recount::undisturbed(self.lease()?.kv(), read).await
+    }
 }

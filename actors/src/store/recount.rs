@@ -97,7 +97,7 @@ pub(super) async fn at_one_moment<T: Send + 'static>(
     answer.await.map_err(|_| gone("the look did not come to its end"))
 }
 
-/// The same while nobody else has the store: before it lets anybody in, or without a node.
+/// The same without a snapshot.
 pub(super) async fn undisturbed<T: Send + 'static>(
     kv: &dyn Kv,
     look: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
