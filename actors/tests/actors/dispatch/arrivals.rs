@@ -1,12 +1,14 @@
 //! Hooks that come one by one are claimed without a scan, where a scan would claim them too.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::{Seq, TenantOrd};
-use ankusa_actors::model::ops::{NewHook, Ops};
+use ankusa_actors::model::keys::DueKey;
 use ankusa_actors::ports::Outcome;
 use ankusa_actors::ports::sim::SimOp;
+use ankusa_actors::queue::{Hints, Synced};
 
 use crate::dispatch::world::{EPOCH_MS, World, millis, rest, secs, stop};
 
@@ -29,10 +31,9 @@ async fn a_row_that_was_told_of_and_is_not_there_is_not_counted() {
     let node = world.start().await;
     world.send(&node, "one").await;
     secs(2).await;
-    let (mut ops, seq, tenant) = (Ops::default(), Seq(1), TenantOrd(1));
-    let (value, rows) = ("gone".into(), &[(0, "row")]);
-    ops.commit_hook(NewHook { seq, tenant, at_ms: EPOCH_MS, value, rows, archive: false });
-    node.handles().arrivals.add(&ops.finish(), seq);
+    let due = vec![DueKey { tenant: TenantOrd(1), at_ms: EPOCH_MS, seq: Seq(1), sink: 0 }];
+    let hints = Hints { due, ..Hints::default() };
+    node.handles().dispatch.synced(&Arc::new(Synced { first: Seq(1), last: Seq(1), hints }));
     world.send(&node, "two").await;
     rest().await;
     assert_eq!(world.probe().asked(), ["0 one #1", "2000 two #1"]);
@@ -108,5 +109,5 @@ async fn reads_to_reclaim(sinks: usize) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn a_hook_goes_with_its_sole_row_without_a_read() {
-    assert_eq!([reads_to_reclaim(1).await, reads_to_reclaim(2).await], [0, 3]);
+    assert_eq!([reads_to_reclaim(1).await, reads_to_reclaim(2).await], [0, 4]);
 }

@@ -1,6 +1,7 @@
 //! The dead letters, as they are listed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ankusa_actors::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadLetters, dead};
 use ankusa_actors::model::batch::Batch;
@@ -13,6 +14,7 @@ use ankusa_actors::model::ops::Ops;
 use ankusa_actors::model::reason::ReasonClass;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::Outcome;
+use ankusa_actors::ports::sim::SimOp;
 use bytes::Bytes;
 
 use crate::dispatch::world::{EPOCH_MS, World, secs, stop};
@@ -348,4 +350,22 @@ async fn the_cursor_reaches_every_row_once_while_rows_come_and_go() {
         let class = Some(ReasonClass::Unreadable);
         follow(seed, &DeadFilter { class, ..DeadFilter::default() }).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_total_matches_the_entries_when_a_row_dies_during_the_listing() {
+    let world = World::new(&[1]);
+    let node = world.start().await;
+    world.probe().script.answer([Outcome::Permanent("no".to_owned())]);
+    world.probe().script.slow(Duration::from_secs(2));
+    world.send(&node, "one").await;
+    secs(1).await;
+    world.disk.slow(SimOp::Read, Duration::from_secs(5));
+    let (during, ()) = tokio::join!(biased; list(&node, DeadFilter::default(), 10), async {
+        // Only the read that the listing has begun is slow.
+        world.disk.heal();
+    });
+    let after = list(&node, DeadFilter::default(), 10).await;
+    assert_eq!([during, after].map(|dead| (dead.total, dead.entries.len())), [(0, 0), (1, 1)]);
+    stop(node).await;
 }

@@ -17,6 +17,7 @@ mod lanes;
 mod markers;
 mod pressure;
 mod purge;
+mod reclaim;
 mod replay;
 mod retries;
 mod states;
