@@ -42,7 +42,7 @@ if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
   eval "$rocksdb"
 fi
 # With a target named the flags are not put on build scripts, which have nothing to count into.
-cargo build --quiet --locked --release --manifest-path fuzz/Cargo.toml --target "$host"
+cargo build --quiet --locked --release --manifest-path fuzz/Cargo.toml --target "$host" "${targets[@]/#/--bin=}"
 
 for target in "${targets[@]}"; do
   found="$build/corpus/$target"

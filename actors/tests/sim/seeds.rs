@@ -54,8 +54,8 @@ fn report(plan: &Plan, story: &Story) -> String {
     std::fs::write(&path, smallest.to_string()).unwrap();
     format!(
         "seed {}: {:#?}\nthe least that shows it:\n{smallest}\n{}\n{:#?}\n\
-         ANKUSA_PLAN={} cargo test -p ankusa-actors --test sim seeds::\n\
-         ANKUSA_SEED={} cargo test -p ankusa-actors --test sim seeds::",
+         ANKUSA_PLAN={} cargo test --test sim seeds::\n\
+         ANKUSA_SEED={} cargo test --test sim seeds::",
         plan.seed,
         story.violations,
         again.journal.join("\n"),
