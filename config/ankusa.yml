@@ -7,6 +7,10 @@ admin:
   enabled: true
   port: 4002
 
+# Archives every hook to <data_dir>/default/segments. Use a bucket to survive the loss of the volume: docs/archive.md.
+storage:
+  type: local
+
 sources:
   demo:
     verify: {type: none}

@@ -12,8 +12,7 @@
 
 node:
   # What this node does: edge receives and commits hooks, dispatch delivers them, storage archives them. At least one.
-  # This release has no archive: with storage every hook keeps an archive obligation and stays on disk, which fills up,
-  # until a release with an archive runs on this store.
+  # Default [edge, dispatch], plus storage if the configuration has a storage or archive section.
   roles: [edge, dispatch]
   # The folder under data_dir and the `instance` label of every metric: 1 to 64 of A-Z a-z 0-9 _ -. Another name is
   # another, empty store.
@@ -625,16 +624,29 @@ routes:
     # Default 127.0.0.1. Beyond loopback admin.tokens must not be empty.
     ip: 127.0.0.1
 
-# Where objects are kept that outlive this host: segments of the archive, backups, claim packs. This release writes none of
-# them by itself: stores are opened at a start, tried where `probe` says so, and there for `ankusa ctl blob`. No hook waits
-# for one, and one that cannot be reached keeps no node from starting. `ankusa blob-check` tries them without a node.
+# The object store, and when the archive writes segments to it (docs/archive.md). Unless node.roles is set, this section
+# turns the role storage on. No ack waits for the object store, and a node starts while it is unreachable.
+# `ankusa blob-check` tests it without a node.
 storage:
   # local, s3 (also MinIO, R2 and whatever else speaks its language), gcs, azure or oci. The block of that name is used, and
   # those of the others are ignored. Default local.
   type: local
   # What goes before the keys of segments and backups, never of claims: "" or parts that each end with a slash, of A-Z a-z
-  # 0-9 . _ -, such as node-a/. Nodes that share a bucket need one each. Another prefix moves what is new. Default "".
+  # 0-9 . _ -, such as node-a/. Nodes that share a bucket need their own prefix or their own intake.node_id. A new prefix
+  # applies to new segments only. Default "".
   key_prefix: ""
+  # A segment is written when its hooks reach this size, 1 to 536870912. The Compactor needs about twice as much memory.
+  # Default 16777216 (16 MiB).
+  roll_bytes: 16777216
+  # A partial segment is written after its first hook has waited this long; 0 writes it at every tick. Default 30000.
+  roll_ms: 30000
+  # Time between the Compactor's ticks; with 0 only `ankusa ctl archive flush` writes segments. Default 1000.
+  interval_ms: 1000
+  # The most segments written per tick, 1 to 10000. Default 16.
+  max_segments_per_tick: 16
+  # Age at which a segment's catalogue row is deleted, 1 to 36500. The objects stay, and a lookup by id still finds their
+  # hooks, more slowly. Default 365.
+  catalogue_retention_days: 365
   # Whether the store is tried at a start: an object is created twice, read, listed and removed again. A store that lets
   # itself be talked into the second create would let two nodes own one key: the node refuses to start. One that gives no
   # answer is told and tried again while the node runs. null is true for an s3 endpoint that is not AWS, else false.
@@ -742,6 +754,17 @@ storage:
     metadata_endpoint: null
     # Where it exchanges its certificate; null for that of the region.
     federation_endpoint: null
+
+# Unless node.roles is set, this section turns the role storage on.
+archive:
+  # Age at which segments are deleted from the object store, 1 to storage.catalogue_retention_days. A segment stays while
+  # one of its hooks has a pending or dead delivery. Default null: keep them.
+  retention_days: null
+
+intake:
+  # This node's name in archive keys: 1 to 64 of a-z 0-9 . _ -. Set it where the host name changes, as in containers, and
+  # give a replacement node the same one. Default null: the host name.
+  node_id: null
 
 # Backups are not in this release; where they will be kept is.
 backup:

@@ -40,6 +40,10 @@ impl Cpu for HostCpu {
     fn dispatch_workers(&self) -> Option<Handle> {
         self.dispatch.clone()
     }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.main.spawn_blocking(work);
+    }
 }
 
 /// The thread's generator, seeded and reseeded by the kernel's.
@@ -79,6 +83,13 @@ mod tests {
         // It is told when the worker parks.
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(cpu.busy() > before);
+    }
+
+    #[tokio::test]
+    async fn blocking_work_runs_off_the_runtime_thread() {
+        let cpu: &dyn Cpu = &HostCpu { main: Handle::current(), dispatch: None };
+        let thread = cpu.run_blocking(|| std::thread::current().id()).await.unwrap();
+        assert_ne!(thread, std::thread::current().id());
     }
 
     #[test]

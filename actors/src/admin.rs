@@ -1,5 +1,6 @@
 //! What the control socket and the admin port can ask, and the shapes they answer.
 
+mod archive;
 mod dlq;
 mod dump;
 mod hooks;
@@ -21,6 +22,7 @@ use crate::edge::RouteStoreHandle;
 use crate::node::{Handles, NodeSettings};
 
 pub use dump::{Dump, DumpCursor};
+pub use hooks::describe_hook;
 pub use recount::recounted;
 pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;

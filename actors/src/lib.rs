@@ -4,6 +4,7 @@
 //! [`ports`]. That is what lets the whole tree run on virtual time against an in-memory disk that can lose power.
 
 pub mod admin;
+pub mod archive;
 pub mod dispatch;
 pub mod edge;
 pub mod model;

@@ -12,6 +12,7 @@ use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::watch;
 
+use crate::archive::{Archive, ArchiveHandle, ArchiveSetup};
 use crate::dispatch::{DispatchConfig, DispatchHandle};
 use crate::edge::{
     Guard, Ingest, IngestConfig, LimitsHandle, QuarantineConfig, QuarantineHandle,
@@ -42,7 +43,7 @@ pub struct Roles {
     pub edge: bool,
     /// Delivers them.
     pub dispatch: bool,
-    /// Gives each hook an archive obligation.
+    /// Archives them.
     pub storage: bool,
 }
 
@@ -83,6 +84,13 @@ pub struct NodeSettings {
     pub dispatch: DispatchConfig,
 }
 
+/// Optional parts of a node. Build it with `..NodeOptions::default()`: later releases add fields.
+#[derive(Clone, Debug, Default)]
+pub struct NodeOptions {
+    /// Without it, the role `storage` records archive obligations but writes no segments.
+    pub archive: Option<ArchiveSetup>,
+}
+
 /// The addresses of every process, and what they share. They survive restarts.
 #[derive(Clone)]
 pub struct Handles {
@@ -93,6 +101,7 @@ pub struct Handles {
     pub writer: WriterHandle,
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
+    pub archive: ArchiveHandle,
     pub scrub: ScrubHandle,
     pub recount: RecountHandle,
     pub batchers: Arc<[BatcherHandle]>,
@@ -124,9 +133,20 @@ impl Node {
         sources: impl Into<SourceSetup>,
         front: MakeFront,
     ) -> Result<Self, ActorProcessingErr> {
+        Self::start_with(ports, settings, NodeOptions::default(), sources, front).await
+    }
+
+    /// Like [`Node::start`], with options.
+    pub async fn start_with(
+        ports: Ports,
+        settings: NodeSettings,
+        options: NodeOptions,
+        sources: impl Into<SourceSetup>,
+        front: MakeFront,
+    ) -> Result<Self, ActorProcessingErr> {
         let (stopping, stopping_seen) = watch::channel(false);
         let sources = sources.into();
-        let handles = handles(&ports, &settings, &sources, stopping_seen);
+        let handles = handles(&ports, &settings, &options, &sources, stopping_seen);
         let steady = Arc::new(SteadyClock::over(Arc::clone(&ports.clock)));
         let tree = Tree { ports, steady, settings, sources, handles: handles.clone(), front };
         let (root, task) =
@@ -175,6 +195,7 @@ impl Node {
 fn handles(
     ports: &Ports,
     settings: &NodeSettings,
+    options: &NodeOptions,
     sources: &SourceSetup,
     stopping: watch::Receiver<bool>,
 ) -> Handles {
@@ -204,11 +225,15 @@ fn handles(
         events: Arc::clone(&ports.events),
         turn: AtomicUsize::new(0),
     };
+    let mark = SyncedMark::default();
+    let archive = options.archive.as_ref();
+    let archive = archive.map(|setup| Archive::new(setup, &store, &ports.cpu, &ports.clock));
     Handles {
         board: Board::default(),
+        archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
         readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
         store,
-        mark: SyncedMark::default(),
+        mark,
         writer: WriterHandle::new(&settings.batcher),
         syncer: SyncerHandle::default(),
         dispatch: DispatchHandle::default(),

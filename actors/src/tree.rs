@@ -13,6 +13,8 @@
 //! |       |-- rate_limiter RateLimiter             role edge
 //! |       |-- quarantine Quarantine               role edge
 //! |       |-- quarantine_reaper QuarantineReaper  role edge
+//! |       |-- compactor Compactor                 role storage
+//! |       |-- catalogue_keeper CatalogueKeeper    role storage
 //! |       |-- dispatch Dispatch       role dispatch
 //! |       |-- dedupe_sweeper DedupeSweeper
 //! |       |-- scrubber Scrubber
@@ -24,8 +26,9 @@
 //! ```
 //!
 //! Stop is start reversed: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dispatch,
-//! quarantine_reaper, quarantine, rate_limiter, route_store, source_store, writer, syncer, store.
+//! catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store, writer, syncer, store.
 
+mod archive;
 mod keepers;
 
 use std::sync::Arc;
@@ -126,6 +129,8 @@ impl Tree {
 
     fn core(&self) -> SupervisorArgs {
         let (queue, services) = (self.clone(), self.clone());
+        let queue =
+            ChildSpec::supervisor("queue", Shutdown::Stop(STOP_SUPERVISOR), move || queue.queue());
         self.supervisor(
             "core",
             Strategy::RestForOne,
@@ -133,9 +138,7 @@ impl Tree {
             Exhausted::Fail,
             vec![
                 self.store(),
-                ChildSpec::supervisor("queue", Shutdown::Stop(STOP_SUPERVISOR), move || {
-                    queue.queue()
-                }),
+                self.after_predecessor(queue),
                 ChildSpec::supervisor("services", Shutdown::Stop(STOP_SUPERVISOR), move || {
                     services.services()
                 }),
@@ -176,6 +179,7 @@ impl Tree {
             children.extend(self.settings.routes.iter().map(|routes| self.route_store(routes)));
             children.extend([self.rate_limiter(), self.quarantine(), self.quarantine_reaper()]);
         }
+        children.extend(self.archive_children());
         if roles.dispatch {
             children.push(self.dispatch());
         }
@@ -220,14 +224,17 @@ impl Tree {
     }
 
     fn syncer(&self) -> ChildSpec {
-        let dispatch = self.handles.dispatch.clone();
+        let (dispatch, archive) = (self.handles.dispatch.clone(), self.handles.archive.clone());
         let args = SyncerArgs {
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             ledger: self.handles.ledger.clone(),
             mark: self.handles.mark.clone(),
             writer: self.handles.writer.clone(),
-            subscribers: vec![Arc::new(move |synced| dispatch.synced(synced))],
+            subscribers: vec![
+                Arc::new(move |synced| dispatch.synced(synced)),
+                Arc::new(move |_| archive.synced()),
+            ],
             handle: self.handles.syncer.clone(),
         };
         let slot = self.handles.syncer.slot().clone();

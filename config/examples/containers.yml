@@ -7,6 +7,10 @@ egress:
   # Only the network of the workers; allow_private would open every private address.
   allow: [172.16.0.0/12]
 
+# Archive every hook on the data volume for 30 days.
+archive:
+  retention_days: 30
+
 sources:
   shop:
     verify: {type: shopify, secret: "${SHOPIFY_SECRET}"}

@@ -10,6 +10,18 @@ admin:
     - {name: prometheus, token: "${ANKUSA_METRICS_TOKEN}", scopes: ["metrics:read"]}
     - {name: operator, token: "${ANKUSA_OPERATOR_TOKEN}", scopes: ["*"]}
 
+# Archive every hook for 90 days. Credentials come from the environment or the instance's role.
+storage:
+  type: s3
+  s3: {bucket: example-hooks, region: us-east-1}
+
+archive:
+  retention_days: 90
+
+# Unique among the nodes that share the bucket, and kept when the host is replaced.
+intake:
+  node_id: node-a
+
 dispatch:
   # No single worker takes more than a quarter of the slots.
   sink_concurrency: 8

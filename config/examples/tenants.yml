@@ -8,6 +8,10 @@ http:
 tenants:
   max: 500
 
+# Archive every hook on the data volume for 30 days.
+archive:
+  retention_days: 30
+
 sources:
   # Shared: every tenant's URL reaches it, and the signature proves that the hook is genuine.
   standard:

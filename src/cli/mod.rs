@@ -10,6 +10,7 @@ mod ctl;
 mod demo;
 mod healthcheck;
 mod http;
+mod inspect;
 mod print_config;
 mod recount;
 mod start;
@@ -55,6 +56,8 @@ enum Command {
     Recount(recount::RecountArgs),
     /// Try every object store of the configuration, without a node: exit 0 if each does what its answers say
     BlobCheck(ConfigFile),
+    /// Summarize or extract hooks from archive files on disk. Needs no running node. Exits 1 if a file is corrupt
+    Inspect(inspect::InspectArgs),
     /// Ask or tell the node on this machine through its control socket
     Ctl(ctl::CtlArgs),
 }
@@ -95,6 +98,7 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
         Command::Healthcheck(file) => healthcheck::run(&file),
         Command::BlobCheck(file) => blob_check::run(&file),
         Command::Recount(args) => recount::run(&args),
+        Command::Inspect(args) => inspect::run(&args),
         Command::Ctl(args) => ctl::run(&args),
     }
 }

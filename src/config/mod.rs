@@ -4,6 +4,7 @@
 //! checked. A mistake is one line that names its dotted key, and every mistake that can be seen is told at once.
 //! `config/reference.yml` documents every key for people.
 
+mod archive;
 mod check;
 mod environment;
 mod error;
@@ -38,6 +39,7 @@ use ankusa_actors::model::verify::VerifyType;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
+pub use archive::{ArchiveRetention, IntakeConfig};
 pub use environment::Environment;
 pub use error::{ConfigError, ConfigErrors};
 pub use listeners::{
@@ -92,6 +94,8 @@ pub struct Config {
     pub source_store: SourceStoreConfig,
     pub routes: RoutesConfig,
     pub storage: StorageConfig,
+    pub archive: ArchiveRetention,
+    pub intake: IntakeConfig,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
     /// Who may send hooks, by source id.
@@ -122,18 +126,24 @@ impl Config {
 
     fn layered(file: Dict, environment: &Environment) -> Result<Self, ConfigErrors> {
         let mut errors = Vec::new();
-        let mut figment = Figment::from(Defaults).merge(Layer(file));
+        let mut given = Figment::from(Layer(file));
         for variable in environment.overrides() {
             match variable {
-                Ok(variable) => figment = figment.merge(variable),
+                Ok(variable) => given = given.merge(variable),
                 Err(text) => errors.push(ConfigError::at("environment", text)),
             }
         }
+        // A node that has no `storage` or `archive` section must not start to fill its own disk with segments.
+        let archives = !given.contains("node.roles")
+            && ["storage", "archive"].iter().any(|key| given.contains(key));
+        let figment = Figment::from(Defaults).merge(given);
         let merged = figment.find_value("").map_err(|error| at_path(&error, None))?;
         let mut shaped = shape::shaped(merged, &figment, &mut errors);
         ConfigErrors::none_of(errors)?;
         ConfigErrors::none_of(object_stores::select(&mut shaped))?;
-        let config = Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
+        let mut config =
+            Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
+        config.node.roles.extend(archives.then_some(Role::Storage));
         check::check(&config)?;
         Ok(config)
     }
@@ -156,10 +166,9 @@ impl Config {
     /// What is worth a log line at boot although it is no mistake.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.has_role(Role::Storage) {
+        if !self.has_role(Role::Storage) && self.archive.retention_days.is_some() {
             warnings.push(
-                "node.roles has storage, but this release has no archive: hooks keep an archive obligation and stay on \
-                 disk until a release that has one runs on this store"
+                "archive.retention_days has no effect: node.roles does not include storage"
                     .to_owned(),
             );
         }

@@ -13,8 +13,7 @@ pub enum Role {
     Edge,
     /// Delivers them.
     Dispatch,
-    /// Archives them. This release has no archive: hooks keep their archive obligation, and stay on disk until a
-    /// release that has one runs on this store.
+    /// Archives them in the object store.
     Storage,
 }
 
@@ -32,7 +31,8 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// At least one. All run in the one process that holds the store.
+    /// At least one. All run in the one process that holds the store. A configuration that does not set this gets
+    /// `storage` too if it has a `storage` or `archive` section.
     pub roles: BTreeSet<Role>,
     /// Names the folder under `data_dir` and the `instance` label of every metric: `[A-Za-z0-9_-]{1,64}`.
     pub instance: String,

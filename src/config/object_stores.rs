@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ankusa_actors::archive::ArchiveConfig;
 use ankusa_actors::ports::{Blob, BlobScope};
 use figment::value::{Dict, Value};
 use serde::ser::SerializeMap;
@@ -28,13 +29,34 @@ use crate::blob::transport::World;
 const AWS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
 
 /// Section `storage`: where segments are, and whatever has no store of its own.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StorageConfig {
     /// Goes before the keys of segments and backups, never of claims: nothing, or parts that each end with `/`.
     pub key_prefix: String,
+    /// These five are described at [`ArchiveConfig`].
+    pub roll_bytes: u64,
+    pub roll_ms: u64,
+    pub interval_ms: u64,
+    pub max_segments_per_tick: u32,
+    pub catalogue_retention_days: u32,
     #[serde(flatten)]
     pub store: ObjectStore,
+}
+
+impl Default for StorageConfig {
+    fn default() -> Self {
+        let archive = ArchiveConfig::default();
+        Self {
+            key_prefix: archive.key_prefix,
+            roll_bytes: archive.roll_bytes,
+            roll_ms: archive.roll_ms,
+            interval_ms: archive.interval_ms,
+            max_segments_per_tick: archive.max_segments_per_tick,
+            catalogue_retention_days: archive.catalogue_retention_days,
+            store: ObjectStore::default(),
+        }
+    }
 }
 
 /// Section `backup`. This release makes none: only its store is there.

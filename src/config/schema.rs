@@ -287,10 +287,8 @@ const OWN_KEYS: &[(&str, Kind)] = &[
 
 /// Keys and sections the documented system has and this release has not.
 const LATER_KEYS: &[&str] = &[
-    "archive",
     "audit",
     "health",
-    "intake",
     "lifecycle",
     "metrics",
     "queue.dlq",

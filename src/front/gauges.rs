@@ -97,6 +97,7 @@ impl GaugesState {
                 metrics.set_tenants_pending(queue.pending, self.named(&most));
             }
         }
+        metrics.archive.set_oldest_age_ms(admin.oldest_unarchived_age_ms().unwrap_or(0));
         if let Some(held) = admin.handles.quarantine.size() {
             metrics.gauges.set_quarantine(held.entries, held.bytes);
         }

@@ -1,6 +1,7 @@
 //! What others connect to: the ingest listener, the admin port, the control socket.
 
 pub mod admin;
+mod archive;
 pub mod auth;
 pub mod blob;
 pub mod body;

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
+use super::archive;
 use super::auth::{Authorizer, Refused};
 use super::blob;
 use super::limits;
@@ -106,6 +107,7 @@ fn guarded() -> Table<Api> {
         .route("/v1/config", get(config), &[("GET", &[200])])
         .route("/v1/wal", get(wal), &[("GET", &[200])])
         .merge(queue::routes())
+        .merge(archive::routes())
         .merge(limits::routes())
         .merge(sources::routes())
         .or(&[401, 403])
@@ -126,6 +128,7 @@ pub fn control_routes(control: Control) -> Router {
         .route("/v1/crash", post(crash))
         .route("/v1/stop", post(stop))
         .merge(queue::control_routes())
+        .merge(archive::control_routes())
         .merge(blob::control_routes())
         .method_not_allowed_fallback(not_found)
         .with_state(control.clone());
@@ -149,7 +152,7 @@ fn scope_of(method: &Method, path: &str) -> &'static str {
         "/v1/wal" => "wal:read",
         other => {
             let scope = queue::scope_of(method, other).or_else(|| limits::scope_of(method, other));
-            scope.unwrap_or("*")
+            scope.or_else(|| archive::scope_of(other)).unwrap_or("*")
         }
     }
 }

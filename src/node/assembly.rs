@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::ArchiveSetup;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
-use ankusa_actors::node::{Handles, Node, NodeSettings, Ports, Roles};
+use ankusa_actors::node::{Handles, Node, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::{BlobStores, Clock, Entropy, Events};
 use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
 use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
@@ -78,8 +79,9 @@ pub(super) async fn start(
         breakers: Arc::default(),
     };
     let objects = stores::open(config, &world)?;
-    let unknown = probing::at_boot(&objects.distinct, &entropy).await?;
     let store = config.instance_dir().join("store");
+    let is_first_boot = !store.join("CURRENT").exists();
+    let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
     let ports = Ports {
         cpu: Arc::new(cpu),
         engine: Arc::new(RocksEngine::new(store, rocks_options(config))),
@@ -87,7 +89,7 @@ pub(super) async fn start(
         entropy: Arc::clone(&entropy),
         events: Arc::clone(&metrics) as _,
     };
-    let settings = settings(config);
+    let (settings, options) = (settings(config), options(config, &objects.stores));
     let parts = FrontParts {
         config: config.clone(),
         settings: settings.clone(),
@@ -100,9 +102,9 @@ pub(super) async fn start(
         stores: objects.stores,
     };
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
-    let node = Node::start(ports, settings, sources, front).await?;
+    let node = Node::start_with(ports, settings, options, sources, front).await?;
     unless_started.forget();
-    probing::go_on(unknown, &entropy, found_unsafe);
+    probing::go_on(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(node)
 }
 
@@ -145,6 +147,12 @@ fn settings(config: &Config) -> NodeSettings {
         store: config.store.clone(),
         dispatch: config.dispatch.clone(),
     }
+}
+
+fn options(config: &Config, stores: &BlobStores) -> NodeOptions {
+    let archive =
+        ArchiveSetup { blob: Arc::clone(&stores.segments), config: config.archive_config() };
+    NodeOptions { archive: Some(archive) }
 }
 
 /// How the store of a node is opened.

@@ -19,7 +19,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::config::{Config, SourceStoreType};
+use crate::config::{Config, Role, SourceStoreType};
 use crate::host::HostCpu;
 use runtimes::Runtimes;
 
@@ -161,6 +161,15 @@ fn banner(config: &Config) {
     );
     let store = config.instance_dir().join("store");
     info!("store at {}. Durable to power loss on THIS host only.", store.display());
+    if config.has_role(Role::Storage) {
+        let (store, node) =
+            (config.storage.store.shown(&config.local_root()), config.archive_config().node);
+        info!("archiving hooks to {store} as node {node}");
+    } else {
+        info!(
+            "hooks are not archived: the role storage is off; a storage section turns it on unless node.roles is set"
+        );
+    }
     let stored = match config.source_store.kind {
         SourceStoreType::Static => "hooks",
         SourceStoreType::Persistent => "hooks, and the sources of the API with their secrets,",

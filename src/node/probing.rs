@@ -3,6 +3,9 @@
 //! A store that answers and does something else keeps the node from running. One that cannot be reached, or that refuses,
 //! does not: it is told, the node runs, since no hook needs a store to be accepted, and the store is tried again until
 //! there is an answer. If that answer is a bad one, the node ends as if it had refused to boot.
+//!
+//! Only the first boot of a store waits for the probe. Later boots run it in the background, so a bucket that is down does
+//! not delay them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +32,18 @@ const LONGEST_WAIT: Duration = Duration::from_secs(300);
 /// Why a node must not run.
 pub(super) type Unsafe = Option<String>;
 
-/// Tries all of them at once.
+/// Probes the stores concurrently if this is the first boot, and returns those without a verdict.
 ///
 /// # Errors
 /// One of them must not be used.
 pub(super) async fn at_boot(
     stores: &[Distinct],
     entropy: &Arc<dyn Entropy>,
+    is_first_boot: bool,
 ) -> Result<Vec<Distinct>, String> {
+    if !is_first_boot {
+        return Ok(stores.iter().filter(|store| store.probes).cloned().collect());
+    }
     let deadline = Instant::now() + AT_BOOT;
     let tried = stores
         .iter()
@@ -58,14 +65,15 @@ pub(super) fn go_on(
     stores: Vec<Distinct>,
     entropy: &Arc<dyn Entropy>,
     found: &Arc<watch::Sender<Unsafe>>,
+    is_first_boot: bool,
 ) {
     for store in stores {
         let (entropy, found) = (Arc::clone(entropy), Arc::clone(found));
         tokio::spawn(async move {
-            let mut wait = FIRST_WAIT;
+            let mut wait = if is_first_boot { FIRST_WAIT } else { Duration::ZERO };
             loop {
                 sleep(wait).await;
-                wait = (wait * 2).min(LONGEST_WAIT);
+                wait = (wait * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
                 let verdict = verdict(&store, &entropy, Instant::now() + LATER).await;
                 match told(&store, &verdict) {
                     Told::Safe => return,

@@ -3,6 +3,7 @@
 //! Whatever can be known at boot is looked up once: an event on the ingest path is a search among the configured
 //! sources and an atomic add, without an allocation. Series therefore exist, at zero, before anything has happened.
 
+mod archive;
 mod blob;
 mod gauges;
 mod limits;
@@ -29,6 +30,7 @@ use ankusa_actors::ports::{Event, Events};
 use crate::config::Config;
 use crate::config::schema::{KEYS, Kind};
 
+pub use archive::ArchiveSeries;
 use blob::BlobSeries;
 pub use gauges::{DispatchGauges, Gauges, QueueGauges};
 use limits::LimitSeries;
@@ -55,6 +57,7 @@ pub struct Metrics {
     pub listeners: Listeners,
     /// Bytes of the bodies that are being received.
     pub body_memory: Gauge<u64, AtomicU64>,
+    pub archive: ArchiveSeries,
     ingest: IngestSeries,
     limits: LimitSeries,
     wal: WalSeries,
@@ -120,6 +123,7 @@ impl Metrics {
             dispatch: DispatchSeries::new(to),
             sources: SourceStoreSeries::new(to),
             blob: BlobSeries::new(to),
+            archive: ArchiveSeries::new(to),
             restarts: to.counters(
                 "ankusa_instance_child_restarts",
                 "Restarts of a child of the supervision tree",
@@ -262,6 +266,7 @@ impl Events for Metrics {
                 self.sources.counted(ids.len(), unreadable);
             }
             Event::SourceChanged { source_id: _, what } => self.sources.changed(what),
+            Event::Archive(event) => self.archive.emit(event),
             Event::Blob(event) => self.blob.emit(event),
             Event::ChildRestarted { child } => {
                 self.restarts.of([("child", child)]).inc();

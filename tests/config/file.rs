@@ -296,7 +296,7 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
 
 #[test]
 fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
-    for section in ["archive", "audit", "health", "intake", "lifecycle", "metrics", "secrets"] {
+    for section in ["audit", "health", "lifecycle", "metrics", "secrets"] {
         assert_eq!(refused(&format!("{section}: {{}}")), format!("{section}: not in this release"));
     }
     for key in [
@@ -304,9 +304,7 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
         "backup.secondary",
         "claim_check.port",
         "claim_check.retention_days",
-        "storage.catalogue_retention_days",
-        "storage.max_segments_per_tick",
-        "storage.roll_bytes",
+        "intake.kafka",
     ] {
         let (section, name) = key.split_once('.').unwrap();
         let text = format!("{section}: {{{name}: 1}}");
@@ -1324,7 +1322,15 @@ fn every_number_of_a_store_fits_what_is_behind_it() {
 fn a_store_is_configured_alike_wherever_it_is() {
     let of = |store: &str| -> Vec<(&str, Kind)> {
         let below = KEYS.iter().filter_map(|(key, kind)| Some((key.strip_prefix(store)?, *kind)));
-        below.filter(|(key, _)| *key != "key_prefix").collect()
+        let archive = [
+            "key_prefix",
+            "roll_bytes",
+            "roll_ms",
+            "interval_ms",
+            "max_segments_per_tick",
+            "catalogue_retention_days",
+        ];
+        below.filter(|(key, _)| !archive.contains(key)).collect()
     };
     assert!(of("storage.").len() > 80);
     assert_eq!(of("storage."), of("backup.store."));
@@ -1340,6 +1346,38 @@ fn names(config: &Config) -> Vec<(String, String, String, bool)> {
 
 fn row(name: &str, key: &str, prefix: &str, probes: bool) -> (String, String, String, bool) {
     (name.to_owned(), key.to_owned(), prefix.to_owned(), probes)
+}
+
+#[test]
+fn a_storage_or_archive_section_turns_the_archive_on_unless_the_roles_are_set() {
+    let archives = |text: &str, variables: &[(&str, &str)]| {
+        let environment = variables.iter().copied().collect();
+        Config::parse(text, "test", &environment).unwrap().has_role(Role::Storage)
+    };
+    assert!(!archives("backup: {store: {type: local}}", &[]));
+    for section in
+        ["storage: {type: local}", "storage: {}", "storage:", "archive: {retention_days: 7}"]
+    {
+        assert!(archives(section, &[]), "{section}");
+        assert!(!archives(&format!("node: {{roles: [edge]}}\n{section}"), &[]));
+        assert!(!archives(section, &[("ANKUSA_ROLES", "edge,dispatch")]));
+    }
+    assert!(archives("{}", &[("ANKUSA_STORAGE_TYPE", "local")]));
+    assert!(archives("node: {roles: [storage]}", &[]));
+}
+
+#[test]
+fn archive_settings_are_checked_against_each_other() {
+    assert_eq!(
+        refused("archive: {retention_days: 366}"),
+        "archive.retention_days must be at most storage.catalogue_retention_days (365), got 366"
+    );
+    assert_eq!(
+        refused("intake: {node_id: Node/A}"),
+        "intake.node_id must be 1 to 64 characters of a-z 0-9 . _ -, got \"Node/A\""
+    );
+    let config = parse("intake: {node_id: a.1}\nstorage: {roll_ms: 5}").unwrap().archive_config();
+    assert_eq!((config.node.as_str(), config.roll_ms), ("a.1", 5));
 }
 
 #[test]

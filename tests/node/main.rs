@@ -3,6 +3,7 @@
 
 mod admin_port;
 mod answers;
+mod archive;
 mod common;
 mod control_socket;
 mod crash_children;

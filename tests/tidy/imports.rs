@@ -40,6 +40,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "sha2",
         "subtle",
         "thiserror",
+        "time",
     ];
     let mut failures = Vec::new();
     for source in shipped_below(sources, "actors/src/model") {

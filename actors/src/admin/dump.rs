@@ -6,6 +6,7 @@ use std::fmt::Write;
 
 use super::{Admin, AdminError};
 use crate::model::cf::Cf;
+use crate::model::digest::hex;
 use crate::ports::{Direction, Scan};
 
 /// Rows and bytes read at a time.
@@ -64,11 +65,4 @@ impl Admin {
             mark.0, next_seq.0
         ))
     }
-}
-
-/// Lowercase.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble & 0xf)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(*byte)]).collect()
 }

@@ -6,10 +6,13 @@ use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
 use crate::model::cf::Cf;
+use crate::model::digest::hex;
 use crate::model::envelope::Envelope;
 use crate::model::ids::Seq;
 use crate::model::keys::{HookKey, is_sentinel};
+use crate::model::stored_headers::StoreHeadersConfig;
 use crate::ports::{Direction, Scan};
+use crate::sources::Found;
 
 /// Most hooks answered at once.
 const MAX_HOOKS: usize = 1_000;
@@ -18,6 +21,16 @@ const MAX_HOOKS: usize = 1_000;
 const MAX_BYTES: usize = 64 << 20;
 
 impl Admin {
+    /// Like [`describe_hook`], and also hides the headers that the hook's source now withholds from sinks.
+    pub fn describe_hook(&self, envelope: &Envelope, seq: Option<Seq>) -> Value {
+        self.handles.sources.table().look(|sources| {
+            let source = sources.find(&envelope.source_id);
+            describe(envelope, seq, |name| {
+                matches!(&source, Found::Source(source) if source.stored_headers.withholds(name))
+            })
+        })
+    }
+
     /// Hooks with a seq above `after`, ascending, at most `limit` (clamped to [`MAX_HOOKS`]), and none past the synced
     /// mark: nobody outside sees a hook that a power cut could still take back.
     ///
@@ -43,15 +56,42 @@ impl Admin {
 fn hook(key: &[u8], value: Vec<u8>) -> Result<Value, AdminError> {
     let corrupt = |reason: String| AdminError::CorruptValue {
         family: Cf::Hooks.name(),
-        key: super::dump::hex(key),
+        key: hex(key),
         reason,
     };
     let HookKey(seq) = HookKey::decode(key).ok_or_else(|| corrupt("not a key".to_owned()))?;
     let envelope = Envelope::decode_shared(&Bytes::from(value))
         .map_err(|error| corrupt(error.as_str().to_owned()))?;
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    Ok(json!({
-        "seq": seq.0,
+    Ok(summary(&envelope, Some(seq)))
+}
+
+fn text(bytes: &Bytes) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// A hook's metadata and headers, without its body. Bytes that are not UTF-8 appear as U+FFFD. The values of the standard
+/// credential headers are hidden: a hook stored by an earlier release can contain them.
+pub fn describe_hook(envelope: &Envelope, seq: Option<Seq>) -> Value {
+    describe(envelope, seq, |_| false)
+}
+
+fn describe(envelope: &Envelope, seq: Option<Seq>, hides: impl Fn(&[u8]) -> bool) -> Value {
+    let credentials = StoreHeadersConfig::default().drop;
+    let header = |(name, value): &(Bytes, Bytes)| {
+        let is_hidden =
+            hides(name) || credentials.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        json!({"name": text(name), "value": if is_hidden { "[REDACTED]".to_owned() } else { text(value) }})
+    };
+    let mut hook = summary(envelope, seq);
+    hook["query"] = json!(envelope.query);
+    hook["dedupe_key"] = json!(envelope.dedupe_key.as_ref().map(text));
+    hook["headers"] = envelope.headers.iter().map(header).collect();
+    hook
+}
+
+fn summary(envelope: &Envelope, seq: Option<Seq>) -> Value {
+    json!({
+        "seq": seq.map(|seq| seq.0),
         "id": envelope.id.as_str(),
         "source_id": envelope.source_id,
         "tenant_id": envelope.tenant(),
@@ -60,5 +100,5 @@ fn hook(key: &[u8], value: Vec<u8>) -> Result<Value, AdminError> {
         "path": envelope.path,
         "content_type": envelope.content_type.as_ref().map(text),
         "size": envelope.body.len(),
-    }))
+    })
 }

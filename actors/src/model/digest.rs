@@ -4,8 +4,13 @@ use sha2::{Digest, Sha256};
 
 /// 64 lowercase hex digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(64);
-    for byte in Sha256::digest(bytes) {
+    hex(&Sha256::digest(bytes))
+}
+
+/// Two lowercase hex digits per byte.
+pub fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
         text.push(hex_digit(byte >> 4));
         text.push(hex_digit(byte & 0xf));
     }

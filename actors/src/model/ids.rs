@@ -87,6 +87,11 @@ impl HookId {
         well_formed.then_some(Self(bytes))
     }
 
+    /// Like [`HookId::parse`], for an id that a person typed or pasted: any case, with or without surrounding spaces.
+    pub fn parse_typed(text: &str) -> Option<Self> {
+        Self::parse(&text.trim().to_ascii_lowercase())
+    }
+
     /// When the hook was received, in Unix milliseconds.
     pub fn at_ms(&self) -> u64 {
         let digits = self.0[..8].iter().chain(&self.0[9..13]);

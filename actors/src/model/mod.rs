@@ -1,5 +1,6 @@
 //! Values and rules. Nothing here is async, nothing here does IO.
 
+pub mod archive;
 pub mod batch;
 pub mod certificate;
 pub mod cf;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ractor::ActorProcessingErr;
 
-use super::{Node, NodeSettings, Ports, Roles};
+use super::{Node, NodeOptions, NodeSettings, Ports, Roles};
 use crate::dispatch::DispatchConfig;
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
 use crate::model::value_version::ValueVersion;
@@ -20,6 +20,7 @@ use crate::tree::{Front, MakeFront};
 pub struct NodeBuilder {
     ports: Ports,
     settings: NodeSettings,
+    options: NodeOptions,
     front: MakeFront,
 }
 
@@ -38,6 +39,7 @@ impl NodeBuilder {
                 events: Arc::<JournalEvents>::default(),
             },
             settings: Self::default_settings(),
+            options: NodeOptions::default(),
             front: Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() }),
         }
     }
@@ -90,6 +92,11 @@ impl NodeBuilder {
         self
     }
 
+    pub fn options(mut self, options: NodeOptions) -> Self {
+        self.options = options;
+        self
+    }
+
     pub fn front(mut self, front: MakeFront) -> Self {
         self.front = front;
         self
@@ -100,6 +107,6 @@ impl NodeBuilder {
     /// # Errors
     /// As [`Node::start`].
     pub async fn start(self, sources: impl Into<SourceSetup>) -> Result<Node, ActorProcessingErr> {
-        Node::start(self.ports, self.settings, sources, self.front).await
+        Node::start_with(self.ports, self.settings, self.options, sources, self.front).await
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// The threads that run the node's tasks.
 pub trait Cpu: Send + Sync + 'static {
@@ -12,4 +13,25 @@ pub trait Cpu: Send + Sync + 'static {
 
     /// Those that run dispatch and nothing else, if there are such.
     fn dispatch_workers(&self) -> Option<Handle>;
+
+    /// Runs `work` on a thread where it cannot delay an ack. The default runs it inline, which keeps a simulation
+    /// deterministic.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+impl dyn Cpu {
+    /// Runs CPU-heavy or blocking `work` through [`Cpu::spawn_blocking`] and returns its result; `None` if it panicked or
+    /// the runtime is shutting down.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (done, result) = oneshot::channel();
+        self.spawn_blocking(Box::new(move || {
+            let _ = done.send(work());
+        }));
+        result.await.ok()
+    }
 }

@@ -125,6 +125,19 @@ pub enum BlobEvent<'a> {
     Breaker { endpoint: &'a str, bucket: &'a str, state: &'static str },
 }
 
+/// Progress of the archive.
+#[derive(Clone, Copy, Debug)]
+pub enum ArchiveEvent {
+    /// A segment was written and catalogued.
+    Compacted { hooks: u64, bytes: u64 },
+    /// An attempt to write a segment or to apply retention failed.
+    Failed,
+    /// Obligations were dropped because their hooks are missing or undecodable.
+    Skipped { hooks: u64 },
+    /// Retention removed a segment from the catalogue.
+    Pruned,
+}
+
 /// One thing that happened.
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
@@ -228,6 +241,7 @@ pub enum Event<'a> {
     DedupePruned {
         keys: u64,
     },
+    Archive(ArchiveEvent),
     Blob(BlobEvent<'a>),
     ChildRestarted {
         child: &'a str,

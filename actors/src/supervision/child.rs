@@ -91,6 +91,22 @@ impl ChildSpec {
         Self { start: Box::new(start), ..self }
     }
 
+    /// Awaits `prepare` before each start of the child.
+    #[must_use]
+    pub fn after<F>(self, prepare: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let start = move |supervisor| -> StartFuture {
+            let (preparing, starting) = (prepare(), (self.start)(supervisor));
+            Box::pin(async move {
+                preparing.await;
+                starting.await
+            })
+        };
+        Self { start: Box::new(start), ..self }
+    }
+
     fn build<A>(
         id: &str,
         shutdown: Shutdown,

@@ -8,6 +8,7 @@
 )]
 
 mod admin;
+mod archive;
 mod commit;
 mod common;
 mod dedupe;

@@ -1,6 +1,7 @@
 //! Tests of the pure model: stored formats, verification and egress rules. `etf_memory` needs its own allocator.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod archive;
 mod egress;
 mod etf;
 mod etf_differential;

@@ -32,7 +32,12 @@ pub struct Bench {
 }
 
 /// Every bench there is.
-pub const BENCHES: [Bench; 5] = [
+pub const BENCHES: [Bench; 6] = [
+    Bench {
+        name: "archive",
+        what: "draining a backlog to the local disk against cp and fsync, its memory, and fetching a hook by id from a large catalogue and a large store",
+        run: queue::archive::run,
+    },
     Bench {
         name: "blob",
         what: "objects on a disk against cp and fsync, and on a real S3 server against the object_store crate; memory of a large upload",

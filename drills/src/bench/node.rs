@@ -182,6 +182,8 @@ fn configuration(data_dir: &Path, http_port: u16, admin_port: u16, serves: Serve
         "admin": {"port": admin_port},
         "egress": {"allow_private": true, "allow_http": true},
         "rate_limits": {"default": limit, "client_ip": limit, "node": limit},
+        // Segments are not part of what these benches measure.
+        "storage": {"interval_ms": 0},
         "sources": {SOURCE: {
             "verify": {"type": "github", "secret": SECRET},
             "dedupe": "github",

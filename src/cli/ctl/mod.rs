@@ -3,6 +3,7 @@
 //! The socket speaks HTTP/1.1, so `curl --unix-socket` says the same. Tables are for people; `--json` hands the node's
 //! answer on as it came.
 
+mod archive;
 mod blob;
 mod chunked;
 mod limits;
@@ -64,6 +65,12 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
         }
         if let Verb::Blob(blob) = verb {
             return blob::run(&path, blob, args.json).await;
+        }
+        if let Verb::Hook(hook) = verb {
+            return archive::hook(&path, hook, args.json).await;
+        }
+        if let Verb::Archive(archive) = verb {
+            return archive::run(&path, archive, args.json).await;
         }
         if let Verb::Routes(routes) = verb {
             return routes::run(&path, routes, args.json).await;

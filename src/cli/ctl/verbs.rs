@@ -9,6 +9,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
+use super::archive::{ArchiveVerb, HookArgs};
 use super::blob::BlobVerb;
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::routes::RoutesVerb;
@@ -33,6 +34,11 @@ pub(super) enum Verb {
     Metrics,
     /// Stored hooks in seq order, without their bodies
     Hooks(HooksArgs),
+    /// Show one hook by its id, from the local store, the quarantine pen or the archive
+    Hook(HookArgs),
+    /// Show, flush, reconcile or verify the archive
+    #[command(subcommand)]
+    Archive(ArchiveVerb),
     /// What the queue holds, of the node or of one tenant
     Stats {
         /// Only of this tenant
@@ -181,6 +187,8 @@ impl Verb {
             | Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
+            | Self::Hook(_)
+            | Self::Archive(_)
             | Self::Scrub { now: false }
             | Self::Dump => Method::GET,
             Self::Store(StoreVerb::Reopen)
@@ -218,6 +226,8 @@ impl Verb {
             Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
+            | Self::Hook(_)
+            | Self::Archive(_)
             | Self::Purge(_)
             | Self::Dlq(DlqVerb::Replay(_)) => String::new(),
             Self::Recount { repair } => {
@@ -240,6 +250,8 @@ impl Verb {
             | Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
+            | Self::Hook(_)
+            | Self::Archive(_)
             | Self::Store(_)
             | Self::Scrub { .. }
             | Self::Crash { .. }
@@ -273,6 +285,8 @@ impl Verb {
             | Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
+            | Self::Hook(_)
+            | Self::Archive(_)
             | Self::Dump
             | Self::Scrub { .. }
             | Self::Crash { .. } => LIMIT,

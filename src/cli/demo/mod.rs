@@ -30,7 +30,10 @@ pub(super) fn run() -> ExitCode {
     };
     telemetry::logs::start(&config.log);
     // Said before the node starts: it only returns once it has stopped.
-    let _ = print(&what_to_try(&config));
+    let _ = print(&what_to_try(
+        &config,
+        &std::env::args().next().unwrap_or_else(|| "ankusa".to_owned()),
+    ));
     node::start(config)
 }
 
@@ -41,6 +44,7 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
     );
     let text = format!(
         "http: {{ip: 127.0.0.1}}\n\
+         storage: {{roll_ms: 2000}}\n\
          egress: {{allow_http: true, allow: [127.0.0.1]}}\n\
          sources:\n  \
            demo: {{verify: {{type: none}}, dedupe: {{header: webhook-id}}, sinks: {sinks}}}\n  \
@@ -49,12 +53,14 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
     Config::parse(&text, "the demo's configuration", environment)
 }
 
-fn what_to_try(config: &Config) -> String {
+/// `program` is the path this binary was started by: after `make run` it is not on the PATH.
+fn what_to_try(config: &Config, program: &str) -> String {
     let (hooks, admin) = (config.http.port, config.admin.port);
     let socket = config.control_socket();
     format!(
         r#"Ankusa demo: hooks on port {hooks}, admin on port {admin}, data in {data}.
 A worker inside this process prints every hook that is delivered to it.
+After 2 seconds each hook moves into the archive, in {segments}.
 
 In another terminal, send a hook:
 
@@ -69,14 +75,21 @@ And one that GitHub did not sign, which is answered 401:
 
   curl -i http://127.0.0.1:{hooks}/webhooks/github -d "$body" -H "x-hub-signature-256: sha256=00"
 
+Fetch a hook by the id in its response, also after it has left the local store:
+
+  {program} ctl --socket {socket} hook ID
+  {program} ctl --socket {socket} hook ID --body
+  {program} inspect {segments}
+
 Then look inside, or kill this process with SIGKILL in the middle of a load and start it again:
 
-  ankusa ctl --socket {socket} tree
-  ankusa ctl --socket {socket} hooks
+  {program} ctl --socket {socket} tree
+  {program} ctl --socket {socket} archive status
   curl http://127.0.0.1:{admin}/metrics
 
 "#,
         data = config.instance_dir().display(),
+        segments = config.local_root().display(),
         socket = socket.display(),
     )
 }
@@ -91,6 +104,7 @@ mod tests {
         let config = config(worker, &Environment::default()).unwrap();
         assert!(config.http.ip.is_loopback() && config.admin.ip.is_loopback());
         assert_eq!(config.sources.keys().collect::<Vec<_>>(), ["demo", "github"]);
+        assert!(config.has_role(crate::config::Role::Storage));
         assert_eq!(config.warnings(), Vec::<String>::new());
     }
 
@@ -98,7 +112,7 @@ mod tests {
     fn what_to_try_names_the_ports_and_the_socket_in_force() {
         let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d")];
         let worker = SocketAddr::from(([127, 0, 0, 1], 9));
-        let text = what_to_try(&config(worker, &moved.into_iter().collect()).unwrap());
+        let text = what_to_try(&config(worker, &moved.into_iter().collect()).unwrap(), "ankusa");
         assert!(
             text.contains(
                 "curl -i http://127.0.0.1:5000/webhooks/demo -d '{\"hello\":\"world\"}'\n"

@@ -20,6 +20,7 @@ pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
         let constraint = "\"\" or parts like name/, of A-Z a-z 0-9 . _ -";
         errors.push(ConfigError::must("storage.key_prefix", constraint, format!("{prefix:?}")));
     }
+    super::super::archive::check(config, errors);
     let stores = config.object_stores();
     // As the node will: whatever it would refuse is told here, and what stores owe each other, too.
     let world = world();

@@ -1,6 +1,6 @@
 //! The keys of a store of objects, which are the same wherever one is configured.
 
-use super::{Kind, MAX_MS, MIB, MS, over_zero};
+use super::{Kind, MAX_MS, MIB, MS, MS_OR_ZERO, over_zero};
 
 /// Where a store is configured.
 const STORES: [&str; 3] = ["storage", "backup.store", "claim_check.stores[]"];
@@ -67,6 +67,21 @@ pub(super) const TRANSPORT: &[(&str, Kind)] = &[
     ("cacertfile", Kind::TextOrNull),
 ];
 
+/// The keys of the archive. A segment of the largest `roll_bytes` plus the largest hook must stay readable.
+#[rustfmt::skip]
+const ARCHIVE: &[(&str, Kind)] = &[
+    ("storage.key_prefix", Kind::Text),
+    ("storage.roll_bytes", over_zero(512 * MIB)),
+    ("storage.roll_ms", MS_OR_ZERO),
+    ("storage.interval_ms", MS_OR_ZERO),
+    ("storage.max_segments_per_tick", over_zero(10_000)),
+    ("storage.catalogue_retention_days", over_zero(MAX_DAYS)),
+    ("archive.retention_days", Kind::WholeOrNull { min: 1, max: MAX_DAYS }),
+    ("intake.node_id", Kind::TextOrNull),
+];
+
+const MAX_DAYS: u64 = 36_500;
+
 /// What the documented system has beside stores, and this release has not.
 pub(super) const LATER_KEYS: &[&str] = &[
     "backup.enabled",
@@ -87,18 +102,17 @@ pub(super) const LATER_KEYS: &[&str] = &[
     "claim_check.read_deadline_ms",
     "claim_check.retention_days",
     "claim_check.sweep_interval_ms",
-    "storage.catalogue_retention_days",
-    "storage.interval_ms",
-    "storage.max_segments_per_tick",
-    "storage.roll_bytes",
-    "storage.roll_ms",
+    "intake.breaker_failures",
+    "intake.kafka",
+    "intake.offset_flush_ms",
+    "intake.retry_after_s",
+    "intake.type",
 ];
 
-/// Every key of every store.
+/// Every key of every store and of the archive, section by section.
 pub(super) fn keys() -> impl Iterator<Item = (String, Kind)> {
-    STORES.into_iter().flat_map(|store| {
+    let stores = STORES.into_iter().flat_map(|store| {
         let own = |(key, kind): &(&str, Kind)| (format!("{store}.{key}"), *kind);
-        let prefix = (store == "storage").then(|| ("storage.key_prefix".to_owned(), Kind::Text));
         let local = KEYS.iter().filter(|(key, _)| !REMOTE.iter().any(|name| key.starts_with(name)));
         let remote = REMOTE.into_iter().flat_map(move |name| {
             let block = KEYS.iter().filter(move |(key, _)| {
@@ -111,6 +125,10 @@ pub(super) fn keys() -> impl Iterator<Item = (String, Kind)> {
         });
         let local: Vec<_> = local.map(own).collect();
         let remote: Vec<_> = remote.collect();
-        prefix.into_iter().chain(local).chain(remote)
-    })
+        local.into_iter().chain(remote)
+    });
+    let archive = ARCHIVE.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
+    let (storage, sections): (Vec<_>, Vec<_>) =
+        archive.partition(|(key, _)| key.starts_with("storage."));
+    storage.into_iter().chain(stores).chain(sections)
 }

@@ -25,6 +25,11 @@ pub const META_AUDIT_KEY: &[u8] = b"m:audit_key";
 pub const META_INCARNATION: &[u8] = b"m:incarnation";
 pub const META_LIFECYCLE_CURSOR: &[u8] = b"m:lifecycle_cursor";
 
+/// The key of the segment that the Compactor is uploading, until its catalogue row is written. Ours.
+pub const META_ARCHIVE_UPLOAD: &[u8] = b"m:archive_upload";
+/// Present until the segments of this node's predecessor have been catalogued. The value is `pending`. Ours.
+pub const META_ARCHIVE_RECONCILE: &[u8] = b"m:archive_reconcile";
+
 /// The global IP rules of the route guard, once the API has written them. The value is JSON. Ours.
 pub const META_ROUTE_RULES: &[u8] = b"m:route_ip_rules";
 

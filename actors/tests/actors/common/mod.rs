@@ -15,7 +15,7 @@ use ankusa_actors::model::keys::{HookKey, is_sentinel};
 use ankusa_actors::model::rate_limit::Limits;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::Verifier;
-use ankusa_actors::node::{Node, NodeBuilder, NodeSettings};
+use ankusa_actors::node::{Node, NodeBuilder, NodeOptions, NodeSettings};
 use ankusa_actors::ports::sim::{JournalEvents, SimClock, SimDisk, SimEngine, SimEntropy};
 use ankusa_actors::ports::{Clock, Engine, Entropy, Pair};
 use ankusa_actors::queue::{CommitAnswer, NewHook, Refusal};
@@ -39,6 +39,7 @@ pub struct Bench {
     pub entropy: Arc<SimEntropy>,
     pub events: Arc<JournalEvents>,
     pub settings: NodeSettings,
+    pub options: NodeOptions,
     pub sources: Arc<Sources>,
     /// How sources of the API are kept, if they are.
     pub stored_sources: Option<StoreSetup>,
@@ -70,6 +71,7 @@ impl Bench {
             entropy: Arc::new(SimEntropy::seeded(7)),
             events: Arc::default(),
             settings: NodeBuilder::default_settings(),
+            options: NodeOptions::default(),
             sources: Arc::default(),
             stored_sources: None,
             stays_sound: true,
@@ -97,6 +99,7 @@ impl Bench {
             .entropy(self.entropy.clone())
             .events(self.events.clone())
             .settings(self.settings.clone())
+            .options(self.options.clone())
             .front(Arc::clone(&self.front))
     }
 

@@ -5,7 +5,7 @@
 //! and clients share the cores, on both sides of each ratio.
 
 mod local;
-mod peak;
+pub(super) mod peak;
 mod s3;
 
 use std::io::{self, Write};
@@ -175,7 +175,7 @@ impl Events for Unheard {
     fn emit(&self, _: &Event<'_>) {}
 }
 
-fn world() -> World {
+pub(super) fn world() -> World {
     World {
         clock: Arc::new(HostClock),
         entropy: Arc::new(HostEntropy),

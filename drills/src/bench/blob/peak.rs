@@ -3,14 +3,14 @@
 use std::fs;
 
 /// Forgets the most so far. Answers what there is now, in KiB.
-pub(super) fn reset() -> Option<f64> {
+pub(in crate::bench) fn reset() -> Option<f64> {
     // 5: the peak is what there is now.
     fs::write("/proc/self/clear_refs", "5").ok()?;
     field("VmRSS:")
 }
 
 /// The most since then, in KiB.
-pub(super) fn since() -> Option<f64> {
+pub(in crate::bench) fn since() -> Option<f64> {
     field("VmHWM:")
 }
 

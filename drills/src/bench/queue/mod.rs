@@ -6,6 +6,7 @@
 //!
 //! The one part of the drills that uses pieces of the node directly: it judges what they cost, and nothing they promise.
 
+pub(super) mod archive;
 mod delivery;
 mod fill;
 mod node;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ankusa_actors::archive::ArchiveHandle;
 use ankusa_actors::dispatch::DispatchConfig;
 use ankusa_actors::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
 use ankusa_actors::model::envelope::Envelope;
@@ -14,7 +15,7 @@ use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::rate_limit::Limits;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::model::verify::Verifier;
-use ankusa_actors::node::{Node, NodeSettings, Ports, Roles};
+use ankusa_actors::node::{Node, NodeOptions, NodeSettings, Ports, Roles};
 use ankusa_actors::ports::{Clock, Delivery, Event, Events, Outcome, Sink};
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, NewHook, TenantsConfig};
 use ankusa_actors::sources::{Answers, LaneRules, OnVerifyFailure, Source, Sources, Switches};
@@ -111,6 +112,14 @@ pub(super) struct Tree {
 impl Tree {
     /// Starts one over the store in `directory`.
     pub(super) async fn start(directory: &Path, roles: Roles) -> Result<Self, CannotInject> {
+        Self::start_with(directory, roles, NodeOptions::default()).await
+    }
+
+    pub(super) async fn start_with(
+        directory: &Path,
+        roles: Roles,
+        options: NodeOptions,
+    ) -> Result<Self, CannotInject> {
         let (quick, scans) = (Arc::new(Quick::default()), ScanTimes::default());
         let engine = RocksEngine::new(directory, RocksOptions::default());
         let ports = Ports {
@@ -125,12 +134,17 @@ impl Tree {
         let sources: Sources =
             [source(QUICK, Arc::clone(&quick) as _), hanging].into_iter().collect();
         let front = Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() });
-        let node = Node::start(ports, settings(roles), Arc::new(sources), front).await;
+        let node =
+            Node::start_with(ports, settings(roles), options, Arc::new(sources), front).await;
         let node = node.map_err(|error| CannotInject(format!("cannot start the tree: {error}")))?;
         let modules = [MODULE].into_iter().collect();
         let bodies = (0..64).map(|number| Bytes::from(body(number))).collect();
         let number = AtomicU64::new(0);
         Ok(Self { node, quick, scans, modules, bodies, clock: HostClock, number })
+    }
+
+    pub(super) fn archive(&self) -> &ArchiveHandle {
+        &self.node.handles().archive
     }
 
     pub(super) fn wake_dispatch(&self) {
@@ -192,6 +206,7 @@ pub(super) fn envelope(
         received_at_ms: now_ms,
         method: "POST".to_owned(),
         path: "/webhooks/github".to_owned(),
+        query: None,
         headers: vec![
             header("user-agent", "GitHub-Hookshot/044aadd"),
             header("content-type", "application/json"),

@@ -1,0 +1,55 @@
+//! `GET /v1/archive`, and the role checks of the archive's jobs.
+
+use serde_json::{Value, json};
+
+use super::status::millis;
+use super::{Admin, AdminError};
+use crate::archive::Archive;
+use crate::model::counters::Field;
+
+impl Admin {
+    /// The archive, for reading.
+    ///
+    /// # Errors
+    /// `role_not_enabled` on a node without an object store.
+    pub fn archive(&self) -> Result<&Archive, AdminError> {
+        self.handles.archive.archive().ok_or(AdminError::RoleNotEnabled("storage"))
+    }
+
+    /// The archive, for a job that needs the Compactor.
+    ///
+    /// # Errors
+    /// `role_not_enabled` without the role `storage`.
+    pub fn writable_archive(&self) -> Result<&Archive, AdminError> {
+        let archive = self.archive().ok().filter(|_| self.settings.roles.storage);
+        archive.ok_or(AdminError::RoleNotEnabled("storage"))
+    }
+
+    /// Age of the oldest hook that waits to be archived, in milliseconds.
+    pub fn oldest_unarchived_age_ms(&self) -> Option<u64> {
+        let received_at_ms = self.handles.archive.status().oldest_unarchived_ms?;
+        Some(self.handles.ingest.clock.now_ms().saturating_sub(received_at_ms))
+    }
+
+    /// The backlog, the last segment and the last error. It sends no request to the object store.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn archive_status(&self) -> Result<Value, AdminError> {
+        let status = self.handles.archive.status();
+        let config = self.archive().ok().map(Archive::config);
+        let last_segment = status.last_segment.map(|(row, at)| {
+            json!({"key": row.key, "hooks": row.count, "bytes": row.bytes, "ago_ms": millis(at.elapsed())})
+        });
+        Ok(json!({
+            "enabled": self.writable_archive().is_ok(),
+            "node": config.map(|config| &config.node),
+            "key_prefix": config.map(|config| &config.key_prefix),
+            "pending": self.counter(Field::ArchivePending)?,
+            "oldest_unarchived_age_ms": self.oldest_unarchived_age_ms(),
+            "last_segment": last_segment,
+            "failures": status.failures,
+            "last_error": status.last_error,
+        }))
+    }
+}

@@ -1,0 +1,76 @@
+//! The first boot of a new store, which may replace a lost volume whose segments are in the bucket.
+//!
+//! The store continues after its predecessor's highest seq, so that both sets of segments fit in one catalogue. This is the
+//! only time a boot waits for the bucket, and a bucket that is down does not prevent it: the Compactor never overwrites a
+//! segment in any case.
+
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use super::{Archive, ArchiveError};
+use crate::model::archive::is_same_node;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ};
+use crate::model::ops::Ops;
+use crate::ports::Lane;
+
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// The newest days that are searched for this node's name.
+const MAX_DAYS: usize = 31;
+
+impl Archive {
+    /// Sets the first seq of a store that has none. Must run before the Writer starts.
+    pub(crate) async fn continue_after_predecessor(self) {
+        if !matches!(self.store.get(Cf::Default, META_NEXT_SEQ), Ok(None)) {
+            return;
+        }
+        let timed_out = ArchiveError::Interrupted("the object store did not respond in time");
+        let highest = tokio::time::timeout(DEADLINE, self.highest_seq()).await;
+        let highest = highest.unwrap_or(Err(timed_out)).unwrap_or_else(|error| {
+            warn!(%error, "cannot check the archive for an earlier volume's segments; starting at seq 1");
+            Some(Seq(0))
+        });
+        let mut ops = Ops::default();
+        ops.set_next_seq(highest.map_or(Seq::FIRST, |seq| seq.plus(1)));
+        if let Some(highest) = highest {
+            ops.batch_mut().put(Cf::Default, META_ARCHIVE_RECONCILE, b"pending");
+            if highest >= Seq::FIRST {
+                info!(
+                    seq = highest.0,
+                    "the archive has segments of this node; continuing after their last seq"
+                );
+            }
+        }
+        if let Err(error) = self.store.apply_synced(ops.finish(), Lane::Background).await {
+            warn!(%error, "cannot record the first seq");
+        }
+    }
+
+    /// The highest seq that this node archived; `None` if the archive is empty.
+    async fn highest_seq(&self) -> Result<Option<Seq>, ArchiveError> {
+        let bucket = &self.bucket;
+        let undated = bucket.segments(&bucket.layout.undated(), None).await?;
+        let mut highest = undated.iter().map(|segment| segment.name.last).max();
+        // Two days with segments: around midnight, a later segment can belong to the earlier day.
+        let mut days_found = 0;
+        for day in bucket.days().await?.into_iter().rev().take(MAX_DAYS) {
+            let mut directories = bucket.directories(day).await?;
+            directories.retain(|directory| is_same_node(&directory.node, &self.config.node));
+            highest.get_or_insert(Seq(0));
+            for directory in &directories {
+                let (manifest, tail) = bucket.manifest_and_tail(directory).await?;
+                let listed = tail.iter().map(|segment| segment.name.last).max();
+                highest = highest.max(listed).max(Some(Seq(manifest.last_seq)));
+            }
+            days_found += usize::from(!directories.is_empty());
+            if days_found == 2 {
+                break;
+            }
+        }
+        // A corrupt name or manifest must not exhaust the seq space.
+        Ok(highest.map(|seq| if seq.0 < u64::MAX / 2 { seq } else { Seq(0) }))
+    }
+}

@@ -1,0 +1,204 @@
+//! Typed reads, writes and listings of archive objects.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::error::unless_corrupt;
+use super::{ArchiveError, ArchiveSetup, blocking};
+use crate::model::archive::{
+    Day, DayManifest, Directory, FormatError, HEADER_BYTES, Index, Layout, Location,
+    MAX_OBJECT_BYTES, Segment, SegmentName, decode_frame, decode_hook,
+};
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, Seq};
+use crate::ports::{
+    Blob, BlobEntry, BlobError, BlobKey, BlobListing, BlobPager, BlobReader, Cpu, GET_MAX_BYTES,
+};
+
+/// A segment found by a listing.
+#[derive(Clone, Debug)]
+pub(super) struct Listed {
+    pub(super) name: SegmentName,
+    /// Size of the segment object; `None` if only its index was listed.
+    pub(super) bytes: Option<u64>,
+}
+
+#[derive(Clone)]
+pub(super) struct Bucket {
+    blob: Arc<dyn Blob>,
+    pub(super) cpu: Arc<dyn Cpu>,
+    pub(super) layout: Layout,
+}
+
+fn blob_key(key: &str) -> Result<BlobKey, ArchiveError> {
+    BlobKey::new(key)
+        .map_err(|why| ArchiveError::bucket(key, BlobError::Misconfigured(why.to_string())))
+}
+
+impl Bucket {
+    pub(super) fn new(setup: &ArchiveSetup, cpu: Arc<dyn Cpu>) -> Self {
+        let layout = Layout { key_prefix: setup.config.key_prefix.clone() };
+        Self { blob: Arc::clone(&setup.blob), cpu, layout }
+    }
+
+    pub(super) async fn put(&self, key: &str, object: Vec<u8>) -> Result<(), ArchiveError> {
+        let put = self.blob.put(&blob_key(key)?, object.into(), None).await;
+        put.map_err(|error| ArchiveError::bucket(key, error))
+    }
+
+    /// Writes an object unless the key holds other bytes.
+    pub(super) async fn create(&self, key: &str, object: Bytes) -> Result<(), ArchiveError> {
+        let put = self.blob.put_if_absent(&blob_key(key)?, object.into(), None).await;
+        put.map_err(|error| ArchiveError::bucket(key, error))
+    }
+
+    pub(super) async fn delete(&self, key: &str) -> Result<(), ArchiveError> {
+        let deleted = self.blob.delete(&blob_key(key)?, None).await;
+        deleted.map_err(|error| ArchiveError::bucket(key, error))
+    }
+
+    /// Returns a complete listing or an error, never a part of one.
+    async fn list(
+        &self,
+        query: BlobListing,
+    ) -> Result<(Vec<BlobEntry>, Vec<String>), ArchiveError> {
+        let prefix = query.prefix.clone();
+        let mut pager = BlobPager::new(Arc::clone(&self.blob), query);
+        let (mut entries, mut prefixes) = (Vec::new(), Vec::new());
+        while let Some(page) =
+            pager.next().await.map_err(|error| ArchiveError::bucket(&prefix, error))?
+        {
+            entries.extend(page.entries);
+            prefixes.extend(page.prefixes);
+        }
+        Ok((entries, prefixes))
+    }
+
+    async fn prefixes(&self, prefix: String) -> Result<Vec<String>, ArchiveError> {
+        Ok(self.list(BlobListing { prefix, delimited: true, ..BlobListing::default() }).await?.1)
+    }
+
+    /// The days that have objects, oldest first.
+    pub(super) async fn days(&self) -> Result<Vec<Day>, ArchiveError> {
+        let prefixes = self.prefixes(self.layout.days()).await?;
+        Ok(prefixes.iter().filter_map(|prefix| self.layout.parse_day(prefix)).collect())
+    }
+
+    /// Every node's directory of one day.
+    pub(super) async fn directories(&self, day: Day) -> Result<Vec<Directory>, ArchiveError> {
+        let prefixes = self.prefixes(self.layout.day(day)).await?;
+        Ok(prefixes.iter().filter_map(|prefix| Directory::parse(prefix)).collect())
+    }
+
+    /// The segments under `prefix` with a key above `start_after`, in seq order.
+    pub(super) async fn segments(
+        &self,
+        prefix: &str,
+        start_after: Option<String>,
+    ) -> Result<Vec<Listed>, ArchiveError> {
+        let query =
+            BlobListing { prefix: prefix.to_owned(), delimited: true, start_after, token: None };
+        let mut segments: Vec<Listed> = Vec::new();
+        for entry in self.list(query).await?.0 {
+            let Some(name) = SegmentName::parse(&entry.key) else { continue };
+            // An index sorts directly before its segment.
+            segments.pop_if(|index| index.name == name);
+            segments
+                .push(Listed { name, bytes: entry.key.ends_with(".seg").then_some(entry.bytes) });
+        }
+        Ok(segments)
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, ArchiveError> {
+        self.blob.get(&blob_key(key)?, None).await.map_err(|error| ArchiveError::read(key, error))
+    }
+
+    pub(super) async fn index(&self, key: &str) -> Result<Index, ArchiveError> {
+        let object = self.get(key).await?;
+        let index = blocking(&*self.cpu, move || Index::decode(&object)).await?;
+        index.map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+
+    pub(super) async fn manifest(
+        &self,
+        directory: &Directory,
+    ) -> Result<DayManifest, ArchiveError> {
+        let key = directory.manifest_key();
+        DayManifest::decode(&self.get(&key).await?).map_err(|why| ArchiveError::corrupt(&key, why))
+    }
+
+    /// Returns a directory's manifest, empty if it is absent or corrupt, and the segments that it does not count yet.
+    pub(super) async fn manifest_and_tail(
+        &self,
+        directory: &Directory,
+    ) -> Result<(DayManifest, Vec<Listed>), ArchiveError> {
+        let manifest = unless_corrupt(self.manifest(directory).await)?;
+        let manifest = manifest.unwrap_or_else(|_| DayManifest::empty(directory));
+        let start_after = directory.key_after(Seq(manifest.last_seq));
+        Ok((manifest, self.segments(&directory.prefix, Some(start_after)).await?))
+    }
+
+    /// Reads a range, which is shorter if the object ends first.
+    async fn range(&self, key: &str, offset: u64, length: u64) -> Result<Bytes, ArchiveError> {
+        let (name, failed) = (blob_key(key)?, |error| ArchiveError::read(key, error));
+        if length <= GET_MAX_BYTES {
+            return self.blob.get_range(&name, offset, length, None).await.map_err(failed);
+        }
+        let reader = BlobReader::open_range(Arc::clone(&self.blob), name, offset, length);
+        let mut reader = reader.await.map_err(failed)?;
+        let bytes = Some(reader.bytes()).filter(|bytes| *bytes <= MAX_OBJECT_BYTES);
+        let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        let too_large = || ArchiveError::corrupt(key, FormatError::Malformed);
+        let mut object = Vec::with_capacity(bytes.ok_or_else(too_large)?);
+        while let Some(chunk) = reader.next().await.map_err(failed)? {
+            object.extend_from_slice(&chunk);
+        }
+        Ok(object.into())
+    }
+
+    /// Reads a segment's format from its header.
+    pub(super) async fn format(&self, key: &str) -> Result<u8, ArchiveError> {
+        let start = self.range(key, 0, HEADER_BYTES as u64).await?;
+        Segment::format_of(&start).map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+
+    /// Reads a complete segment and verifies its digest and checksums.
+    pub(super) async fn segment(&self, key: &str) -> Result<Segment, ArchiveError> {
+        let object = self.range(key, 0, u64::MAX).await?;
+        let segment = blocking(&*self.cpu, move || Segment::decode(&object)).await?;
+        segment.map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+
+    /// Checks that `index` describes `segment`, and returns the index.
+    pub(super) async fn check_index(
+        &self,
+        name: &SegmentName,
+        segment: Segment,
+        index: Index,
+    ) -> Result<Index, ArchiveError> {
+        let checked = blocking(&*self.cpu, move || segment.check_index(&index).map(|()| index));
+        checked.await?.map_err(|reason| {
+            let is_index = reason == FormatError::IndexMismatch;
+            ArchiveError::corrupt(&if is_index { name.index_key() } else { name.key() }, reason)
+        })
+    }
+
+    /// Reads one hook with a range read, and verifies its checksum and id.
+    pub(super) async fn hook(
+        &self,
+        key: &str,
+        at: Location,
+        id: HookId,
+    ) -> Result<Envelope, ArchiveError> {
+        let frame = self.range(key, at.offset, at.length).await?;
+        let decode = move || {
+            if (frame.len() as u64) < at.length {
+                return Err(FormatError::Truncated);
+            }
+            let hook = decode_hook(&decode_frame(&frame)?)?;
+            if hook.id == id { Ok(hook) } else { Err(FormatError::IndexMismatch) }
+        };
+        blocking(&*self.cpu, decode).await?.map_err(|reason| ArchiveError::corrupt(key, reason))
+    }
+}

@@ -1,0 +1,121 @@
+//! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
+//! the node's predecessor.
+//!
+//! * **Owns:** the deletion of catalogue rows and expired objects, and `m:archive_reconcile`.
+//! * **Talks to:** the store, the object store, and the Compactor, which inserts the rows.
+//! * **Supervised by:** `services`, one_for_one. Both jobs can be interrupted at any point and repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, ReconcileReport};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::META_ARCHIVE_RECONCILE;
+use crate::ports::{ArchiveEvent, Event, Events, Lane};
+use crate::supervision::{Crash, told_to_crash};
+
+const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// The wait after a failed reconcile.
+const RECONCILE_RETRY: Duration = Duration::from_secs(60);
+
+pub enum CatalogueKeeperMsg {
+    /// Catalogue the predecessor's segments, if that is pending.
+    Reconcile,
+    ApplyRetention,
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for CatalogueKeeperMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub struct CatalogueKeeperArgs {
+    pub archive: Archive,
+    pub events: Arc<dyn Events>,
+    pub compactor: ArchiveHandle,
+    pub stopping: watch::Receiver<bool>,
+}
+
+pub struct CatalogueKeeperState {
+    args: CatalogueKeeperArgs,
+}
+
+pub struct CatalogueKeeper;
+
+impl Actor for CatalogueKeeper {
+    type Msg = CatalogueKeeperMsg;
+    type State = CatalogueKeeperState;
+    type Arguments = CatalogueKeeperArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<CatalogueKeeperMsg>,
+        args: CatalogueKeeperArgs,
+    ) -> Result<CatalogueKeeperState, ActorProcessingErr> {
+        myself.cast(CatalogueKeeperMsg::Reconcile)?;
+        myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
+        Ok(CatalogueKeeperState { args })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<CatalogueKeeperMsg>,
+        message: CatalogueKeeperMsg,
+        state: &mut CatalogueKeeperState,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut stopping = state.args.stopping.clone();
+        tokio::select! {
+            biased;
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => {}
+            () = state.receive(message, &myself) => {}
+        }
+        Ok(())
+    }
+}
+
+impl CatalogueKeeperState {
+    async fn receive(&self, message: CatalogueKeeperMsg, myself: &ActorRef<CatalogueKeeperMsg>) {
+        let CatalogueKeeperArgs { archive, events, .. } = &self.args;
+        match message {
+            CatalogueKeeperMsg::Reconcile => {
+                if let Err(error) = self.reconcile().await {
+                    warn!(%error, "cannot catalogue this node's earlier segments; retrying in a minute");
+                    myself.send_after(RECONCILE_RETRY, || CatalogueKeeperMsg::Reconcile);
+                }
+            }
+            CatalogueKeeperMsg::ApplyRetention => {
+                if let Err(error) = archive.apply_retention(&**events).await {
+                    warn!(%error, "archive retention failed; retrying in an hour");
+                    events.emit(&Event::Archive(ArchiveEvent::Failed));
+                }
+                myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
+            }
+            CatalogueKeeperMsg::Crash => told_to_crash(),
+        }
+    }
+
+    async fn reconcile(&self) -> Result<(), ArchiveError> {
+        let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
+        if archive.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_none() {
+            return Ok(());
+        }
+        let report = watch::Sender::default();
+        archive.reconcile(compactor, &NodeFilter::Own, &report).await?;
+        let mut batch = Batch::default();
+        batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
+        archive.store.apply(batch, Lane::Background).await?;
+        let ReconcileReport { catalogued, conflicts, skipped, .. } = *report.borrow();
+        info!(catalogued, conflicts, skipped, "catalogued this node's earlier segments");
+        Ok(())
+    }
+}

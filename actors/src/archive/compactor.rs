@@ -1,0 +1,230 @@
+//! Writes hooks into segments and clears their archive obligations.
+//!
+//! Each tick writes up to `max_segments_per_tick` segments: the full ones, and a partial one whose first hook has waited
+//! `roll_ms`. Between ticks, an fsync wakes the Compactor to spend the rest of that budget on segments that have filled.
+//! A failure ends the tick, and the next one follows after a backoff. [`step`] writes one segment.
+//!
+//! * **Owns:** the archive obligations and `m:archive_upload`; it inserts all catalogue rows.
+//! * **Talks to:** the store and the object store. Nothing on the ack path waits for it.
+//! * **Supervised by:** `services`, one_for_one. It can be killed at any point: a successor resumes from the store.
+
+mod backlog;
+mod directory;
+mod encode;
+mod step;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use self::backlog::Backlog;
+pub(super) use self::backlog::obligations;
+use self::directory::OpenDirectory;
+use self::step::Partial;
+pub use self::step::{Adopted, Step};
+use super::{Archive, ArchiveError, ArchiveHandle};
+use crate::model::archive::SegmentRow;
+use crate::model::ids::Seq;
+use crate::model::retry::{Next, RetryPolicy};
+use crate::ports::{ArchiveEvent, BlobError, Entropy, Event, Events};
+use crate::queue::reclaim::Sweep;
+use crate::store::RowWriter;
+use crate::supervision::{Crash, told_to_crash};
+
+/// The shortest time between two wake-ups by an fsync.
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+
+const MAX_BACKOFF_MS: u64 = 60_000;
+
+pub enum CompactorMsg {
+    Tick,
+    /// The synced mark has advanced.
+    Synced,
+    /// Accept the next `Synced`.
+    Listen,
+    /// Write one segment, full or not, if a hook at or below `through` is unarchived.
+    Flush {
+        through: Seq,
+        reply: RpcReplyPort<Result<Step, ArchiveError>>,
+    },
+    /// Catalogue a segment found by reconcile, and clear the obligations of the hooks in `settles`.
+    Adopt {
+        row: Box<SegmentRow>,
+        settles: BTreeSet<Seq>,
+        reply: RpcReplyPort<Result<Adopted, ArchiveError>>,
+    },
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for CompactorMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub struct CompactorArgs {
+    pub archive: Archive,
+    pub entropy: Arc<dyn Entropy>,
+    pub events: Arc<dyn Events>,
+    pub handle: ArchiveHandle,
+    pub stopping: watch::Receiver<bool>,
+}
+
+pub struct CompactorState {
+    args: CompactorArgs,
+    rows: RowWriter,
+    /// The store generation that `backlog` was read from; `None` forces a new read.
+    generation: Option<u64>,
+    sweep: Sweep,
+    backlog: Backlog,
+    /// The hook whose age the status shows.
+    oldest: Option<Seq>,
+    /// The directory of the last segment.
+    directory: Option<OpenDirectory>,
+    /// Segments that may still be written before the next tick.
+    budget: u32,
+    failures: u32,
+}
+
+pub struct Compactor;
+
+impl Actor for Compactor {
+    type Msg = CompactorMsg;
+    type State = CompactorState;
+    type Arguments = CompactorArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<CompactorMsg>,
+        args: CompactorArgs,
+    ) -> Result<CompactorState, ActorProcessingErr> {
+        args.handle.wake.answered();
+        args.handle.status.send_modify(|status| status.oldest_unarchived_ms = None);
+        myself.cast(CompactorMsg::Tick)?;
+        Ok(CompactorState {
+            rows: RowWriter::new(args.archive.store.clone()),
+            generation: None,
+            sweep: Sweep::default(),
+            backlog: Backlog::default(),
+            oldest: None,
+            directory: None,
+            budget: 0,
+            failures: 0,
+            args,
+        })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<CompactorMsg>,
+        message: CompactorMsg,
+        state: &mut CompactorState,
+    ) -> Result<(), ActorProcessingErr> {
+        // A stop does not wait for the bucket: the next start repeats the upload.
+        let mut stopping = state.args.stopping.clone();
+        tokio::select! {
+            biased;
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => {}
+            () = state.receive(message, &myself) => {}
+        }
+        Ok(())
+    }
+}
+
+impl CompactorState {
+    async fn receive(&mut self, message: CompactorMsg, myself: &ActorRef<CompactorMsg>) {
+        match message {
+            CompactorMsg::Tick => {
+                if let Some(wait) = self.tick().await {
+                    myself.send_after(wait, || CompactorMsg::Tick);
+                }
+            }
+            CompactorMsg::Synced => {
+                if self.failures == 0 {
+                    let _ = self.spend_budget(Partial::Wait).await;
+                }
+                myself.send_after(WAKE_INTERVAL, || CompactorMsg::Listen);
+            }
+            CompactorMsg::Listen => self.args.handle.wake.answered(),
+            CompactorMsg::Flush { through, reply } => {
+                let _ = reply.send(self.attempt(Partial::Flush(through)).await);
+            }
+            CompactorMsg::Adopt { row, settles, reply } => {
+                let _ = reply.send(self.adopt(&row, &settles).await);
+            }
+            CompactorMsg::Crash => told_to_crash(),
+        }
+    }
+
+    /// Runs one tick and returns the wait before the next; `None` if ticks are disabled.
+    async fn tick(&mut self) -> Option<Duration> {
+        let config = Arc::clone(&self.args.archive.config);
+        if config.interval_ms == 0 {
+            return None;
+        }
+        let started = Instant::now();
+        self.budget = config.max_segments_per_tick;
+        let Err(error) = self.spend_budget(Partial::WhenDue).await else {
+            return Some(
+                Duration::from_millis(config.interval_ms).saturating_sub(started.elapsed()),
+            );
+        };
+        let asked_ms =
+            if let ArchiveError::Bucket { error: BlobError::Throttled { seconds }, .. } = error {
+                seconds.saturating_mul(1_000)
+            } else {
+                0
+            };
+        let policy = RetryPolicy {
+            base_ms: config.interval_ms.saturating_mul(2),
+            max_ms: MAX_BACKOFF_MS,
+            max_attempts: u32::MAX,
+            jitter: true,
+        };
+        let wait_ms = match policy.after_asked(self.failures, self.args.entropy.unit(), asked_ms) {
+            Next::RetryIn(wait_ms) => wait_ms,
+            Next::GiveUp => MAX_BACKOFF_MS,
+        };
+        Some(Duration::from_millis(wait_ms.max(config.interval_ms)))
+    }
+
+    async fn spend_budget(&mut self, partial: Partial) -> Result<(), ArchiveError> {
+        while self.budget > 0 && self.attempt(partial).await? != Step::Idle {
+            self.budget -= 1;
+        }
+        Ok(())
+    }
+
+    /// Runs one step and reports its result.
+    async fn attempt(&mut self, partial: Partial) -> Result<Step, ArchiveError> {
+        let result = self.step(partial).await;
+        match &result {
+            Ok(_) if self.failures > 0 => {
+                info!(failures = self.failures, "archiving resumed");
+                self.failures = 0;
+            }
+            Ok(_) => {}
+            Err(error) => {
+                self.failures = self.failures.saturating_add(1);
+                self.emit(ArchiveEvent::Failed);
+                warn!(%error, failures = self.failures, "archiving failed; hooks stay in the local store until a retry succeeds");
+            }
+        }
+        self.args.handle.status.send_modify(|status| {
+            status.failures = self.failures;
+            status.last_error = result.as_ref().err().map(ToString::to_string);
+        });
+        result
+    }
+
+    fn emit(&self, event: ArchiveEvent) {
+        self.args.events.emit(&Event::Archive(event));
+    }
+}

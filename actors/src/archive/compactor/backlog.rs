@@ -1,0 +1,112 @@
+//! The obligations that will form the next segment.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::super::ArchiveError;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::{ArchiveKey, ArchiveValue};
+use crate::store::{StoreHandle, scan};
+
+const PAGE_ROWS: usize = 4_096;
+
+/// No stored hook is smaller. It sizes a page so that few rows are read beyond a full segment.
+const MIN_HOOK_BYTES: u64 = 200;
+
+pub(in crate::archive) type Obligation = (Seq, ArchiveValue);
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// In seq order.
+    pub(super) owed: Vec<Obligation>,
+    bytes: u64,
+    /// Every obligation at or below this seq is in `owed` or has been cleared. Scans start here, past the tombstones.
+    read_through: Seq,
+    /// When the first of `owed` was read.
+    since: Option<Instant>,
+}
+
+impl Backlog {
+    /// Reads obligations until they reach `roll_bytes`, or `mark`.
+    ///
+    /// `mark` must have been read before this call. After a fence the mark rises over the seqs that were rolled back, so
+    /// filtering an earlier scan by a later mark could archive a hook that was answered 503.
+    pub(super) async fn fill(
+        &mut self,
+        store: &StoreHandle,
+        mark: Seq,
+        roll_bytes: u64,
+    ) -> Result<(), ArchiveError> {
+        while !self.is_full(roll_bytes) && self.read_through < mark {
+            let rows = usize::try_from((roll_bytes - self.bytes) / MIN_HOOK_BYTES + 1);
+            let rows = rows.unwrap_or(PAGE_ROWS).min(PAGE_ROWS);
+            let (page, more) = page(store, self.read_through.plus(1)..=mark, rows).await?;
+            for (seq, value) in page {
+                if self.is_full(roll_bytes) {
+                    return Ok(());
+                }
+                self.since.get_or_insert_with(Instant::now);
+                self.owed.push((seq, value));
+                self.bytes += u64::from(value.size);
+                self.read_through = seq;
+            }
+            if !more {
+                self.read_through = mark;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) const fn is_full(&self, roll_bytes: u64) -> bool {
+        self.bytes >= roll_bytes
+    }
+
+    pub(super) fn has_waited(&self, roll_ms: u64) -> bool {
+        self.since.is_some_and(|since| since.elapsed() >= Duration::from_millis(roll_ms))
+    }
+
+    pub(super) fn first(&self) -> Option<Seq> {
+        self.owed.first().map(|(seq, _)| *seq)
+    }
+
+    /// Forgets the obligations that have been cleared.
+    pub(super) fn remove(&mut self, is_cleared: impl Fn(Seq) -> bool) {
+        self.owed.retain(|(seq, _)| !is_cleared(*seq));
+        self.bytes = self.owed.iter().map(|(_, value)| u64::from(value.size)).sum();
+        self.since = self.since.filter(|_| !self.owed.is_empty());
+    }
+}
+
+/// Reads every obligation in `seqs`.
+pub(in crate::archive) async fn obligations(
+    store: &StoreHandle,
+    seqs: RangeInclusive<Seq>,
+) -> Result<Vec<Obligation>, ArchiveError> {
+    let mut all: Vec<Obligation> = Vec::new();
+    loop {
+        let from = all.last().map_or(*seqs.start(), |(seq, _)| seq.plus(1));
+        let (page, more) = page(store, from..=*seqs.end(), PAGE_ROWS).await?;
+        all.extend(page);
+        if !more {
+            return Ok(all);
+        }
+    }
+}
+
+async fn page(
+    store: &StoreHandle,
+    seqs: RangeInclusive<Seq>,
+    max_rows: usize,
+) -> Result<(Vec<Obligation>, bool), ArchiveError> {
+    let key = |seq| ArchiveKey(seq).encode().to_vec();
+    let range = key(*seqs.start().max(&Seq::FIRST))..key(seqs.end().plus(1));
+    let page = store.scan(scan(Cf::Index, range, max_rows)).await?;
+    let decode = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        let decoded = ArchiveKey::decode(key).map(|key| key.0).zip(ArchiveValue::decode(value));
+        decoded.ok_or_else(|| ArchiveError::row(Cf::Index, key, "invalid archive obligation"))
+    };
+    Ok((page.pairs.iter().map(decode).collect::<Result<_, _>>()?, page.more))
+}

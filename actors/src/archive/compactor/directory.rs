@@ -1,0 +1,61 @@
+//! Chooses the directory of a segment and keeps its day manifest.
+
+use tracing::warn;
+
+use super::super::error::unless_corrupt;
+use super::super::{Archive, ArchiveError};
+use crate::model::archive::{Day, DayManifest, Directory, Index};
+use crate::model::ids::Seq;
+
+/// The most directories that one node name can have in a day.
+const MAX_ALTERNATES: u32 = 1_000;
+
+/// A directory with a manifest that counts all of its segments.
+pub(super) struct OpenDirectory {
+    pub(super) directory: Directory,
+    pub(super) manifest: DayManifest,
+}
+
+impl OpenDirectory {
+    /// Reads the manifest and adds the segments it lacks: a host may have been lost before it wrote the manifest, and a
+    /// corrupt manifest is rebuilt this way.
+    pub(super) async fn load(
+        archive: &Archive,
+        directory: Directory,
+    ) -> Result<Self, ArchiveError> {
+        let (mut manifest, tail) = archive.bucket.manifest_and_tail(&directory).await?;
+        for segment in tail {
+            let index = unless_corrupt(archive.bucket.index(&segment.name.index_key()).await)?.ok();
+            let ids = index.as_ref().and_then(Index::id_range);
+            manifest.add(&segment.name, segment.bytes.unwrap_or(0), ids);
+        }
+        Ok(Self { directory, manifest })
+    }
+
+    /// Whether a segment of `day` that starts at `first` keeps this directory in seq order.
+    pub(super) fn accepts(&self, day: Day, first: Seq) -> bool {
+        self.directory.day == day && self.manifest.last_seq < first.0
+    }
+
+    /// Opens the node's directory of `day`. If another store with the same node name has written `first` or later seqs
+    /// there, opens the first alternate directory that is free.
+    pub(super) async fn choose(
+        archive: &Archive,
+        day: Day,
+        first: Seq,
+    ) -> Result<Self, ArchiveError> {
+        for alternate in 1..=MAX_ALTERNATES {
+            let directory = archive.bucket.layout.directory(day, &archive.config.node, alternate);
+            let open = Self::load(archive, directory).await?;
+            if open.accepts(day, first) {
+                return Ok(open);
+            }
+            warn!(
+                directory = open.directory.prefix,
+                "another store has archived these seqs under this node's name; using an alternate directory. \
+                 If that store is still running, give each node its own intake.node_id"
+            );
+        }
+        Err(ArchiveError::Interrupted("no free archive directory; set a unique intake.node_id"))
+    }
+}

@@ -1,0 +1,290 @@
+//! Writes one segment.
+//!
+//! 1. Read obligations in seq order until they reach `roll_bytes`.
+//! 2. Encode their hooks, choose the key, and sync it to `m:archive_upload`.
+//! 3. Create the segment object.
+//! 4. Write the index.
+//! 5. Rewrite the day manifest.
+//! 6. Write the catalogue row,
+//! 7. and in the same batch clear the obligations and `m:archive_upload`. Hooks with no delivery left are deleted.
+//!
+//! While `m:archive_upload` is set, step 1 reads exactly the range that the key names. A retry therefore writes the same
+//! bytes under the same key, even after a power cut, and leaves no orphan.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+use tracing::{debug, error};
+
+use super::super::{ArchiveError, blocking};
+use super::CompactorState;
+use super::backlog::{Backlog, Obligation, obligations};
+use super::directory::OpenDirectory;
+use super::encode::{Encoded, Unreadable, encode};
+use crate::model::archive::{FORMAT, SegmentName, SegmentRow};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::envelope::Envelope;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{HookKey, META_ARCHIVE_UPLOAD, SegmentKey};
+use crate::model::ops::Ops;
+use crate::ports::{ArchiveEvent, BlobError, Lane};
+use crate::queue::reclaim;
+
+/// Hooks read in one call of the store.
+const READ_HOOKS: usize = 4_096;
+
+/// A build that deletes hooks before their segment exists, for a drill to catch.
+const CANARY_CLEAR_BEFORE_PUT: bool = cfg!(feature = "canary-clear-before-put");
+
+/// The rule for a segment that is not full.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Partial {
+    Wait,
+    /// Write it after `roll_ms`.
+    WhenDue,
+    /// Write it if it starts at or below this seq. Later hooks, even a full segment of them, are left to the ticks.
+    Flush(Seq),
+}
+
+/// The result of one step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// No segment is ready.
+    Idle,
+    /// No segment was written, but the next step may write one.
+    Replan,
+    Wrote {
+        hooks: u64,
+        bytes: u64,
+    },
+}
+
+/// The result of cataloguing a segment that reconcile found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adopted {
+    Catalogued,
+    /// It is catalogued already, or the Compactor is writing it.
+    Present,
+    /// Another segment with the same first seq is catalogued.
+    Conflict,
+}
+
+impl CompactorState {
+    pub(super) async fn step(&mut self, partial: Partial) -> Result<Step, ArchiveError> {
+        self.recover().await?;
+        self.refill().await?;
+        let (store, config) = (&self.args.archive.store, &self.args.archive.config);
+        let retry = self.upload_in_progress()?;
+        let is_full = self.backlog.is_full(config.roll_bytes);
+        let is_ready = match partial {
+            Partial::Wait => is_full,
+            Partial::WhenDue => is_full || self.backlog.has_waited(config.roll_ms),
+            Partial::Flush(through) => self.backlog.first().is_some_and(|first| first <= through),
+        };
+        let owed = match &retry {
+            Some(name) => obligations(store, name.first..=name.last).await?,
+            None if is_ready => self.backlog.owed.clone(),
+            None => return Ok(Step::Idle),
+        };
+        let hooks = self.read_hooks(&owed).await?;
+        let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
+        match (encoded, retry) {
+            (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
+            (Ok(encoded), None) => {
+                let name = self.begin_upload(&encoded).await?;
+                return self.write(&name, encoded).await;
+            }
+            (Ok(encoded), Some(name))
+                if (encoded.first, encoded.last) == (name.first, name.last) =>
+            {
+                return self.write(&name, encoded).await;
+            }
+            // The range that the key names has lost hooks since.
+            (Ok(_) | Err(_), _) => self.abandon_upload().await?,
+        }
+        Ok(Step::Replan)
+    }
+
+    /// Rereads the store after a start, a reopen or a failed write, and deletes hooks that an interrupted clear left.
+    async fn recover(&mut self) -> Result<(), ArchiveError> {
+        let generation = Some(self.args.archive.store.state().generation);
+        if !self.rows.is_settled() || self.generation != generation {
+            self.rows.check_reopened()?;
+            self.rows.settled();
+            (self.generation, self.backlog) = (generation, Backlog::default());
+            self.sweep.begin();
+        }
+        while self.sweep.is_under_way() {
+            self.sweep.step(&mut self.rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Step 1. Publishes the age of the oldest unarchived hook.
+    async fn refill(&mut self) -> Result<(), ArchiveError> {
+        let archive = &self.args.archive;
+        let mark = self.args.handle.mark.get();
+        self.backlog.fill(&archive.store, mark, archive.config.roll_bytes).await?;
+        if self.backlog.first() != self.oldest {
+            let first = self.read_hooks(self.backlog.owed.get(..1).unwrap_or_default()).await?;
+            let hook = first
+                .into_iter()
+                .find_map(|(_, value)| Envelope::decode_shared(&value?.into()).ok());
+            let received_at_ms = hook.map(|hook| hook.received_at_ms);
+            self.args
+                .handle
+                .status
+                .send_modify(|status| status.oldest_unarchived_ms = received_at_ms);
+            self.oldest = self.backlog.first();
+        }
+        Ok(())
+    }
+
+    fn upload_in_progress(&self) -> Result<Option<SegmentName>, ArchiveError> {
+        let key = self.args.archive.store.get(Cf::Default, META_ARCHIVE_UPLOAD)?;
+        Ok(key.and_then(|key| SegmentName::parse(std::str::from_utf8(&key).ok()?)))
+    }
+
+    async fn read_hooks(
+        &self,
+        owed: &[Obligation],
+    ) -> Result<Vec<(Seq, Option<Vec<u8>>)>, ArchiveError> {
+        let mut hooks = Vec::with_capacity(owed.len());
+        for chunk in owed.chunks(READ_HOOKS) {
+            let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
+            let values = self.args.archive.store.multi_get(Cf::Hooks, keys).await?;
+            hooks.extend(chunk.iter().map(|(seq, _)| *seq).zip(values));
+        }
+        Ok(hooks)
+    }
+
+    /// Drops the obligations of hooks that can never be archived, so that they do not block the rest.
+    async fn skip(&mut self, unreadable: &Unreadable) -> Result<(), ArchiveError> {
+        let seqs: BTreeSet<Seq> = unreadable.iter().map(|(seq, _)| *seq).collect();
+        let mut ops = Ops::default();
+        for (seq, tenant) in self.still_owed(&seqs).await? {
+            ops.drop_archive(seq, tenant);
+        }
+        self.rows.apply(ops.finish()).await?;
+        self.backlog.remove(|seq| seqs.contains(&seq));
+        for (seq, reason) in unreadable {
+            error!(
+                seq = seq.0,
+                reason, "cannot archive an unreadable hook; dropped its archive obligation"
+            );
+        }
+        self.emit(ArchiveEvent::Skipped { hooks: seqs.len() as u64 });
+        Ok(())
+    }
+
+    /// Step 2: chooses the key and records it durably.
+    async fn begin_upload(&mut self, encoded: &Encoded) -> Result<SegmentName, ArchiveError> {
+        let Encoded { day, first, last, .. } = *encoded;
+        let open = match self.directory.take().filter(|open| open.accepts(day, first)) {
+            Some(open) => open,
+            None => OpenDirectory::choose(&self.args.archive, day, first).await?,
+        };
+        let name = self.directory.insert(open).directory.segment(first, last);
+        let mut batch = Batch::default();
+        batch.put(Cf::Default, META_ARCHIVE_UPLOAD, name.key().as_bytes());
+        self.rows.apply_synced(batch, Lane::Background).await?;
+        Ok(name)
+    }
+
+    async fn abandon_upload(&mut self) -> Result<(), ArchiveError> {
+        self.directory = None;
+        let mut batch = Batch::default();
+        batch.delete(Cf::Default, META_ARCHIVE_UPLOAD);
+        Ok(self.rows.apply(batch).await?)
+    }
+
+    /// Steps 3 to 7.
+    async fn write(&mut self, name: &SegmentName, encoded: Encoded) -> Result<Step, ArchiveError> {
+        let Encoded { seqs, segment, sha256, index, index_object, .. } = encoded;
+        let row = SegmentRow::new(name, &index, FORMAT, segment.len() as u64);
+        let (Some(row), Some(directory)) = (row, name.directory()) else {
+            return self.abandon_upload().await.map(|()| Step::Replan);
+        };
+        let row = SegmentRow { sha256: Some(sha256), ..row };
+        if CANARY_CLEAR_BEFORE_PUT {
+            self.catalogue(&row, &seqs, Ops::default()).await?;
+        }
+
+        let archive = self.args.archive.clone();
+        let created = archive.bucket.create(&row.key, segment).await;
+        if matches!(created, Err(ArchiveError::Bucket { error: BlobError::AlreadyExists, .. })) {
+            // Another store wrote this key after the directory was listed. The next step chooses again.
+            self.abandon_upload().await?;
+        }
+        created?;
+        archive.bucket.put(&row.idx_key, index_object).await?;
+
+        let open = match self.directory.take().filter(|open| open.directory == directory) {
+            Some(open) => open,
+            None => OpenDirectory::load(&archive, directory).await?,
+        };
+        let open = self.directory.insert(open);
+        open.manifest.add(name, row.bytes, Some((&row.min_id, &row.max_id)));
+        archive.bucket.put(&open.directory.manifest_key(), open.manifest.encode()).await?;
+
+        let mut ops = Ops::default();
+        ops.batch_mut().delete(Cf::Default, META_ARCHIVE_UPLOAD);
+        self.catalogue(&row, &seqs, ops).await?;
+
+        let (hooks, bytes) = (row.count, row.bytes);
+        debug!(key = row.key, hooks, bytes, "wrote a segment");
+        self.emit(ArchiveEvent::Compacted { hooks, bytes });
+        let written = Some((row, Instant::now()));
+        self.args.handle.status.send_modify(|status| status.last_segment = written);
+        Ok(Step::Wrote { hooks, bytes })
+    }
+
+    pub(super) async fn adopt(
+        &mut self,
+        row: &SegmentRow,
+        settles: &BTreeSet<Seq>,
+    ) -> Result<Adopted, ArchiveError> {
+        self.recover().await?;
+        let uploading = self.upload_in_progress()?.filter(|name| name.first == row.first_seq);
+        let known = self.args.archive.row(row.first_seq)?.map(|known| known.key);
+        match known.or_else(|| uploading.map(|name| name.key())) {
+            Some(key) if key == row.key => Ok(Adopted::Present),
+            Some(_) => Ok(Adopted::Conflict),
+            None => {
+                self.catalogue(row, settles, Ops::default()).await.map(|()| Adopted::Catalogued)
+            }
+        }
+    }
+
+    /// Steps 6 and 7, in one batch with `ops`.
+    async fn catalogue(
+        &mut self,
+        row: &SegmentRow,
+        seqs: &BTreeSet<Seq>,
+        mut ops: Ops,
+    ) -> Result<(), ArchiveError> {
+        let owed = self.still_owed(seqs).await?;
+        ops.batch_mut().put(Cf::Archive, &SegmentKey(row.first_seq).encode(), &row.encode());
+        let markers = reclaim::clear_archive(&mut self.rows, ops, &owed).await?;
+        self.backlog.remove(|seq| seqs.contains(&seq));
+        if reclaim::reclaim(&mut self.rows, markers).await.is_err() {
+            self.sweep.begin();
+        }
+        Ok(())
+    }
+
+    /// Rereads which of `seqs` have an obligation. Counters are blind merges, so clearing one twice would count it twice,
+    /// and the last write of a killed Compactor can land after its successor has read the backlog.
+    async fn still_owed(
+        &self,
+        seqs: &BTreeSet<Seq>,
+    ) -> Result<Vec<(Seq, TenantOrd)>, ArchiveError> {
+        let Some((first, last)) = seqs.first().zip(seqs.last()) else { return Ok(Vec::new()) };
+        let owed = obligations(&self.args.archive.store, *first..=*last).await?.into_iter();
+        Ok(owed
+            .filter(|(seq, _)| seqs.contains(seq))
+            .map(|(seq, value)| (seq, value.tenant))
+            .collect())
+    }
+}

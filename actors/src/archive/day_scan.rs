@@ -1,0 +1,139 @@
+//! Finds a hook in the bucket without the catalogue, in any node's segments.
+//!
+//! A segment is in the directory of its oldest hook's day and spans at most two days, so the hook is in a directory of its
+//! own day or the day before. Within a directory, segments are nearly in id order.
+
+use std::collections::BTreeMap;
+
+use super::error::unless_corrupt;
+use super::fetch::Deferred;
+use super::{Archive, ArchiveError, FoundHook, HookLocation, blocking};
+use crate::model::archive::{Day, Directory, SegmentName, decode_hook};
+use crate::model::ids::HookId;
+
+/// Requests in flight together commit in any order. Segments with ids this close in time are searched too.
+const DISORDER_MS: u64 = 3_000;
+
+/// The most segments searched on each side of the likeliest one.
+const MAX_NEIGHBOURS: usize = 32;
+
+/// The result of reading one segment's index.
+enum Probe {
+    Found(Box<FoundHook>),
+    /// The hook is not in the segment, which has this id range.
+    Absent(HookId, HookId),
+    /// The segment gives no usable id range.
+    Unknown,
+}
+
+impl Archive {
+    pub(super) async fn scan_days(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+        let day = Day::of_ms(id.at_ms());
+        let mut errors = Deferred::default();
+        // A manifest has no checksum and lags behind the segments, so it only decides which directories are searched last.
+        let mut unlikely = Vec::new();
+        for day in [day, day.previous()] {
+            for directory in self.bucket.directories(day).await? {
+                let manifest = unless_corrupt(self.bucket.manifest(&directory).await)?;
+                if manifest.is_ok_and(|manifest| manifest.excludes(id.as_str())) {
+                    unlikely.push(directory);
+                } else if let Some(hook) = self.scan(&directory, id, &mut errors).await? {
+                    return Ok(Some(hook));
+                }
+            }
+        }
+        for directory in unlikely {
+            if let Some(hook) = self.scan(&directory, id, &mut errors).await? {
+                return Ok(Some(hook));
+            }
+        }
+        errors.not_found()
+    }
+
+    /// Bisects a directory by the highest id of each index, then searches outward.
+    async fn scan(
+        &self,
+        directory: &Directory,
+        id: HookId,
+        errors: &mut Deferred,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
+        let mut segments = self.bucket.segments(&directory.prefix, None).await?;
+        let mut probed = BTreeMap::new();
+        let (mut low, mut high) = (0, segments.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.probe(&segments[middle].name, id, errors).await? {
+                Probe::Found(hook) => return Ok(Some(*hook)),
+                Probe::Absent(min, max) => {
+                    probed.insert(segments[middle].name.key(), (min, max));
+                    if max < id { low = middle + 1 } else { high = middle }
+                }
+                Probe::Unknown => {
+                    segments.remove(middle);
+                    high -= 1;
+                }
+            }
+        }
+        let (older, newer) = segments.split_at_mut(low);
+        older.reverse();
+        for side in [&*newer, &*older] {
+            for segment in side.iter().take(MAX_NEIGHBOURS) {
+                let probe = match probed.get(&segment.name.key()) {
+                    Some((min, max)) => Probe::Absent(*min, *max),
+                    None => self.probe(&segment.name, id, errors).await?,
+                };
+                match probe {
+                    Probe::Found(hook) => return Ok(Some(*hook)),
+                    Probe::Absent(min, max)
+                        if min.at_ms() > id.at_ms() + DISORDER_MS
+                            || id.at_ms() > max.at_ms() + DISORDER_MS =>
+                    {
+                        break;
+                    }
+                    Probe::Absent(..) | Probe::Unknown => {}
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Searches one segment. A corrupt object is deferred; a failing bucket ends the scan.
+    async fn probe(
+        &self,
+        name: &SegmentName,
+        id: HookId,
+        errors: &mut Deferred,
+    ) -> Result<Probe, ArchiveError> {
+        let probe = unless_corrupt(self.read_index(name, id).await)?;
+        Ok(errors.ok(probe).unwrap_or(Probe::Unknown))
+    }
+
+    async fn read_index(&self, name: &SegmentName, id: HookId) -> Result<Probe, ArchiveError> {
+        let key = name.key();
+        let found = |envelope, seq| {
+            let location = HookLocation::Archive(name.key());
+            Probe::Found(Box::new(FoundHook { envelope, seq, location }))
+        };
+        match self.bucket.index(&name.index_key()).await {
+            Ok(index) => {
+                if let Some(at) = index.entries.get(id.as_str()) {
+                    return Ok(found(self.bucket.hook(&key, *at, id).await?, Some(at.seq)));
+                }
+                let ids = index.id_range();
+                let ids = ids.and_then(|(min, max)| HookId::parse(min).zip(HookId::parse(max)));
+                Ok(ids.map_or(Probe::Unknown, |(min, max)| Probe::Absent(min, max)))
+            }
+            // The upload is in progress, or its host was lost between the segment and the index.
+            Err(error) if error.is_missing() => {
+                let segment = self.bucket.segment(&key).await?;
+                let search = move || {
+                    let mut hooks = segment.frames.iter().flat_map(|it| decode_hook(&it.payload));
+                    hooks.find(|hook| hook.id == id)
+                };
+                let hook = blocking(&*self.bucket.cpu, search).await?;
+                Ok(hook.map_or(Probe::Unknown, |envelope| found(envelope, None)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Errors of archive operations.
+
+use crate::model::archive::FormatError;
+use crate::model::cf::Cf;
+use crate::model::digest::hex;
+use crate::ports::{BlobError, KvError};
+
+/// The reason an archive operation failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// An object is corrupt, missing or of a newer format. Retrying does not help.
+    #[error("{key}: {}: {reason}", reason.as_str())]
+    Corrupt { key: String, reason: FormatError },
+    /// The object store failed or rejected a request.
+    #[error("object store request for {key} failed: {error}")]
+    Bucket { key: String, error: BlobError },
+    #[error(transparent)]
+    Store(#[from] KvError),
+    /// A row of the local store cannot be decoded. `key` is in hex.
+    #[error("row {key} of column family {family} is corrupt: {reason}")]
+    CorruptRow { family: &'static str, key: String, reason: String },
+    /// The operation did not finish, and may succeed if repeated.
+    #[error("{0}")]
+    Interrupted(&'static str),
+}
+
+impl ArchiveError {
+    pub(super) fn corrupt(key: &str, reason: FormatError) -> Self {
+        Self::Corrupt { key: key.to_owned(), reason }
+    }
+
+    pub(super) fn bucket(key: &str, error: BlobError) -> Self {
+        Self::Bucket { key: key.to_owned(), error }
+    }
+
+    /// Classifies the failed read of an object that should exist.
+    pub(super) fn read(key: &str, error: BlobError) -> Self {
+        if error == BlobError::NotFound {
+            Self::corrupt(key, FormatError::Missing)
+        } else if matches!(error, BlobError::Integrity(_)) {
+            Self::corrupt(key, FormatError::ShaMismatch)
+        } else {
+            Self::bucket(key, error)
+        }
+    }
+
+    pub(super) fn row(cf: Cf, key: &[u8], reason: impl ToString) -> Self {
+        Self::CorruptRow { family: cf.name(), key: hex(key), reason: reason.to_string() }
+    }
+
+    pub(super) const fn is_missing(&self) -> bool {
+        matches!(self, Self::Corrupt { reason: FormatError::Missing, .. })
+    }
+}
+
+/// Separates the defect of one object, after which work on other objects can continue, from every other error.
+pub(super) fn unless_corrupt<T>(
+    result: Result<T, ArchiveError>,
+) -> Result<Result<T, ArchiveError>, ArchiveError> {
+    match result {
+        Ok(_) | Err(ArchiveError::Corrupt { .. }) => Ok(result),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,225 @@
+//! Finds a hook by its id: in the local store, the quarantine pen, the catalogue, and then by a scan of its day.
+//!
+//! A hook only moves from the local store to the archive, and is catalogued before it is deleted, so a search in this order
+//! cannot miss one that moves meanwhile.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::catalogue::END;
+use super::nearby::{Nearby, Table};
+use super::{Archive, ArchiveError, ArchiveHandle, blocking};
+use crate::model::archive::{FORMAT, FormatError, SegmentRow};
+use crate::model::cf::Cf;
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, Seq};
+use crate::model::keys::{HookKey, QuarantineKey, QuarantinePart};
+
+/// Bytes of local hooks that are read around the likely seq before the archive is tried.
+const FIRST_SEARCH_BYTES: u64 = 2 << 20;
+
+/// Bytes of local hooks that a [`LocalSearch::Nearby`] lookup reads in total.
+pub const LOCAL_SEARCH_MAX_BYTES: u64 = 128 << 20;
+
+/// Time allowed for the catalogue lookup, and again for the day scan.
+const ARCHIVE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The extent of the search in the local store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalSearch {
+    /// Up to [`LOCAL_SEARCH_MAX_BYTES`] around the id's time. Only a clock that stepped back puts a hook farther away.
+    Nearby,
+    All,
+}
+
+/// The place where a hook was found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HookLocation {
+    Local,
+    Quarantine,
+    /// The key of the segment.
+    Archive(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundHook {
+    pub envelope: Envelope,
+    /// `None` for a quarantined hook, and for one in a segment that has no index.
+    pub seq: Option<Seq>,
+    pub location: HookLocation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fetched {
+    Found(Box<FoundHook>),
+    /// `exhaustive` is false if the local store has more hooks than were searched.
+    NotFound {
+        exhaustive: bool,
+    },
+}
+
+/// The first error of a search that continues elsewhere. It is returned if the hook is not found.
+#[derive(Default)]
+pub(super) struct Deferred(Option<ArchiveError>);
+
+impl Deferred {
+    pub(super) fn ok<T>(&mut self, result: Result<T, ArchiveError>) -> Option<T> {
+        result.map_err(|error| self.0.get_or_insert(error)).ok()
+    }
+
+    pub(super) fn not_found<T>(self) -> Result<Option<T>, ArchiveError> {
+        self.0.map_or(Ok(None), Err)
+    }
+}
+
+impl ArchiveHandle {
+    /// Finds a hook wherever it is stored.
+    ///
+    /// # Errors
+    /// The hook was not found, and a place that may hold it could not be read.
+    pub async fn fetch(&self, id: HookId, search: LocalSearch) -> Result<Fetched, ArchiveError> {
+        let found = |hook| Ok(Fetched::Found(Box::new(hook)));
+        let mut errors = Deferred::default();
+        // A hook past the synced mark may still be rolled back.
+        let end = self.mark.get().plus(1);
+        let is_older =
+            |value: &Bytes| Envelope::decode_shared(value).is_ok_and(|hook| hook.id < id);
+        let nearby = Nearby::bisect(&self.store, Table::Hooks, end, is_older).await?;
+        let mut local = Local { nearby, bytes_read: 0, exhausted: false };
+
+        if let Some(Some(hook)) = errors.ok(self.local(&mut local, id, FIRST_SEARCH_BYTES).await) {
+            return found(hook);
+        }
+        if let Some(Some(hook)) = errors.ok(self.quarantined(id).await) {
+            return found(hook);
+        }
+        if let Some(archive) = &self.archive
+            && let Some(Some(hook)) = errors.ok(in_time(archive.catalogued(id)).await)
+        {
+            return found(hook);
+        }
+        let limit = if search == LocalSearch::All { u64::MAX } else { LOCAL_SEARCH_MAX_BYTES };
+        if let Some(Some(hook)) = errors.ok(self.local(&mut local, id, limit).await) {
+            return found(hook);
+        }
+        if let Some(archive) = &self.archive
+            && let Some(Some(hook)) = errors.ok(in_time(archive.scan_days(id)).await)
+        {
+            return found(hook);
+        }
+        errors.not_found::<()>().map(|_| Fetched::NotFound { exhaustive: local.exhausted })
+    }
+
+    /// Continues the local search until it has read `max_bytes`.
+    async fn local(
+        &self,
+        local: &mut Local,
+        id: HookId,
+        max_bytes: u64,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
+        while local.bytes_read < max_bytes {
+            let Some(page) = local.nearby.next().await? else {
+                local.exhausted = true;
+                break;
+            };
+            local.bytes_read += page.iter().map(|(_, value)| value.len() as u64).sum::<u64>();
+            if let Some(hook) = blocking(&*self.cpu, move || find_in(&page, id)).await?? {
+                return Ok(Some(hook));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn quarantined(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+        let (part, received_at_ms) = (QuarantinePart::Body, id.at_ms());
+        let key = QuarantineKey { part, received_at_ms, id: id.as_str().as_bytes() }.encode();
+        let values = self.store.multi_get(Cf::Quarantine, vec![key.clone()]).await?;
+        let Some(value) = values.into_iter().flatten().next() else { return Ok(None) };
+        let envelope = Envelope::decode_shared(&value.into())
+            .map_err(|error| ArchiveError::row(Cf::Quarantine, &key, error.as_str()))?;
+        Ok(Some(FoundHook { envelope, seq: None, location: HookLocation::Quarantine }))
+    }
+}
+
+/// Progress of the search in the local store.
+struct Local {
+    nearby: Nearby,
+    bytes_read: u64,
+    exhausted: bool,
+}
+
+fn find_in(page: &[(Seq, Bytes)], id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+    let mut errors = Deferred::default();
+    for (seq, value) in page {
+        match Envelope::decode_shared(value) {
+            Ok(envelope) if envelope.id == id => {
+                return Ok(Some(FoundHook {
+                    envelope,
+                    seq: Some(*seq),
+                    location: HookLocation::Local,
+                }));
+            }
+            // An undecodable value that contains the id is probably this hook.
+            Err(error)
+                if value.windows(HookId::SIZE).any(|text| text == id.as_str().as_bytes()) =>
+            {
+                let key = HookKey(*seq).encode();
+                errors.ok::<()>(Err(ArchiveError::row(Cf::Hooks, &key, error.as_str())));
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    errors.not_found()
+}
+
+async fn in_time<T>(
+    search: impl Future<Output = Result<T, ArchiveError>>,
+) -> Result<T, ArchiveError> {
+    let timed_out = ArchiveError::Interrupted("the search in the object store timed out");
+    tokio::time::timeout(ARCHIVE_DEADLINE, search).await.unwrap_or(Err(timed_out))
+}
+
+impl Archive {
+    /// Tries the catalogue rows whose id range includes `id`, the likeliest first.
+    async fn catalogued(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+        let is_older = |value: &Bytes| {
+            SegmentRow::decode(value).is_ok_and(|row| row.max_id.as_str() < id.as_str())
+        };
+        let mut scan = Nearby::bisect(&self.store, Table::Catalogue, END, is_older).await?;
+        let mut errors = Deferred::default();
+        while let Some(rows) = self.next_rows(&mut scan).await? {
+            for row in rows {
+                if let Some(row) = errors.ok(row).filter(|row| row.may_hold(id.as_str()))
+                    && let Some(Some(hook)) = errors.ok(self.in_segment(row, id).await)
+                {
+                    return Ok(Some(hook));
+                }
+            }
+        }
+        errors.not_found()
+    }
+
+    /// One index read and, if the index lists the hook, one range read.
+    async fn in_segment(
+        &self,
+        row: SegmentRow,
+        id: HookId,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
+        if row.format > FORMAT.into() {
+            return Err(ArchiveError::corrupt(&row.key, FormatError::UnsupportedFormat));
+        }
+        let index = self.bucket.index(&row.idx_key).await?;
+        // Detects the intact index of another segment, and a changed format 0 index, which has no digest.
+        if index.id_range() != Some((&row.min_id, &row.max_id)) {
+            return Err(ArchiveError::corrupt(&row.idx_key, FormatError::IndexMismatch));
+        }
+        let Some(at) = index.entries.get(id.as_str()) else { return Ok(None) };
+        let envelope = self.bucket.hook(&row.key, *at, id).await?;
+        Ok(Some(FoundHook {
+            envelope,
+            seq: Some(at.seq),
+            location: HookLocation::Archive(row.key),
+        }))
+    }
+}

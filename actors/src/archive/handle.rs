@@ -1,0 +1,135 @@
+//! The archive's interface for other actors and for the admin API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ractor::RpcReplyPort;
+use ractor::rpc::CallResult;
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::compactor::{CompactorMsg, Step};
+use super::{Archive, ArchiveError};
+use crate::model::archive::SegmentRow;
+use crate::model::ids::Seq;
+use crate::ports::Cpu;
+use crate::queue::SyncedMark;
+use crate::store::StoreHandle;
+use crate::supervision::{Doorbell, Slot};
+
+/// The Compactor's state as of its last step.
+#[derive(Clone, Debug, Default)]
+pub struct CompactorStatus {
+    /// Receive time of the oldest hook that waits to be archived, in Unix milliseconds.
+    pub oldest_unarchived_ms: Option<u64>,
+    /// The last segment written since the node started, and when.
+    pub last_segment: Option<(SegmentRow, Instant)>,
+    /// Consecutive failed attempts.
+    pub failures: u32,
+    /// The error of the last attempt, if it failed.
+    pub last_error: Option<String>,
+}
+
+/// Totals of a flush.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct FlushReport {
+    pub segments: u64,
+    pub hooks: u64,
+    pub bytes: u64,
+}
+
+/// Cheap to clone; survives restarts of the Compactor.
+#[derive(Clone)]
+pub struct ArchiveHandle {
+    /// `None` on a node that was started without an object store.
+    pub(super) archive: Option<Archive>,
+    pub(super) store: StoreHandle,
+    pub(super) mark: SyncedMark,
+    pub(super) cpu: Arc<dyn Cpu>,
+    pub(super) wake: Doorbell<CompactorMsg>,
+    pub(super) status: Arc<watch::Sender<CompactorStatus>>,
+    slot: Slot<CompactorMsg>,
+}
+
+impl ArchiveHandle {
+    pub(crate) fn new(
+        archive: Option<Archive>,
+        store: &StoreHandle,
+        mark: &SyncedMark,
+        cpu: &Arc<dyn Cpu>,
+    ) -> Self {
+        let slot = Slot::default();
+        Self {
+            archive,
+            store: store.clone(),
+            mark: mark.clone(),
+            cpu: Arc::clone(cpu),
+            wake: Doorbell::new(&slot, || CompactorMsg::Synced),
+            status: Arc::default(),
+            slot,
+        }
+    }
+
+    pub fn slot(&self) -> &Slot<CompactorMsg> {
+        &self.slot
+    }
+
+    pub const fn archive(&self) -> Option<&Archive> {
+        self.archive.as_ref()
+    }
+
+    /// Notifies the Compactor of an fsync. Notifications coalesce, so this is cheap enough to call for each one.
+    pub fn synced(&self) {
+        self.wake.ring();
+    }
+
+    /// Never waits for the Compactor.
+    pub fn status(&self) -> CompactorStatus {
+        self.status.borrow().clone()
+    }
+
+    /// Archives every hook that was acknowledged before this call, without waiting for a segment to fill. `report` is
+    /// updated after each segment.
+    ///
+    /// # Errors
+    /// The first failure. The segments written before it are complete.
+    pub async fn flush(&self, report: &watch::Sender<FlushReport>) -> Result<(), ArchiveError> {
+        let through = self.mark.get();
+        loop {
+            match self.call(|reply| CompactorMsg::Flush { through, reply }).await? {
+                Step::Idle => return Ok(()),
+                Step::Replan => {}
+                Step::Wrote { hooks, bytes } => report.send_modify(|report| {
+                    report.segments += 1;
+                    report.hooks += hooks;
+                    report.bytes += bytes;
+                }),
+            }
+        }
+    }
+
+    /// Returns the hooks, given by seq and id, that are listed in the index of a catalogued segment. A hook that cannot be
+    /// checked is left out.
+    pub async fn archived(&self, hooks: &[(Seq, String)]) -> BTreeSet<Seq> {
+        let mut archived = BTreeSet::new();
+        if let Some(archive) = &self.archive
+            && let Err(error) = archive.find_archived(hooks, &mut archived).await
+        {
+            warn!(%error, "cannot check which hooks are archived");
+        }
+        archived
+    }
+
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        message: impl FnOnce(RpcReplyPort<Result<T, ArchiveError>>) -> CompactorMsg,
+    ) -> Result<T, ArchiveError> {
+        let not_running = || ArchiveError::Interrupted("the Compactor is not running");
+        match self.slot.get().ok_or_else(not_running)?.call(message, None).await {
+            Ok(CallResult::Success(result)) => result,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => Err(not_running()),
+        }
+    }
+}

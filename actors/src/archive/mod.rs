@@ -1,0 +1,79 @@
+//! The archive: hooks roll from the local store into segments in the object store, and are fetched back by id.
+//!
+//! * An **obligation** (`?a`) marks a hook that has not been archived yet. The Writer adds it in the hook's commit.
+//! * The **catalogue** (`?S`) has one row per segment. It is a cache of the bucket: reconcile rebuilds it.
+//! * The [`compactor`] writes segments and is the only actor that clears obligations.
+//! * The [`catalogue_keeper`] applies retention, and catalogues a predecessor's segments on a new volume.
+//! * Fetch, reconcile and verify run in the caller's task, through [`ArchiveHandle`].
+//!
+//! Invariants:
+//!
+//! 1. A segment holds only hooks at or below the synced mark, so never one that is later rolled back.
+//! 2. An obligation is cleared only after its segment and index are durable, in the batch that catalogues the segment.
+//! 3. A segment key is written with one content only. A retry repeats the same bytes, also after a restart.
+//! 4. An object that cannot be read is an error, never a missing hook.
+
+mod boot;
+mod bucket;
+mod catalogue;
+pub mod catalogue_keeper;
+pub mod compactor;
+mod config;
+mod day_scan;
+mod error;
+mod fetch;
+mod handle;
+mod nearby;
+mod reconcile;
+mod retention;
+mod verify;
+
+use std::sync::Arc;
+
+pub use config::{ArchiveConfig, ArchiveSetup};
+pub use error::ArchiveError;
+pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch};
+pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
+pub use reconcile::{NodeFilter, ReconcileReport};
+pub use verify::{BadObject, VerifyReport};
+
+use self::bucket::Bucket;
+use crate::ports::{Clock, Cpu};
+use crate::store::StoreHandle;
+
+/// The two tiers of one node, and the settings that apply to them. Cheap to clone.
+#[derive(Clone)]
+pub struct Archive {
+    bucket: Bucket,
+    store: StoreHandle,
+    config: Arc<ArchiveConfig>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Archive {
+    pub(crate) fn new(
+        setup: &ArchiveSetup,
+        store: &StoreHandle,
+        cpu: &Arc<dyn Cpu>,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            bucket: Bucket::new(setup, Arc::clone(cpu)),
+            store: store.clone(),
+            config: Arc::new(setup.config.clone()),
+            clock: Arc::clone(clock),
+        }
+    }
+
+    pub fn config(&self) -> &ArchiveConfig {
+        &self.config
+    }
+}
+
+/// Runs CPU-heavy work off the runtime.
+async fn blocking<T: Send + 'static>(
+    cpu: &dyn Cpu,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ArchiveError> {
+    cpu.run_blocking(work).await.ok_or(ArchiveError::Interrupted("a background task failed"))
+}

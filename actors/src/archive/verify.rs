@@ -1,0 +1,180 @@
+//! Reads the archive back and checks every digest. It changes nothing.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use tokio::sync::watch;
+
+use super::bucket::Listed;
+use super::{Archive, ArchiveError};
+use crate::model::archive::{
+    Day, DayManifest, Directory, FormatError, Index, Segment, SegmentName,
+};
+use crate::model::ids::Seq;
+
+/// An object that failed verification.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BadObject {
+    pub key: String,
+    /// A [`FormatError`] code.
+    pub reason: &'static str,
+}
+
+/// Totals of a verification.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct VerifyReport {
+    pub segments: u64,
+    /// Hooks and bytes of the segments that passed.
+    pub hooks: u64,
+    pub bytes: u64,
+    /// Segments whose upload has not finished. Their hooks are still in their node's local store.
+    pub incomplete: u64,
+    pub days_done: usize,
+    pub days: usize,
+    pub bad: Vec<BadObject>,
+}
+
+struct Verifier<'a> {
+    archive: &'a Archive,
+    report: &'a watch::Sender<VerifyReport>,
+    /// First seqs of the catalogue rows whose segment has been checked.
+    checked: BTreeSet<Seq>,
+}
+
+impl Archive {
+    /// Verifies the segments, indexes and manifests of every node, for one day or all days, and the segments that the
+    /// catalogue names. `report` is updated after each segment.
+    ///
+    /// # Errors
+    /// A listing or a read failed, so the report is incomplete. A bad object is not an error: the report names it.
+    pub async fn verify(
+        &self,
+        day: Option<Day>,
+        report: &watch::Sender<VerifyReport>,
+    ) -> Result<(), ArchiveError> {
+        let mut verifier = Verifier { archive: self, report, checked: BTreeSet::new() };
+        let days = match day {
+            Some(day) => vec![day],
+            None => self.bucket.days().await?,
+        };
+        report.send_modify(|report| report.days = days.len());
+        if day.is_none() {
+            for segment in self.bucket.segments(&self.bucket.layout.undated(), None).await? {
+                verifier.segment(&segment.name).await?;
+            }
+        }
+        for day in days {
+            for directory in self.bucket.directories(day).await? {
+                verifier.directory(&directory).await?;
+            }
+            report.send_modify(|report| report.days_done += 1);
+        }
+        verifier.unlisted(day.map(|day| day.to_string())).await
+    }
+}
+
+impl Verifier<'_> {
+    /// Records a corrupt object, and passes any other error on.
+    fn check<T>(&self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+        if let Err(ArchiveError::Corrupt { key, reason }) = result {
+            self.bad(key, reason);
+            return Ok(None);
+        }
+        result.map(Some)
+    }
+
+    fn bad(&self, key: String, reason: FormatError) {
+        self.report
+            .send_modify(|report| report.bad.push(BadObject { key, reason: reason.as_str() }));
+    }
+
+    async fn directory(&mut self, directory: &Directory) -> Result<(), ArchiveError> {
+        let bucket = &self.archive.bucket;
+        // Read before the listing, so that every segment it counts is listed while the node keeps writing.
+        let manifest = bucket.manifest(directory).await;
+        let counted_through = manifest.as_ref().map_or(0, |manifest| manifest.last_seq);
+        let mut segments = bucket.segments(&directory.prefix, None).await?;
+        if let Some(Listed { name, .. }) = segments.last()
+            && name.last.0 > counted_through
+            && self.archive.row(name.first)?.is_none_or(|row| row.key != name.key())
+            && bucket.index(&name.index_key()).await.is_err_and(|error| error.is_missing())
+        {
+            segments.pop();
+            self.report.send_modify(|report| report.incomplete += 1);
+        }
+
+        let (mut expected, mut all_intact) = (DayManifest::empty(directory), true);
+        for Listed { name, bytes } in &segments {
+            let index = self.segment(name).await?;
+            all_intact &= index.is_some();
+            if name.last.0 <= counted_through {
+                expected.add(name, bytes.unwrap_or(0), index.as_ref().and_then(Index::id_range));
+            }
+        }
+
+        // Retention deletes an expiring day's segments one by one and its manifest last.
+        let cutoff_ms = self.archive.object_cutoff_ms();
+        if cutoff_ms.is_some_and(|cutoff_ms| directory.day.start_ms() < cutoff_ms) {
+            return Ok(());
+        }
+        if manifest.as_ref().is_err_and(ArchiveError::is_missing) {
+            // The manifest follows the first segment of a day, and precedes that segment's catalogue row.
+            let is_due = match segments.as_slice() {
+                [] => false,
+                [only] => self.checked.contains(&only.name.first),
+                [_, _, ..] => true,
+            };
+            if is_due {
+                self.check(bucket.manifest(directory).await)?;
+            }
+        } else if self.check(manifest)?.is_some_and(|found| all_intact && found != expected) {
+            self.bad(directory.manifest_key(), FormatError::ManifestMismatch);
+        }
+        Ok(())
+    }
+
+    /// Verifies a segment and its index, and returns the index if both are intact.
+    async fn segment(&mut self, name: &SegmentName) -> Result<Option<Index>, ArchiveError> {
+        let (bucket, key) = (&self.archive.bucket, name.key());
+        let row = self.archive.row(name.first)?.filter(|row| row.key == key);
+        self.checked.extend(row.as_ref().map(|row| row.first_seq));
+        let segment = self.check(bucket.segment(&key).await)?;
+        let index = self.check(bucket.index(&name.index_key()).await)?;
+        self.report.send_modify(|report| report.segments += 1);
+        let Some((segment, index)) = segment.zip(index) else { return Ok(None) };
+
+        // An object that was replaced by another valid segment differs from the digest in the catalogue.
+        let recorded = row.and_then(|row| row.sha256);
+        if recorded.is_some() && recorded != segment.sha256 {
+            self.bad(key, FormatError::ShaMismatch);
+            return Ok(None);
+        }
+        let (hooks, format) = (segment.frames.len() as u64, segment.format);
+        let index = self.check(bucket.check_index(name, segment, index).await)?;
+        if let Some(index) = &index {
+            self.report.send_modify(|report| {
+                report.hooks += hooks;
+                report.bytes += Segment::object_bytes(format, index.frames_end());
+            });
+        }
+        Ok(index)
+    }
+
+    /// Verifies the catalogued segments that no listing returned: deleted ones, those under an earlier `key_prefix`, and
+    /// those written meanwhile.
+    async fn unlisted(&mut self, day: Option<String>) -> Result<(), ArchiveError> {
+        let mut scan = self.archive.all_rows();
+        while let Some(rows) = self.archive.next_rows(&mut scan).await? {
+            for row in rows {
+                let row = row?;
+                if !self.checked.contains(&row.first_seq)
+                    && (day.is_none() || row.dt == day)
+                    && let Some(name) = SegmentName::parse(&row.key)
+                {
+                    self.segment(&name).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

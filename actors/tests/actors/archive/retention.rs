@@ -1,0 +1,48 @@
+//! The hourly retention pass.
+
+use ankusa_actors::archive::{ArchiveConfig, NodeFilter};
+use ankusa_actors::ports::BlobVerb;
+
+use super::{DAY_MS, Rig, config, down};
+use crate::common::secs;
+
+const HOUR_S: u64 = 3_600;
+
+#[tokio::test(start_paused = true)]
+async fn catalogue_retention_deletes_rows_and_keeps_the_objects() {
+    let rig = Rig::start(ArchiveConfig { catalogue_retention_days: 2, ..config() }).await;
+    let [old] = rig.segment(["old"]).await;
+    rig.bench.clock.step_ms(DAY_MS);
+    rig.segment(["recent"]).await;
+    secs(HOUR_S).await;
+    assert_eq!(rig.catalogue_rows(), 2);
+    rig.bench.clock.step_ms(DAY_MS);
+    secs(HOUR_S).await;
+    assert_eq!((rig.catalogue_rows(), rig.ranges().len()), (1, 2));
+    assert_eq!(rig.body(old).await.unwrap(), "old");
+}
+
+#[tokio::test(start_paused = true)]
+async fn archive_retention_deletes_this_nodes_objects_unless_a_delivery_is_left() {
+    let rig = Rig::start(ArchiveConfig { retention_days: Some(2), ..config() }).await;
+    let other = rig.beside("b").await;
+    other.segment(["b"; 9]).await;
+    other.segment(["b"]).await;
+    let [expired] = rig.segment(["expired"]).await;
+    rig.bench.clock.step_ms(DAY_MS);
+    rig.segment(["expired too"]).await;
+    rig.commit(rig.bench.hook("acme", "undelivered")).await;
+    rig.flush().await.unwrap();
+    assert_eq!(rig.reconcile(NodeFilter::All).await, [1, 3, 1, 0]);
+    rig.bench.clock.step_ms(3 * DAY_MS);
+
+    rig.blob.fail(down(BlobVerb::Delete).after(1));
+    secs(HOUR_S).await;
+    assert_eq!(rig.catalogue_rows(), 4, "a row stays until both of its objects are deleted");
+    rig.blob.heal();
+    secs(HOUR_S).await;
+    assert_eq!((rig.catalogue_rows(), rig.ranges()), (1, vec![(1, 9), (10, 10), (3, 3)]));
+    let own: Vec<_> = rig.blob.keys().into_iter().filter(|key| key.contains("/a/")).collect();
+    assert!(own.len() == 3 && own.iter().all(|key| key.contains("dt=2023-11-15")), "{own:?}");
+    assert_eq!(rig.body(expired).await, None);
+}

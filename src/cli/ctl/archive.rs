@@ -1,0 +1,204 @@
+//! `ankusa ctl hook` and `ankusa ctl archive`.
+
+use std::fmt::Write;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ankusa_actors::model::archive::Day;
+use clap::{Args, Subcommand};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::{Method, Response, StatusCode};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::{Map, Value};
+
+use super::super::http::{ask, whole};
+use super::super::{complain, print};
+use super::verbs::{Shape, in_path, with_query};
+use super::{ended, pass_on, render, socket};
+
+/// Time allowed for a response to begin. A lookup may search the whole local store.
+const LIMIT: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug, Args)]
+pub(super) struct HookArgs {
+    /// The id returned when the hook was accepted
+    id: String,
+    /// Print the exact bytes of the body and nothing else
+    #[arg(long)]
+    body: bool,
+    /// Search every local hook, not only those near the id's time. Needed only after the clock stepped back
+    #[arg(long)]
+    all_local: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ArchiveVerb {
+    /// Show the unarchived backlog, the last segment and the last error
+    Status,
+    /// Archive every accepted hook now, without waiting for a segment to fill
+    Flush,
+    /// Rebuild catalogue rows from the segments in the object store; by default this node's segments
+    Reconcile {
+        /// Catalogue this node's segments instead
+        #[arg(long, value_name = "NAME")]
+        node: Option<String>,
+        /// Catalogue the segments of every node
+        #[arg(long, conflicts_with = "node")]
+        all: bool,
+    },
+    /// Read the archive back, check every digest and list each bad object. Exits 1 if there is one
+    Verify {
+        /// Check only this UTC day
+        #[arg(long, value_name = "YYYY-MM-DD")]
+        day: Option<Day>,
+    },
+}
+
+pub(super) async fn hook(path: &Path, args: &HookArgs, json: bool) -> Result<ExitCode, String> {
+    let part = if args.body { "/body" } else { "" };
+    let target = format!("/v1/hooks/{}{part}", in_path(&args.id));
+    let target = with_query(&target, [("all_local", args.all_local.then(|| "true".to_owned()))]);
+    // With --body, standard output carries only the body, also after an error.
+    let Some(response) = request(path, Method::GET, &target, json && !args.body).await? else {
+        return Ok(ExitCode::FAILURE);
+    };
+    if args.body {
+        return pass_on(response).await.map_err(|error| error.to_string());
+    }
+    let mut hook = object(response).await?;
+    if json {
+        return Ok(show(hook, true));
+    }
+    let headers = hook.shift_remove("headers").unwrap_or_default();
+    let mut text = render::answer(Shape::Facts, &hook.into()) + "\n";
+    for header in headers.as_array().into_iter().flatten() {
+        let _ =
+            writeln!(text, "{}: {}", render::cell(&header["name"]), render::cell(&header["value"]));
+    }
+    Ok(print(&text))
+}
+
+pub(super) async fn run(path: &Path, verb: &ArchiveVerb, json: bool) -> Result<ExitCode, String> {
+    let (method, target) = match verb {
+        ArchiveVerb::Status => (Method::GET, "/v1/archive".to_owned()),
+        ArchiveVerb::Flush => (Method::POST, "/v1/archive/flush".to_owned()),
+        ArchiveVerb::Reconcile { node, all } => {
+            let fields = [("node", node.clone()), ("all", Some(all.to_string()))];
+            (Method::POST, with_query("/v1/archive/reconcile", fields))
+        }
+        ArchiveVerb::Verify { day } => (
+            Method::POST,
+            with_query("/v1/archive/verify", [("day", day.map(|day| day.to_string()))]),
+        ),
+    };
+    let mut pending = None;
+    if matches!(verb, ArchiveVerb::Flush)
+        && let Some(status) = request(path, Method::GET, "/v1/archive", false).await?
+    {
+        pending = object(status).await?.get("pending").and_then(Value::as_u64);
+    }
+    let Some(response) = request(path, method, &target, json).await? else {
+        return Ok(ExitCode::FAILURE);
+    };
+    if matches!(verb, ArchiveVerb::Status) {
+        return Ok(show(object(response).await?, json));
+    }
+    Ok(finish(follow(response, pending).await?, json))
+}
+
+/// Sends a request. An error response becomes `Err`, or with `json` is printed and becomes `None`.
+async fn request(
+    path: &Path,
+    method: Method,
+    target: &str,
+    json: bool,
+) -> Result<Option<Response<Incoming>>, String> {
+    let response = ask(socket::connect(path).await?, method, target, LIMIT).await;
+    let response = response.map_err(|error| error.to_string())?;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(Some(response));
+    }
+    let error = object(response).await.unwrap_or_default();
+    if !json {
+        return Err(render::refusal(status, &error.into()));
+    }
+    show(error, true);
+    Ok(None)
+}
+
+async fn object(response: Response<Incoming>) -> Result<Map<String, Value>, String> {
+    parse(&whole(response).await.map_err(|error| error.to_string())?.1)
+}
+
+fn parse(json: &[u8]) -> Result<Map<String, Value>, String> {
+    serde_json::from_slice(json)
+        .map_err(|error| format!("cannot read the node's response: {error}"))
+}
+
+fn show(object: Map<String, Value>, json: bool) -> ExitCode {
+    let value = Value::Object(object);
+    print(&if json { ended(&value.to_string()) } else { render::answer(Shape::Facts, &value) })
+}
+
+/// Reads a job's progress lines, draws a bar if standard error is a terminal, and returns the last line. A flush counts
+/// hooks up to `pending`; the other jobs count days.
+async fn follow(
+    response: Response<Incoming>,
+    pending: Option<u64>,
+) -> Result<Map<String, Value>, String> {
+    let (unit, position) =
+        if pending.is_some() { ("hooks", "hooks") } else { ("days", "days_done") };
+    let template = format!("[{{bar:30}}] {{pos}}/{{len}} {unit}, {{msg}} {{elapsed}}");
+    let style = ProgressStyle::with_template(&template).map_err(|error| error.to_string())?;
+    let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
+    let (mut body, mut buffer) = (response.into_body(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+        buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line = parse(buffer.drain(..=end).as_slice())?;
+            if line.contains_key("done") || line.contains_key("error") {
+                return Ok(line);
+            }
+            let number = |name: &str| line.get(name).and_then(Value::as_u64).unwrap_or(0);
+            let segments =
+                ["segments", "catalogued", "present", "conflicts", "skipped"].map(number);
+            bar.set_length(pending.unwrap_or_else(|| number("days")));
+            bar.set_position(number(position));
+            bar.set_message(format!("{} segments", segments.iter().sum::<u64>()));
+        }
+    }
+    Err("the node stopped before the job finished".to_owned())
+}
+
+/// Prints a job's last line. An error, a bad object or a skipped segment is a failure.
+fn finish(mut report: Map<String, Value>, json: bool) -> ExitCode {
+    let bad = report.get("bad").and_then(Value::as_array).cloned().unwrap_or_default();
+    let skipped = report.get("skipped").and_then(Value::as_u64).unwrap_or(0);
+    let succeeded = report.contains_key("done") && bad.is_empty() && skipped == 0;
+    if !json {
+        let error =
+            ["error", "key", "reason", "message"].map(|name| report.shift_remove_entry(name));
+        let error: Map<String, Value> = error.into_iter().flatten().collect();
+        if !error.is_empty() {
+            complain(render::refusal(StatusCode::OK, &error.into()));
+        }
+        if skipped > 0 {
+            complain("some segments are unreadable; `ctl archive verify` lists them");
+        }
+        for object in &bad {
+            print(&format!(
+                "bad: {}: {}\n",
+                render::cell(&object["key"]),
+                render::cell(&object["reason"])
+            ));
+        }
+        report.retain(|name, _| name != "done" && name != "days_done");
+        report.entry("bad").and_modify(|list| *list = bad.len().into());
+    }
+    let printed = show(report, json);
+    if succeeded { printed } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,266 @@
+//! `ankusa inspect`: reads archive objects from disk, without a node or a configuration.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use ankusa_actors::admin::describe_hook;
+use ankusa_actors::model::archive::{
+    DayManifest, FormatError, Index, MAX_OBJECT_BYTES, Segment, decode_hook,
+};
+use ankusa_actors::model::ids::{HookId, Seq};
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{complain, ctl};
+
+#[derive(Debug, Args)]
+pub(super) struct InspectArgs {
+    /// A segment (.seg), an index (.idx), a day manifest, or a directory of them at any depth
+    path: PathBuf,
+    /// Print one JSON line per hook instead of a summary
+    #[arg(long, conflicts_with = "body")]
+    json: bool,
+    /// Print only this hook, as a JSON line
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    id: Option<HookId>,
+    /// Print the exact bytes of that hook's body
+    #[arg(long, requires = "id")]
+    body: bool,
+}
+
+fn parse_id(text: &str) -> Result<HookId, &'static str> {
+    HookId::parse_typed(text).ok_or("expected the UUIDv7 returned when the hook was accepted")
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Segment,
+    Index,
+    Manifest,
+}
+
+impl Kind {
+    fn by_name(path: &Path) -> Option<Self> {
+        match path.extension()?.to_str()? {
+            "seg" => Some(Self::Segment),
+            "idx" => Some(Self::Index),
+            _other => path.ends_with("_manifest.json").then_some(Self::Manifest),
+        }
+    }
+
+    /// For a file that was downloaded under another name.
+    fn by_content(object: &[u8]) -> Self {
+        match object {
+            [b'A', b'N', b'K', b'I', ..] | [131, ..] => Self::Index,
+            [b'{', ..] => Self::Manifest,
+            _other => Self::Segment,
+        }
+    }
+}
+
+pub(super) fn run(args: &InspectArgs) -> ExitCode {
+    let out = BufWriter::new(io::stdout().lock());
+    let mut inspection = Inspection { args, out, summary: Vec::new(), errors: 0, found: false };
+    // Only a write to standard output fails here, typically a closed pipe.
+    inspection.run().unwrap_or(ExitCode::FAILURE)
+}
+
+struct Inspection<'a, W> {
+    args: &'a InspectArgs,
+    out: W,
+    summary: Vec<Value>,
+    errors: usize,
+    /// Whether the hook of `--id` has been printed.
+    found: bool,
+}
+
+impl<W: Write> Inspection<'_, W> {
+    fn run(&mut self) -> io::Result<ExitCode> {
+        let InspectArgs { path, json, id, .. } = self.args;
+        let mut files = Vec::new();
+        if path.is_dir() {
+            self.collect(path, &mut files);
+            files.sort();
+        } else {
+            files.push(path.clone());
+        }
+        if files.is_empty() && self.errors == 0 {
+            self.fail(path, "the directory has no .seg, .idx or _manifest.json file");
+        }
+        for file in &files {
+            // An index is read together with its segment.
+            let is_paired = Kind::by_name(file) == Some(Kind::Index)
+                && files.binary_search(&file.with_extension("seg")).is_ok();
+            if !is_paired && !self.found {
+                self.file(file)?;
+            }
+        }
+        match id {
+            Some(id) if !self.found && self.errors == 0 => self.fail(path, format!("no hook {id}")),
+            None if !json && !self.summary.is_empty() => {
+                let hooks: u64 = self.summary.iter().filter_map(|row| row["hooks"].as_u64()).sum();
+                let table = json!({"objects": self.summary, "hooks": hooks, "errors": self.errors});
+                self.out.write_all(ctl::table("objects", &table).as_bytes())?;
+            }
+            Some(_) | None => {}
+        }
+        self.out.flush()?;
+        Ok(if self.found || self.errors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// Links to directories are not followed, so a cycle cannot trap the walk.
+    fn collect(&mut self, directory: &Path, files: &mut Vec<PathBuf>) {
+        match fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+            Err(error) => self.fail(directory, error),
+            Ok(entries) => {
+                for entry in entries {
+                    if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                        self.collect(&entry.path(), files);
+                    } else if Kind::by_name(&entry.path()).is_some() {
+                        files.push(entry.path());
+                    }
+                }
+            }
+        }
+    }
+
+    fn fail(&mut self, path: &Path, why: impl std::fmt::Display) {
+        self.errors += 1;
+        complain(format_args!("{}: {why}", path.display().to_string().escape_debug()));
+    }
+
+    fn check<T>(&mut self, path: &Path, result: Result<T, FormatError>) -> Option<T> {
+        result.map_err(|error| self.fail(path, format!("{}: {error}", error.as_str()))).ok()
+    }
+
+    fn read(&mut self, path: &Path) -> Option<Bytes> {
+        let read = || {
+            let (file, mut object) = (File::open(path)?, Vec::new());
+            if file.metadata()?.len() > MAX_OBJECT_BYTES {
+                return Err(io::Error::other(format!("larger than {MAX_OBJECT_BYTES} bytes")));
+            }
+            file.take(MAX_OBJECT_BYTES).read_to_end(&mut object)?;
+            Ok(Bytes::from(object))
+        };
+        read().map_err(|error| self.fail(path, error)).ok()
+    }
+
+    fn file(&mut self, path: &Path) -> io::Result<()> {
+        let mut index = None;
+        let index_path = path.with_extension("idx");
+        if Kind::by_name(path) == Some(Kind::Segment) && index_path.exists() {
+            index =
+                self.read(&index_path).and_then(|it| self.check(&index_path, Index::decode(&it)));
+        }
+        if index
+            .as_ref()
+            .zip(self.args.id)
+            .is_some_and(|(it, id)| !it.entries.contains_key(id.as_str()))
+        {
+            return Ok(());
+        }
+        let Some(object) = self.read(path) else { return Ok(()) };
+        match Kind::by_name(path).unwrap_or_else(|| Kind::by_content(&object)) {
+            Kind::Segment => self.segment(path, &object, index),
+            Kind::Index => self.index(path, &object),
+            Kind::Manifest => self.manifest(path, &object),
+        }
+    }
+
+    fn segment(&mut self, path: &Path, object: &Bytes, index: Option<Index>) -> io::Result<()> {
+        let Some(segment) = self.check(path, Segment::decode(object)) else { return Ok(()) };
+        let index_path = path.with_extension("idx");
+        let index =
+            index.filter(|index| self.check(&index_path, segment.check_index(index)).is_some());
+        let entries = index.iter().flat_map(|index| index.entries.values());
+        let seqs: BTreeMap<u64, Seq> = entries.map(|at| (at.offset, at.seq)).collect();
+        let mut ids = Vec::new();
+        for frame in &segment.frames {
+            let Some(hook) = self.check(path, decode_hook(&frame.payload)) else { continue };
+            ids.push(hook.id);
+            if !self.selects(hook.id.as_str()) {
+                continue;
+            }
+            if self.args.body {
+                self.out.write_all(&hook.body)?;
+            } else {
+                let mut line = describe_hook(&hook, seqs.get(&frame.offset).copied());
+                line["segment"] = json!(path.to_string_lossy());
+                writeln!(self.out, "{line}")?;
+            }
+        }
+        let range = ids.iter().min().zip(ids.iter().max());
+        let seqs =
+            seqs.values().min().zip(seqs.values().max()).map(|(first, last)| (first.0, last.0));
+        let range = range.map(|(min, max)| (min.as_str(), max.as_str()));
+        self.summarize(path, "segment", Some(ids.len()), object.len() as u64, seqs, range);
+        Ok(())
+    }
+
+    fn index(&mut self, path: &Path, object: &Bytes) -> io::Result<()> {
+        let Some(index) = self.check(path, Index::decode(object)) else { return Ok(()) };
+        if self.args.body {
+            if self.args.id.is_some_and(|id| index.entries.contains_key(id.as_str())) {
+                self.fail(path, "an index holds no bodies; inspect its .seg file");
+            }
+            return Ok(());
+        }
+        for (id, at) in &index.entries {
+            if self.selects(id) {
+                let line =
+                    json!({"seq": at.seq.0, "id": id, "offset": at.offset, "length": at.length});
+                writeln!(self.out, "{line}")?;
+            }
+        }
+        let seqs = || index.entries.values().map(|at| at.seq.0);
+        let (hooks, seqs) = (Some(index.entries.len()), seqs().min().zip(seqs().max()));
+        self.summarize(path, "index", hooks, object.len() as u64, seqs, index.id_range());
+        Ok(())
+    }
+
+    fn manifest(&mut self, path: &Path, object: &Bytes) -> io::Result<()> {
+        let Some(manifest) = self.check(path, DayManifest::decode(object)) else { return Ok(()) };
+        // The lines of a directory are all hooks.
+        if self.args.json && self.args.id.is_none() && path == self.args.path {
+            writeln!(self.out, "{}", json!(manifest))?;
+        }
+        let kind = format!("manifest of {} segments", manifest.segments);
+        let seqs = manifest.first_seq.map(|first| (first, manifest.last_seq));
+        let ids = manifest.min_id.as_deref().zip(manifest.max_id.as_deref());
+        self.summarize(path, &kind, None, manifest.bytes, seqs, ids);
+        Ok(())
+    }
+
+    /// Whether this hook is printed.
+    fn selects(&mut self, id: &str) -> bool {
+        let Some(wanted) = self.args.id else { return self.args.json };
+        let selected = !self.found && wanted.as_str() == id;
+        self.found |= selected;
+        selected
+    }
+
+    fn summarize(
+        &mut self,
+        path: &Path,
+        kind: &str,
+        hooks: Option<usize>,
+        bytes: u64,
+        seqs: Option<(u64, u64)>,
+        ids: Option<(&str, &str)>,
+    ) {
+        let name = path.strip_prefix(&self.args.path).ok().filter(|_| path != self.args.path);
+        self.summary.push(json!({
+            "object": name.unwrap_or(path).to_string_lossy(),
+            "kind": kind,
+            "hooks": hooks,
+            "bytes": bytes,
+            "seqs": seqs.map(|(first, last)| format!("{first}-{last}")),
+            "min_id": ids.map(|(min, _)| min),
+            "max_id": ids.map(|(_, max)| max),
+        }));
+    }
+}

@@ -1,0 +1,65 @@
+//! The series of the archive.
+
+use std::sync::atomic::AtomicU64;
+
+use ankusa_actors::ports::ArchiveEvent;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::Registrar;
+
+#[derive(Debug)]
+pub struct ArchiveSeries {
+    segments: Counter,
+    records: Counter,
+    bytes: Counter,
+    failures: Counter,
+    skipped: Counter,
+    pruned: Counter,
+    oldest_age: Gauge<f64, AtomicU64>,
+}
+
+impl ArchiveSeries {
+    pub(super) fn new(to: &mut Registrar) -> Self {
+        let mut counter = |name, help| to.add(name, help, Counter::default());
+        Self {
+            segments: counter("ankusa_compact_segments", "Segments written to the archive"),
+            records: counter("ankusa_compact_records", "Hooks written to the archive"),
+            bytes: counter("ankusa_compact_bytes", "Bytes of the segments written to the archive"),
+            failures: counter(
+                "ankusa_archive_failures",
+                "Failed attempts to write a segment or to apply retention",
+            ),
+            skipped: counter(
+                "ankusa_archive_skipped",
+                "Hooks not archived because their stored value is missing or undecodable",
+            ),
+            pruned: counter(
+                "ankusa_archive_catalogue_pruned",
+                "Segments removed from the catalogue by retention",
+            ),
+            oldest_age: to.add(
+                "ankusa_archive_oldest_unarchived_age_seconds",
+                "Age of the oldest hook that waits to be archived; 0 if there is none",
+                Gauge::default(),
+            ),
+        }
+    }
+
+    pub fn set_oldest_age_ms(&self, age_ms: u64) {
+        self.oldest_age.set(age_ms as f64 / 1_000.0);
+    }
+
+    pub(super) fn emit(&self, event: ArchiveEvent) {
+        match event {
+            ArchiveEvent::Compacted { hooks, bytes } => {
+                self.segments.inc();
+                self.records.inc_by(hooks);
+                self.bytes.inc_by(bytes)
+            }
+            ArchiveEvent::Failed => self.failures.inc(),
+            ArchiveEvent::Skipped { hooks } => self.skipped.inc_by(hooks),
+            ArchiveEvent::Pruned => self.pruned.inc(),
+        };
+    }
+}
