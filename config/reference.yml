@@ -638,9 +638,9 @@ storage:
   # A segment is written when its hooks reach this size, 1 to 536870912. The Compactor needs about twice as much memory.
   # Default 16777216 (16 MiB).
   roll_bytes: 16777216
-  # A partial segment is written after its first hook has waited this long; 0 writes it at every tick. Default 30000.
+  # A partial segment is written after its first hook has waited this long, >= 0; 0 writes it at every tick. Default 30000.
   roll_ms: 30000
-  # Time between the Compactor's ticks; with 0 only `ankusa ctl archive flush` writes segments. Default 1000.
+  # Time between the Compactor's ticks, >= 0; with 0 only `ankusa ctl archive flush` writes segments. Default 1000.
   interval_ms: 1000
   # The most segments written per tick, 1 to 10000. Default 16.
   max_segments_per_tick: 16
@@ -757,8 +757,8 @@ storage:
 
 # Unless node.roles is set, this section turns the role storage on.
 archive:
-  # Age at which segments are deleted from the object store, 1 to storage.catalogue_retention_days. A segment stays while
-  # one of its hooks has a pending or dead delivery. Default null: keep them.
+  # Age at which segments are deleted from the object store, 1 to 36500 and at most storage.catalogue_retention_days. A
+  # segment stays while one of its hooks has a pending or dead delivery. Default null: keep them.
   retention_days: null
 
 intake:

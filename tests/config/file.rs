@@ -1370,7 +1370,7 @@ fn a_storage_or_archive_section_turns_the_archive_on_unless_the_roles_are_set() 
 fn archive_settings_are_checked_against_each_other() {
     assert_eq!(
         refused("archive: {retention_days: 366}"),
-        "archive.retention_days must be at most storage.catalogue_retention_days (365), got 366"
+        "archive.retention_days must be <= storage.catalogue_retention_days (365), got 366"
     );
     assert_eq!(
         refused("intake: {node_id: Node/A}"),
@@ -1532,7 +1532,7 @@ fn the_block_of_a_type_that_is_not_selected_is_held_to_its_spelling_and_dropped(
     // Nothing of it would do: no bucket, no token, no key.
     let ignored =
         "storage: {s3: {sse: {type: kms}}, gcs: {auth: token}, azure: {}, oci: {region: x}}";
-    assert_eq!(parse(ignored).unwrap(), Config::default());
+    assert_eq!(parse(ignored).unwrap(), parse("storage: {}").unwrap());
     let told = refused("storage: {gcs: {bukket: b}}");
     assert!(
         told.starts_with("storage.gcs.bukket: unknown key; known here: bucket, endpoint,"),
@@ -1566,7 +1566,11 @@ fn variables_select_a_store_and_name_its_bucket() {
     ] {
         s3[key] = value;
     }
-    assert_eq!(storage, json!({"key_prefix": "node-a/", "type": "s3", "probe": null, "s3": s3}));
+    let mut expected = json!(Config::default().storage);
+    expected.as_object_mut().unwrap().remove("local");
+    (expected["key_prefix"], expected["type"], expected["s3"]) =
+        (json!("node-a/"), json!("s3"), s3);
+    assert_eq!(storage, expected);
     let gcs = [("ANKUSA_STORAGE_TYPE", "gcs"), ("ANKUSA_GCS_BUCKET", "variable")];
     let config = Config::parse("", "test.yml", &environment(&gcs)).unwrap();
     let shown = serde_json::to_value(config).unwrap();
@@ -1652,13 +1656,15 @@ fn a_shown_configuration_hides_what_is_secret_and_nothing_else() {
 
 #[test]
 fn what_is_worth_a_warning_is_no_mistake() {
-    let config = parse("node: {roles: [storage, edge]}\ncontrol: {allow_crash: true}").unwrap();
-    assert!(config.has_role(Role::Storage) && !config.has_role(Role::Dispatch));
+    let config =
+        parse("node: {roles: [edge]}\narchive: {retention_days: 1}\ncontrol: {allow_crash: true}")
+            .unwrap();
+    assert!(config.has_role(Role::Edge) && !config.has_role(Role::Dispatch));
     let starts: Vec<String> =
         config.warnings().iter().map(|warning| warning.chars().take(25).collect()).collect();
     assert_eq!(
         starts,
-        ["node.roles has storage, b", "sources is empty: every h", "control.allow_crash is on"]
+        ["archive.retention_days ha", "sources is empty: every h", "control.allow_crash is on"]
     );
     let certificates = source("dedupe: github\nverify: {type: mtls, peers: \"cn:a\"}");
     let warnings = parse(&certificates).unwrap().warnings();
@@ -1731,7 +1737,7 @@ fn a_missing_file_ends_with_78() {
 #[test]
 fn check_config_says_what_it_read() {
     let file = repository().join("config/ankusa.yml");
-    let line = "config OK: roles=edge,dispatch sources=demo wal=disk\n";
+    let line = "config OK: roles=edge,dispatch,storage sources=demo wal=disk\n";
     assert_eq!(
         told(&ankusa("check-config", &file, &[])),
         (
@@ -1749,7 +1755,7 @@ fn check_config_says_what_it_read() {
         (code, out.as_str()),
         (Some(0), "config OK: roles=dispatch,storage sources=demo wal=disk\n")
     );
-    assert!(warnings.starts_with("warning: node.roles has storage, but"), "{warnings}");
+    assert_eq!(warnings, "");
 }
 
 #[test]

@@ -161,8 +161,14 @@ async fn inspect_reads_objects_and_directories_without_a_node() {
 #[tokio::test]
 async fn flush_writes_a_partial_segment_and_reports_a_failing_store() {
     let worker = Worker::start(Answer::status(200)).await;
-    let node = start(&worker, json!({"storage": {"interval_ms": 0}})).await;
+    let mut node = start(&worker, json!({"storage": {"interval_ms": 0}})).await;
     node.accepted(b"one").await;
+    for roles in [json!(["edge"]), json!(["storage"])] {
+        node.stop().await;
+        node.configure(json!({"node": {"roles": roles}}));
+        node.boot().await;
+    }
+    assert_eq!(node.log().matches("hooks wait to be archived").count(), 1);
     let obstacle = node.path("data/default/segments/archive");
     std::fs::create_dir_all(obstacle.parent().unwrap()).unwrap();
     std::fs::write(&obstacle, "").unwrap();
@@ -181,8 +187,9 @@ async fn lookups_need_their_scope_and_work_without_the_storage_role() {
     let source = json!({"verify": {"type": "github", "secret": "s"}, "on_verify_failure": "quarantine", "sinks": [{"type": "log"}]});
     let config = json!({"admin": {"tokens": [token("payloads"), token("hooks")]}, "sources": {"held": source}});
     let node = TestNode::start(config).await;
-    let id =
-        node.post("/webhooks/held", b"unsigned").await.value()["id"].as_str().unwrap().to_owned();
+    assert_eq!(node.post("/webhooks/held", b"unsigned").await.status, 202);
+    let held = node.ctl(&["--json", "quarantine", "list"]).await.value();
+    let id = held["entries"][0]["id"].as_str().unwrap();
     let get = async |scope: &str, target: String| {
         let bearer = format!("Bearer long-enough-token-{scope}");
         node.admin_with("GET", &target, &[("authorization", &bearer)]).await

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::warn;
 
+use super::compactor::Adopted;
 use super::error::unless_corrupt;
 use super::nearby::{Nearby, Table};
 use super::{Archive, ArchiveError, blocking};
-use crate::model::archive::SegmentRow;
+use crate::model::archive::{SegmentName, SegmentRow};
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
-use crate::model::keys::SegmentKey;
+use crate::model::keys::{META_ARCHIVE_UPLOAD, SegmentKey};
 
 /// The end of the catalogue's key range. The last key is a sentinel.
 pub(super) const END: Seq = Seq(u64::MAX);
@@ -28,6 +29,27 @@ impl Archive {
     pub(super) fn row(&self, first_seq: Seq) -> Result<Option<SegmentRow>, ArchiveError> {
         let value = self.store.get(Cf::Archive, &SegmentKey(first_seq).encode())?;
         value.map(|value| decode(first_seq, &value)).transpose()
+    }
+
+    /// The segment that the Compactor has started and not yet catalogued.
+    pub(super) fn upload_in_progress(&self) -> Result<Option<SegmentName>, ArchiveError> {
+        let key = self.store.get(Cf::Default, META_ARCHIVE_UPLOAD)?;
+        Ok(key.and_then(|key| SegmentName::parse(std::str::from_utf8(&key).ok()?)))
+    }
+
+    /// Whether a segment that starts at `first_seq` is catalogued or being uploaded, and whether it has this key.
+    pub(super) fn known_as(
+        &self,
+        first_seq: Seq,
+        key: &str,
+    ) -> Result<Option<Adopted>, ArchiveError> {
+        // In this order: the row replaces the upload marker.
+        let uploading = self.upload_in_progress()?.filter(|name| name.first == first_seq);
+        let known = match uploading {
+            Some(name) => Some(name.key()),
+            None => self.row(first_seq)?.map(|row| row.key),
+        };
+        Ok(known.map(|known| if known == key { Adopted::Present } else { Adopted::Conflict }))
     }
 
     /// A scan of all rows in seq order.

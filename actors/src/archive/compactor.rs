@@ -36,8 +36,8 @@ use crate::queue::reclaim::Sweep;
 use crate::store::RowWriter;
 use crate::supervision::{Crash, told_to_crash};
 
-/// The shortest time between two wake-ups by an fsync.
-const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+/// The fsyncs of this period share one wake-up.
+const WAKE_DELAY: Duration = Duration::from_millis(100);
 
 const MAX_BACKOFF_MS: u64 = 60_000;
 
@@ -45,8 +45,8 @@ pub enum CompactorMsg {
     Tick,
     /// The synced mark has advanced.
     Synced,
-    /// Accept the next `Synced`.
-    Listen,
+    /// Write the segments that have filled, and accept the next `Synced`.
+    Wake,
     /// Write one segment, full or not, if a hook at or below `through` is unarchived.
     Flush {
         through: Seq,
@@ -146,13 +146,13 @@ impl CompactorState {
                     myself.send_after(wait, || CompactorMsg::Tick);
                 }
             }
-            CompactorMsg::Synced => {
+            CompactorMsg::Synced => drop(myself.send_after(WAKE_DELAY, || CompactorMsg::Wake)),
+            CompactorMsg::Wake => {
+                self.args.handle.wake.answered();
                 if self.failures == 0 {
                     let _ = self.spend_budget(Partial::Wait).await;
                 }
-                myself.send_after(WAKE_INTERVAL, || CompactorMsg::Listen);
             }
-            CompactorMsg::Listen => self.args.handle.wake.answered(),
             CompactorMsg::Flush { through, reply } => {
                 let _ = reply.send(self.attempt(Partial::Flush(through)).await);
             }

@@ -97,8 +97,8 @@ impl Archive {
         Listed { name, bytes }: &Listed,
     ) -> Result<Adopted, ArchiveError> {
         let (key, index_key) = (name.key(), name.index_key());
-        if let Some(known) = self.row(name.first)? {
-            return Ok(if known.key == key { Adopted::Present } else { Adopted::Conflict });
+        if let Some(known) = self.known_as(name.first, &key)? {
+            return Ok(known);
         }
         let mut index = self.bucket.index(&index_key).await?;
         let format = self.bucket.format(&key).await?;

@@ -75,7 +75,7 @@ impl CompactorState {
         self.recover().await?;
         self.refill().await?;
         let (store, config) = (&self.args.archive.store, &self.args.archive.config);
-        let retry = self.upload_in_progress()?;
+        let retry = self.args.archive.upload_in_progress()?;
         let is_full = self.backlog.is_full(config.roll_bytes);
         let is_ready = match partial {
             Partial::Wait => is_full,
@@ -139,11 +139,6 @@ impl CompactorState {
             self.oldest = self.backlog.first();
         }
         Ok(())
-    }
-
-    fn upload_in_progress(&self) -> Result<Option<SegmentName>, ArchiveError> {
-        let key = self.args.archive.store.get(Cf::Default, META_ARCHIVE_UPLOAD)?;
-        Ok(key.and_then(|key| SegmentName::parse(std::str::from_utf8(&key).ok()?)))
     }
 
     async fn read_hooks(
@@ -246,15 +241,11 @@ impl CompactorState {
         settles: &BTreeSet<Seq>,
     ) -> Result<Adopted, ArchiveError> {
         self.recover().await?;
-        let uploading = self.upload_in_progress()?.filter(|name| name.first == row.first_seq);
-        let known = self.args.archive.row(row.first_seq)?.map(|known| known.key);
-        match known.or_else(|| uploading.map(|name| name.key())) {
-            Some(key) if key == row.key => Ok(Adopted::Present),
-            Some(_) => Ok(Adopted::Conflict),
-            None => {
-                self.catalogue(row, settles, Ops::default()).await.map(|()| Adopted::Catalogued)
-            }
+        if let Some(known) = self.args.archive.known_as(row.first_seq, &row.key)? {
+            return Ok(known);
         }
+        self.catalogue(row, settles, Ops::default()).await?;
+        Ok(Adopted::Catalogued)
     }
 
     /// Steps 6 and 7, in one batch with `ops`.

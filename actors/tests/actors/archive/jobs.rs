@@ -154,13 +154,14 @@ async fn verify_detects_every_change_to_a_manifest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn verify_tolerates_an_unfinished_upload_and_fails_on_a_broken_listing() {
+async fn an_unfinished_upload_is_not_a_defect_and_a_broken_listing_is_an_error() {
     let rig = Rig::start(ArchiveConfig { interval_ms: 0, ..config() }).await;
     rig.accept("one").await;
     rig.blob.fail(down(BlobVerb::Put));
     rig.flush().await.unwrap_err();
     let report = verify(&rig, None).await;
     assert_eq!((report.incomplete, report.bad), (1, vec![]));
+    assert_eq!(rig.reconcile(NodeFilter::Own).await, [0, 1, 0, 0]);
     rig.blob.fail(BlobFault::listing_breaks_off());
     rig.archive().verify(None, &watch::Sender::default()).await.unwrap_err();
 }
