@@ -188,6 +188,15 @@ batcher:
 queue:
   # How new rows are written, 0 or 1; both are read. 1 is for when every release you may roll back to reads it.
   value_version: 0
+  # Limits of the dead-letter queue. Only dead letters whose hooks are in the archive are evicted, oldest first.
+  dlq:
+    # Dead letters kept, 1 to 10000000000. If the queue is above it and nothing can be evicted, hooks get 503 dlq_full.
+    # null evicts above 10000000, and logs a warning instead of rejecting hooks.
+    max_rows: null
+    # The same for the stored size of their hooks, in bytes, 1 to 1125899906842624. null evicts above 50 GiB.
+    max_bytes: null
+    # Days after which a dead letter is evicted, 1 to 36500. It can then be fetched from the archive, but not replayed.
+    retention_days: 30
   # Read at every open and reopen of the store.
   rocksdb:
     # Memory for blocks read back, in bytes, 1 to 1099511627776. Small, and a backlog is read from disk again and again.

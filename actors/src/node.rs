@@ -31,7 +31,7 @@ use crate::store::{StoreConfig, StoreHandle};
 use crate::supervision::{Board, Slot, Supervisor, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 use crate::upkeep::quarantine_reaper::QuarantineReaperMsg;
-use crate::upkeep::{RecountHandle, ScrubHandle};
+use crate::upkeep::{DlqConfig, DlqHandle, Evictor, RecountHandle, ScrubHandle};
 
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
@@ -89,6 +89,7 @@ pub struct NodeSettings {
 pub struct NodeOptions {
     /// Without it, the role `storage` records archive obligations but writes no segments.
     pub archive: Option<ArchiveSetup>,
+    pub dlq: DlqConfig,
 }
 
 /// The addresses of every process, and what they share. They survive restarts.
@@ -102,6 +103,7 @@ pub struct Handles {
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,
+    pub dlq: DlqHandle,
     pub scrub: ScrubHandle,
     pub recount: RecountHandle,
     pub batchers: Arc<[BatcherHandle]>,
@@ -114,6 +116,16 @@ pub struct Handles {
     pub readiness: Readiness,
     /// Raised before the tree is stopped, so that a stop can be told from a restart.
     pub stopping: watch::Receiver<bool>,
+}
+
+impl Handles {
+    pub(crate) fn evictor(&self) -> Evictor {
+        Evictor {
+            store: self.store.clone(),
+            dispatch: self.dispatch.clone(),
+            archive: self.archive.clone(),
+        }
+    }
 }
 
 /// A running node. Stop it with [`Node::stop`]; dropped, it goes on until the runtime ends.
@@ -148,7 +160,15 @@ impl Node {
         let sources = sources.into();
         let handles = handles(&ports, &settings, &options, &sources, stopping_seen);
         let steady = Arc::new(SteadyClock::over(Arc::clone(&ports.clock)));
-        let tree = Tree { ports, steady, settings, sources, handles: handles.clone(), front };
+        let tree = Tree {
+            ports,
+            steady,
+            settings,
+            dlq: options.dlq,
+            sources,
+            handles: handles.clone(),
+            front,
+        };
         let (root, task) =
             Actor::spawn(None, Supervisor, tree.node()).await.map_err(|error| match error {
                 SpawnErr::StartupFailed(why) => why,
@@ -201,7 +221,8 @@ fn handles(
 ) -> Handles {
     let (store, ledger) = (StoreHandle::default(), Ledger::default());
     let partitions = if settings.roles.edge { settings.batcher.partitions } else { 0 };
-    let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store);
+    let dlq = DlqHandle::default();
+    let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store).guarded_by(&dlq);
     let batchers: Arc<[BatcherHandle]> = (0..partitions).map(batcher).collect();
     let limits = LimitsHandle::new(&settings.rate_limits, settings.ingest.max_body_bytes);
     let patience = Duration::from_millis(settings.batcher.start_deadline_ms);
@@ -239,6 +260,7 @@ fn handles(
         dispatch: DispatchHandle::default(),
         scrub: ScrubHandle::default(),
         recount: RecountHandle::default(),
+        dlq,
         batchers,
         limits,
         quarantine,

@@ -16,6 +16,7 @@
 //! |       |-- compactor Compactor                 role storage
 //! |       |-- catalogue_keeper CatalogueKeeper    role storage
 //! |       |-- dispatch Dispatch       role dispatch
+//! |       |-- dlq_reaper DlqReaper    role dispatch
 //! |       |-- dedupe_sweeper DedupeSweeper
 //! |       |-- scrubber Scrubber
 //! |       `-- recounter Recounter
@@ -25,10 +26,11 @@
 //!     `-- ingest                      role edge, given by the adapters
 //! ```
 //!
-//! Stop is start reversed: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dispatch,
+//! Stop is start reversed: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper, dispatch,
 //! catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store, writer, syncer, store.
 
 mod archive;
+mod dlq;
 mod keepers;
 
 use std::sync::Arc;
@@ -48,6 +50,7 @@ use crate::store::{Store, StoreArgs};
 use crate::supervision::{
     Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
 };
+use crate::upkeep::DlqConfig;
 use crate::upkeep::dedupe_sweeper::{DedupeSweeper, DedupeSweeperArgs};
 use crate::upkeep::quarantine_reaper::{QuarantineReaper, QuarantineReaperArgs};
 use crate::upkeep::recounter::{Recounter, RecounterArgs};
@@ -105,6 +108,7 @@ pub(crate) struct Tree {
     /// What the Writer and dispatch stamp rows by.
     pub(crate) steady: Arc<dyn Clock>,
     pub(crate) settings: NodeSettings,
+    pub(crate) dlq: DlqConfig,
     pub(crate) sources: SourceSetup,
     pub(crate) handles: Handles,
     pub(crate) front: MakeFront,
@@ -181,7 +185,7 @@ impl Tree {
         }
         children.extend(self.archive_children());
         if roles.dispatch {
-            children.push(self.dispatch());
+            children.extend([self.dispatch(), self.dlq_reaper()]);
         }
         children
     }

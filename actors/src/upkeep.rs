@@ -1,11 +1,17 @@
 //! What keeps a node sound while it runs: nothing here is on the way of a hook.
 
 pub mod dedupe_sweeper;
+mod dlq_eviction;
+mod dlq_limits;
+pub mod dlq_reaper;
 pub mod quarantine_reaper;
 mod recount_handle;
 pub mod recounter;
 mod scrub_handle;
 pub mod scrubber;
 
+pub use dlq_eviction::Evictor;
+pub(crate) use dlq_eviction::Walk;
+pub use dlq_limits::{DlqConfig, DlqHandle, Unevictable};
 pub use recount_handle::{RecountHandle, RecountReport};
 pub use scrub_handle::{Finding, LastScrub, ScrubHandle, ScrubSnapshot};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::value_version::ValueVersion;
+use ankusa_actors::upkeep::DlqConfig;
 
 /// `wal.type`: what makes an accepted hook durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,7 @@ pub struct QueueConfig {
     /// How new hook values and delivery rows are encoded, 0 or 1. Both are read. 1 cannot be read by a release older
     /// than the one that introduced it: the first hook written so is the rollback boundary.
     pub value_version: u8,
+    pub dlq: DlqConfig,
     pub rocksdb: RocksdbConfig,
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::dispatch::TENANTS_SHOWN;
+use ankusa_actors::dispatch::{DlqSize, TENANTS_SHOWN};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
@@ -98,6 +98,9 @@ impl GaugesState {
             }
         }
         metrics.archive.set_oldest_age_ms(admin.oldest_unarchived_age_ms().unwrap_or(0));
+        if let Ok(size) = DlqSize::read(&admin.handles.store) {
+            metrics.dlq.set(size.rows, size.bytes, admin.handles.dlq.full().is_some());
+        }
         if let Some(held) = admin.handles.quarantine.size() {
             metrics.gauges.set_quarantine(held.entries, held.bytes);
         }

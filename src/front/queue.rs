@@ -25,12 +25,20 @@ use super::table::Table;
 const LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
+/// Dead letters that one `DELETE` removes by default, and at most.
+const PURGE_LIMIT: i64 = 1_000;
+const MAX_PURGE_LIMIT: i64 = 10_000;
+
 pub(super) type Answer = Result<Json<Value>, Response>;
 
 /// What anybody may ask whom the admin port lets in.
 pub(super) fn routes() -> Table<Api> {
     Table::new()
-        .route("/v1/dlq", get(dlq), &[("GET", &[200, 400, 409, 503])])
+        .route(
+            "/v1/dlq",
+            get(dlq).delete(purge_dlq),
+            &[("GET", &[200, 400, 409, 503]), ("DELETE", &[200, 400, 409, 503])],
+        )
         .route("/v1/dlq/replay", post(replay), &[("POST", &[200, 400, 409, 503])])
         .route("/v1/hooks", get(hooks), &[("GET", &[200, 400, 500, 503])])
         .route("/v1/queue", get(queue), &[("GET", &[200, 400, 503])])
@@ -47,6 +55,7 @@ pub(super) fn control_routes() -> Router<Control> {
 /// The scope that a route of [`routes`] takes.
 pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
     match path {
+        "/v1/dlq" if method == Method::DELETE => Some("dlq:write"),
         "/v1/dlq" => Some("dlq:read"),
         "/v1/dlq/replay" => Some("dlq:write"),
         "/v1/hooks" => Some("hooks:read"),
@@ -108,6 +117,25 @@ async fn dlq(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     let (filter, after) = (dead_filter(&fields)?, fields.read_as("cursor")?);
     let limit = fields.limit(LIMIT, MAX_LIMIT)?;
     Ok(Json(api.admin.dlq(&filter, after, limit).await.map_err(failed)?))
+}
+
+async fn purge_dlq(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
+    // A filter in the body would be ignored, and every dead letter deleted.
+    if !body.is_end_stream() {
+        return Err(InvalidFilter("body".to_owned()).into());
+    }
+    let names = ["source_id", "tenant_id", "tenant", "since", "until", "reason", "limit", "cursor"];
+    let fields = Fields::read(query.as_deref(), &names)?;
+    let mut filter = dead_filter(&fields)?;
+    if let Some(tenant) = fields.parsed("tenant", name)?
+        && filter.tenant_id.replace(tenant).is_some()
+    {
+        return Err(InvalidFilter("tenant".to_owned()).into());
+    }
+    let limit = fields.read_as("limit")?.unwrap_or(PURGE_LIMIT).clamp(1, MAX_PURGE_LIMIT);
+    let purged =
+        api.admin.purge_dlq(&filter, fields.read_as("cursor")?, limit.unsigned_abs()).await;
+    Ok(Json(purged.map_err(failed)?))
 }
 
 async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
@@ -185,6 +213,7 @@ mod tests {
         assert_eq!(scope("/v1/tenants/acme"), None);
         assert_eq!(scope("/v1/tenants/acme/purge/now"), None);
         assert_eq!(scope("/v1/dlq/replay"), Some("dlq:write"));
+        assert_eq!(scope_of(&Method::DELETE, "/v1/dlq"), Some("dlq:write"));
         assert_eq!(scope("/metrics"), None);
         for sources in ["/v1/tenants/acme/sources", "/v1/tenants/acme/sources/a"] {
             assert_eq!(scope(sources), Some("sources:read"));

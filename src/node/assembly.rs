@@ -152,7 +152,7 @@ fn settings(config: &Config) -> NodeSettings {
 fn options(config: &Config, stores: &BlobStores) -> NodeOptions {
     let archive =
         ArchiveSetup { blob: Arc::clone(&stores.segments), config: config.archive_config() };
-    NodeOptions { archive: Some(archive) }
+    NodeOptions { archive: Some(archive), dlq: config.queue.dlq.clone() }
 }
 
 /// How the store of a node is opened.

@@ -5,6 +5,7 @@
 
 mod archive;
 mod blob;
+mod dlq;
 mod gauges;
 mod limits;
 mod listeners;
@@ -32,6 +33,7 @@ use crate::config::schema::{KEYS, Kind};
 
 pub use archive::ArchiveSeries;
 use blob::BlobSeries;
+pub use dlq::DlqGauges;
 pub use gauges::{DispatchGauges, Gauges, QueueGauges};
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
@@ -53,6 +55,7 @@ pub struct Metrics {
     registry: Registry,
     /// Sampled from outside, every `admin.gauge_interval_ms`.
     pub gauges: Gauges,
+    pub dlq: DlqGauges,
     /// Connections, by the listener they are of.
     pub listeners: Listeners,
     /// Bytes of the bodies that are being received.
@@ -139,6 +142,7 @@ impl Metrics {
                 Gauge::default(),
             ),
             gauges: Gauges::new(to),
+            dlq: DlqGauges::new(to),
             registry: Registry::default(),
         };
         limits(to, config);
@@ -221,6 +225,9 @@ impl Events for Metrics {
             Event::RateLimited { tenant_id } => self.limits.rejected(tenant_id),
             Event::TenantLimited { tenant_id } => self.limits.named(tenant_id),
             Event::QuarantineDeleted { reason, entries } => self.limits.deleted(reason, entries),
+            Event::DlqEvicted { tenant_id, reason, rows } => {
+                self.limits.evicted(tenant_id, reason, rows)
+            }
             Event::LoadShed => _ = ingest.load_shed.inc(),
             Event::CommitApplied { hooks, bytes, took } => {
                 wal.commit_duration.observe(took.as_secs_f64());

@@ -315,7 +315,7 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
             "claim_check: {store: {type: s3}}".to_owned(),
             "claim_check.store: name it in claim_check.stores, which is a list",
         ),
-        ("queue: {dlq: {max_rows: 1}}".to_owned(), "queue.dlq: not in this release"),
+        ("lifecycle: {sinks: []}".to_owned(), "lifecycle: not in this release"),
         ("wal: {publish_timeout_ms: 1}".to_owned(), "wal.publish_timeout_ms: not in this release"),
         (
             "source_store: {type: redis}".to_owned(),

@@ -9,6 +9,7 @@ mod control_socket;
 mod crash_children;
 mod damaged_store;
 mod dedupe_http;
+mod dlq_limits;
 mod hostile;
 mod http2;
 mod http_sink;

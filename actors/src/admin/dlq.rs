@@ -1,14 +1,25 @@
 //! `GET /v1/dlq`: the dead letters, newest first, never with a body. `POST /v1/dlq/replay`: another try for them.
+//! `DELETE /v1/dlq`: deletes those whose hooks are archived.
+
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{Admin, AdminError};
-use crate::dispatch::ReplayStep;
 use crate::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, dead};
+use crate::dispatch::{EvictRule, ReplayStep};
 use crate::model::reason::ReasonClass;
+use crate::upkeep::Walk;
 
 /// Chunks after which a call of a replay answers, so that none takes long.
 const CALL_CHUNKS: usize = 20;
+
+/// Chunks after which a purge responds, if most of the rows it checks are not archived.
+const PURGE_CHUNKS: usize = 40;
+
+/// Time after which a purge starts no further chunk: checking the archive reads indexes from the object store.
+const PURGE_TIME: Duration = Duration::from_secs(5);
 
 impl Admin {
     /// At most `limit` of those the filter takes, behind `after`, and how many there are in all, or of the tenant that is
@@ -52,6 +63,39 @@ impl Admin {
             "replay_id": id,
             "replayed": {"moved": moved, "skipped": skipped},
             "next_cursor": step.cursor.map(|cursor| cursor.to_string()),
+        }))
+    }
+
+    /// Deletes at most `limit` of the dead letters that match the filter and whose hooks are archived, oldest first. The
+    /// others are counted in `unarchived`. While `more` is true, call again with `next_cursor`. The response waits for an
+    /// fsync.
+    ///
+    /// # Errors
+    /// `role_not_enabled`. After `dispatch_unavailable` or a store error, repeat the call.
+    pub async fn purge_dlq(
+        &self,
+        filter: &DeadFilter,
+        cursor: Option<DeadCursor>,
+        limit: u64,
+    ) -> Result<Value, AdminError> {
+        self.must_dispatch()?;
+        let (evictor, mut walk) = (self.handles.evictor(), Walk { cursor, ..Walk::default() });
+        let (generation, began) = (self.handles.store.state().generation, Instant::now());
+        for _ in 0..PURGE_CHUNKS {
+            let wanted = limit.saturating_sub(walk.evicted.rows).max(1);
+            evictor.step(&mut walk, filter, EvictRule::Purge, wanted).await?;
+            if walk.cursor.is_none() || walk.evicted.rows >= limit || began.elapsed() >= PURGE_TIME
+            {
+                break;
+            }
+        }
+        self.sync_since(generation).await?;
+        Ok(json!({
+            "deleted": walk.evicted.rows,
+            "bytes": walk.evicted.bytes,
+            "unarchived": walk.unarchived,
+            "more": walk.cursor.is_some(),
+            "next_cursor": walk.cursor.map(|cursor| cursor.to_string()),
         }))
     }
 

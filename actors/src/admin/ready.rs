@@ -22,13 +22,19 @@ impl Admin {
     }
 
     /// Whether a hook sent now would be taken, and if not, why: a key for each check, `ok` or `failing`, and in `reasons`
-    /// one of the eight failure classes for each that fails.
+    /// one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with its own
+    /// reasons and with `advice`.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
         let store = self.handles.readiness.store_failure().await;
         let store = store.or_else(|| self.handles.writer.blocked());
         let disk = (!self.handles.store.state().accepting).then_some(FailureClass::NoSpace);
-        let checks = [("store", store), ("disk", disk)];
+        let dlq = self.handles.dlq.full();
+        let mut checks = vec![
+            ("store", store.map(FailureClass::as_str)),
+            ("disk", disk.map(FailureClass::as_str)),
+        ];
+        checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
         let status = match (draining, checks.iter().all(|(_, failure)| failure.is_none())) {
             (true, _) => "draining",
             (false, true) => "ready",
@@ -41,12 +47,15 @@ impl Admin {
         for (check, failure) in checks {
             let value = if failure.is_none() { "ok" } else { "failing" };
             answer.insert(check.to_owned(), json!(value));
-            if let Some(class) = failure {
-                reasons.insert(check.to_owned(), json!(class.as_str()));
+            if let Some(reason) = failure {
+                reasons.insert(check.to_owned(), json!(reason));
             }
         }
         if !reasons.is_empty() {
             answer.insert("reasons".to_owned(), Value::Object(reasons));
+        }
+        if let Some(why) = dlq {
+            answer.insert("advice".to_owned(), json!(why.advice()));
         }
         (status == "ready", Value::Object(answer))
     }

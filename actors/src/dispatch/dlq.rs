@@ -170,6 +170,11 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// The cursor that resumes after this row.
+    pub(crate) const fn cursor(&self) -> DeadCursor {
+        DeadCursor(self.key)
+    }
+
     /// A value that cannot be read, or is missing, is a dead letter all the same.
     fn new(key: DeadKey, value: Option<&[u8]>, tenant: Option<TenantOrd>) -> Self {
         let value = value.and_then(DeadValue::decode);

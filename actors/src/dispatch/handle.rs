@@ -6,7 +6,10 @@ use ractor::RpcReplyPort;
 use ractor::rpc::CallResult;
 use tokio::sync::{broadcast, watch};
 
-use super::{DispatchMsg, Linger, PullStep, PurgeChunk, PurgeStep, ReplayChunk, ReplayStep};
+use super::{
+    DispatchMsg, DlqSize, EvictStep, Linger, PullStep, PurgeChunk, PurgeStep, ReplayChunk,
+    ReplayStep,
+};
 use crate::model::ids::TenantOrd;
 use crate::ports::KvError;
 use crate::queue::Synced;
@@ -115,6 +118,14 @@ impl DispatchHandle {
     /// They may be pending all the same.
     pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
         self.ask(|reply| DispatchMsg::Replay(step, reply)).await
+    }
+
+    /// Deletes dead letters, without an fsync, and returns what was deleted.
+    ///
+    /// # Errors
+    /// They may have been deleted. Repeating the step is safe.
+    pub(crate) async fn evict(&self, step: EvictStep) -> Result<DlqSize, DispatchError> {
+        self.ask(|reply| DispatchMsg::Evict(step, reply)).await
     }
 
     async fn ask<T: Send + 'static>(

@@ -18,6 +18,7 @@ mod commits;
 mod config;
 pub mod dlq;
 mod due;
+mod evict;
 mod floors;
 mod flush;
 mod handle;
@@ -46,6 +47,7 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
+pub use evict::{DlqSize, EvictRule, EvictStep};
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
 pub use pressure::Linger;
 pub use pull::{PullStep, Waiting, waiting_of};
@@ -74,6 +76,8 @@ pub enum DispatchMsg {
     Pull(PullStep, RpcReplyPort<Result<Option<Vec<u8>>, KvError>>),
     /// Make a chunk of dead letters pending again.
     Replay(ReplayStep, RpcReplyPort<Result<ReplayChunk, KvError>>),
+    /// Delete dead letters whose hooks are archived.
+    Evict(EvictStep, RpcReplyPort<Result<DlqSize, KvError>>),
     /// Panic, for a drill.
     Crash,
 }
@@ -146,6 +150,10 @@ impl Actor for Dispatch {
             }
             DispatchMsg::Replay(step, reply) => {
                 let _ = reply.send(state.replay(&step).await);
+                state.turn().await;
+            }
+            DispatchMsg::Evict(step, reply) => {
+                let _ = reply.send(state.evict(&step).await);
                 state.turn().await;
             }
             DispatchMsg::Crash => told_to_crash(),

@@ -251,16 +251,18 @@ impl Rows {
                     lanes.insert(key, row.lane);
                     row.size
                 }
-                // A row that cannot be read counts with the bytes of its hook.
-                Err(_unreadable) => {
-                    let hook = store.get(Cf::Hooks, &HookKey(key.seq).encode())?;
-                    hook.map_or(0, |hook| u32::try_from(hook.len()).unwrap_or(u32::MAX))
-                }
+                Err(_unreadable) => hook_size(store, key.seq)?,
             };
             sizes.insert(key, size);
         }
         Ok(Self { sizes, lanes: lanes_of(store, chosen, &lanes).await? })
     }
+}
+
+/// The stored size of a hook, for a row that cannot be decoded.
+pub(super) fn hook_size(store: &StoreHandle, seq: Seq) -> Result<u32, KvError> {
+    let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+    Ok(hook.map_or(0, |hook| u32::try_from(hook.len()).unwrap_or(u32::MAX)))
 }
 
 /// The lanes whose heads are chosen. `said` is what rows that can be read say.

@@ -152,6 +152,10 @@ impl Answer {
         Self::error(503, body, Some(RETRY_LATER_S))
     }
 
+    pub fn dlq_full() -> Self {
+        Self::error(503, r#"{"error":"dlq_full"}"#.to_owned(), Some(RETRY_LATER_S))
+    }
+
     fn error(status: u16, body: String, retry_after_s: Option<u32>) -> Self {
         Self::Send { status, body, retry_after_s, durable: false }
     }

@@ -282,6 +282,7 @@ impl Ingest {
             Refusal::TenantLimit => (IngestOutcome::TenantLimit, Answer::tenant_limit()),
             Refusal::TenantOverload => (IngestOutcome::TenantOverload, Answer::tenant_overload()),
             Refusal::DedupeQuota => (IngestOutcome::DedupeQuota, Answer::dedupe_quota()),
+            Refusal::DlqFull => (IngestOutcome::DlqFull, Answer::dlq_full()),
         }
     }
 

@@ -26,6 +26,7 @@ pub enum IngestOutcome {
     /// Nothing was stored: the provider asked something, and was answered.
     Handshake,
     DedupeQuota,
+    DlqFull,
 }
 
 impl IngestOutcome {
@@ -45,6 +46,7 @@ impl IngestOutcome {
             Self::QuarantineFull => "quarantine_full",
             Self::Handshake => "handshake",
             Self::DedupeQuota => "dedupe_quota",
+            Self::DlqFull => "dlq_full",
         }
     }
 }
@@ -109,6 +111,28 @@ impl QuarantineDeletion {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Retention => "retention",
+            Self::Purge => "purge",
+        }
+    }
+}
+
+/// Why dead letters were evicted: the `reason` label of `ankusa_dlq_evicted_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum DlqEviction {
+    Retention,
+    MaxRows,
+    MaxBytes,
+    Purge,
+}
+
+impl DlqEviction {
+    pub const ALL: [Self; 4] = [Self::Retention, Self::MaxRows, Self::MaxBytes, Self::Purge];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Retention => "retention",
+            Self::MaxRows => "max_rows",
+            Self::MaxBytes => "max_bytes",
             Self::Purge => "purge",
         }
     }
@@ -225,6 +249,12 @@ pub enum Event<'a> {
     },
     /// Dead letters that an operator had made pending again.
     Replayed {
+        rows: u64,
+    },
+    /// Dead letters of archived hooks were deleted.
+    DlqEvicted {
+        tenant_id: &'a str,
+        reason: DlqEviction,
         rows: u64,
     },
     /// The sources of the API as they are now; some rows cannot be used.

@@ -27,8 +27,8 @@ pub use clock::Clock;
 pub use cpu::Cpu;
 pub use entropy::Entropy;
 pub use events::{
-    ArchiveEvent, BlobEvent, DeliveryResult, Event, Events, IngestOutcome, QuarantineDeletion,
-    RefusedReason, ReopenResult,
+    ArchiveEvent, BlobEvent, DeliveryResult, DlqEviction, Event, Events, IngestOutcome,
+    QuarantineDeletion, RefusedReason, ReopenResult,
 };
 pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,

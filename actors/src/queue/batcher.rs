@@ -35,6 +35,7 @@ use crate::model::ops::stored_size;
 use crate::model::value_version::ValueVersion;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
+use crate::upkeep::DlqHandle;
 
 /// How often a batch that waits for more is looked at, whether it is full.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
@@ -81,6 +82,7 @@ pub struct BatcherHandle {
     tenant_share_percent: u32,
     ledger: Ledger,
     store: StoreHandle,
+    dlq: DlqHandle,
     start_deadline: Duration,
     stall: Duration,
 }
@@ -96,9 +98,15 @@ impl BatcherHandle {
             tenant_share_percent: config.tenant_share_percent,
             ledger: ledger.clone(),
             store: store.clone(),
+            dlq: DlqHandle::default(),
             start_deadline: Duration::from_millis(config.start_deadline_ms),
             stall: Duration::from_millis(config.stall_ms),
         }
+    }
+
+    /// Rejects hooks while `dlq` is full.
+    pub(crate) fn guarded_by(self, dlq: &DlqHandle) -> Self {
+        Self { dlq: dlq.clone(), ..self }
     }
 
     pub fn slot(&self) -> &Slot<BatcherMsg> {
@@ -124,7 +132,7 @@ impl BatcherHandle {
     /// # Errors
     /// `Overload` when the partition is full or the commit path stalls, so that a stall costs the requests already in
     /// flight and nobody else; `TenantOverload` when its tenant has had its share; `StoreUnavailable` while nobody can
-    /// commit, or the disk has no room for new hooks.
+    /// commit, or the disk has no room for new hooks; `DlqFull` while the dead-letter queue is full.
     pub fn submit_within(
         &self,
         hook: NewHook,
@@ -132,6 +140,9 @@ impl BatcherHandle {
     ) -> Result<(Waiting, Instant), Refusal> {
         if !self.slot.is_running() || !self.store.state().takes_hooks() {
             return Err(Refusal::StoreUnavailable);
+        }
+        if self.dlq.full().is_some() {
+            return Err(Refusal::DlqFull);
         }
         let now = Instant::now();
         self.ledger.admits(now, self.stall)?;

@@ -35,6 +35,8 @@ pub enum Refusal {
     TenantOverload,
     /// Its dedupe key would be one too many: 503 `dedupe_quota`.
     DedupeQuota,
+    /// The dead-letter queue exceeds a configured cap, and nothing can be evicted: 503 `dlq_full`.
+    DlqFull,
 }
 
 const WAITING: u8 = 0;

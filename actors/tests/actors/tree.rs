@@ -119,10 +119,11 @@ const STOP_OF_FRONT: [&str; 6] = [
     "front stopped",
 ];
 
-const STOP_OF_CORE: [&str; 14] = [
+const STOP_OF_CORE: [&str; 15] = [
     "recounter stopped",
     "scrubber stopped",
     "dedupe_sweeper stopped",
+    "dlq_reaper stopped",
     "dispatch stopped",
     "quarantine_reaper stopped",
     "quarantine stopped",
@@ -158,6 +159,7 @@ async fn the_tree_is_the_table() {
             "services/quarantine",
             "services/quarantine_reaper",
             "services/dispatch",
+            "services/dlq_reaper",
             "services/dedupe_sweeper",
             "services/scrubber",
             "services/recounter",
@@ -235,6 +237,7 @@ async fn core_stops_in_reverse_and_starts_in_order_with_the_disk_open_in_between
         "quarantine",
         "quarantine_reaper",
         "dispatch",
+        "dlq_reaper",
         "dedupe_sweeper",
         "scrubber",
         "recounter",
@@ -270,6 +273,7 @@ async fn a_writer_that_cannot_read_its_state_refuses_hooks_for_as_long_as_it_tak
         "quarantine",
         "quarantine_reaper",
         "dispatch",
+        "dlq_reaper",
         "dedupe_sweeper",
         "scrubber",
         "recounter",
@@ -307,6 +311,7 @@ async fn each_child_restarts_with_those_that_depend_on_it_and_no_other() {
         "quarantine",
         "quarantine_reaper",
         "dispatch",
+        "dlq_reaper",
         "dedupe_sweeper",
         "scrubber",
         "recounter",
@@ -323,6 +328,7 @@ async fn each_child_restarts_with_those_that_depend_on_it_and_no_other() {
         ("quarantine", &["quarantine"]),
         ("quarantine_reaper", &["quarantine_reaper"]),
         ("dispatch", &["dispatch"]),
+        ("dlq_reaper", &["dlq_reaper"]),
         ("dedupe_sweeper", &["dedupe_sweeper"]),
         ("scrubber", &["scrubber"]),
         ("recounter", &["recounter"]),
@@ -357,6 +363,7 @@ async fn a_queue_that_dies_too_often_takes_the_services_with_it_and_not_the_stor
     let expected = [
         ("dedupe_sweeper", 1),
         ("dispatch", 1),
+        ("dlq_reaper", 1),
         ("quarantine", 1),
         ("quarantine_reaper", 1),
         ("queue", 1),

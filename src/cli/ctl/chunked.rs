@@ -59,7 +59,11 @@ pub(super) async fn run(
 }
 
 /// One call: what the node says, or why it would not.
-async fn call(path: &Path, verb: &Verb, target: &str) -> Result<Map<String, Value>, String> {
+pub(super) async fn call(
+    path: &Path,
+    verb: &Verb,
+    target: &str,
+) -> Result<Map<String, Value>, String> {
     let connection = socket::connect(path).await?;
     let asked = ask(connection, verb.method(), target, verb.limit()).await;
     let (status, body) = whole(asked.map_err(|error| error.to_string())?)

@@ -6,6 +6,7 @@
 mod archive;
 mod blob;
 mod chunked;
+mod dlq;
 mod limits;
 mod render;
 mod routes;
@@ -59,6 +60,9 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
             let target =
                 |cursor: Option<&str>| filter.path_and_query("/v1/dlq/replay", None, cursor);
             return chunked::run(&path, verb, chunked::REPLAY, target, args.json).await;
+        }
+        if let Verb::Dlq(DlqVerb::Purge(filter)) = verb {
+            return dlq::purge(&path, verb, filter, args.json).await;
         }
         if let Verb::Sources(sources) = verb {
             return sources::run(&path, sources, args.json).await;

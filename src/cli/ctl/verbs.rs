@@ -150,6 +150,8 @@ pub(super) enum DlqVerb {
     },
     /// Deliver again what `list` shows with the same filter, the oldest first and with all attempts anew
     Replay(DlqFilterArgs),
+    /// Delete the dead letters that match the filter and whose hooks are archived. Safe to rerun after an interruption
+    Purge(DlqFilterArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -198,6 +200,7 @@ impl Verb {
             | Self::Scrub { now: true }
             | Self::Crash { .. }
             | Self::Stop => Method::POST,
+            Self::Dlq(DlqVerb::Purge(_)) => Method::DELETE,
         }
     }
 
@@ -229,7 +232,7 @@ impl Verb {
             | Self::Hook(_)
             | Self::Archive(_)
             | Self::Purge(_)
-            | Self::Dlq(DlqVerb::Replay(_)) => String::new(),
+            | Self::Dlq(DlqVerb::Replay(_) | DlqVerb::Purge(_)) => String::new(),
             Self::Recount { repair } => {
                 with_query("/v1/recount", [("repair", Some(repair.to_string()))])
             }
@@ -269,7 +272,7 @@ impl Verb {
 
     pub(super) const fn limit(&self) -> Duration {
         match self {
-            Self::Store(_) | Self::Stop => LONG_LIMIT,
+            Self::Store(_) | Self::Stop | Self::Dlq(DlqVerb::Purge(_)) => LONG_LIMIT,
             Self::Recount { .. } => RECOUNT_LIMIT,
             Self::Status
             | Self::Tree

@@ -1,4 +1,4 @@
-//! The series of rate limits and of the quarantine pen.
+//! The series of rate limits, the quarantine pen and evicted dead letters.
 //!
 //! With tenants in URLs, whoever knows the URL of a shared source names tenants. So only those have a series that somebody
 //! with a say in this node has named: in its configuration, or by giving them a limit. All others count as one.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock};
 
 use ankusa_actors::model::ids::DEFAULT_TENANT;
-use ankusa_actors::ports::QuarantineDeletion;
+use ankusa_actors::ports::{DlqEviction, QuarantineDeletion};
 use prometheus_client::metrics::counter::Counter;
 
 use super::Registrar;
@@ -24,6 +24,7 @@ pub(super) struct LimitSeries {
     tenants: RwLock<Tenants>,
     other: Counter,
     deleted: BTreeMap<QuarantineDeletion, Counter>,
+    evicted: Family<Counter>,
 }
 
 #[derive(Debug)]
@@ -43,6 +44,10 @@ impl LimitSeries {
             "ankusa_quarantine_deleted",
             "Held hooks deleted, for their age or by an operator",
         );
+        let evicted = to.counters("ankusa_dlq_evicted", "Dead letters of archived hooks deleted");
+        for reason in DlqEviction::ALL {
+            evicted.of([("tenant_id", OTHER), ("reason", reason.as_str())]);
+        }
         let named = config.sources.values().map(|source| source.tenant.as_str());
         let named = named.chain(config.rate_limits.tenants.keys().map(String::as_str));
         let series = |tenant: &str| (tenant.to_owned(), rejected.of([("tenant_id", tenant)]));
@@ -54,6 +59,7 @@ impl LimitSeries {
             tenants: RwLock::new(Tenants { counters, fixed }),
             other: rejected.of([("tenant_id", OTHER)]),
             rejected,
+            evicted,
             deleted: QuarantineDeletion::ALL.map(deletion).into(),
         }
     }
@@ -75,6 +81,7 @@ impl LimitSeries {
             let stays = fixed.contains(tenant) || now.contains(tenant.as_str());
             if !stays {
                 self.rejected.forget("tenant_id", tenant);
+                self.evicted.forget("tenant_id", tenant);
             }
             stays
         });
@@ -95,6 +102,11 @@ impl LimitSeries {
     pub(super) fn rejected(&self, tenant: &str) {
         let tenants = self.tenants.read().unwrap_or_else(PoisonError::into_inner);
         tenants.counters.get(tenant).unwrap_or(&self.other).inc();
+    }
+
+    pub(super) fn evicted(&self, tenant: &str, reason: DlqEviction, rows: u64) {
+        let tenant = if self.is_named(tenant) { tenant } else { OTHER };
+        self.evicted.of([("tenant_id", tenant), ("reason", reason.as_str())]).inc_by(rows);
     }
 
     pub(super) fn deleted(&self, reason: QuarantineDeletion, entries: u64) {

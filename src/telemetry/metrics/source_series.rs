@@ -12,7 +12,7 @@ use super::parts::count;
 use super::series::Family;
 use super::{Registrar, histogram};
 
-const OUTCOMES: [IngestOutcome; 14] = [
+const OUTCOMES: [IngestOutcome; 15] = [
     IngestOutcome::Committed,
     IngestOutcome::Duplicate,
     IngestOutcome::Rejected,
@@ -27,6 +27,7 @@ const OUTCOMES: [IngestOutcome; 14] = [
     IngestOutcome::QuarantineFull,
     IngestOutcome::Handshake,
     IngestOutcome::DedupeQuota,
+    IngestOutcome::DlqFull,
 ];
 
 /// Of one source.

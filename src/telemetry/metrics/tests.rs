@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{
-    BlobEvent, BlobScope, BlobVerb, DeliveryResult, IngestOutcome, QuarantineDeletion,
+    BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction, IngestOutcome, QuarantineDeletion,
     RefusedReason, ReopenResult, StoreStats,
 };
 
@@ -72,6 +72,8 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },
         Event::Replayed { rows: 7 },
+        Event::DlqEvicted { tenant_id: "acme", reason: DlqEviction::MaxRows, rows: 8 },
+        Event::DlqEvicted { tenant_id: "named by a URL", reason: DlqEviction::Purge, rows: 9 },
         Event::Sources { ids: &["acme.c".to_owned()], unreadable: 2 },
         Event::SourceChanged { source_id: "acme.c", what: "created" },
         blob_done(BlobScope::Segments, BlobVerb::Put, "ok", 4_096),
@@ -122,6 +124,7 @@ fn every_series_comes_out_as_documented() {
         oldest_due_age_ms: 9_500,
     });
     metrics.gauges.set_quarantine(31, 32);
+    metrics.dlq.set(33, 34, true);
     metrics.gauges.set_disk(120_000_000_000, 240_000_000_000);
     let dispatch = DispatchGauges {
         running: 10,

@@ -1,12 +1,24 @@
-//! A purge, between the other turns of dispatch.
+//! Purges and evictions, between the other turns of dispatch.
 
 use super::DispatchState;
+use crate::dispatch::evict::evict;
 use crate::dispatch::purge::Purging;
-use crate::dispatch::{PurgeChunk, PurgeStep, Purgeable};
+use crate::dispatch::{DlqSize, EvictStep, PurgeChunk, PurgeStep, Purgeable};
 use crate::ports::{Event, KvError};
 use crate::store::not_settled;
 
 impl DispatchState {
+    /// Deletes dead letters whose hooks are archived.
+    pub(in crate::dispatch) async fn evict(
+        &mut self,
+        step: &EvictStep,
+    ) -> Result<DlqSize, KvError> {
+        if !self.settle().await? {
+            return Err(not_settled());
+        }
+        evict(&mut self.writer, step, self.args.events.as_ref()).await
+    }
+
     /// Removes a chunk of a tenant's rows.
     pub(in crate::dispatch) async fn purge(
         &mut self,

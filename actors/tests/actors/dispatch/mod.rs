@@ -10,6 +10,7 @@ mod crashes;
 mod damage;
 mod deliveries;
 mod dlq;
+mod dlq_limits;
 mod fairness;
 mod faults;
 mod lane_crashes;

@@ -19,7 +19,7 @@ use ankusa_actors::model::keys::{CounterKey, is_sentinel};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::rate_limit::Limits;
 use ankusa_actors::model::verify::Verifier;
-use ankusa_actors::node::{Node, NodeBuilder, NodeSettings, Roles};
+use ankusa_actors::node::{Node, NodeBuilder, NodeOptions, NodeSettings, Roles};
 use ankusa_actors::ports::sim::{
     JournalEvents, SimClock, SimCpu, SimDisk, SimEngine, SimEntropy, SimSink,
 };
@@ -157,6 +157,7 @@ pub(crate) struct World {
     pub(crate) events: Arc<JournalEvents>,
     pub(crate) dispatch: DispatchConfig,
     pub(crate) roles: Roles,
+    pub(crate) options: NodeOptions,
     pub(crate) routing: Routing,
     pub(crate) batcher: BatcherConfig,
     pub(crate) busy_percent: u32,
@@ -189,6 +190,7 @@ impl World {
             events: Arc::default(),
             dispatch: DispatchConfig::default(),
             roles: Roles { edge: true, dispatch: true, storage: false },
+            options: NodeOptions::default(),
             routing: Routing::Path,
             batcher: BatcherConfig::default(),
             busy_percent: 0,
@@ -263,6 +265,7 @@ impl World {
             .clock(self.clock.clone())
             .entropy(Arc::clone(&self.entropy))
             .events(self.events.clone())
+            .options(self.options.clone())
             .settings(settings);
         builder.start(Arc::clone(&self.sources)).await.unwrap()
     }

@@ -232,6 +232,7 @@ impl Stage {
                     CommitAnswer::Refused(Refusal::TenantOverload) => {
                         format!("{name}: 429 tenant_overload")
                     }
+                    CommitAnswer::Refused(Refusal::DlqFull) => format!("{name}: 503 dlq_full"),
                     CommitAnswer::Refused(Refusal::DedupeQuota) => {
                         format!("{name}: 503 dedupe_quota")
                     }

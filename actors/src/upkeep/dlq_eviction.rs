@@ -1,0 +1,87 @@
+//! A walk over the dead letters, oldest first, that has Dispatch delete those whose hooks are in the archive. It runs in
+//! the caller's task, so Dispatch never waits for the object store.
+
+use std::collections::BTreeSet;
+
+use crate::archive::ArchiveHandle;
+use crate::dispatch::dlq::{DeadCursor, DeadFilter, Found, find};
+use crate::dispatch::{DispatchError, DispatchHandle, DlqSize, EvictRule, EvictStep};
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::ArchiveKey;
+use crate::ports::{Direction, KvError};
+use crate::store::StoreHandle;
+
+/// Dead letters checked in one step.
+const CHUNK_ROWS: u64 = 500;
+
+/// The position and totals of a walk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Walk {
+    /// The last row checked. `None` before the first step and after the last.
+    pub(crate) cursor: Option<DeadCursor>,
+    pub(crate) evicted: DlqSize,
+    /// Rows kept because their hooks are not in the archive.
+    pub(crate) unarchived: u64,
+    /// Those of them whose hooks still have an archive obligation.
+    pub(crate) awaiting: u64,
+}
+
+/// The handles that an eviction needs.
+#[derive(Clone)]
+pub struct Evictor {
+    pub store: StoreHandle,
+    pub dispatch: DispatchHandle,
+    pub archive: ArchiveHandle,
+}
+
+impl Evictor {
+    /// Checks the next chunk of rows that match `filter`, and evicts at most `wanted` of them.
+    ///
+    /// # Errors
+    /// The chunk may have been evicted. Repeating the step is safe.
+    pub(crate) async fn step(
+        &self,
+        walk: &mut Walk,
+        filter: &DeadFilter,
+        rule: EvictRule,
+        wanted: u64,
+    ) -> Result<(), DispatchError> {
+        // Each row can cost an index read, so check no more than are wanted, unless rows have had to be skipped.
+        let limit = wanted.saturating_add(walk.unarchived).clamp(1, CHUNK_ROWS);
+        let limit = usize::try_from(limit).unwrap_or(1);
+        let (found, mut next) =
+            find(&self.store, filter, Direction::Forward, walk.cursor, limit).await?;
+        let awaiting = self.awaiting(&found).await?;
+        let candidates = found.iter().filter(|dead| !awaiting.contains(&dead.key.seq));
+        let hooks: Vec<_> = candidates.map(|dead| (dead.key.seq, dead.hook_id.clone())).collect();
+        let archived = self.archive.archived(&hooks).await;
+        let (mut keys, mut left, mut checked) = (Vec::new(), wanted, walk.cursor);
+        for dead in &found {
+            if left == 0 {
+                next = checked;
+                break;
+            }
+            checked = Some(dead.cursor());
+            if archived.contains(&dead.key.seq) {
+                keys.push(dead.key);
+                left -= 1;
+            } else {
+                walk.unarchived += 1;
+                walk.awaiting += u64::from(awaiting.contains(&dead.key.seq));
+            }
+        }
+        if !keys.is_empty() {
+            walk.evicted.add(self.dispatch.evict(EvictStep { keys, rule }).await?);
+        }
+        walk.cursor = next;
+        Ok(())
+    }
+
+    /// The hooks that still have an archive obligation.
+    async fn awaiting(&self, found: &[Found]) -> Result<BTreeSet<Seq>, KvError> {
+        let keys = found.iter().map(|dead| ArchiveKey(dead.key.seq).encode().to_vec()).collect();
+        let rows = found.iter().zip(self.store.multi_get(Cf::Index, keys).await?);
+        Ok(rows.filter_map(|(dead, obligation)| obligation.map(|_| dead.key.seq)).collect())
+    }
+}

@@ -1,0 +1,236 @@
+//! Keeps the dead-letter queue (DLQ) within `queue.dlq`, by evicting the oldest rows whose hooks are in the archive.
+//!
+//! A pass walks the rows from the oldest: the expired ones, and further for as long as a cap is exceeded. If it reaches
+//! the end with a configured cap still exceeded, the queue is full and hooks are rejected until it is within the caps
+//! again. A dead letter that is not archived is never deleted.
+//!
+//! * **Owns:** the full flag in [`DlqHandle`], which outlives it. A pass that is interrupted starts again.
+//! * **Talks to:** the store (reads), the archive (indexes), Dispatch (which deletes).
+//! * **Supervised by:** `services`, one_for_one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::dlq_eviction::{Evictor, Walk};
+use super::dlq_limits::{DlqConfig, DlqHandle, Unevictable};
+use crate::dispatch::dlq::DeadFilter;
+use crate::dispatch::{DispatchError, DlqSize, EvictRule};
+use crate::model::cf::Cf;
+use crate::model::keys::{SegmentKey, is_sentinel};
+use crate::ports::{Clock, KvError};
+use crate::store::scan;
+use crate::supervision::{Crash, told_to_crash};
+
+/// Time between checks with the default caps.
+const EVERY: Duration = Duration::from_secs(10);
+
+/// Time between checks with a configured cap, which can be small.
+const EVERY_WITH_CAP: Duration = Duration::from_secs(1);
+
+/// Every pass has to skip the rows that cannot be evicted. The next one waits this multiple of the time that took.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The upper limit of that wait, unless hooks are being rejected.
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// Time between warnings about rows that exceed a limit and do not block ingest.
+const WARN_EVERY: Duration = Duration::from_secs(3_600);
+
+const DAY_MS: u64 = 86_400_000;
+
+pub enum DlqReaperMsg {
+    /// Check the size of the queue, and run one step of a pass if one is due.
+    Tick,
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for DlqReaperMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub struct DlqReaperArgs {
+    pub config: DlqConfig,
+    /// Whether this node archives its hooks.
+    pub archives: bool,
+    /// The clock that Dispatch stamps dead letters with.
+    pub clock: Arc<dyn Clock>,
+    pub evictor: Evictor,
+    pub handle: DlqHandle,
+}
+
+pub struct DlqReaperState {
+    args: DlqReaperArgs,
+    /// The pass in progress; its cursor is `None` between passes.
+    walk: Walk,
+    /// Time that this pass has spent in steps that evicted nothing.
+    skipping: Duration,
+    /// This pass has seen a cap exceeded, so the rows it skipped need not be expired.
+    was_over: bool,
+    next_pass: Instant,
+    next_warning: Instant,
+    /// The last tick failed, and that was logged.
+    failing: bool,
+}
+
+pub struct DlqReaper;
+
+impl Actor for DlqReaper {
+    type Msg = DlqReaperMsg;
+    type State = DlqReaperState;
+    type Arguments = DlqReaperArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<DlqReaperMsg>,
+        args: DlqReaperArgs,
+    ) -> Result<DlqReaperState, ActorProcessingErr> {
+        let state = DlqReaperState {
+            args,
+            walk: Walk::default(),
+            skipping: Duration::ZERO,
+            was_over: false,
+            next_pass: Instant::now(),
+            next_warning: Instant::now(),
+            failing: false,
+        };
+        // A queue that was full before a restart has to be found full again promptly.
+        let first = if state.has_cap() { Duration::ZERO } else { EVERY };
+        myself.send_after(first, || DlqReaperMsg::Tick);
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<DlqReaperMsg>,
+        message: DlqReaperMsg,
+        state: &mut DlqReaperState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            DlqReaperMsg::Tick => {
+                let wait = state.tick().await;
+                myself.send_after(wait, || DlqReaperMsg::Tick);
+            }
+            DlqReaperMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+}
+
+impl DlqReaperState {
+    const fn has_cap(&self) -> bool {
+        self.args.config.max_rows.is_some() || self.args.config.max_bytes.is_some()
+    }
+
+    /// Returns the time until the next tick.
+    async fn tick(&mut self) -> Duration {
+        let result = self.step().await;
+        if let Err(error) = &result
+            && !self.failing
+        {
+            warn!(%error, "cannot enforce the limits of the dead-letter queue; retrying");
+        }
+        self.failing = result.is_err();
+        if result.is_ok() && self.walk.cursor.is_some() {
+            Duration::ZERO
+        } else if self.has_cap() {
+            EVERY_WITH_CAP
+        } else {
+            EVERY
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), DispatchError> {
+        let (size, began) = (self.check_size()?, Instant::now());
+        if self.walk.cursor.is_none() {
+            if size.rows == 0 || began < self.next_pass {
+                return Ok(());
+            }
+            (self.walk, self.skipping, self.was_over) = (Walk::default(), Duration::ZERO, false);
+        }
+        let DlqReaperArgs { config, clock, evictor, .. } = &self.args;
+        let cap = config.evict_above();
+        let expired_ms =
+            clock.now_ms().saturating_sub(config.retention_days.saturating_mul(DAY_MS));
+        let is_over = size.exceeds(cap);
+        self.was_over |= is_over;
+        let until_ms = (!is_over).then_some(expired_ms);
+        let wanted = if is_over { rows_above(size, cap) } else { u64::MAX };
+        let (filter, before) =
+            (DeadFilter { until_ms, ..DeadFilter::default() }, self.walk.evicted);
+        evictor
+            .step(&mut self.walk, &filter, EvictRule::Limits { expired_ms, cap }, wanted)
+            .await?;
+        if self.walk.evicted == before {
+            self.skipping += began.elapsed();
+            if self.walk.cursor.is_some() && !self.has_segments().await? {
+                self.walk.cursor = None;
+            }
+        }
+        if self.walk.cursor.is_none() {
+            self.end_pass(is_over)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the size of the queue, and accepts hooks again if it is within the caps.
+    fn check_size(&self) -> Result<DlqSize, KvError> {
+        let size = DlqSize::read(&self.args.evictor.store)?;
+        if !size.exceeds(self.args.config.reject_above()) && self.args.handle.set_full(None) {
+            let DlqSize { rows, bytes } = size;
+            info!(rows, bytes, "dead-letter queue is within its caps again; accepting hooks");
+        }
+        Ok(size)
+    }
+
+    /// With an empty catalogue no row can be evicted, and the rest of the queue need not be read.
+    async fn has_segments(&self) -> Result<bool, KvError> {
+        let page = self.args.evictor.store.scan(scan(Cf::Archive, SegmentKey::all(), 3)).await?;
+        Ok(page.pairs.iter().any(|(key, value)| !is_sentinel(Cf::Archive, key, value)))
+    }
+
+    /// `is_complete`: the pass went to the end of the queue, and not only through the expired rows.
+    fn end_pass(&mut self, is_complete: bool) -> Result<(), KvError> {
+        let (now, Walk { evicted, unarchived, awaiting, cursor: _ }) = (Instant::now(), self.walk);
+        if evicted.rows > 0 {
+            info!(rows = evicted.rows, bytes = evicted.bytes, "evicted archived dead letters");
+        }
+        let size = self.check_size()?;
+        let is_stuck = is_complete && size.exceeds(self.args.config.evict_above());
+        let is_full = is_stuck && size.exceeds(self.args.config.reject_above());
+        let max_pause = if is_full { EVERY } else { MAX_PAUSE };
+        self.next_pass = now + (self.skipping * PAUSE_FACTOR).min(max_pause);
+        if unarchived == 0 || (self.was_over && !is_stuck) {
+            return Ok(());
+        }
+        let why = match (self.args.archives, awaiting) {
+            (false, _) => Unevictable::ArchiveDisabled,
+            (true, 0) => Unevictable::NotArchived,
+            (true, _) => Unevictable::AwaitingArchive,
+        };
+        let (DlqSize { rows, bytes }, reason, advice) = (size, why.as_str(), why.advice());
+        if is_full {
+            if self.args.handle.set_full(Some(why)) {
+                error!(rows, bytes, reason, %advice, "dead-letter queue is full; rejecting hooks with 503 dlq_full");
+            }
+        } else if now >= self.next_warning {
+            self.next_warning = now + WARN_EVERY;
+            let limit = if is_stuck { "default cap" } else { "retention_days" };
+            warn!(rows, bytes, limit, reason, %advice, "dead letters exceed a limit and cannot be evicted");
+        }
+        Ok(())
+    }
+}
+
+/// An estimate of the rows to evict. Dispatch stops at the cap, and another step follows if they were too few.
+fn rows_above(size: DlqSize, cap: DlqSize) -> u64 {
+    let (excess, mean_bytes) = (size.above(cap), size.bytes / size.rows.max(1));
+    excess.rows.max(excess.bytes.div_ceil(mean_bytes.max(1)))
+}

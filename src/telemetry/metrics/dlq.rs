@@ -1,0 +1,32 @@
+//! The gauges of the dead-letter queue.
+
+use super::Registrar;
+use super::series::Sampled;
+
+/// Sampled every `admin.gauge_interval_ms`.
+#[derive(Debug)]
+pub struct DlqGauges {
+    rows: Sampled,
+    bytes: Sampled,
+    full: Sampled,
+}
+
+impl DlqGauges {
+    pub(super) fn new(to: &mut Registrar) -> Self {
+        let mut gauge = |name: &str, help: &str| to.add(name, help, Sampled::default());
+        Self {
+            rows: gauge("ankusa_dlq_rows", "Dead letters"),
+            bytes: gauge(
+                "ankusa_dlq_bytes",
+                "Stored size of the hook of each dead letter, in bytes",
+            ),
+            full: gauge("ankusa_dlq_full", "1 while hooks are rejected with dlq_full, else 0"),
+        }
+    }
+
+    pub fn set(&self, rows: u64, bytes: u64, is_full: bool) {
+        self.rows.set(rows);
+        self.bytes.set(bytes);
+        self.full.set(u64::from(is_full));
+    }
+}
