@@ -1,4 +1,4 @@
-//! The whole tree under a plan drawn from a seed: hooks come in while the disk fails, children die and power is cut, and
+//! The whole tree under a plan drawn from a seed: hooks come in while the disk and the bucket fail, children die and power is cut, and
 //! every promise is judged on the way.
 //!
 //! * `ANKUSA_SEED=7` lives through that one seed and prints its journal;
@@ -75,6 +75,7 @@ fn every_promise_is_kept_whatever_happens() {
         return aloud(&Plan::draw(seed.parse().unwrap()));
     }
     let (mut committed, mut delivered, mut held, mut power_cuts) = (0, 0, 0, 0);
+    let (mut archived, mut evicted, mut dlq_full) = (0, 0, 0);
     let mut failed = Vec::new();
     for seed in seeds() {
         println!("seed {seed}");
@@ -84,6 +85,9 @@ fn every_promise_is_kept_whatever_happens() {
         delivered += story.delivered;
         held += story.held;
         power_cuts += story.power_cuts;
+        archived += story.archived;
+        evicted += story.evicted;
+        dlq_full += story.dlq_full;
         if !story.violations.is_empty() {
             failed.push(seed);
             if failed.len() <= MAX_SHRUNK {
@@ -92,10 +96,11 @@ fn every_promise_is_kept_whatever_happens() {
         }
     }
     println!(
-        "{committed} hooks acked, {held} held, {delivered} deliveries taken, {power_cuts} power cuts"
+        "{committed} hooks acked, {held} held, {delivered} deliveries taken, {power_cuts} power cuts, \
+         {archived} hooks archived, {evicted} dead letters evicted, {dlq_full} hooks rejected as dlq_full"
     );
     assert!(failed.is_empty(), "the seeds that failed: {failed:?}");
-    let all = [committed, delivered, held, power_cuts];
+    let all = [committed, delivered, held, power_cuts, archived, evicted, dlq_full];
     assert!(all.iter().all(|count| *count > 0), "runs that do nothing prove nothing");
 }
 

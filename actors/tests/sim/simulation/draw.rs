@@ -3,11 +3,13 @@
 use ankusa_actors::dispatch::{DispatchConfig, RetryConfig};
 use ankusa_actors::edge::QuarantineConfig;
 use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::ports::BlobVerb;
 use ankusa_actors::ports::sim::SimOp;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
+use ankusa_actors::upkeep::DlqConfig;
 
-use super::plan::{How, Lasts, Mood, On, Plan, Settings, Step, Trouble};
+use super::plan::{How, Lasts, Mood, On, Plan, Rolling, Settings, Step, Trouble};
 
 /// SplitMix64: enough chance for a plan, and the same for the same seed for ever.
 pub struct Chance(pub u64);
@@ -118,7 +120,64 @@ impl Plan {
         let weights = chance.pick(&PROFILES);
         let count = 30 + chance.below(90);
         let steps = (0..count).map(|_| draw_step(&mut chance, weights)).collect();
-        Self { seed, settings, steps }
+        let mut plan = Self { seed, settings, steps };
+        if !chance.one_in(3) {
+            plan.add_archive(&mut chance, weights);
+        }
+        plan
+    }
+
+    /// Adds a bucket, dead-letter limits, and steps that exercise them.
+    fn add_archive(&mut self, chance: &mut Chance, weights: Weights) {
+        self.settings.storage_runs = !chance.one_in(8);
+        self.settings.archive = Some(Rolling {
+            roll_bytes: chance.pick(&[1, 1_000, 4_000, 16 << 20]),
+            roll_ms: chance.pick(&[0, 20, 1_000, 5_000]),
+            interval_ms: chance.pick(&[100, 1_000]),
+            max_segments_per_tick: chance.pick(&[1, 16, 16]),
+        });
+        self.settings.dlq = DlqConfig {
+            max_rows: chance.pick(&[None, None, Some(1), Some(8)]),
+            max_bytes: chance.pick(&[None, None, None, Some(2_000)]),
+            retention_days: 1,
+        };
+        for _ in 0..self.steps.len() / 4 {
+            let at = usize::try_from(chance.below(self.steps.len() as u64)).unwrap();
+            self.steps.insert(at, draw_archive_step(chance, weights));
+        }
+    }
+}
+
+/// A step that can repeat an attempt is drawn only for profiles that have such steps already.
+fn draw_archive_step(chance: &mut Chance, weights: Weights) -> Step {
+    match chance.below(20) {
+        0..5 => {
+            let verb = chance.pick(&[
+                BlobVerb::PutIfAbsent,
+                BlobVerb::Put,
+                BlobVerb::Put,
+                BlobVerb::Get,
+                BlobVerb::List,
+            ]);
+            let lands = matches!(verb, BlobVerb::Put | BlobVerb::PutIfAbsent) && chance.one_in(2);
+            Step::BucketFails {
+                verb,
+                lands,
+                after: chance.pick(&[0, 0, 1, 3]),
+                times: chance.pick(&[1, 1, 3]),
+            }
+        }
+        5 => chance.pick(&[Step::BucketDown, Step::Heal]),
+        6..8 => Step::BucketSlow { ms: chance.pick(&[0, 1, 10, 50, 1_500]) },
+        8..11 => {
+            Step::Crash { child: chance.pick(&["compactor", "compactor", "dlq_reaper"]).to_owned() }
+        }
+        11..13 => Step::Sink { sink: chance.pick(&[0, 1]), mood: Mood::Refuses },
+        13 if weights.end > 0 => Step::SwitchStorage,
+        14 if weights.operate > 0 || chance.one_in(4) => Step::PurgeDlq,
+        // Past the retention of dead letters, and into the next day's directory.
+        15 if weights.clock > 0 && chance.one_in(3) => Step::SetClock { by_ms: 25 * HOUR_MS },
+        _other => Step::Flush,
     }
 }
 
@@ -174,6 +233,8 @@ fn draw_settings(chance: &mut Chance) -> Settings {
             max_bytes: chance.pick(&[5_000, 1 << 30]),
             ..default.quarantine
         },
+        archive: None,
+        dlq: default.dlq,
     }
 }
 

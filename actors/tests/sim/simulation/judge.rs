@@ -1,5 +1,7 @@
 //! What was promised to whom, and whether it was kept.
 
+mod archive;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,9 +16,11 @@ use ankusa_actors::model::keys::{
 };
 use ankusa_actors::ports::sim::{SimCounts, SimDisk};
 use ankusa_actors::ports::{Clock, Delivery, Event, Events, Pair};
-use ankusa_actors::queue::{CommitAnswer, DedupeConfig, NewHook};
+use ankusa_actors::queue::{CommitAnswer, DedupeConfig, NewHook, Refusal};
+use ankusa_actors::upkeep::DlqConfig;
 use tokio::time::Instant;
 
+use super::bucket::Bucket;
 use super::pen::PenJudge;
 use super::plan::{Plan, Step};
 use crate::common::EPOCH_MS;
@@ -36,6 +40,8 @@ struct Sent {
     /// A purge may have taken it.
     is_purged: bool,
     sinks: usize,
+    /// It was sent to a node with the role `storage`.
+    owes_archive: bool,
     /// Tenant, source and key of a hook that is stored and has one.
     key: Option<String>,
     sent_at: Instant,
@@ -93,6 +99,8 @@ struct Record {
     violations: Vec<String>,
     /// A write of the store has failed.
     write_failed: bool,
+    /// Dead letters reported as evicted.
+    evicted: u64,
     /// Bodies of values that were decoded before.
     bodies: BTreeMap<Vec<u8>, String>,
     /// Nothing is excused any more.
@@ -106,15 +114,18 @@ struct Record {
 pub struct Judge {
     disk: Arc<SimDisk>,
     clock: Arc<dyn Clock>,
-    archive: bool,
     dispatch: bool,
     max_attempts: u32,
     dedupe: DedupeConfig,
+    dlq: DlqConfig,
+    /// The plan has a cap, a purge of dead letters, or a clock that can pass their retention.
+    evicts: bool,
     /// Nobody sets the clock: keys live as long as they are to.
     keeps_time: bool,
     /// Nothing in the plan makes an attempt be made twice.
     asks_once: bool,
     pub pen: PenJudge,
+    pub bucket: Bucket,
     record: Arc<Mutex<Record>>,
 }
 
@@ -124,16 +135,21 @@ fn body_of(value: &[u8]) -> String {
 
 impl Judge {
     pub fn new(disk: &Arc<SimDisk>, clock: Arc<dyn Clock>, plan: &Plan) -> Self {
+        let dlq = plan.settings.dlq.clone();
+        let evicts =
+            |step: &Step| matches!(step, Step::PurgeDlq | Step::SetClock { by_ms: 86_400_000.. });
         Self {
+            evicts: dlq.max_rows.or(dlq.max_bytes).is_some() || plan.steps.iter().any(evicts),
+            dlq,
             disk: Arc::clone(disk),
             clock,
-            archive: plan.settings.storage_runs,
             dispatch: plan.settings.dispatch_runs,
             max_attempts: plan.settings.dispatch.retry.max_attempts,
             dedupe: plan.settings.dedupe.clone(),
             keeps_time: !plan.steps.iter().any(|step| matches!(step, Step::SetClock { .. })),
             asks_once: !plan.steps.iter().any(Step::disturbs),
             pen: PenJudge::new(disk),
+            bucket: Bucket::default(),
             record: Arc::default(),
         }
     }
@@ -158,9 +174,9 @@ impl Judge {
         self.record.lock().unwrap().violations.push(what);
     }
 
-    pub fn is_sent(&self, body: &str, sinks: usize, hook: &NewHook) {
+    pub fn is_sent(&self, body: &str, sinks: usize, owes_archive: bool, hook: &NewHook) {
         let Envelope { id, source_id, dedupe_key, .. } = &hook.envelope;
-        let is_stored = self.archive || sinks > 0;
+        let is_stored = owes_archive || sinks > 0;
         let key = dedupe_key.as_ref().filter(|_| is_stored);
         let key = key.map(|key| format!("{} {source_id} {key:?}", hook.envelope.tenant()));
         let mut record = self.record.lock().unwrap();
@@ -173,6 +189,7 @@ impl Judge {
             tenant,
             is_purged,
             sinks,
+            owes_archive,
             key,
             sent_at,
             answered_at,
@@ -228,7 +245,7 @@ impl Judge {
         drop(record);
         let is_durable =
             self.hooks(&self.disk.durable_rows(Cf::Hooks)).contains(&(seq, body.to_owned()));
-        if !is_durable && !self.may_be_gone(&sent) {
+        if !is_durable && !self.may_be_gone(body, &sent) {
             self.object(format!("{body} is acked and a power cut would lose it"));
         }
     }
@@ -277,7 +294,7 @@ impl Judge {
         }
         let durable = self.hooks(&self.disk.durable_rows(Cf::Hooks));
         let is_durable = durable.iter().any(|(_, stored)| *stored == first_body);
-        if !is_durable && !self.may_be_gone(first) {
+        if !is_durable && !self.may_be_gone(&first_body, first) {
             self.object(format!("{body} repeats {first_body}, which a power cut would lose"));
         }
         let is_over = first.answered_at.is_some_and(|at| this.sent_at > at + self.ttl(first));
@@ -287,8 +304,11 @@ impl Judge {
     }
 
     /// It owes nobody anything any more, or never did.
-    fn may_be_gone(&self, sent: &Sent) -> bool {
-        !self.archive && (sent.is_purged || sent.taken.len() == sent.sinks)
+    fn may_be_gone(&self, body: &str, sent: &Sent) -> bool {
+        let is_archived = self.bucket.has_seen(body) && self.bucket.archived().contains(body);
+        let is_done =
+            |sink| sent.taken.contains(&sink) || self.may_be_evicted(sent, sink, is_archived);
+        (is_archived || !sent.owes_archive) && (sent.is_purged || (0..sent.sinks).all(is_done))
     }
 
     /// Answers the hooks of the tenant that were acked by now.
@@ -479,6 +499,7 @@ impl Judge {
             }
         }
         self.inspect_keys(when, &bodies, &index);
+        self.inspect_obligations(when, rows);
     }
 
     /// One stored hook for a key that lasts, and no more keys than there may be.
@@ -523,7 +544,7 @@ impl Judge {
         let sent = self.record.lock().unwrap().sent.clone();
         for (body, sent) in sent {
             let Fate::Answered(CommitAnswer::Committed(seq)) = sent.fate else { continue };
-            if !durable.contains(&(seq, body.clone())) && !self.may_be_gone(&sent) {
+            if !durable.contains(&(seq, body.clone())) && !self.may_be_gone(&body, &sent) {
                 self.object(format!("{when}: {body} was acked with seq {seq} and is gone"));
             }
         }
@@ -543,9 +564,12 @@ impl Judge {
         dead.collect()
     }
 
-    /// Every acked hook was taken by each of its sinks, or lies there dead.
+    /// Deliveries of acked hooks that were neither taken, nor dead-lettered, nor evicted after that.
     fn unsettled(&self) -> Vec<(String, usize)> {
-        let dead = self.dead();
+        let (dead, archived) = (self.dead(), self.bucket.archived());
+        let rows = self.disk.durable_rows(Cf::Deliveries);
+        let rows: BTreeSet<_> =
+            rows.iter().filter_map(|(key, _)| DeliveryKey::decode(key)).collect();
         let sent = self.record.lock().unwrap().sent.clone();
         let acked = sent
             .iter()
@@ -554,7 +578,14 @@ impl Judge {
             let owed = (0..sent.sinks).filter(|sink| !sent.is_purged && !sent.taken.contains(sink));
             owed.map(|sink| (body.clone(), sink))
         });
-        owed.filter(|owed| !dead.contains(owed)).collect()
+        let is_evicted = |(body, sink): &(String, usize)| {
+            let Fate::Answered(CommitAnswer::Committed(seq)) = sent[body].fate else {
+                return false;
+            };
+            !rows.contains(&DeliveryKey { seq, sink: u16::try_from(*sink).unwrap() })
+                && self.may_be_evicted(&sent[body], *sink, archived.contains(body))
+        };
+        owed.filter(|owed| !dead.contains(owed) && !is_evicted(owed)).collect()
     }
 
     pub fn is_all_settled(&self) -> bool {
@@ -594,6 +625,15 @@ impl Judge {
         self.record.lock().unwrap().sent.values().map(|sent| sent.taken.len()).sum()
     }
 
+    pub fn evicted(&self) -> usize {
+        usize::try_from(self.record.lock().unwrap().evicted).unwrap()
+    }
+
+    pub fn dlq_full(&self) -> usize {
+        let full = Fate::Answered(CommitAnswer::Refused(Refusal::DlqFull));
+        self.record.lock().unwrap().sent.values().filter(|sent| sent.fate == full).count()
+    }
+
     pub fn journal(&self) -> Vec<String> {
         self.record.lock().unwrap().journal.clone()
     }
@@ -631,6 +671,9 @@ impl Events for Judge {
     fn emit(&self, event: &Event<'_>) {
         if matches!(event, Event::StoreWriteFailed { .. }) {
             self.record.lock().unwrap().write_failed = true;
+        }
+        if let Event::DlqEvicted { rows, .. } = event {
+            self.record.lock().unwrap().evicted += rows;
         }
         self.note(&format!("{event:?}"));
     }

@@ -1,8 +1,9 @@
 //! A whole node, lived through a plan on a simulated disk, and judged.
 //!
 //! Every answer is judged at the moment it is given, every delivery at the moment it is made, and the rows after each
-//! power cut and at the end. The disk, the clock and chance outlive the node, as they do in the world.
+//! power cut and at the end. The disk, the bucket, the clock and chance outlive the node, as they do in the world.
 
+mod bucket;
 mod draw;
 mod judge;
 mod pen;
@@ -27,6 +28,12 @@ pub struct Story {
     pub delivered: usize,
     pub held: usize,
     pub power_cuts: usize,
+    /// Hooks in segments.
+    pub archived: usize,
+    /// Dead letters evicted.
+    pub evicted: usize,
+    /// Hooks rejected with `dlq_full`.
+    pub dlq_full: usize,
 }
 
 impl Story {

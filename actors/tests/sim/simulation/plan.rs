@@ -5,15 +5,17 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ankusa_actors::archive::ArchiveConfig;
 use ankusa_actors::dispatch::{DispatchConfig, RetryConfig};
 use ankusa_actors::edge::QuarantineConfig;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{NodeSettings, Roles};
-use ankusa_actors::ports::Lane;
 use ankusa_actors::ports::sim::{Fault, SimOp};
+use ankusa_actors::ports::{BlobVerb, Lane};
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
+use ankusa_actors::upkeep::DlqConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -95,6 +97,25 @@ pub enum Step {
     /// The process is killed, the machine goes on.
     Kill,
     StopAndStart,
+    /// The node is restarted with the role `storage` added or removed.
+    SwitchStorage,
+    /// The next `times` calls of one kind fail. If `lands`, a put takes effect and its response is lost.
+    BucketFails {
+        #[serde(with = "Verb")]
+        verb: BlobVerb,
+        lands: bool,
+        after: u32,
+        times: u32,
+    },
+    /// Every call fails until the next `Heal`.
+    BucketDown,
+    BucketSlow {
+        ms: u64,
+    },
+    /// An operator runs `ctl archive flush`.
+    Flush,
+    /// An operator runs `ctl dlq purge`.
+    PurgeDlq,
 }
 
 impl Step {
@@ -109,6 +130,11 @@ impl Step {
             | Self::Heal
             | Self::Probe
             | Self::Purge { .. }
+            | Self::BucketFails { .. }
+            | Self::BucketDown
+            | Self::BucketSlow { .. }
+            | Self::Flush
+            | Self::PurgeDlq
             | Self::SetClock { .. } => false,
             Self::Sink { mood, .. } => matches!(mood, Mood::Panics | Mood::Hangs),
             Self::Fail(_)
@@ -121,6 +147,7 @@ impl Step {
             | Self::Replay
             | Self::CutPower { .. }
             | Self::Kill
+            | Self::SwitchStorage
             | Self::StopAndStart => true,
         }
     }
@@ -233,6 +260,40 @@ enum Op {
     Read,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "BlobVerb", rename_all = "snake_case")]
+enum Verb {
+    Put,
+    PutIfAbsent,
+    Get,
+    GetRange,
+    Delete,
+    List,
+}
+
+/// When the Compactor writes segments.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rolling {
+    pub roll_bytes: u64,
+    pub roll_ms: u64,
+    pub interval_ms: u64,
+    pub max_segments_per_tick: u32,
+}
+
+impl Default for Rolling {
+    fn default() -> Self {
+        Self { roll_bytes: 16 << 20, roll_ms: 1_000, interval_ms: 1_000, max_segments_per_tick: 16 }
+    }
+}
+
+impl From<Rolling> for ArchiveConfig {
+    fn from(rolling: Rolling) -> Self {
+        let Rolling { roll_bytes, roll_ms, interval_ms, max_segments_per_tick } = rolling;
+        Self { roll_bytes, roll_ms, interval_ms, max_segments_per_tick, ..Self::default() }
+    }
+}
+
 /// The settings that differ between runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -248,6 +309,9 @@ pub struct Settings {
     pub store: StoreConfig,
     pub dispatch: DispatchConfig,
     pub quarantine: QuarantineConfig,
+    /// `None` is a node without a bucket: under the role `storage` its obligations are never cleared.
+    pub archive: Option<Rolling>,
+    pub dlq: DlqConfig,
 }
 
 impl Default for Settings {
@@ -269,6 +333,8 @@ impl Default for Settings {
                 ..DispatchConfig::default()
             },
             quarantine: QuarantineConfig::default(),
+            archive: None,
+            dlq: DlqConfig::default(),
         }
     }
 }

@@ -84,6 +84,12 @@ fn simpler_steps(step: &Step) -> Vec<Step> {
         | Step::Purge { .. }
         | Step::SetClock { .. }
         | Step::CutPower { .. }
+        | Step::SwitchStorage
+        | Step::BucketFails { .. }
+        | Step::BucketDown
+        | Step::BucketSlow { .. }
+        | Step::Flush
+        | Step::PurgeDlq
         | Step::Kill
         | Step::StopAndStart => Vec::new(),
     }

@@ -1,10 +1,12 @@
 //! Everything around the node: the disk with its power cord, clients that wait, sinks that fail now and then.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::ArchiveSetup;
+use ankusa_actors::dispatch::dlq::DeadFilter;
 use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::edge::RequestHead;
 use ankusa_actors::model::cf::Cf;
@@ -15,22 +17,26 @@ use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::rate_limit::{RateLimit, TenantLimit};
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
-use ankusa_actors::node::{Node, NodeBuilder};
-use ankusa_actors::ports::sim::{SimClock, SimDisk, SimEntropy};
+use ankusa_actors::node::{Node, NodeBuilder, NodeOptions};
+use ankusa_actors::ports::sim::{BlobFault, SimClock, SimDisk, SimEntropy};
 use ankusa_actors::ports::{
-    Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, OpenError, Outcome, Sink,
+    BlobError, BlobVerb, Clock, Delivery, DiskRoom, Engine, Entropy, Kv, KvError, OpenError,
+    Outcome, Sink,
 };
 use ankusa_actors::queue::{CommitAnswer, NewHook};
 use ankusa_actors::sources::{LaneRules, Source, Sources};
+use ankusa_actors::upkeep::DlqConfig;
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Story;
+use super::bucket::Connection;
 use super::draw::Chance;
 use super::judge::{Judge, LANE_HEADER, LASTING_SINKS, LASTING_TTL_MS, ORDERED_SINK, TTL_MS};
-use super::plan::{Mood, Plan, Step};
+use super::plan::{Mood, Plan, Rolling, Step};
 use crate::common::late::LateEngine;
 use crate::common::{Bench, HTTP, open_source};
 
@@ -154,6 +160,8 @@ struct World {
     others: Vec<(String, JoinHandle<()>)>,
     moods: Moods,
     power_cuts: usize,
+    archive: Option<Rolling>,
+    dlq: DlqConfig,
 }
 
 pub(super) async fn live(plan: &Plan) -> Story {
@@ -178,6 +186,9 @@ pub(super) async fn live(plan: &Plan) -> Story {
         delivered: judge.taken(),
         held: judge.pen.held(),
         power_cuts: world.power_cuts,
+        archived: judge.bucket.archived().len(),
+        evicted: judge.evicted(),
+        dlq_full: judge.dlq_full(),
     }
 }
 
@@ -221,6 +232,8 @@ impl World {
             others: Vec::new(),
             moods,
             power_cuts: 0,
+            archive: plan.settings.archive,
+            dlq: plan.settings.dlq.clone(),
         }
     }
 
@@ -274,8 +287,78 @@ impl World {
                 self.stop().await;
                 self.start().await;
             }
+            Step::SwitchStorage => self.switch_storage().await,
+            Step::BucketFails { verb, lands, after, times } => {
+                let fault = if *lands { BlobFault::answer_lost } else { BlobFault::refuse };
+                self.judge
+                    .bucket
+                    .blob
+                    .fail(fault(*verb, BlobError::Deadline).after(*after).times(*times));
+            }
+            Step::BucketDown => {
+                for verb in [
+                    BlobVerb::Put,
+                    BlobVerb::PutIfAbsent,
+                    BlobVerb::Get,
+                    BlobVerb::GetRange,
+                    BlobVerb::List,
+                ] {
+                    self.judge
+                        .bucket
+                        .blob
+                        .fail(BlobFault::refuse(verb, BlobError::BreakerOpen).until_healed());
+                }
+            }
+            Step::BucketSlow { ms } => self.judge.bucket.blob.slow(Duration::from_millis(*ms)),
+            Step::Flush => self.flush(),
+            Step::PurgeDlq => self.purge_dlq(),
         }
         self.judge.inspect_changes("after a step");
+    }
+
+    async fn switch_storage(&mut self) {
+        self.stop().await;
+        self.bench.settings.roles.storage ^= true;
+        self.start().await;
+    }
+
+    /// A flush that succeeds has archived every hook that was acked before it began.
+    fn flush(&self) {
+        let Some(life) = &self.life else { return };
+        let (archive, judge) = (life.node.handles().archive.clone(), self.judge.clone());
+        tokio::spawn(async move {
+            let owed = judge.owed_to_archive();
+            let flushed = archive.flush(&watch::Sender::default()).await;
+            judge.note(&format!("flushed: {flushed:?}"));
+            for body in owed.difference(&judge.bucket.archived()).filter(|_| flushed.is_ok()) {
+                judge.object(format!("{body} is not archived after a flush"));
+            }
+        });
+    }
+
+    fn purge_dlq(&self) {
+        let (Some(admin), judge) = (self.admin(), self.judge.clone()) else { return };
+        tokio::spawn(async move {
+            let purged = admin.purge_dlq(&DeadFilter::default(), None, 5).await;
+            judge.note(&format!("dead letters purged: {purged:?}"));
+        });
+    }
+
+    fn unfinished(&self) -> Vec<String> {
+        self.life.iter().flat_map(|life| self.judge.unfinished(life.node.handles())).collect()
+    }
+
+    /// Waits until deliveries, the archive, reclamation and eviction have nothing left to do.
+    async fn come_to_rest(&mut self) {
+        let began = Instant::now();
+        while !(self.judge.is_all_settled() && self.unfinished().is_empty())
+            && began.elapsed() < PATIENCE
+        {
+            self.advance(CONVALESCENCE).await;
+        }
+        self.unfinished()
+            .into_iter()
+            .for_each(|left| self.judge.object(format!("at rest: {left}")));
     }
 
     fn land_after(&mut self, late: Duration) {
@@ -287,6 +370,8 @@ impl World {
 
     fn heal(&mut self) {
         self.bench.disk.heal();
+        self.judge.bucket.blob.heal();
+        self.judge.bucket.blob.slow(Duration::ZERO);
         self.bench.disk.resize(FREE.0, FREE.1);
         self.land_after(Duration::ZERO);
     }
@@ -313,19 +398,27 @@ impl World {
         let (engine, is_in) = (LateEngine::on(&self.bench.disk), Arc::new(AtomicBool::new(true)));
         engine.delay(self.late);
         let plugged = Plugged { engine: engine.clone(), is_in: Arc::clone(&is_in) };
+        let (judge, mark) = (self.judge.clone(), OnceLock::new());
+        let bucket = Arc::new(Connection { judge, is_in: Arc::clone(&is_in), mark });
+        let archive = self
+            .archive
+            .map(|rolling| ArchiveSetup { blob: bucket.clone(), config: rolling.into() });
         let builder = NodeBuilder::on(Arc::new(plugged))
+            .options(NodeOptions { archive, dlq: self.dlq.clone() })
             .clock(self.clock.clone())
             .entropy(self.entropy.clone())
             .events(Arc::new(self.judge.clone()))
             .settings(self.bench.settings.clone());
         let node = builder.start(Arc::clone(&self.bench.sources)).await;
-        Ok(Life { node: node.map_err(|error| error.to_string())?, engine, is_in })
+        let node = node.map_err(|error| error.to_string())?;
+        bucket.mark.set(node.handles().mark.clone()).unwrap();
+        Ok(Life { node, engine, is_in })
     }
 
     fn send(&mut self, tenant: &str, sinks: usize, key: Option<u64>) {
         let body = format!("hook-{}", self.clients.len());
         let hook = self.hook(tenant, sinks, key, &body);
-        self.judge.is_sent(&body, sinks, &hook);
+        self.judge.is_sent(&body, sinks, self.bench.settings.roles.storage, &hook);
         let client = self.client(&body, hook);
         self.clients.push((body, client));
     }
@@ -541,18 +634,20 @@ impl World {
         self.judge.note("convalescence");
         *self.moods.lock().unwrap() = [Mood::Takes; 2];
         self.heal();
-        self.advance(CONVALESCENCE).await;
-        let began = Instant::now();
-        while !self.judge.is_all_settled() && began.elapsed() < PATIENCE {
-            self.advance(CONVALESCENCE).await;
+        if self.archive.is_some() && !self.bench.settings.roles.storage {
+            self.switch_storage().await;
         }
+        self.advance(CONVALESCENCE).await;
+        self.come_to_rest().await;
+        // Checked above to be justified.
+        let is_full = self.life.iter().any(|life| life.node.handles().dlq.full().is_some());
         for tenant in TENANTS {
             let before = self.judge.committed();
             self.send(tenant, 1, None);
             self.advance(Duration::from_secs(30)).await;
             // The limit of tenants may have been reached by others.
             let is_limited = self.bench.settings.tenants.max < 3;
-            if self.judge.committed() == before && !is_limited {
+            if self.judge.committed() == before && !is_limited && !is_full {
                 self.judge.object(format!("a healed node does not take a hook of {tenant}"));
             }
         }
@@ -563,7 +658,9 @@ impl World {
         if self.judge.pen.held() == before && !is_full {
             self.judge.object("a healed node holds no hook".to_owned());
         }
+        self.come_to_rest().await;
         let Some(life) = &self.life else { return };
+        self.judge.inspect_archive(life.node.handles()).await;
         if let Some(class) = life.node.handles().readiness.store_failure().await {
             self.judge.object(format!("a healed node is not ready: {class:?}"));
         }

@@ -1,0 +1,165 @@
+//! The object store of a run. Every write is checked when the node sends it, whether or not it succeeds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use ankusa_actors::model::archive::{Index, Segment, SegmentName, decode_hook};
+use ankusa_actors::ports::sim::SimBlob;
+use ankusa_actors::ports::{Blob, BlobBody, BlobEntry, BlobError, BlobKey};
+use ankusa_actors::queue::SyncedMark;
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::judge::Judge;
+
+/// The objects, and everything that was ever sent to them. It outlives the node.
+#[derive(Clone, Default)]
+pub struct Bucket {
+    pub blob: Arc<SimBlob>,
+    sent: Arc<Mutex<Sent>>,
+}
+
+#[derive(Default)]
+struct Sent {
+    /// Segments and indexes, by key.
+    objects: BTreeMap<String, Bytes>,
+    /// The segment of each hook, by body.
+    segments: BTreeMap<String, SegmentName>,
+}
+
+impl Bucket {
+    /// Whether the hook was ever sent in a segment.
+    pub fn has_seen(&self, body: &str) -> bool {
+        self.sent.lock().unwrap().segments.contains_key(body)
+    }
+
+    /// The bodies of the hooks whose segment and index are both stored.
+    pub fn archived(&self) -> BTreeSet<String> {
+        let keys: BTreeSet<String> = self.blob.keys().into_iter().collect();
+        let is_stored =
+            |name: &SegmentName| keys.contains(&name.key()) && keys.contains(&name.index_key());
+        let sent = self.sent.lock().unwrap();
+        sent.segments
+            .iter()
+            .filter(|(_, name)| is_stored(name))
+            .map(|(body, _)| body.clone())
+            .collect()
+    }
+
+    /// The keys of the stored segments.
+    pub fn segments(&self) -> BTreeSet<String> {
+        self.blob.keys().into_iter().filter(|key| key.contains(".seg")).collect()
+    }
+}
+
+/// One process's connection to the bucket. A dead process sends nothing.
+pub struct Connection {
+    pub judge: Judge,
+    pub is_in: Arc<AtomicBool>,
+    /// Set once the node has started.
+    pub mark: OnceLock<SyncedMark>,
+}
+
+impl Connection {
+    async fn blob(&self) -> &SimBlob {
+        if !self.is_in.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+        &self.judge.bucket.blob
+    }
+
+    async fn check(&self, key: &BlobKey, body: &BlobBody) -> &SimBlob {
+        let (blob, key) = (self.blob().await, key.as_str());
+        let bytes = Bytes::from(body.read(0..body.bytes()).await.unwrap().concat());
+        self.judge.note(&format!("put {key}, {} bytes", bytes.len()));
+        let Some(name) = SegmentName::parse(&key.replace(".idx", ".seg")) else { return blob };
+        let before =
+            self.judge.bucket.sent.lock().unwrap().objects.insert(key.to_owned(), bytes.clone());
+        if before.is_some_and(|before| before != bytes) {
+            self.judge.object(format!("{key} is written again with other bytes"));
+        }
+        if key == name.key() {
+            self.check_segment(&name, &bytes);
+        } else {
+            let segment = blob.objects().get(&name.key()).map(Segment::decode);
+            let index = Index::decode(&bytes).unwrap();
+            if !segment.is_some_and(|segment| segment.unwrap().check_index(&index).is_ok()) {
+                self.judge.object(format!("{key} does not describe a stored segment"));
+            }
+        }
+        blob
+    }
+
+    /// A hook that is durable at or below the synced mark is never fenced.
+    fn check_segment(&self, name: &SegmentName, bytes: &Bytes) {
+        let (judge, key) = (&self.judge, name.key());
+        if self.mark.get().is_some_and(|mark| name.last > mark.get()) {
+            judge.object(format!("{key} reaches past the synced mark"));
+        }
+        let durable = judge.durable_hooks();
+        for frame in Segment::decode(bytes).unwrap().frames {
+            let body =
+                String::from_utf8(decode_hook(&frame.payload).unwrap().body.to_vec()).unwrap();
+            let seqs = name.first..=name.last;
+            if !durable.iter().any(|(seq, stored)| *stored == body && seqs.contains(seq)) {
+                judge.object(format!("{key} holds {body}, which is not durable under these seqs"));
+            }
+            let other =
+                judge.bucket.sent.lock().unwrap().segments.insert(body.clone(), name.clone());
+            if let Some(other) = other.filter(|other| other != name) {
+                judge.object(format!("{body} is in {} and in {key}", other.key()));
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Blob for Connection {
+    async fn put(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        self.check(key, &body).await.put(key, body, deadline).await
+    }
+
+    async fn put_if_absent(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        self.check(key, &body).await.put_if_absent(key, body, deadline).await
+    }
+
+    async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
+        self.blob().await.get(key, deadline).await
+    }
+
+    async fn get_range(
+        &self,
+        key: &BlobKey,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        self.blob().await.get_range(key, offset, length, deadline).await
+    }
+
+    async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
+        let blob = self.blob().await;
+        self.judge.object(format!("{key} is deleted, and no retention is configured"));
+        blob.delete(key, deadline).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<BlobEntry>, BlobError> {
+        self.blob().await.list(prefix, deadline).await
+    }
+}
