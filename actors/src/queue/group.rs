@@ -200,7 +200,8 @@ impl Making<'_> {
         let lanes = self.ops.marked_lanes();
         let batch = self.ops.finish();
         let hints = Hints { due: Arrivals::in_batch(&batch), lanes, sole_rows: self.sole_rows };
-        let group = Group { first, last, opened_at: now, callers: self.callers, hints };
+        let group =
+            Group { first, last, opened_at: now, callers: self.callers, hints: Box::new(hints) };
         let new = NewGroup { group, batch, next_seq };
         Built { new: Some(new), repeated: self.repeated }
     }

@@ -35,7 +35,7 @@ pub struct Group {
     pub opened_at: Instant,
     pub callers: Vec<Caller>,
     /// Reported to subscribers once the group is synced.
-    pub hints: Hints,
+    pub hints: Box<Hints>,
 }
 
 impl Group {
@@ -230,7 +230,7 @@ mod tests {
         assert!(reply.start());
         let permit = Admission::new(1, 1).admit("acme", 1, 100).unwrap();
         let callers = vec![Caller { reply, answer: CommitAnswer::Committed(Seq(first)), permit }];
-        let (opened_at, hints) = (Instant::now(), Hints::default());
+        let (opened_at, hints) = (Instant::now(), Box::default());
         (Group { first: Seq(first), last: Seq(last), opened_at, callers, hints }, waiting)
     }
 

@@ -26,7 +26,7 @@ fn group(seq: u64, room: &Arc<Admission>) -> (Group, Waiting) {
         last: Seq(seq),
         opened_at: Instant::now(),
         callers: vec![caller],
-        hints: crate::queue::Hints::default(),
+        hints: Box::default(),
     };
     (group, waiting)
 }

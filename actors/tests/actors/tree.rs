@@ -317,7 +317,7 @@ async fn each_child_restarts_with_those_that_depend_on_it_and_no_other() {
         "recounter",
     ];
     let front = ["front", "control", "admin", "batcher-1", "batcher-2", "ingest"];
-    let table: [(&str, &[&str]); 19] = [
+    let table: [(&str, &[&str]); 20] = [
         ("core", &core),
         ("store", &core[1..]),
         ("queue", &core[2..]),

@@ -16,7 +16,6 @@ use crate::ports::KvError;
 use crate::queue::group::Known;
 use crate::queue::ledger::Group;
 use crate::queue::recent_keys::KeyClaim;
-use crate::queue::synced::Hints;
 use crate::queue::writer_handle::{CommitEntry, Ended, ExpiredKey, ExpiredKeys};
 
 impl WriterState {
@@ -66,7 +65,7 @@ impl WriterState {
         let last = Seq(self.next_seq.0.saturating_sub(1));
         let (batch, ended) = end(keys, known, last);
         let (first, opened_at) = (self.next_seq, Instant::now());
-        let group = Group { first, last, opened_at, callers: Vec::new(), hints: Hints::default() };
+        let group = Group { first, last, opened_at, callers: Vec::new(), hints: Box::default() };
         if self.apply(group, batch, myself).await {
             let _ = reply.send(ended);
         }

@@ -85,7 +85,7 @@ impl Connection {
         } else {
             let segment = blob.objects().get(&name.key()).map(Segment::decode);
             let index = Index::decode(&bytes).unwrap();
-            if !segment.is_some_and(|segment| segment.unwrap().check_index(&index).is_ok()) {
+            if segment.is_none_or(|segment| segment.unwrap().check_index(&index).is_err()) {
                 self.judge.object(format!("{key} does not describe a stored segment"));
             }
         }
