@@ -248,18 +248,10 @@ impl Events for Metrics {
             Event::CountersRepaired { counters } => {
                 store.counters_repaired.inc_by(counters);
             }
-            Event::DedupePruned { keys } => {
-                store.dedupe_pruned.inc_by(keys);
-            }
-            Event::ScrubRead { bytes } => {
-                store.scrub_bytes.inc_by(bytes);
-            }
-            Event::ScrubFound => {
-                store.scrub_findings.inc();
-            }
-            Event::ScrubFinished => {
-                store.scrub_rounds.inc();
-            }
+            Event::DedupePruned { keys } => _ = store.dedupe_pruned.inc_by(keys),
+            Event::ScrubRead { bytes } => _ = store.scrub_bytes.inc_by(bytes),
+            Event::ScrubFound => _ = store.scrub_findings.inc(),
+            Event::ScrubFinished => _ = store.scrub_rounds.inc(),
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),
             Event::Delivered { sink, result, took } => dispatch.delivered(sink, result, took),
             Event::BreakerMoved { sink, state } => dispatch.breaker_moved(sink, state),
