@@ -68,7 +68,7 @@ impl BlobReader {
     /// Returns the next chunk, or `None` at the end. After an error, the next call requests the same chunk again.
     ///
     /// # Errors
-    /// The store's error; [`BlobError::replaced`] if the object was replaced, `not_found` if it was deleted.
+    /// The store's error; [`BlobError::replaced`] if the object was replaced; that or `not_found` if it was deleted.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
         let length = READ_CHUNK_BYTES.min(self.end - self.offset);
         if length == 0 {

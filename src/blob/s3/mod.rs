@@ -78,6 +78,8 @@ struct S3 {
     address: Address,
     /// What asks for encryption, on whatever begins an object.
     sse: HeaderMap,
+    /// No endpoint is configured.
+    is_aws: bool,
 }
 
 /// A store as configured. Nothing is asked of it yet.
@@ -111,7 +113,8 @@ pub fn open_in(
         S3Dialect { region: spec.region.clone(), credentials, clock: Arc::clone(&world.clock) };
     let sse = sse_headers(spec.sse.as_ref())
         .map_err(|error| BlobSpecError::new("sse.key_id", error.to_string()))?;
-    Ok(Arc::new(Store(Arc::new(S3 { transport, dialect, address, sse }))))
+    let is_aws = spec.endpoint.is_none();
+    Ok(Arc::new(Store(Arc::new(S3 { transport, dialect, address, sse, is_aws }))))
 }
 
 fn sse_headers(sse: Option<&Sse>) -> Result<HeaderMap, BlobError> {

@@ -66,15 +66,26 @@ impl S3 {
         let prefix = listing.prefix.as_str();
         let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
         query.extend(listing.delimited.then_some(("delimiter", "/")));
-        match (&listing.token, &listing.start_after) {
-            (Some(token), _) => query.push(("continuation-token", token)),
-            // MinIO rejects a start key outside the prefix. The caller filters the page in any case.
-            (None, Some(after)) if after.starts_with(prefix) => query.push(("start-after", after)),
-            (None, _) => {}
+        match &listing.token {
+            Some(token) => query.push(("continuation-token", token)),
+            None => query.extend(start_key(listing, self.is_aws).map(|key| ("start-after", key))),
         }
         let ask = self.ask(Method::GET, self.address.of_bucket(&query));
         parse_page(&self.send(&ask, deadline).await.map_err(elsewhere)?.body, listing.delimited)
     }
+}
+
+/// Returns the start key to send. It may be earlier than the listing's, because the caller filters the page.
+///
+/// Stores that keep directories, such as SeaweedFS, compare names without the slash. After `b.x` they would skip `b/`,
+/// although `.` sorts before `/`. For stores other than AWS, the key therefore ends before any such name.
+fn start_key(listing: &BlobListing, is_aws: bool) -> Option<&str> {
+    let after = listing.start_after.as_deref()?;
+    // Some stores reject a start key outside the prefix.
+    let rest = after.strip_prefix(&listing.prefix)?;
+    let Some(at) = rest.find(|c| c < '/').filter(|_| !is_aws) else { return Some(after) };
+    let (last, _) = rest.get(..at)?.char_indices().next_back()?;
+    after.get(..listing.prefix.len() + last).filter(|_| last > 0)
 }
 
 /// The bytes of an answer to a range, if it is the one that was asked for.
@@ -105,4 +116,24 @@ pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobEr
 
 fn len(bytes: &Bytes) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_key_never_passes_a_directory_that_sorts_after_it() {
+        for (after, aws, other) in [
+            ("p-/seg/7", Some("p-/seg/7"), Some("p-/seg/7")),
+            ("p-/seg-7", Some("p-/seg-7"), Some("p-/se")),
+            ("p-/\u{e4}.x", Some("p-/\u{e4}.x"), None),
+            ("q", None, None),
+        ] {
+            let start_after = Some(after.to_owned());
+            let listing =
+                BlobListing { prefix: "p-/".to_owned(), start_after, ..BlobListing::default() };
+            assert_eq!((start_key(&listing, true), start_key(&listing, false)), (aws, other));
+        }
+    }
 }

@@ -55,6 +55,7 @@ async fn the_contract_holds_before_gcp_storage_emulator() {
         "a_create_leaves_another_object_alone",
         "a_large_create_is_a_create",
         "of_creates_at_once_one_wins",
+        "a_reader_never_mixes_versions",
     ];
     // It answers one request at a time, and each more slowly than the one before.
     let trial = BlobTrial { many_objects: 40, ..trial(&emulator.url()) };

@@ -110,12 +110,14 @@ pub async fn what_keys_begin_with_is_no_object(trial: &BlobTrial) {
     trial.put("folder/k", &b"1"[..]).await;
     assert_eq!(trial.get("folder").await, Err(BlobError::NotFound));
     assert_eq!(trial.range("folder", 0, 1).await, Err(BlobError::NotFound));
+    assert_eq!(trial.head("folder").await, Err(BlobError::NotFound));
     trial.delete("folder").await;
     assert_eq!(trial.get("folder/k").await.unwrap(), &b"1"[..]);
 
     trial.put("object", &b"2"[..]).await;
     assert_eq!(trial.get("object/k").await, Err(BlobError::NotFound));
     assert_eq!(trial.range("object/k", 0, 1).await, Err(BlobError::NotFound));
+    assert_eq!(trial.head("object/k").await, Err(BlobError::NotFound));
     trial.delete("object/k").await;
     trial.delete("object/k/deeper").await;
     assert_eq!(trial.get("object").await.unwrap(), &b"2"[..]);
