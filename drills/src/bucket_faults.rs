@@ -5,6 +5,9 @@
 //! store answers is one of the errors that fault can come to, and no call outlives its deadline. Then puts succeed again
 //! within the time the breaker stays open. At the end every object that was said to be written is there, byte for byte,
 //! and every other one is whole or not there.
+//!
+//! The node archives to the same bucket throughout. Acks must continue during each fault, and the archive must resume
+//! after it. At the end an independent client reads the bucket: every acked hook is in exactly one intact segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +21,12 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::archive::{self, BucketReader};
 use crate::drill::{CannotInject, DrillOptions, OrCannot, Report};
 use crate::node::Node;
 use crate::scratch::Scratch;
 use crate::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
-use crate::stage::{Stage, on_a_runtime};
+use crate::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 use crate::timings::millis;
 
 /// Clients that send hooks.
@@ -56,7 +60,9 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let server = SeaweedFs::start(&scratch.subdirectory("seaweedfs")?).await?;
         let proxy = Proxy::start(server.address()).await.or_cannot("start the proxy")?;
         let mut stage = Stage::plain("bucket_faults", options, scratch).await?;
-        stage.setup = stage.setup.clone().with_config(&storage(&proxy))?;
+        stage.setup =
+            stage.setup.clone().with_config(&archive::rolling())?.with_config(&storage(&proxy))?;
+        stage.archive = Some(BucketReader::of_server(&server)?);
         let Some(node) = stage.start("the start").await? else { return Ok(stage.conclude(0)) };
         let node = Arc::new(node);
         let load = stage.load(CLIENTS);
@@ -65,7 +71,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         while stage.goes_on(rounds, 1) {
             rounds += 1;
             for broken in in_any_order(&mut stage.rng) {
-                objects.while_broken(&node, &proxy, &broken, &mut stage.report).await?;
+                objects.while_broken(&node, &proxy, &broken, &mut stage).await?;
             }
         }
         load.stop().await;
@@ -76,8 +82,8 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
                 .report
                 .violated_by(format!("{refused} hooks were refused beside a broken bucket"));
         }
-        breaker_worked(&node, &mut stage.report).await?;
         stage.drain_and_judge(&node, "at the end").await?;
+        breaker_worked(&node, &mut stage.report).await?;
         if let Ok(node) = Arc::try_unwrap(node) {
             stage.stop(node, "at the end").await?;
         }
@@ -119,7 +125,6 @@ fn faults() -> Vec<Broken> {
         broken("500", Fault::status(500), IN_VAIN),
         broken("503", Fault::status(503), IN_VAIN),
         broken("429", Fault::status(429), &["throttled", "deadline"]),
-        broken("429 for a minute", Fault::throttle(429, "60"), &["throttled"]),
         broken("503 for a second", Fault::throttle(503, "1"), &["throttled", "deadline"]),
         broken("403", Fault::status(403), &["forbidden"]),
         broken("a reset", Fault::Reset, IN_VAIN),
@@ -133,6 +138,10 @@ fn faults() -> Vec<Broken> {
     faults.push(Broken { what: "drops", rules: drips, words: IN_VAIN });
     let flipped = of_reads(Fault::CorruptBody);
     faults.push(Broken { what: "a bit flipped", rules: flipped, words: &["integrity"] });
+    // The archive would honour this and pause for the minute, so it applies only to the drill's own objects.
+    let when = When { holds: "/drill/".to_owned(), ..When::default() };
+    let rules = vec![Rule { when, fault: Fault::throttle(429, "60") }];
+    faults.push(Broken { what: "429 for a minute", rules, words: &["throttled"] });
     // One answer in two of those that are lost has landed: the next attempt meets its own object.
     let when = When { method: Some(Method::PUT), times: Some(2), ..When::default() };
     let rules = vec![Rule { when, fault: Fault::LoseAnswer }];
@@ -194,7 +203,7 @@ impl Objects {
         node: &Arc<Node>,
         proxy: &Proxy,
         broken: &Broken,
-        report: &mut Report,
+        stage: &mut Stage,
     ) -> Result<(), CannotInject> {
         proxy.break_by(broken.rules.clone());
         let until = Instant::now() + BROKEN_FOR;
@@ -208,11 +217,18 @@ impl Objects {
         self.next += WRITERS * 1_000;
         while let Some(done) = at_work.join_next().await {
             for call in done.or_cannot("put objects")? {
-                self.take(&call, broken, report);
+                self.take(&call, broken, &mut stage.report);
             }
         }
+        // More acks than there are clients: some of these requests began during the fault.
+        if !stage.acks(Instant::now(), 2 * CLIENTS, AGAIN_WITHIN).await {
+            stage.report.violated_by(format!("{}: acks wait for the bucket", broken.what));
+        }
         proxy.heal();
-        self.is_well_again(node, broken, report).await;
+        self.is_well_again(node, broken, &mut stage.report).await;
+        if !archive::resumes(node).await? {
+            stage.report.violated_by(format!("{}: the archive did not resume", broken.what));
+        }
         Ok(())
     }
 
@@ -348,9 +364,14 @@ fn body(seed: u64, number: u64) -> Bytes {
     body.into()
 }
 
-/// It opened while the bucket failed, and is closed now.
+/// Checks that the metrics counted the faults, and that the circuit breaker opened and closed again.
 async fn breaker_worked(node: &Node, report: &mut Report) -> Result<(), CannotInject> {
     let series = node.series().await?;
+    let failures = series.sum("ankusa_archive_failures_total", &[]).unwrap_or(0.0);
+    report.count("archive_failures", failures);
+    if failures < 1.0 {
+        report.violated_by("ankusa_archive_failures_total counted no failure".to_owned());
+    }
     let opened = series.sum("ankusa_blob_store_breaker_transitions_total", &[("state", "open")]);
     let is_open = series.sum("ankusa_blob_store_breaker_open", &[]);
     report.count("breaker_opened", opened.unwrap_or(0.0));

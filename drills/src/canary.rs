@@ -1,9 +1,10 @@
 //! The rules that can be broken on purpose, and whether this build breaks one.
 
 /// Every canary: its feature, and whether this build carries it.
-pub const ALL: [(&str, bool); 17] = [
+pub const ALL: [(&str, bool); 18] = [
     ("canary-ack-before-apply", cfg!(feature = "canary-ack-before-apply")),
     ("canary-ack-before-sync", cfg!(feature = "canary-ack-before-sync")),
+    ("canary-clear-before-put", cfg!(feature = "canary-clear-before-put")),
     ("canary-dedupe-unchecked", cfg!(feature = "canary-dedupe-unchecked")),
     ("canary-delete-before-send", cfg!(feature = "canary-delete-before-send")),
     ("canary-fence-unsynced", cfg!(feature = "canary-fence-unsynced")),

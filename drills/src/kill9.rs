@@ -9,6 +9,9 @@
 //! Each is one hook, and whoever repeats it is told which. One request in sixteen is forged and held in the pen, and one
 //! tenant sends more than its limit lets through: what was held stays held, and what was refused is nowhere.
 //!
+//! The node runs all three roles. Its bucket is checked with the store: every acked hook is in a catalogued segment or
+//! still has its archive obligation, and no refused or quarantined hook is in any segment.
+//!
 //! Every [`DRAIN_EVERY`] kills the node is given that time as well. What was acked, delivered and reclaimed by then is
 //! settled: it leaves the evidence, so the two hundredth kill costs no more to judge than the tenth. Nothing is forgiven:
 //! a settled hook that came up again would be one no client sent, and a settled id or seq given again is remembered.
@@ -21,11 +24,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ankusa_drills_check::store::{PlaceKind, Store};
-use ankusa_drills_check::{Dump, Evidence, Moment, SeqHistory, judge, judge_lanes};
+use ankusa_drills_check::{Dump, Evidence, Moment, SeqHistory, judge_lanes, judge_with_archive};
 use ankusa_drills_replay::Rng;
 use serde_json::json;
 use tokio::time::sleep;
 
+use crate::archive::{self, BucketReader};
 use crate::drill::{Broken, CannotInject, DrillOptions, Report};
 use crate::journal::Journal;
 use crate::load::{Load, LoadPlan};
@@ -67,6 +71,7 @@ struct Drill {
     next: Arc<AtomicU64>,
     setup: NodeSetup,
     reader: Reader,
+    archive: BucketReader,
     history: SeqHistory,
     report: Report,
     /// Rows that dispatch had claimed when it was killed.
@@ -83,10 +88,13 @@ impl Drill {
         let scratch = Scratch::on_disk()?;
         let journal = Arc::new(Journal::new());
         let worker = Worker::start(options.seed, Arc::clone(&journal)).await?;
+        let bucket = scratch.subdirectory("bucket")?;
         let setup =
             NodeSetup::with_lanes(scratch.path(), &scratch.subdirectory("data")?, &worker.url())?
                 .with_config(&json!({"http": {"routing": "tenant_path"}}))?
-                .with_config(&limits())?;
+                .with_config(&limits())?
+                .with_config(&archive::rolling())?
+                .with_config(&archive::in_directory(&bucket))?;
         let mut drill = Self {
             plan: LoadPlan::with_repeats(options.seed).with_forgeries(),
             repeats: Repeats::default(),
@@ -95,6 +103,7 @@ impl Drill {
             next: Arc::default(),
             setup,
             reader: Reader::new(&scratch.subdirectory("logs")?),
+            archive: BucketReader::of_directory(&bucket),
             history: SeqHistory::default(),
             report: Report::new("kill9", options.seed),
             claimed: 0,
@@ -116,6 +125,7 @@ impl Drill {
                 KILL_AFTER_MS.start + rng.below(KILL_AFTER_MS.end - KILL_AFTER_MS.start),
             );
             drill.load_and_kill(node, after).await?;
+            drill.archive.read().await?;
             drill.judge_what_is_left(&format!("after kill {cycles}"));
         }
         drill.drain_and_stop().await?;
@@ -174,11 +184,13 @@ impl Drill {
             return Ok(());
         }
         let dump = node.settled_dump().await?;
+        self.archive.read().await?;
         self.judge(place, &dump, Moment::Drained);
         self.history.learn(&dump);
         let (answers, repeated) = (self.journal.answers(), self.journal.repeated());
         self.repeated += repeated.len();
         self.journal.settle(&self.plan);
+        self.archive.bucket.settle();
         for id in self.repeats.settle(&self.plan, &answers, &repeated) {
             if !self.given.insert(id.clone()) {
                 self.report.violated_by(format!("{place}: two requests were acked as hook {id}"));
@@ -209,7 +221,7 @@ impl Drill {
             history: &self.history,
             moment,
         };
-        let mut violations = judge(&evidence);
+        let mut violations = judge_with_archive(&evidence, Some(&self.archive.bucket));
         violations.extend(answered_wrong);
         violations.extend(judge_lanes(&self.journal.lane_requests(&self.plan), &deliveries));
         if let Some(broken) = Broken::by(violations) {
@@ -225,6 +237,7 @@ impl Drill {
         let tally = journal.tally();
         (report.acked, report.refused, report.unknown) =
             (tally.acked, tally.refused, tally.unknown);
+        self.archive.count(&mut report);
         report.count("cycles", cycles);
         report.count("requests", next.load(Ordering::SeqCst));
         report.count("sink_requests", journal.sink_requests());

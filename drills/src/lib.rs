@@ -24,6 +24,10 @@
 //! | [`noisy_neighbour`] | one tenant floods for a sink that hangs, another is timed |
 //! | [`hostile`] | thousands of connections that hold what they can |
 //! | [`bucket_faults`] | everything that goes wrong with a bucket, in turn, before a real S3 server ([`seaweedfs`]) |
+//! | [`archive_crash`] | kills and power cuts between the steps of archiving a segment |
+//! | [`flip_objects`] | flipped bits and truncations in segments, indexes and day manifests |
+//! | [`list_faults`] | list pages that fail, repeat or arrive out of order |
+//! | [`archive`] | shared by those: bucket readers, an in-memory S3 server and the node's archive routes |
 //! | [`starve`] | too few descriptors, short files, no memory, crowds of idle connections |
 //! | [`cut_fuse`] | live power cuts on a file system that forgets ([`forgetful`]) |
 //! | [`cut_ext4`] | live power cuts on clones of a real ext4 ([`snapshots`]) |
@@ -37,6 +41,8 @@
 //! | [`reader`] | a store's rows, read from its files without the node |
 //! | [`bench`](mod@bench) | the table of benches |
 
+pub mod archive;
+pub mod archive_crash;
 pub mod bench;
 pub mod bucket_faults;
 pub mod canary;
@@ -53,6 +59,7 @@ pub mod dead_disk;
 pub mod drain;
 pub mod drill;
 pub mod faults;
+pub mod flip_objects;
 pub mod flip_store;
 pub mod forgetful;
 pub mod full_disk;
@@ -62,6 +69,7 @@ pub mod journal;
 pub mod keeper;
 pub mod kill9;
 pub mod kill9_every_op;
+pub mod list_faults;
 pub mod load;
 pub mod node;
 pub mod noisy_neighbour;

@@ -329,7 +329,7 @@ impl Node {
         serde_json::from_slice(&answer.body).or_cannot("read the node's status")
     }
 
-    /// Waits until the node says that nothing is pending, scheduled or in flight. Answers whether that came about.
+    /// Waits until the node says that nothing is left to deliver or archive. Answers whether that came about.
     ///
     /// # Errors
     /// When the node does not say.
@@ -345,7 +345,7 @@ impl Node {
         Ok(false)
     }
 
-    async fn control(&self, method: Method, path: &str) -> Result<Answer, NoAnswer> {
+    pub(crate) async fn control(&self, method: Method, path: &str) -> Result<Answer, NoAnswer> {
         let mut connection = Connection::to_socket(&self.setup.control_socket()).await?;
         connection.send(method, path, &[], Bytes::new(), CONTROL_PATIENCE).await
     }
@@ -372,7 +372,7 @@ fn is_drained(status: &Value) -> Result<bool, CannotInject> {
         let value = status.get("queue").and_then(|queue| queue.get(name)).and_then(Value::as_i64);
         value.ok_or_else(|| CannotInject(format!("read the node's status: it has no queue.{name}")))
     };
-    for waits in ["pending", "scheduled", "inflight", "lane_members"] {
+    for waits in ["pending", "scheduled", "inflight", "lane_members", "archive_pending"] {
         if counter(waits)? != 0 {
             return Ok(false);
         }
@@ -388,12 +388,12 @@ mod tests {
 
     #[test]
     fn a_queue_is_drained_when_nothing_waits_in_any_way() {
-        let status = |[pending, scheduled, inflight, lane_members]: [u8; 4]| {
+        let status = |[pending, scheduled, inflight, lane_members, archive_pending]: [u8; 5]| {
             json!({"queue": {"pending": pending, "scheduled": scheduled, "inflight": inflight,
-                "lane_members": lane_members, "dead": 3}})
+                "lane_members": lane_members, "archive_pending": archive_pending, "dead": 3}})
         };
-        assert!(is_drained(&status([0; 4])).is_ok_and(|drained| drained));
-        for waiting in [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]].map(status) {
+        assert!(is_drained(&status([0; 5])).is_ok_and(|drained| drained));
+        for waiting in (0..5).map(|n| status(std::array::from_fn(|at| u8::from(at == n)))) {
             assert!(is_drained(&waiting).is_ok_and(|drained| !drained), "{waiting}");
         }
         assert!(

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
@@ -98,6 +99,22 @@ impl SeaweedFs {
     #[must_use]
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
+    }
+
+    /// Returns a client of the bucket that shares no code with the node.
+    ///
+    /// # Errors
+    /// The client cannot be built.
+    pub fn client(&self) -> Result<AmazonS3, CannotInject> {
+        AmazonS3Builder::new()
+            .with_bucket_name(BUCKET)
+            .with_region(REGION)
+            .with_endpoint(self.endpoint())
+            .with_access_key_id(ACCESS_KEY_ID)
+            .with_secret_access_key(SECRET_ACCESS_KEY)
+            .with_allow_http(true)
+            .build()
+            .or_cannot("build an S3 client")
     }
 
     /// Through its own shell: making buckets is no business of a store.

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ankusa_drills_check::store::{PlaceKind, Store};
-use ankusa_drills_check::{Dump, Evidence, Moment, Outcome, SeqHistory, judge};
+use ankusa_drills_check::{Dump, Evidence, Moment, Outcome, SeqHistory, judge_with_archive};
 use ankusa_drills_replay::Rng;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
+use crate::archive::BucketReader;
 use crate::drill::{Broken, CannotInject, DrillOptions, OrCannot, Report};
 use crate::journal::Journal;
 use crate::load::{Load, LoadPlan};
@@ -81,6 +82,8 @@ pub struct Stage {
     pub rng: Rng,
     /// Rows that dispatch had claimed when the store was looked at.
     pub claimed: usize,
+    /// The bucket, if the node archives.
+    pub archive: Option<BucketReader>,
     plan: LoadPlan,
     next: Arc<AtomicU64>,
     reader: Reader,
@@ -121,6 +124,7 @@ impl Stage {
             report: Report::new(drill, options.seed),
             rng: Rng::new(options.seed),
             claimed: 0,
+            archive: None,
             plan: LoadPlan::new(options.seed),
             next: Arc::default(),
             reader,
@@ -252,6 +256,23 @@ impl Stage {
         }
     }
 
+    /// Updates the evidence from the bucket, if the node archives. Call it before [`Self::judge_files`].
+    ///
+    /// # Errors
+    /// The bucket cannot be read.
+    pub async fn read_bucket(&mut self) -> Result<(), CannotInject> {
+        match &mut self.archive {
+            Some(archive) => archive.read().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Sends `hooks` more requests and waits for their responses.
+    pub async fn send(&self, clients: usize, hooks: u64) {
+        let (port, end) = (self.setup.http_port(), self.next_number() + hooks);
+        Load::start(clients, port, self.plan, &self.next, end, &self.journal).finish().await;
+    }
+
     /// Lets the node deliver what it owes, and judges that everything was.
     ///
     /// # Errors
@@ -263,6 +284,7 @@ impl Stage {
             ));
         }
         let dump = node.settled_dump().await?;
+        self.read_bucket().await?;
         self.judge(place, &dump, Moment::Drained);
         self.history.learn(&dump);
         Ok(())
@@ -291,7 +313,8 @@ impl Stage {
             history: &self.history,
             moment,
         };
-        if let Some(broken) = Broken::by(judge(&evidence)) {
+        let bucket = self.archive.as_ref().map(|archive| &archive.bucket);
+        if let Some(broken) = Broken::by(judge_with_archive(&evidence, bucket)) {
             self.report.violated(place, &broken);
         }
     }
@@ -314,6 +337,9 @@ impl Stage {
         let tally = journal.tally();
         (report.acked, report.refused, report.unknown) =
             (tally.acked, tally.refused, tally.unknown);
+        if let Some(archive) = &self.archive {
+            archive.count(&mut report);
+        }
         report.count("cycles", rounds);
         report.count("requests", next.load(Ordering::SeqCst));
         report.count("sink_requests", journal.deliveries().len());

@@ -2,16 +2,16 @@
 
 use crate::drill::{Ci, Drill, Form, Needs};
 use crate::{
-    bucket_faults, clock, crash_loop, crash_tree, cut_every_op, cut_ext4, cut_fuse, cut_reorder,
-    dead_disk, drain, flip_store, full_disk, hostile, kill9, kill9_every_op, noisy_neighbour, nth,
-    pause, slow_disk, starve,
+    archive_crash, bucket_faults, clock, crash_loop, crash_tree, cut_every_op, cut_ext4, cut_fuse,
+    cut_reorder, dead_disk, drain, flip_objects, flip_store, full_disk, hostile, kill9,
+    kill9_every_op, list_faults, noisy_neighbour, nth, pause, slow_disk, starve,
 };
 
 /// Every drill there is. CI runs them in this order.
 pub const DRILLS: &[Drill] = &[
     Drill {
         name: "kill9",
-        what: "SIGKILL at a random moment under load, restart, again: every 201 is delivered, in order where that was asked for, once however often it was sent, no refused hook ever is",
+        what: "SIGKILL at a random moment under load, restart, again: every 201 is archived and delivered, in order where that was asked for, once however often it was sent, no refused hook ever is",
         cycles_are: "kills",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(3), budget_s: 15 }),
@@ -185,13 +185,43 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "bucket_faults",
-        what: "a bucket refuses, throttles, resets, stays silent, cuts, drips, corrupts and loses its answers, in turn: hooks are taken as ever, each object is whole or not there, no call outlives its deadline, and all goes on once it is well",
+        what: "a bucket refuses, throttles, resets, stays silent, cuts, drips, corrupts and loses its answers, in turn: acks continue, each object is complete or absent, no call exceeds its deadline, and the archive catches up",
         cycles_are: "rounds of all faults",
         needs: Needs::S3Server,
         ci: Some(Ci { form: Form::cycles(1), budget_s: 40 }),
         canaries: &[],
         canary_form: Form::DEFAULT,
         run: bucket_faults::run,
+    },
+    Drill {
+        name: "archive_crash",
+        what: "a kill or a power cut before and after each write of a segment, index, manifest and catalogue row: no acked hook is lost, no refused hook is archived, retries write the same bytes",
+        cycles_are: "crashes",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form::cycles(7), budget_s: 15 }),
+        canaries: &["canary-clear-before-put"],
+        canary_form: Form::cycles(7),
+        run: archive_crash::run,
+    },
+    Drill {
+        name: "flip_objects",
+        what: "flipped bits, truncations and deletions in segments, indexes and day manifests: verify names each object, and a fetch returns the exact body or a named error",
+        cycles_are: "random corruptions",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form::cycles(30), budget_s: 10 }),
+        canaries: &[],
+        canary_form: Form::DEFAULT,
+        run: flip_objects::run,
+    },
+    Drill {
+        name: "list_faults",
+        what: "list pages fail, repeat, loop or arrive out of order: fetch, verify and reconcile are complete or report an error, and nothing is deleted or overwritten",
+        cycles_are: "rounds of all faults",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form::cycles(1), budget_s: 10 }),
+        canaries: &[],
+        canary_form: Form::DEFAULT,
+        run: list_faults::run,
     },
     Drill {
         name: "clock",

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::archive::objects::{self, Catalogued};
 use crate::dump::{Dump, Family, Row, to_hex};
 use crate::rows::{self, Delivery, HeldKey, Hook, Index, Refusal, Slot};
 
@@ -50,6 +51,8 @@ pub struct Store {
     pub places: BTreeMap<Slot, Vec<Place>>,
     pub active: BTreeSet<(u64, u32)>,
     pub archive: BTreeMap<u64, Archive>,
+    /// The catalogue, by the first seq of each segment.
+    pub catalogue: BTreeMap<u64, Catalogued>,
     pub cleared: BTreeSet<u64>,
     /// The row that is the head of each busy lane.
     pub heads: BTreeMap<Lane, Slot>,
@@ -113,7 +116,11 @@ impl Store {
                     self.held_summaries.insert(held, rows::held_summary(value)?);
                 }
             },
-            Family::Archive | Family::Audit => {}
+            Family::Archive => {
+                let row = objects::catalogued(key, value)?;
+                self.catalogue.insert(*row.seqs.start(), row);
+            }
+            Family::Audit => {}
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! The judge on a small store in order, and on the same store with one thing broken at a time.
 #![allow(clippy::unwrap_used)]
 
+#[path = "scene/archive.rs"]
+mod archive;
 mod scene;
 
 use ankusa_drills_check::{

@@ -1,5 +1,6 @@
 //! The invariants, each stated once.
 
+mod archive;
 mod counters;
 mod lanes;
 mod promises;
@@ -10,6 +11,7 @@ use std::fmt;
 
 pub use lanes::{LaneRequest, judge_lanes};
 
+use crate::archive::Bucket;
 use crate::dump::Dump;
 use crate::ledger::{Delivery, Request};
 use crate::store::Store;
@@ -17,9 +19,10 @@ use crate::store::Store;
 /// What can be violated. The numbers are those of the drills' documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// I1: a hook that was acked was delivered, or is stored with a delivery owed.
+    /// I1: a hook that was acked was delivered, or is stored with a delivery owed. If the node archives, the hook is
+    /// also archived or stored with its archive obligation.
     AckedIsKept,
-    /// I2: a hook that was refused is not stored and was never delivered.
+    /// I2: a hook that was refused is not stored and was never delivered or archived.
     RefusedIsForgotten,
     /// I3: a request without an answer may have become a hook or not, but never two.
     UnknownIsOneOrNone,
@@ -31,6 +34,8 @@ pub enum Invariant {
     KeysMakeOneHook,
     /// I7: every row has its index keys and its hook, and every index key its row.
     RowsFitTogether,
+    /// I8: segments, indexes, day manifests and catalogue rows decode and agree, and no segment or index ever changes.
+    ArchiveIsIntact,
     /// I11: the node does not die or hang, but for what a drill does to it.
     NeverDiesOrHangs,
     /// I13: hooks of a lane are delivered in the order they were accepted in, each once the one before it was.
@@ -51,6 +56,7 @@ impl Invariant {
             Self::SeqsAreNeverReused => "I5",
             Self::KeysMakeOneHook => "I6",
             Self::RowsFitTogether => "I7",
+            Self::ArchiveIsIntact => "I8",
             Self::NeverDiesOrHangs => "I11",
             Self::LanesKeepOrder => "I13",
             Self::BytesAreKept => "I14",
@@ -118,9 +124,18 @@ pub struct Evidence<'a> {
 /// Every violation the evidence shows, in the order of the invariants. None is a pass.
 #[must_use]
 pub fn judge(evidence: &Evidence<'_>) -> Vec<Violation> {
+    judge_with_archive(evidence, None)
+}
+
+/// Like [`judge`], and also checks the bucket of a node that has archived since its first hook.
+#[must_use]
+pub fn judge_with_archive(evidence: &Evidence<'_>, bucket: Option<&Bucket>) -> Vec<Violation> {
     let store = Store::decode(evidence.dump);
     let mut findings = Findings::default();
-    promises::judge(evidence, &store, &mut findings);
+    promises::judge(evidence, &store, bucket, &mut findings);
+    if let Some(bucket) = bucket {
+        archive::judge(evidence, &store, bucket, &mut findings);
+    }
     counters::judge(&store, &mut findings);
     structure::judge(evidence, &store, &mut findings);
     findings.0.sort();

@@ -3,11 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Evidence, Findings, Invariant, Moment};
+use crate::archive::Bucket;
 use crate::ledger::{Digest, Outcome, Request};
 use crate::store::Store;
 
-pub(super) fn judge(evidence: &Evidence<'_>, store: &Store, findings: &mut Findings) {
-    let world = World::of(evidence, store);
+pub(super) fn judge(
+    evidence: &Evidence<'_>,
+    store: &Store,
+    bucket: Option<&Bucket>,
+    findings: &mut Findings,
+) {
+    let world = World::of(evidence, store, bucket);
     for request in evidence.requests {
         match &request.outcome {
             Outcome::Acked { id } => acked_is_kept(request, id, &world, evidence.moment, findings),
@@ -45,7 +51,7 @@ struct Sighting<'a> {
 }
 
 impl<'a> World<'a> {
-    fn of(evidence: &Evidence<'a>, store: &'a Store) -> Self {
+    fn of(evidence: &Evidence<'a>, store: &'a Store, bucket: Option<&'a Bucket>) -> Self {
         let delivered = evidence.deliveries.iter().map(|seen| Sighting {
             place: "delivered",
             id: &seen.id,
@@ -64,7 +70,16 @@ impl<'a> World<'a> {
             source: Some(&hook.source),
             body: hook.body,
         });
-        let sightings: Vec<Sighting<'_>> = delivered.chain(stored).chain(held).collect();
+        let segments = bucket.into_iter().flat_map(Bucket::recent);
+        let archived =
+            segments.flat_map(|(_, segment)| &segment.frames).map(|(_, hook)| Sighting {
+                place: "archived",
+                id: &hook.id,
+                source: Some(&hook.source),
+                body: hook.body,
+            });
+        let sightings: Vec<Sighting<'_>> =
+            delivered.chain(stored).chain(held).chain(archived).collect();
         let mut ids_of: BTreeMap<Digest, BTreeSet<&str>> = BTreeMap::new();
         for sighting in &sightings {
             ids_of.entry(sighting.body).or_default().insert(sighting.id);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ankusa_drills_check::{
-    Delivery, Digest, Dump, Evidence, Family, Invariant, Moment, Outcome, Request, Row, SeqHistory,
-    Violation, judge,
+    Bucket, Delivery, Digest, Dump, Evidence, Family, Invariant, Moment, Outcome, Request, Row,
+    SeqHistory, Violation, judge_with_archive,
 };
 
 /// When the rows of the scene are due, by seq: in Unix milliseconds.
@@ -37,21 +37,21 @@ pub(crate) fn held(part: u8, seq: u64) -> Vec<u8> {
     key(part, &[&at(seq).to_be_bytes(), id(seq).as_bytes()])
 }
 
-mod etf {
-    pub(super) fn term(inner: &[u8]) -> Vec<u8> {
+pub(crate) mod etf {
+    pub(crate) fn term(inner: &[u8]) -> Vec<u8> {
         [&[131], inner].concat()
     }
     pub(super) fn atom(name: &str) -> Vec<u8> {
         [&[119, u8::try_from(name.len()).unwrap()], name.as_bytes()].concat()
     }
-    pub(super) fn binary(bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn binary(bytes: &[u8]) -> Vec<u8> {
         [&[109], u32::try_from(bytes.len()).unwrap().to_be_bytes().as_slice(), bytes].concat()
     }
-    pub(super) fn int(value: i64) -> Vec<u8> {
+    pub(crate) fn int(value: i64) -> Vec<u8> {
         let sign = u8::from(value < 0);
         [&[110, 8, sign], value.unsigned_abs().to_le_bytes().as_slice()].concat()
     }
-    pub(super) fn map(pairs: &[(&str, Vec<u8>)]) -> Vec<u8> {
+    pub(crate) fn map(pairs: &[(&str, Vec<u8>)]) -> Vec<u8> {
         let pairs_bytes: Vec<u8> =
             pairs.iter().flat_map(|(key, value)| [atom(key), value.clone()].concat()).collect();
         [&[116], u32::try_from(pairs.len()).unwrap().to_be_bytes().as_slice(), &pairs_bytes]
@@ -105,6 +105,7 @@ pub(crate) struct Scene {
     pub(crate) deliveries: Vec<Delivery>,
     pub(crate) history: SeqHistory,
     pub(crate) moment: Moment,
+    pub(crate) bucket: Option<Bucket>,
 }
 
 impl Scene {
@@ -117,6 +118,7 @@ impl Scene {
             deliveries: Vec::new(),
             history: SeqHistory::default(),
             moment: Moment::Crash,
+            bucket: None,
         };
         for (seq, tenant) in [
             (1, "acme"),
@@ -345,7 +347,7 @@ impl Scene {
             history: &self.history,
             moment: self.moment,
         };
-        judge(&evidence)
+        judge_with_archive(&evidence, self.bucket.as_ref())
     }
 
     /// The verdict on one invariant alone.

@@ -10,7 +10,7 @@ use ankusa_node::blob::s3::{self, S3Spec};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::task::JoinSet;
@@ -53,15 +53,7 @@ impl Stores {
         let ours = open(options.clone())?;
         let multipart_threshold_bytes = u64::try_from(OBJECT_BYTES).unwrap_or(u64::MAX);
         let whole = open(TransportOptions { multipart_threshold_bytes, ..options })?;
-        let theirs = AmazonS3Builder::new()
-            .with_bucket_name(BUCKET)
-            .with_region(REGION)
-            .with_endpoint(server.endpoint())
-            .with_access_key_id(ACCESS_KEY_ID)
-            .with_secret_access_key(SECRET_ACCESS_KEY)
-            .with_allow_http(true)
-            .build()
-            .or_cannot("open the crate's store")?;
+        let theirs = server.client()?;
         Ok(Self { ours, whole, theirs })
     }
 
