@@ -43,14 +43,16 @@ impl BlobListing {
     }
 
     /// Builds a page from a store's raw response. Stores differ: some ignore the start key or the delimiter, return keys
-    /// outside the prefix or use another order, so this filters, groups and sorts.
+    /// outside the prefix, group at a deeper level or use another order,
+    /// so this filters, groups and sorts.
     pub fn page(
         &self,
         listed: impl IntoIterator<Item = BlobEntry>,
         prefixes: Vec<String>,
         next: Option<String>,
     ) -> BlobPage {
-        let mut prefixes = BTreeSet::from_iter(prefixes);
+        let groups = prefixes.iter().filter_map(|prefix| self.group_of(prefix));
+        let mut prefixes: BTreeSet<String> = groups.map(str::to_owned).collect();
         let mut entries = Vec::new();
         for entry in listed {
             match self.group_of(&entry.key) {
