@@ -88,6 +88,7 @@ impl Outcomes {
         let owed = Owed::look(writer.store(), &unknown.into_iter().collect()).await?;
         owed.clear(&going, markers, &mut ops);
         writer.apply(ops.finish()).await?;
+        owed.recheck(writer).await;
         self.deadline = None;
         let written: Vec<Settled> = self.settled.drain(..count).collect();
         let now = Instant::now();

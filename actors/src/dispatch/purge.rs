@@ -136,6 +136,7 @@ impl Purging<'_> {
         self.attempts.forget(&keys);
         chosen.claimed.iter().for_each(|claimed| self.held.remove(claimed));
         self.writer.apply(ops.finish()).await?;
+        owed.recheck(self.writer).await;
         self.lanes.look_at(rows.lanes);
         Ok(chosen.counts())
     }

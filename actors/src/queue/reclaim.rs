@@ -12,8 +12,9 @@
 //!    every row it deletes afterwards is deleted knowing that `?a` is gone.
 //! 3. Either actor may delete a marked hook that owes nothing. Deletes are idempotent and move no counter.
 //!
-//! A delivery therefore writes no marker, and a hook that is delivered before it is archived never gets one. A hook caught
-//! in the race is deleted by [`reclaim`] or by the next [`Sweep`].
+//! A delivery therefore writes no marker, and a hook that is delivered before it is archived never gets one. Each actor
+//! reads again after its write, the Compactor in [`reclaim`] and Dispatch in [`Owed::recheck`], so the later of the two
+//! deletes a hook caught in the race. After a crash or an error, the next [`Sweep`] does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -155,6 +156,17 @@ impl Owed {
         seqs.dedup();
         for seq in seqs.into_iter().filter(|seq| self.only(*seq, going)) {
             self.delete(seq, ops);
+        }
+    }
+
+    /// For Dispatch, after its batch is written: deletes the hooks whose archive obligation was cleared since the read.
+    pub async fn recheck(self, writer: &mut RowWriter) {
+        let lowest = |seq| ClearedKey::delivery(seq, 0).encode();
+        // After an error the markers remain for a sweep.
+        if let Ok(keys) = keys_of(writer.store(), Cf::Index, &self.archive, lowest).await {
+            let markers = keys.iter().filter_map(|key| ClearedKey::decode(key));
+            let markers = by_hook(markers.filter(|marker| self.archive.contains(&marker.seq)));
+            let _ = reclaim(writer, markers).await;
         }
     }
 

@@ -78,29 +78,36 @@ async fn an_archived_hook_is_deleted_with_its_last_row_whether_or_not_its_marker
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_archived_between_the_read_and_the_write_of_dispatch_is_found_by_a_sweep() {
-    let mut world = archiving(1);
-    world.roles.dispatch = false;
-    let node = world.start().await;
-    let seq = world.send(&node, "one").await;
-    let owed = Owed::look(&node.handles().store, &BTreeSet::from([seq])).await.unwrap();
+async fn a_hook_archived_between_the_read_and_the_write_of_dispatch_is_deleted_by_its_recheck_or_by_a_sweep()
+ {
+    for rechecks in [true, false] {
+        let mut world = archiving(1);
+        world.roles.dispatch = false;
+        let node = world.start().await;
+        let seq = world.send(&node, "one").await;
+        let owed = Owed::look(&node.handles().store, &BTreeSet::from([seq])).await.unwrap();
 
-    archive(&node, seq).await;
-    sweep(&node).await;
-    assert_eq!(world.hooks(), 1, "its row is still pending");
+        archive(&node, seq).await;
+        sweep(&node).await;
+        assert_eq!(world.hooks(), 1, "its row is still pending");
 
-    let index = world.disk.rows(Cf::Index);
-    let due =
-        index.iter().find_map(|(key, value)| DueKey::decode(key).zip(DueValue::decode(value)));
-    let ((key, value), mut ops) = (due.unwrap(), Ops::default());
-    let marker = ops.purge_due(&key, value);
-    owed.clear(&BTreeSet::from([key.row()]), [marker], &mut ops);
-    world.write(&node, ops.finish()).await;
-    drop(owed);
-    assert_eq!((world.hooks(), markers(&world)), (1, 1));
+        let index = world.disk.rows(Cf::Index);
+        let due =
+            index.iter().find_map(|(key, value)| DueKey::decode(key).zip(DueValue::decode(value)));
+        let ((key, value), mut ops) = (due.unwrap(), Ops::default());
+        let marker = ops.purge_due(&key, value);
+        owed.clear(&BTreeSet::from([key.row()]), [marker], &mut ops);
+        world.write(&node, ops.finish()).await;
+        assert_eq!((world.hooks(), markers(&world)), (1, 1));
 
-    sweep(&node).await;
-    assert_eq!((world.hooks(), markers(&world)), (0, 0));
-    world.is_sound();
-    stop(node).await;
+        if rechecks {
+            owed.recheck(&mut RowWriter::new(node.handles().store.clone())).await;
+        } else {
+            drop(owed);
+            sweep(&node).await;
+        }
+        assert_eq!((world.hooks(), markers(&world)), (0, 0));
+        world.is_sound();
+        stop(node).await;
+    }
 }
