@@ -79,7 +79,7 @@ fuzz-smoke: ## what a stranger can send and a disk can hold, mutated for twelve 
 	@scripts/setup.sh
 	scripts/fuzz.sh 12
 
-drills: ## every crash drill in its short form, judged from outside: at most ten minutes (SEED=)
+drills: ## every crash drill in its short form, judged from outside: at most 15 minutes (SEED=)
 	@scripts/setup.sh
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED)

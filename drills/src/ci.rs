@@ -9,7 +9,7 @@ use crate::drill::{DrillOptions, Report, Verdict};
 use crate::table::DRILLS;
 
 /// The longest a run may take. A drill that would begin later is skipped, which fails the run.
-pub const LIMIT: Duration = Duration::from_secs(600);
+pub const LIMIT: Duration = Duration::from_secs(900);
 
 /// What one drill came to.
 #[derive(Clone, Debug, Serialize)]

@@ -32,7 +32,7 @@ struct Arguments {
 enum Command {
     /// List the drills and benches.
     List,
-    /// Run every drill in its short form, at most ten minutes in all, and print one line of JSON. Exit status 2: something
+    /// Run every drill in its short form, at most 15 minutes in all, and print one line of JSON. Exit status 2: something
     /// that this machine can do was not done.
     Ci {
         /// What everything random follows from. Default: the day, as in 20260131.
