@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveSetup;
+use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{Handles, Node, NodeOptions, NodeSettings, Ports, Roles};
@@ -14,6 +15,7 @@ use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
 use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
 use ankusa_actors::tree::{Front, MakeFront};
 use tokio::sync::watch;
+use tracing::warn;
 
 use super::probing::{self, Unsafe};
 use super::sockets::Sockets;
@@ -104,8 +106,18 @@ pub(super) async fn start(
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
     let node = Node::start_with(ports, settings, options, sources, front).await?;
     unless_started.forget();
+    warn_of_unarchived_hooks(config, &node);
     probing::go_on(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(node)
+}
+
+fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
+    let admin = Admin::new(node.handles().clone(), settings(config), VERSION);
+    if let Ok(hooks @ 1..) = admin.counter(Field::ArchivePending)
+        && !config.has_role(Role::Storage)
+    {
+        warn!(hooks, "hooks wait to be archived and stay on disk until the role storage runs");
+    }
 }
 
 /// The control socket of a start that has not succeeded: nobody is there to answer on it.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{
-    BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction, IngestOutcome, QuarantineDeletion,
-    RefusedReason, ReopenResult, StoreStats,
+    ArchiveEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction, IngestOutcome,
+    QuarantineDeletion, RefusedReason, ReopenResult, StoreStats,
 };
 
 use super::*;
@@ -139,6 +139,15 @@ fn every_series_comes_out_as_documented() {
     metrics.gauges.set_tenants_inflight([("gone".to_owned(), 26)]);
     metrics.gauges.set_tenants_inflight([("b".to_owned(), 27), ("a".to_owned(), 28)]);
     metrics.set_tenants_pending(33, vec![("acme".to_owned(), 29), ("stranger".to_owned(), 3)]);
+    for event in [
+        ArchiveEvent::Compacted { hooks: 34, bytes: 35 },
+        ArchiveEvent::Failed,
+        ArchiveEvent::Skipped { hooks: 36 },
+        ArchiveEvent::Pruned,
+    ] {
+        metrics.emit(&Event::Archive(event));
+    }
+    metrics.archive.set_oldest_age_ms(1_500);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
         std::fs::write(golden, metrics.encode()).unwrap();

@@ -3,7 +3,7 @@
 use ankusa_actors::archive::{ArchiveConfig, NodeFilter};
 use ankusa_actors::ports::BlobVerb;
 
-use super::{DAY_MS, Rig, config, down};
+use super::{DAY_MS, Rig, TODAY, config, down};
 use crate::common::secs;
 
 const HOUR_S: u64 = 3_600;
@@ -39,6 +39,11 @@ async fn archive_retention_deletes_this_nodes_objects_unless_a_delivery_is_left(
     rig.blob.fail(down(BlobVerb::Delete).after(1));
     secs(HOUR_S).await;
     assert_eq!(rig.catalogue_rows(), 4, "a row stays until both of its objects are deleted");
+    rig.blob.heal();
+    rig.blob.fail(down(BlobVerb::List));
+    secs(HOUR_S).await;
+    let manifest = format!("{TODAY}_manifest.json");
+    assert!(rig.blob.keys().contains(&manifest), "a failed listing is not an empty directory");
     rig.blob.heal();
     secs(HOUR_S).await;
     assert_eq!((rig.catalogue_rows(), rig.ranges()), (1, vec![(1, 9), (10, 10), (3, 3)]));
