@@ -1,6 +1,7 @@
 //! Object store tests: each adapter against real servers and fakes, and whole nodes that use them.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod archive;
 mod azure;
 mod ctl;
 mod gcs;

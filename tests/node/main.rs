@@ -21,6 +21,7 @@ mod limits;
 mod openapi;
 mod providers;
 mod queue_operations;
+mod released_store;
 mod routes;
 mod rust_sdk;
 mod sources_api;

@@ -1,0 +1,85 @@
+//! One archive round trip through a whole node for each remote object store.
+
+use ankusa_actors::ports::Clock;
+use ankusa_node::blob::azure::AzureSpec;
+use ankusa_node::blob::gcs::GcsSpec;
+use ankusa_node::blob::options::TransportOptions;
+use ankusa_node::host::HostClock;
+use serde_json::{Value, json};
+
+use crate::azure::access::ACCOUNT;
+use crate::azure::azurite::Azurite;
+use crate::common::node::demo;
+use crate::common::worker::{Answer, Worker};
+use crate::common::{Chance, TestNode, until};
+use crate::support::s3_servers::seaweedfs;
+use crate::{gcs, oci};
+
+/// Archives three hooks to the store `spec` of type `kind`. Fetches them through the catalogue, and again on an empty
+/// volume, where only the bucket's listings can locate them.
+async fn round_trip(kind: &str, spec: Value) {
+    let worker = Worker::start(Answer::status(200)).await;
+    let storage = json!({"type": kind, kind: spec});
+    let mut node = TestNode::start(json!({"sources": demo(&worker), "storage": storage})).await;
+    let mut hooks = Vec::new();
+    for body in [b"\xff\x00 not text".to_vec(), Chance::of(1).bytes(300_000), Vec::new()] {
+        hooks.push((node.accepted(&body).await, body));
+    }
+
+    let flushed = node.ctl(&["archive", "flush"]).await;
+    assert_eq!(flushed.code, Some(0), "{flushed:?}");
+    until("the hooks have left the local store", async || {
+        node.hooks().await.is_empty().then_some(())
+    })
+    .await;
+    assert_fetched(&node, &hooks).await;
+    let verified = node.ctl(&["archive", "verify"]).await;
+    assert_eq!(verified.code, Some(0), "{verified:?}");
+
+    assert_eq!(node.stop().await, Some(0));
+    std::fs::remove_dir_all(node.path("data")).unwrap();
+    node.boot().await;
+    assert_fetched(&node, &hooks).await;
+}
+
+async fn assert_fetched(node: &TestNode, hooks: &[(String, Vec<u8>)]) {
+    for (id, body) in hooks {
+        let hook = node.admin(&format!("/v1/hooks/{id}")).await.value();
+        assert_eq!(hook["location"], "archive", "{hook}");
+        let fetched = node.admin(&format!("/v1/hooks/{id}/body")).await;
+        assert_eq!(fetched.status, 200);
+        assert!(fetched.body == *body, "the body of {} bytes differs", body.len());
+    }
+}
+
+#[tokio::test]
+async fn a_hook_comes_back_from_s3() {
+    round_trip("s3", json!(seaweedfs().spec("archive-round-trip").await)).await;
+}
+
+#[tokio::test]
+async fn a_hook_comes_back_from_gcs() {
+    let fake = gcs::Fake::start().await;
+    round_trip(
+        "gcs",
+        json!(GcsSpec { transport: TransportOptions::default(), ..gcs::spec(&fake.url()) }),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_hook_comes_back_from_azure() {
+    let azurite = Azurite::shared();
+    let AzureSpec { container, endpoint, sas_token, .. } = azurite.spec(&azurite.container().await);
+    // Written out because serializing an `AzureSpec` redacts its token.
+    let spec = json!({"account_name": ACCOUNT, "container": container, "endpoint": endpoint, "sas_token": sas_token});
+    round_trip("azure", spec).await;
+}
+
+#[tokio::test]
+async fn a_hook_comes_back_from_oci() {
+    let scene = oci::Scene::new().await;
+    // The node signs with the real time, and the fake rejects a skewed date.
+    scene.objects.clock.set(HostClock.now_ms());
+    round_trip("oci", json!(scene.spec())).await;
+}
