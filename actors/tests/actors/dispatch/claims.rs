@@ -98,8 +98,8 @@ async fn an_idle_node_hardly_reads() {
     rest().await;
     let reads = world.disk.counts().reads;
     secs(3_000).await;
-    // A look each 30 s, a sweep of markers each minute, one of dedupe keys each 10 s.
+    // A look each 30 s, a sweep of markers each minute, one of dedupe keys and the DLQ's two counters each 10 s.
     let reads = world.disk.counts().reads - reads;
-    assert!(reads <= 2 * 100 + 50 + 300 + 5, "{reads} reads");
+    assert!(reads <= 2 * 100 + 50 + 3 * 300 + 5, "{reads} reads");
     stop(node).await;
 }

@@ -552,9 +552,12 @@ impl Judge {
 
     /// Body and sink of every dead letter, on the disk.
     fn dead(&self) -> BTreeSet<(String, usize)> {
-        let hooks: BTreeMap<_, _> =
-            self.hooks(&self.disk.durable_rows(Cf::Hooks)).into_iter().collect();
-        let rows = self.disk.durable_rows(Cf::Deliveries);
+        self.dead_in(|cf| self.disk.durable_rows(cf))
+    }
+
+    fn dead_in(&self, rows: impl Fn(Cf) -> Vec<(Vec<u8>, Vec<u8>)>) -> BTreeSet<(String, usize)> {
+        let hooks: BTreeMap<_, _> = self.hooks(&rows(Cf::Hooks)).into_iter().collect();
+        let rows = rows(Cf::Deliveries);
         let rows = rows.iter().filter(|(key, value)| !is_sentinel(Cf::Deliveries, key, value));
         let dead = rows.filter_map(|(key, value)| {
             let (key, row) = (DeliveryKey::decode(key)?, DeliveryRow::decode(value).ok()?);

@@ -84,7 +84,9 @@ impl Judge {
         let is_over = self.dlq.max_rows.is_some_and(|cap| size.rows > cap)
             || self.dlq.max_bytes.is_some_and(|cap| size.bytes > cap);
         let (archived, full) = (self.bucket.archived(), handles.dlq.full());
-        let evictable = self.dead().into_iter().find(|(body, _)| archived.contains(body));
+        // An eviction is not synced, so the durable rows can still include it.
+        let dead = self.dead_in(|cf| self.disk.rows(cf));
+        let evictable = dead.into_iter().find(|(body, _)| archived.contains(body));
         let is_wrong = is_over != full.is_some() || (is_over && evictable.is_some());
         is_wrong.then(|| {
             format!("the DLQ has {size:?}, is full: {full:?}, and can evict {evictable:?}")
