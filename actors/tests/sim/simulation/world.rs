@@ -353,6 +353,8 @@ impl World {
         let began = Instant::now();
         while !(self.judge.is_all_settled() && self.unfinished().is_empty())
             && began.elapsed() < PATIENCE
+            // A run that has failed already may never come to rest.
+            && self.judge.violations().is_empty()
         {
             self.advance(CONVALESCENCE).await;
         }
