@@ -1,7 +1,8 @@
 //! Finds a hook by its id: in the local store, the quarantine pen, the catalogue, and then by a scan of its day.
 //!
 //! A hook only moves from the local store to the archive, and is catalogued before it is deleted, so a search in this order
-//! cannot miss one that moves meanwhile.
+//! cannot miss one that moves meanwhile. A shortcut through the catalogue comes first, because a local search for an
+//! archived hook steps over the tombstones of every recently deleted hook.
 
 use std::time::Duration;
 
@@ -24,6 +25,10 @@ pub const LOCAL_SEARCH_MAX_BYTES: u64 = 128 << 20;
 
 /// Time allowed for the catalogue lookup, and again for the day scan.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Catalogue pages, and time, that the shortcut may use.
+const SHORTCUT_PAGES: usize = 2;
+const SHORTCUT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The extent of the search in the local store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +85,9 @@ impl ArchiveHandle {
     /// The hook was not found, and a place that may hold it could not be read.
     pub async fn fetch(&self, id: HookId, search: LocalSearch) -> Result<Fetched, ArchiveError> {
         let found = |hook| Ok(Fetched::Found(Box::new(hook)));
+        if let Some(hook) = self.shortcut(id).await {
+            return found(hook);
+        }
         let mut errors = Deferred::default();
         // A hook past the synced mark may still be rolled back.
         let end = self.mark.get().plus(1);
@@ -95,7 +103,7 @@ impl ArchiveHandle {
             return found(hook);
         }
         if let Some(archive) = &self.archive
-            && let Some(Some(hook)) = errors.ok(in_time(archive.catalogued(id)).await)
+            && let Some(Some(hook)) = errors.ok(in_time(archive.catalogued(id, usize::MAX)).await)
         {
             return found(hook);
         }
@@ -109,6 +117,18 @@ impl ArchiveHandle {
             return found(hook);
         }
         errors.not_found::<()>().map(|_| Fetched::NotFound { exhaustive: local.exhausted })
+    }
+
+    /// Tries the likeliest catalogue rows. Errors are left to the complete search.
+    async fn shortcut(&self, id: HookId) -> Option<FoundHook> {
+        let search = self.archive.as_ref()?.catalogued(id, SHORTCUT_PAGES);
+        let hook = tokio::time::timeout(SHORTCUT_DEADLINE, search).await.ok()?.ok()??;
+        // An archived hook is still local while it has a delivery.
+        let key = HookKey(hook.seq?).encode().to_vec();
+        let value = self.store.multi_get(Cf::Hooks, vec![key]).await.ok()?.pop().flatten();
+        let local = value.and_then(|value| Envelope::decode_shared(&value.into()).ok());
+        let is_local = local.is_some_and(|local| local.id == id);
+        Some(if is_local { FoundHook { location: HookLocation::Local, ..hook } } else { hook })
     }
 
     /// Continues the local search until it has read `max_bytes`.
@@ -182,13 +202,18 @@ async fn in_time<T>(
 
 impl Archive {
     /// Tries the catalogue rows whose id range includes `id`, the likeliest first.
-    async fn catalogued(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+    async fn catalogued(
+        &self,
+        id: HookId,
+        max_pages: usize,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
         let is_older = |value: &Bytes| {
             SegmentRow::decode(value).is_ok_and(|row| row.max_id.as_str() < id.as_str())
         };
         let mut scan = Nearby::bisect(&self.store, Table::Catalogue, END, is_older).await?;
         let mut errors = Deferred::default();
-        while let Some(rows) = self.next_rows(&mut scan).await? {
+        for _ in 0..max_pages {
+            let Some(rows) = self.next_rows(&mut scan).await? else { break };
             for row in rows {
                 if let Some(row) = errors.ok(row).filter(|row| row.may_hold(id.as_str()))
                     && let Some(Some(hook)) = errors.ok(self.in_segment(row, id).await)

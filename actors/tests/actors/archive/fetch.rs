@@ -44,6 +44,13 @@ async fn an_archived_hook_costs_one_index_read_and_one_range_read() {
     assert_eq!((journal.len(), &journal[0]), (2, &format!("get {}", name.index_key())));
     assert!(journal[1].starts_with(&format!("get_range {} 12+", name.key())), "{journal:?}");
     assert_eq!(rig.body(unknown()).await, None);
+
+    let undelivered = rig.commit(rig.bench.hook("acme", "undelivered")).await;
+    rig.flush().await.unwrap();
+    for delay_s in [0, 1_000] {
+        rig.blob.slow(std::time::Duration::from_secs(delay_s));
+        assert_eq!(rig.fetch(undelivered).await.unwrap().unwrap().location, HookLocation::Local);
+    }
 }
 
 #[tokio::test(start_paused = true)]
