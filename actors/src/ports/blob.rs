@@ -96,6 +96,18 @@ pub trait Blob: Send + Sync + 'static {
         deadline: Option<Instant>,
     ) -> Result<(), BlobError>;
 
+    /// Like `put`, for an object of any size on a link of any speed. The transfer has no overall deadline: each step (the
+    /// start of an upload, every part, its completion) gets its own, the shorter of `step_limit` and `op_deadline_ms`.
+    /// The default performs the transfer as a single step.
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        self.put(key, body, Some(Instant::now() + step_limit)).await
+    }
+
     /// Writes the whole object unless there is one. An object that holds exactly `body` is this one: an answer may have
     /// been lost after its write had landed.
     ///
