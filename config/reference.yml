@@ -683,17 +683,19 @@ storage:
     # The encryption every object is kept in: {type: aes256}, or {type: kms, key_id: KEY} with a key of yours; null for
     # what the bucket does by itself.
     sse: null
-    # One operation, in milliseconds, > 0: its attempts, the waits between them, its parts. Nothing is sent past it.
+    # Deadline of one operation, including its retries and parts, in milliseconds, > 0. Each page of a listing, and each
+    # part of a backup, a restore or `ankusa ctl blob put|get`, gets its own.
     op_deadline_ms: 120000
     # One attempt that carries 1 MiB or less, in milliseconds, > 0.
     timeout_ms: 10000
     # One attempt that carries more, in milliseconds, > 0. Too short for a slow link never gets a part through.
     upload_timeout_ms: 60000
-    # Attempts after the first, 0 to 100, after waits of up to 200 ms, 1 s and 5 s.
+    # Attempts after the first, 0 to 100, after waits of up to 200 ms, 1 s and 5 s. Unless it is 0, throttling is retried
+    # until the deadline.
     retries: 2
-    # Failures in a row after which the bucket is left alone, 0 to 1000000; 0 never does. Everything asked meanwhile fails at
-    # once. Silence until the end of an operation's time is one, unless that was too short for any store. This key and the
-    # two that follow must be the same for every store of one bucket at one endpoint: they share what is known of it.
+    # Consecutive requests that fail, after their retries, before the circuit breaker opens, 0 to 1000000; 0 turns it off.
+    # While it is open, operations fail immediately. This key and the next two must be the same for every store of one
+    # bucket at one endpoint, because they share the breaker.
     breaker_failures: 5
     # It is left alone, too, when the second slowest of the last 100 small requests took longer, in milliseconds, > 0.
     breaker_slow_ms: 5000

@@ -2,6 +2,23 @@
 
 use ankusa_actors::ports::BlobError;
 
+/// The start of the `misconfigured` message of a store that rejects `If-None-Match`.
+pub(super) const NO_CONDITIONAL_WRITES: &str = "the store has no conditional writes";
+
+pub(super) const fn lacks_conditional_writes(error: &BlobError) -> bool {
+    let BlobError::Misconfigured(message) = error else { return false };
+    starts_with(message.as_bytes(), NO_CONDITIONAL_WRITES.as_bytes())
+}
+
+/// `str::starts_with` is not `const`.
+const fn starts_with(text: &[u8], prefix: &[u8]) -> bool {
+    match (text, prefix) {
+        (_, []) => true,
+        ([a, text @ ..], [b, prefix @ ..]) => *a == *b && starts_with(text, prefix),
+        ([], _) => false,
+    }
+}
+
 /// The sentence. It stands behind the error, which says what happened.
 pub const fn what_to_do(error: &BlobError) -> &'static str {
     match error {
@@ -24,8 +41,8 @@ pub const fn what_to_do(error: &BlobError) -> &'static str {
              op_deadline_ms"
         }
         BlobError::BreakerOpen => {
-            "nothing was sent, because the store failed too often a moment ago; the log says how, and after \
-             breaker_open_ms it is tried again"
+            "the circuit breaker is open because the store failed repeatedly; see the log for the cause, and retry after \
+             breaker_open_ms"
         }
         BlobError::Forbidden(_) => {
             "check the credentials, or the owner of the folder, and what they allow: writing, reading, listing and deleting \
@@ -33,6 +50,9 @@ pub const fn what_to_do(error: &BlobError) -> &'static str {
         }
         BlobError::ClockSkew { .. } => "set this host's clock",
         BlobError::WrongRegion { .. } => "set region to the one that is named",
+        BlobError::Misconfigured(_) if lacks_conditional_writes(error) => {
+            "the archive and --if-absent need a store that supports If-None-Match; use another provider or a newer version"
+        }
         BlobError::Misconfigured(_) => {
             "check the name of the bucket or folder, the endpoint and the region"
         }

@@ -42,12 +42,13 @@ impl Answer {
         i64::try_from(now_ms / 1_000).ok()?.checked_sub(i64::try_from(date).ok()?)
     }
 
-    /// The error of an answer that is final. Each adapter looks at what it knows better first.
+    /// The error of an answer that is final. Each adapter checks its provider's error codes first. A status alone is never
+    /// `not_found` or `already_exists`: a proxy can send a 404, and a policy a 412.
     pub fn error(&self, refusal: &Refusal, now_ms: u64) -> BlobError {
         let told = told(self.status, refusal);
         match self.status.as_u16() {
-            404 => BlobError::NotFound,
-            412 => BlobError::AlreadyExists,
+            404 => BlobError::Misconfigured(told),
+            412 => BlobError::Forbidden(told),
             401 | 403 => match self.ahead_s(now_ms) {
                 Some(ahead_s) if ahead_s.abs() > CLOCKS_APART_MAX_S => {
                     BlobError::ClockSkew { ahead_s }

@@ -6,16 +6,47 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobError, BlobKey};
+use ankusa_actors::ports::{BlobAdvice, BlobError, BlobKey};
 use async_trait::async_trait;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::{Instrument as _, warn};
 
-/// How long it may take when nobody waits for it.
-const TAKEN_BACK_WITHIN: Duration = Duration::from_secs(10);
+/// The time limit of one abort, including its retries.
+const ABORT_LIMIT: Duration = Duration::from_secs(10);
+
+/// The pauses before a background abort is repeated, in seconds. The outage that failed the upload may still last.
+const ABORT_PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
+
+/// The number of uploads in this process that are neither completed nor aborted.
+static OPEN_UPLOADS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts in [`OPEN_UPLOADS`] until it is dropped.
+struct Open;
+
+impl Open {
+    fn count() -> Self {
+        OPEN_UPLOADS.fetch_add(1, Ordering::Relaxed);
+        Self
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        OPEN_UPLOADS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Waits up to `limit` until no upload is open. Called before the process exits, so that background aborts are sent.
+pub(crate) async fn uploads_ended(limit: Duration) {
+    let deadline = Instant::now() + limit;
+    while OPEN_UPLOADS.load(Ordering::Relaxed) > 0 && Instant::now() < deadline {
+        sleep(Duration::from_millis(10)).await;
+    }
+}
 
 /// An upload that a store keeps the parts of.
 #[async_trait]
@@ -36,11 +67,12 @@ pub(super) trait Upload: Send + Sync + 'static {
 pub(super) struct Begun<U: Upload> {
     upload: Arc<U>,
     is_over: bool,
+    _open: Open,
 }
 
 impl<U: Upload> Begun<U> {
     pub(super) fn new(upload: U) -> Self {
-        Self { upload: Arc::new(upload), is_over: false }
+        Self { upload: Arc::new(upload), is_over: false, _open: Open::count() }
     }
 
     /// It has been put together.
@@ -48,8 +80,9 @@ impl<U: Upload> Begun<U> {
         self.is_over = true;
     }
 
-    /// Takes it back before `deadline`; what does not succeed by then is tried once more, without being waited for.
+    /// Aborts the upload before `deadline`. If that fails, the abort continues in the background.
     pub(super) async fn take_back(mut self, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + ABORT_LIMIT);
         self.is_over = self.upload.take_back(deadline).await.is_ok();
     }
 }
@@ -70,13 +103,25 @@ impl<U: Upload> Drop for Begun<U> {
         let left =
             Left { upload: Arc::clone(&self.upload), why: Some("the node has ended".to_owned()) };
         let Ok(runtime) = Handle::try_current() else { return };
+        let open = Open::count();
         let take_back = async move {
-            let deadline = Instant::now() + TAKEN_BACK_WITHIN;
-            let taken = left.upload.take_back(deadline).await;
-            left.became(taken);
+            let _open = open;
+            let aborted = abort(&*left.upload).await;
+            left.became(aborted);
         };
         runtime.spawn(take_back.in_current_span());
     }
+}
+
+async fn abort(upload: &impl Upload) -> Result<(), BlobError> {
+    for pause_s in ABORT_PAUSES_S {
+        match upload.take_back(Instant::now() + ABORT_LIMIT).await {
+            Err(error) if error.advice() != BlobAdvice::Operator => {}
+            ended => return ended,
+        }
+        sleep(Duration::from_secs(pause_s)).await;
+    }
+    upload.take_back(Instant::now() + ABORT_LIMIT).await
 }
 
 /// Says so when it is dropped while there is a reason why the parts of an upload are still there: its task may be, too.
@@ -108,6 +153,11 @@ impl<U: Upload> Drop for Left<U> {
 pub(super) async fn to_its_end<T: Send + 'static>(
     begins: impl Future<Output = Result<T, BlobError>> + Send + 'static,
 ) -> Result<T, BlobError> {
+    let open = Open::count();
+    let begins = async move {
+        let _open = open;
+        begins.await
+    };
     let begun = tokio::spawn(begins.in_current_span()).await;
     // It is cancelled only with the runtime.
     begun.unwrap_or_else(|error| {
@@ -176,14 +226,14 @@ mod tests {
         let (upload, hears) = begun(0);
         drop(upload);
         assert_eq!(all(hears).await, [10]);
-        let (upload, hears) = begun(1);
+        let (upload, hears) = begun(u32::MAX);
         drop(upload);
-        assert_eq!(all(hears).await, [10], "it is told then, and not tried for ever");
+        assert_eq!(all(hears).await, [10; 6], "the abort is not repeated forever");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_not_taken_back_in_time_is_tried_once_more() {
-        for (fails, tries) in [(0, &[3][..]), (1, &[3, 10]), (2, &[3, 10])] {
+    async fn a_failed_abort_is_repeated_in_the_background() {
+        for (fails, tries) in [(0, &[3][..]), (1, &[3, 10]), (3, &[3, 10, 10, 10])] {
             let (upload, hears) = begun(fails);
             upload.take_back(Instant::now() + Duration::from_secs(3)).await;
             assert_eq!(all(hears).await, tries);
@@ -245,7 +295,7 @@ mod tests {
         };
         let minute = Duration::from_secs(60);
         assert_eq!(told(0, minute), "");
-        assert_eq!(told(1, minute), line("deadline"));
+        assert_eq!(told(6, minute), line("deadline"));
         assert_eq!(told(0, Duration::ZERO), line("the node has ended"));
     }
 }

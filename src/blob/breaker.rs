@@ -161,6 +161,11 @@ impl Breaker {
         Some(Pass { breaker: Arc::clone(self), probes, ended: false })
     }
 
+    /// Lets a request through in any state, and ignores its outcome.
+    pub(super) fn bypass(self: &Arc<Self>) -> Pass {
+        Pass { breaker: Arc::clone(self), probes: false, ended: true }
+    }
+
     fn ended(&self, probes: bool, ended: Ended) {
         if self.options.failures == 0 {
             return;
@@ -238,8 +243,16 @@ impl Inner {
 
 impl Pass {
     pub fn ended(mut self, ended: Ended) {
-        self.ended = true;
-        self.breaker.ended(self.probes, ended);
+        if !std::mem::replace(&mut self.ended, true) {
+            self.breaker.ended(self.probes, ended);
+        }
+    }
+
+    /// Ends an attempt that failed and will be retried. Only a request's last attempt counts as a failure, except that the
+    /// trial request of a half-open breaker reopens it immediately.
+    pub(super) fn retried(self) {
+        let ended = if self.probes { Ended::Failed } else { Ended::Unsaid };
+        self.ended(ended);
     }
 }
 

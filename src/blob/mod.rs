@@ -9,7 +9,9 @@
 //! | [`pool`] | connections to one endpoint |
 //! | [`answer`] | what came back, and the error it means |
 //! | [`body`], [`checksum`], [`multipart`] | bytes on their way |
-//! | [`begun`] | uploads that must end |
+//! | [`write`](mod@write) | deadlines of a write, single or multipart, conditional creates |
+//! | [`begun`] | multipart uploads that must be completed or aborted |
+//! | [`missing`] | confirmation of a 404 that has no error code |
 //! | [`read_back`] | what is in the way of a create |
 //! | [`version`] | HEAD, and reads that are conditional on a version |
 //! | [`cached`], [`side`] | credentials that expire, and those who give them out |
@@ -36,6 +38,7 @@ mod exchange;
 pub mod file_source;
 pub mod gcs;
 pub mod local_fs;
+mod missing;
 pub mod multipart;
 pub mod observed;
 pub mod oci;
@@ -49,4 +52,8 @@ pub mod side;
 pub mod spec_error;
 pub mod transport;
 mod version;
+mod write;
 pub mod xml;
+
+pub(crate) use begun::uploads_ended;
+pub use write::SINGLE_CREATE_MAX_BYTES;

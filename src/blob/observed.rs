@@ -1,10 +1,11 @@
 //! Any store, with what is asked of it told: metrics, and a span an operation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobEvent, BlobKey, BlobListing, BlobMeta, BlobPage,
-    BlobScope, BlobVerb, Event, Events,
+    BlobScope, BlobVerb, Event, Events, MultipartConditions,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -84,6 +85,37 @@ impl Blob for Observed {
         self.told((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
     }
 
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        let bytes = body.bytes();
+        let put = self.inner.put_in_steps(key, body, step_limit);
+        self.told((BlobVerb::Put, key.as_str()), |()| bytes, put).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        let bytes = body.bytes();
+        let put = self.inner.put_if_absent_in_steps(key, body, step_limit);
+        self.told((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        let probe = self.inner.probe_multipart_create(key, deadline);
+        self.told((BlobVerb::PutIfAbsent, key.as_str()), |_| 0, probe).await
+    }
+
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         self.told((BlobVerb::Get, key.as_str()), len, self.inner.get(key, deadline)).await
     }
@@ -143,7 +175,6 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::panic)]
 
     use std::sync::Mutex;
-    use std::time::Duration;
 
     use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 
@@ -180,6 +211,8 @@ mod tests {
 
         assert_eq!(store.put(&a, body(), None).await, Ok(()));
         assert_eq!(store.put_if_absent(&a, body(), None).await, Ok(()));
+        assert_eq!(store.put_in_steps(&a, body(), Duration::MAX).await, Ok(()));
+        assert_eq!(store.put_if_absent_in_steps(&a, body(), Duration::MAX).await, Ok(()));
         assert_eq!(store.put_if_absent(&b, body(), None).await, Err(BlobError::AlreadyExists));
         assert_eq!(store.get(&a, None).await.unwrap(), "0123456789");
         assert_eq!(store.get_range(&a, 7, 100, None).await.unwrap(), "789");
@@ -206,6 +239,8 @@ mod tests {
         assert_eq!(
             *journal.0.lock().unwrap(),
             [
+                "claims put ok 10 20ms",
+                "claims put_if_absent ok 10 20ms",
                 "claims put ok 10 20ms",
                 "claims put_if_absent ok 10 20ms",
                 "claims put_if_absent already_exists 0 20ms",

@@ -15,9 +15,9 @@ pub struct TransportOptions {
     pub timeout_ms: u64,
     /// One attempt that carries more, in milliseconds, > 0.
     pub upload_timeout_ms: u64,
-    /// Attempts after the first, 0 to 100.
+    /// Attempts after the first, 0 to 100. Unless it is 0, throttling is retried until the deadline.
     pub retries: u32,
-    /// Failures in a row that open the breaker; 0 for no breaker.
+    /// Consecutive requests that fail after their retries before the breaker opens; 0 for no breaker.
     pub breaker_failures: u32,
     /// The p99 of the last 100 small requests that opens it, in milliseconds, > 0.
     pub breaker_slow_ms: u64,

@@ -4,9 +4,13 @@
 //! `create`. A store that answers such a request and ignores the condition loses data, weeks later and without a word. So
 //! it is tried, with an object of a random name.
 
-use ankusa_actors::ports::{Blob, BlobBody, BlobError, BlobKey, BlobKeyError, Entropy};
+use ankusa_actors::ports::{
+    Blob, BlobBody, BlobError, BlobKey, BlobKeyError, Entropy, MultipartConditions,
+};
 use bytes::Bytes;
 use tokio::time::Instant;
+
+use super::SINGLE_CREATE_MAX_BYTES;
 
 /// The folder, below the prefix, that the object is made in.
 pub const PROBE_FOLDER: &str = "_probe/";
@@ -113,6 +117,20 @@ pub async fn probe(store: &dyn Blob, key: &BlobKey, deadline: Instant) -> Report
         let _ = store.delete(key, Some(deadline)).await;
     }
     Report(checks)
+}
+
+/// Returns a warning unless [`Blob::probe_multipart_create`] found nothing wrong. Its result is not part of the [`Verdict`],
+/// because the adapter works around a store that does not enforce the condition.
+pub fn multipart_warning(probed: &Result<MultipartConditions, BlobError>) -> Option<String> {
+    match probed {
+        Ok(MultipartConditions::NotUsed | MultipartConditions::Enforced) => None,
+        Ok(MultipartConditions::NotEnforced) => Some(format!(
+            "the store does not enforce If-None-Match on multipart uploads; conditional writes of up to {} MiB are sent \
+             as one PUT, and larger ones are not protected from a concurrent writer",
+            SINGLE_CREATE_MAX_BYTES >> 20
+        )),
+        Err(error) => Some(format!("conditional multipart uploads could not be tested: {error}")),
+    }
 }
 
 const IGNORES_THE_CONDITION: &str = "the store ignores If-None-Match: a second create replaced the first, so two nodes could own \

@@ -6,17 +6,18 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::body::{read_in_time, total};
+use super::write::Deadlines;
 
-/// Whether an object holds exactly `body`. Both are read `at_once_bytes` at a time, the object by `range`, which is told
-/// an offset and a length.
+/// Whether an object holds exactly `body`. Both are read `at_once_bytes` at a time, the object by `range`, which takes
+/// an offset, a length and a deadline.
 ///
 /// # Errors
 /// One of both cannot be read. An object that is gone by now is `transport`: whoever asks again writes it.
 pub(super) async fn holds<R>(
     body: &BlobBody,
     at_once_bytes: u64,
-    deadline: Instant,
-    range: impl Fn(u64, u64) -> R,
+    deadlines: Deadlines,
+    range: impl Fn(u64, u64, Instant) -> R,
 ) -> Result<bool, BlobError>
 where
     R: Future<Output = Result<Bytes, BlobError>>,
@@ -25,9 +26,10 @@ where
     let mut at = 0;
     loop {
         let end = body.bytes().min(at + at_once_bytes);
+        let deadline = deadlines.next();
         let is_last = end == body.bytes();
         // One byte more at the end: a longer object is another.
-        let found = match range(at, end - at + u64::from(is_last)).await {
+        let found = match range(at, end - at + u64::from(is_last), deadline).await {
             Err(BlobError::NotFound) => {
                 let why = "the object that was in the way is gone";
                 return Err(BlobError::Transport(why.to_owned()));
@@ -62,8 +64,8 @@ mod tests {
 
     use super::*;
 
-    fn soon() -> Instant {
-        Instant::now() + std::time::Duration::from_secs(60)
+    fn soon() -> Deadlines {
+        Deadlines::PerStep(std::time::Duration::from_secs(60))
     }
 
     struct Hangs;
@@ -82,15 +84,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_body_that_cannot_be_read_in_time_is_not_waited_for() {
         let body = BlobBody::of_source(std::sync::Arc::new(Hangs));
-        let range = |_, _| std::future::ready(Ok(Bytes::from_static(b"a")));
+        let range = |_, _, _| std::future::ready(Ok(Bytes::from_static(b"a")));
         assert_eq!(holds(&body, 8, soon(), range).await, Err(BlobError::Deadline));
-        assert_eq!(read_in_time(&body, 0..1, soon()).await, Err(BlobError::Deadline));
+        assert_eq!(read_in_time(&body, 0..1, soon().next()).await, Err(BlobError::Deadline));
     }
 
     /// Of an object of these bytes, as every store answers it.
     async fn held(object: &'static [u8], body: &[&'static [u8]], at_once: u64) -> bool {
         let body = BlobBody::of_pieces(body.iter().map(|piece| Bytes::from_static(piece)));
-        holds(&body, at_once, soon(), |offset, length| async move {
+        holds(&body, at_once, soon(), |offset, length, _| async move {
             let from = usize::try_from(offset).unwrap().min(object.len());
             let to = usize::try_from(offset + length).unwrap().min(object.len());
             Ok(Bytes::from_static(&object[from..to]))
@@ -122,7 +124,8 @@ mod tests {
         for (said, told) in [(BlobError::NotFound, "transport"), (BlobError::Deadline, "deadline")]
         {
             let body = BlobBody::from(b"a".as_slice());
-            let done = holds(&body, 8, soon(), |_, _| std::future::ready(Err(said.clone()))).await;
+            let done =
+                holds(&body, 8, soon(), |_, _, _| std::future::ready(Err(said.clone()))).await;
             assert_eq!(done.unwrap_err().as_str(), told);
         }
     }

@@ -4,12 +4,13 @@
 //! carries a later date.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, BlobEvent, BlobScope, Clock, Entropy, Event, Events};
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::CONTENT_LENGTH;
+use http::header::{CONTENT_LENGTH, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use reqwest::{Body, Request};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -26,6 +27,8 @@ use super::spec_error::BlobSpecError;
 
 /// The longest answer that is no object, in bytes: a page of a listing, or what an error says.
 pub const PAGE_MAX_BYTES: u64 = 16 << 20;
+
+const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 
 /// What the adapters of a node share.
 #[derive(Clone)]
@@ -98,7 +101,23 @@ impl Ask {
 #[derive(Debug, Default)]
 pub struct Tries {
     failures: u32,
+    throttles: u32,
     renewed: bool,
+    bypasses_breaker: bool,
+}
+
+impl Tries {
+    /// Counts a failed attempt. Returns the backoff before the next one, or `None` if there is none.
+    ///
+    /// Throttling is retried beyond `retries`, unless that is 0, and then always waits at least half of the backoff.
+    fn backoff(&mut self, is_throttle: bool, retries: u32, unit: f64) -> Option<Duration> {
+        let count = if is_throttle { &mut self.throttles } else { &mut self.failures };
+        *count = count.saturating_add(1);
+        if *count <= retries {
+            return Some(wait(*count, unit));
+        }
+        (is_throttle && retries > 0).then(|| wait(*count, 0.5 + unit / 2.0))
+    }
 }
 
 /// The way to one bucket.
@@ -108,6 +127,7 @@ pub struct Transport {
     world: World,
     pool: Arc<Pool>,
     breaker: Arc<Breaker>,
+    trusts_multipart_conditions: AtomicBool,
 }
 
 /// What became of an attempt that was made.
@@ -121,6 +141,8 @@ struct Failure {
     error: BlobError,
     /// The store said how long it wants to be left alone.
     not_before: Option<Duration>,
+    /// Set if the failure counts against the store's health.
+    pass: Option<Pass>,
 }
 
 impl Transport {
@@ -140,7 +162,17 @@ impl Transport {
         let breaker =
             world.breakers.of(&origin, bucket, BreakerOptions::from(options), &world.events)?;
         let (options, world) = (options.clone(), world.clone());
-        Ok(Self { scope, options, world, pool, breaker })
+        let trusts_multipart_conditions = AtomicBool::new(true);
+        Ok(Self { scope, options, world, pool, breaker, trusts_multipart_conditions })
+    }
+
+    /// Returns whether the store is known to enforce the condition of a create on a multipart upload.
+    pub(super) fn trusts_multipart_conditions(&self) -> bool {
+        self.trusts_multipart_conditions.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn trust_multipart_conditions(&self, trusts: bool) {
+        self.trusts_multipart_conditions.store(trusts, Ordering::Relaxed);
     }
 
     pub const fn options(&self) -> &TransportOptions {
@@ -171,7 +203,27 @@ impl Transport {
         ask: &Ask,
         deadline: Instant,
     ) -> Result<Answer, BlobError> {
-        let mut tries = Tries::default();
+        self.send_with(dialect, ask, deadline, Tries::default()).await
+    }
+
+    /// Like [`Self::send`], for the abort of an upload. It bypasses the breaker, which the upload's failure may have opened.
+    pub(super) async fn send_abort(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+    ) -> Result<Answer, BlobError> {
+        let tries = Tries { bypasses_breaker: true, ..Tries::default() };
+        self.send_with(dialect, ask, deadline, tries).await
+    }
+
+    async fn send_with(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+        mut tries: Tries,
+    ) -> Result<Answer, BlobError> {
         loop {
             if let Some(answer) = self.try_once(dialect, ask, deadline, &mut tries).await? {
                 return Ok(answer);
@@ -191,7 +243,8 @@ impl Transport {
         deadline: Instant,
         tries: &mut Tries,
     ) -> Result<Option<Answer>, BlobError> {
-        let failure = match self.attempt(dialect, ask, deadline).await? {
+        let attempt = self.attempt(dialect, ask, deadline, tries.bypasses_breaker).await?;
+        let Failure { error, not_before, pass } = match attempt {
             Attempt::Answered(answer, refusal) => {
                 let may_renew = !tries.renewed && !answer.status.is_success();
                 if may_renew && dialect.drops_credentials(&answer, &refusal).await {
@@ -202,16 +255,18 @@ impl Transport {
             }
             Attempt::Failed(failure) => failure,
         };
-        tries.failures += 1;
-        if tries.failures > self.options.retries {
-            return Err(failure.error);
-        }
-        let wait = wait(tries.failures, self.world.entropy.unit());
-        let wait = failure.not_before.map_or(wait, |least| wait.max(least));
-        let again_at = Instant::now() + wait;
-        if again_at >= deadline {
-            let throttled = failure.not_before.is_some();
-            return Err(if throttled { failure.error } else { BlobError::Deadline });
+        let is_throttle = matches!(error, BlobError::Throttled { .. });
+        let backoff = tries.backoff(is_throttle, self.options.retries, self.world.entropy.unit());
+        let again_at =
+            backoff.map(|wait| Instant::now() + wait.max(not_before.unwrap_or_default()));
+        let Some(again_at) = again_at.filter(|at| *at < deadline) else {
+            if let Some(pass) = pass {
+                pass.ended(Ended::Failed);
+            }
+            return Err(if is_throttle || backoff.is_none() { error } else { BlobError::Deadline });
+        };
+        if let Some(pass) = pass {
+            pass.retried();
         }
         self.world.events.emit(&Event::Blob(BlobEvent::Retried { scope: self.scope }));
         sleep_until(again_at).await;
@@ -225,21 +280,25 @@ impl Transport {
         dialect: &dyn Dialect,
         ask: &Ask,
         deadline: Instant,
+        bypasses_breaker: bool,
     ) -> Result<Attempt, BlobError> {
         if Instant::now() >= deadline {
             return Err(BlobError::Deadline);
         }
-        let Some(pass) = self.breaker.ask() else { return Err(BlobError::BreakerOpen) };
+        let pass = if bypasses_breaker { Some(self.breaker.bypass()) } else { self.breaker.ask() };
+        let pass = pass.ok_or(BlobError::BreakerOpen)?;
         let _connection = self.pool.checkout(deadline).await?;
         let mut request = request(ask);
         match timeout_at(deadline, dialect.authorize(&mut request, deadline)).await {
             Err(_) => return Err(BlobError::Deadline),
             Ok(Err(error @ BlobError::Transport(_))) => {
-                return Ok(Attempt::Failed(Failure { error, not_before: None }));
+                return Ok(Attempt::Failed(Failure { error, not_before: None, pass: None }));
             }
             Ok(Err(error)) => return Err(error),
             Ok(Ok(())) => {}
         }
+        // Added after signing, because proxies may rewrite it.
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let times = Times { began: Instant::now(), deadline, options: &self.options };
         match exchange(self.pool.client(), request, ask, &times).await {
             Exchanged::Whole(answer) => {
@@ -247,9 +306,8 @@ impl Transport {
                 Ok(self.judged(dialect, answer, pass, small))
             }
             Exchanged::Broken(why) => {
-                pass.ended(Ended::Failed);
                 let error = BlobError::Transport(why);
-                Ok(Attempt::Failed(Failure { error, not_before: None }))
+                Ok(Attempt::Failed(Failure { error, not_before: None, pass: Some(pass) }))
             }
             Exchanged::CutOff { is_silent } => {
                 pass.ended(if is_silent { Ended::Failed } else { Ended::Unsaid });
@@ -286,17 +344,16 @@ impl Transport {
             let seconds = not_before.map_or(1, |least| least.as_millis().div_ceil(1_000).max(1));
             let seconds = u64::try_from(seconds).unwrap_or(u64::MAX);
             let error = BlobError::Throttled { seconds };
-            return Attempt::Failed(Failure { error, not_before });
+            return Attempt::Failed(Failure { error, not_before, pass: None });
         }
         if is_transient {
-            pass.ended(Ended::Failed);
             let error = answer.error(&refusal, self.now_ms());
-            return Attempt::Failed(Failure { error, not_before: None });
+            return Attempt::Failed(Failure { error, not_before: None, pass: Some(pass) });
         }
         pass.ended(Ended::Answered { small });
         if passes {
             let error = BlobError::Transport(format!("{} {}", answer.status, refusal.code));
-            return Attempt::Failed(Failure { error, not_before: None });
+            return Attempt::Failed(Failure { error, not_before: None, pass: None });
         }
         Attempt::Answered(answer, refusal)
     }

@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::Entropy;
+use ankusa_actors::ports::{BlobError, Entropy, MultipartConditions};
 use tokio::time::Instant;
 
 use super::{ConfigFile, complain, converse, print};
 use crate::blob::advice::what_to_do;
-use crate::blob::probe::{Finding, Report, Verdict, probe, probe_key};
+use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::blob::transport::World;
 use crate::config::Config;
 use crate::host::{HostClock, HostEntropy, NoEvents};
@@ -55,15 +55,22 @@ async fn check(config: &Config) -> Result<bool, String> {
         let _ = print(&format!("{names}: {shown}\n"));
         let key = probe_key(&prefix, entropy.as_ref())
             .map_err(|why| format!("storage.key_prefix: {why}"))?;
-        let report = probe(store.as_ref(), &key, Instant::now() + WITHIN).await;
-        let _ = print(&lines(&report));
-        all_safe &= report.verdict() == Verdict::Safe;
+        let deadline = Instant::now() + WITHIN;
+        let report = probe(store.as_ref(), &key, deadline).await;
+        let is_safe = report.verdict() == Verdict::Safe;
+        let multipart = if is_safe {
+            store.probe_multipart_create(&key, Some(deadline)).await
+        } else {
+            Ok(MultipartConditions::NotUsed)
+        };
+        let _ = print(&lines(&report, &multipart));
+        all_safe &= is_safe;
     }
     Ok(all_safe)
 }
 
 /// A line a check.
-fn lines(report: &Report) -> String {
+fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) -> String {
     let line = |name: &str, said: &str| format!("  {name:<12}  {said}\n");
     let checks = report.0.iter().map(|(check, finding)| match finding {
         Finding::Kept => line(check.as_str(), "ok"),
@@ -72,10 +79,14 @@ fn lines(report: &Report) -> String {
             line(check.as_str(), &format!("failed: {error}; {}", what_to_do(error)))
         }
     });
+    let multipart = match multipart_warning(multipart) {
+        Some(warning) => Some(line("multipart", &format!("WARNING: {warning}"))),
+        None => (*multipart == Ok(MultipartConditions::Enforced)).then(|| line("multipart", "ok")),
+    };
     let verdict = match report.verdict() {
         Verdict::Safe => "safe",
         Verdict::Unsafe { .. } => "UNSAFE: a node must not use it",
         Verdict::Unknown { .. } => "unknown: it could not be tried to the end",
     };
-    checks.chain([line("", verdict)]).collect()
+    checks.chain(multipart).chain([line("", verdict)]).collect()
 }

@@ -25,9 +25,6 @@ use crate::blob::s3::{self, S3Spec};
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::World;
 
-/// The hosts of the provider whose conditions need no proof end with one of these.
-const AWS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
-
 /// Section `storage`: where segments are, and whatever has no store of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -194,9 +191,7 @@ impl ObjectStore {
 }
 
 fn is_aws(endpoint: &str) -> bool {
-    let url = Url::parse(endpoint).ok();
-    let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
-    AWS.iter().any(|domain| host.ends_with(domain))
+    Url::parse(endpoint).is_ok_and(|url| s3::is_aws_endpoint(&url))
 }
 
 impl Serialize for ObjectStore {

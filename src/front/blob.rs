@@ -4,6 +4,7 @@
 //! asked for in ranges by whoever wants it.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use ankusa_actors::ports::{Blob, BlobEntry, BlobError, BlobKey, BlobStores};
 use axum::Router;
@@ -25,6 +26,9 @@ use crate::blob::advice::what_to_do;
 
 /// The most bytes of an object that are answered at once where it is read in ranges.
 pub const RANGE_MAX_BYTES: u64 = 8 << 20;
+
+/// The header in which `stat` returns an object's version, for the `version` parameter of a range read.
+pub(crate) const VERSION_HEADER: &str = "ankusa-object-version";
 
 /// Lines of a listing that are written at a time.
 const LINES: usize = 1_000;
@@ -112,34 +116,34 @@ fn line(text: &mut String, value: &Value) {
     let _ = writeln!(text, "{value}");
 }
 
-/// Through a listing: no store tells the size of an object in one way that all have.
 async fn stat(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "key"])?;
     let Asked { name, store, key } = asked(&control, &fields)?;
-    let listed = store.list(key.as_str(), None).await.map_err(|error| failed(&error))?;
-    match listed.into_iter().find(|entry| entry.key == key.as_str()) {
-        Some(BlobEntry { key, bytes }) => {
-            Ok(axum::Json(json!({"store": name, "key": key, "bytes": bytes})).into_response())
-        }
-        None => Err(failed(&BlobError::NotFound)),
+    let meta = store.head(&key, None).await.map_err(|error| failed(&error))?;
+    let found = json!({"store": name, "key": key.as_str(), "bytes": meta.bytes});
+    let mut answer = axum::Json(found).into_response();
+    if let Some(version) = meta.version.and_then(|version| HeaderValue::try_from(version).ok()) {
+        answer.headers_mut().insert(VERSION_HEADER, version);
     }
+    Ok(answer)
 }
 
-/// The whole object, checked against its digest, or some of its bytes.
+/// The whole object, checked against its digest, or a range. With `version`, a range of another version is an error.
 async fn read(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["store", "key", "offset", "length"])?;
+    let fields = Fields::read(query.as_deref(), &["store", "key", "offset", "length", "version"])?;
     let Asked { store, key, .. } = asked(&control, &fields)?;
     let offset: Option<u64> = fields.read_as("offset")?;
     let length: Option<u64> = fields.read_as("length")?;
-    let read = match (offset, length) {
-        (None, None) => store.get(&key, None).await,
-        (_, Some(RANGE_MAX_BYTES..)) if length != Some(RANGE_MAX_BYTES) => {
-            return Err(invalid("length", &format!("at most {RANGE_MAX_BYTES} at once")));
-        }
-        (offset, length) => {
-            let length = length.unwrap_or(RANGE_MAX_BYTES);
-            store.get_range(&key, offset.unwrap_or(0), length, None).await
-        }
+    if length.is_some_and(|length| length > RANGE_MAX_BYTES) {
+        return Err(invalid("length", &format!("at most {RANGE_MAX_BYTES} at once")));
+    }
+    let is_whole = offset.is_none() && length.is_none();
+    let (offset, length) = (offset.unwrap_or(0), length.unwrap_or(RANGE_MAX_BYTES));
+    let read = match fields.text("version") {
+        Some(_) if is_whole => return Err(invalid("version", "requires offset or length")),
+        Some(version) => store.get_range_of(&key, version, offset, length, None).await,
+        None if is_whole => store.get(&key, None).await,
+        None => store.get_range(&key, offset, length, None).await,
     };
     let bytes = read.map_err(|error| failed(&error))?;
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
@@ -157,10 +161,11 @@ async fn write(
     let if_absent = fields.read_as("if_absent")?.unwrap_or(false);
     let body = body.map_err(|why| not_taken(&why))?;
     let bytes = body.bytes();
+    // Each step is limited by the store's `op_deadline_ms` alone.
     let put = if if_absent {
-        store.put_if_absent(&key, body, None).await
+        store.put_if_absent_in_steps(&key, body, Duration::MAX).await
     } else {
-        store.put(&key, body, None).await
+        store.put_in_steps(&key, body, Duration::MAX).await
     };
     put.map_err(|error| failed(&error))?;
     info!(store = name, %key, bytes, if_absent, "an object was put");

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 
 use super::stores::Distinct;
 use crate::blob::advice::what_to_do;
-use crate::blob::probe::{Verdict, probe, probe_key};
+use crate::blob::probe::{Verdict, multipart_warning, probe, probe_key};
 
 /// How long a boot waits for all of them.
 const AT_BOOT: Duration = Duration::from_secs(5);
@@ -90,7 +90,16 @@ pub(super) fn go_on(
 
 async fn verdict(store: &Distinct, entropy: &Arc<dyn Entropy>, deadline: Instant) -> Verdict {
     match probe_key(&store.prefix, entropy.as_ref()) {
-        Ok(key) => probe(store.store.as_ref(), &key, deadline).await.verdict(),
+        Ok(key) => {
+            let verdict = probe(store.store.as_ref(), &key, deadline).await.verdict();
+            if verdict == Verdict::Safe {
+                let probed = store.store.probe_multipart_create(&key, Some(deadline)).await;
+                if let Some(warning) = multipart_warning(&probed) {
+                    warn!(store = store.shown, "{warning}");
+                }
+            }
+            verdict
+        }
         Err(why) => {
             let error = BlobError::Misconfigured(format!("storage.key_prefix: {why}"));
             Verdict::Unknown { check: crate::blob::probe::Check::Create, error }

@@ -10,11 +10,15 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
+use crate::blob::uploads_ended;
 use crate::config::{Config, Role};
 use crate::host::HostCpu;
 
 /// How long the blocking work of each is waited for once the tree is gone.
 const SHUTDOWN: Duration = Duration::from_secs(5);
+
+/// How long the aborts of interrupted multipart uploads may delay the exit.
+const ABORTS: Duration = Duration::from_secs(2);
 
 pub(super) struct Runtimes {
     pub(super) main: Runtime,
@@ -41,6 +45,7 @@ impl Runtimes {
     }
 
     pub(super) fn shut_down(self) {
+        self.main.block_on(uploads_ended(ABORTS));
         for runtime in self.dispatch.into_iter().chain([self.main]) {
             runtime.shutdown_timeout(SHUTDOWN);
         }

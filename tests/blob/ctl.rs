@@ -6,10 +6,15 @@ use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::common::node::{demo, merge, run};
 use crate::common::worker::{Answer, Worker};
 use crate::common::{Chance, TestNode, Told, until};
+use crate::support::relay::{Act, Heard, Relay};
+use crate::support::s3_servers::{seaweedfs, spec};
 use serde_json::{Value, json};
 
 async fn taking() -> Worker {
@@ -337,8 +342,8 @@ async fn a_node_whose_bucket_cannot_be_reached_starts_and_takes_hooks() {
         (said.code != Some(20)).then_some(said)
     })
     .await;
-    let advice = "nothing was sent, because the store failed too often a moment ago; the log says how, and after \
-                  breaker_open_ms it is tried again";
+    let advice = "the circuit breaker is open because the store failed repeatedly; see the log for the cause, and retry \
+                  after breaker_open_ms";
     assert_eq!(opened, told(15, "", &format!("breaker_open\n{advice}\n")));
     let metrics = node.admin("/metrics").await.text();
     let refused = metrics.lines().find(|line| {
@@ -478,12 +483,12 @@ async fn blob_check_tries_every_store_once_without_a_node() {
 #[tokio::test]
 async fn a_real_bucket_is_tried_at_a_start_and_serves_every_verb() {
     let worker = taking().await;
-    let spec = crate::support::s3_servers::seaweedfs().spec("blob-ctl").await;
+    let spec = seaweedfs().spec("blob-ctl").await;
     let endpoint = spec.endpoint.clone().unwrap();
     let storage = json!({"type": "s3", "key_prefix": "node-a/", "s3": spec});
     let mut node = TestNode::new(json!({"sources": demo(&worker), "storage": storage}));
     let checks = "  create        ok\n  create again  ok\n  get           ok\n  range         ok\n  list          ok\n  \
-                  delete        ok\n                safe\n";
+                  delete        ok\n  multipart     ok\n                safe\n";
     let named = format!("segments, backup, claims: s3 blob-ctl at {endpoint}\n{checks}");
     assert_eq!(blob_check(&node).await, told(0, &named, ""));
     node.boot().await;
@@ -544,4 +549,98 @@ async fn a_reader_that_goes_away_ends_a_listing_quietly() {
     let mut said = String::new();
     std::io::Read::read_to_string(&mut child.stderr.take().unwrap(), &mut said).unwrap();
     assert_eq!((ended.code(), said.as_str()), (Some(1), ""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_that_ignores_multipart_conditions_is_reported_and_used_safely() {
+    seaweedfs().spec("careless").await;
+    let relay = Relay::before(seaweedfs().port, |heard| {
+        let completes = heard.method == "POST" && heard.target.contains("uploadId=");
+        if completes { Act::ok("<CompleteMultipartUploadResult/>") } else { Act::Forward }
+    })
+    .await;
+    let storage = json!({"type": "s3", "s3": spec(relay.port, "careless")});
+    let mut node = TestNode::new(json!({"storage": storage}));
+    let warning = "the store does not enforce If-None-Match on multipart uploads";
+    let said = blob_check(&node).await;
+    let is_reported = said.out.contains(&format!("\n  multipart     WARNING: {warning}"));
+    assert!(said.code == Some(0) && is_reported, "{said:?}");
+    node.boot().await;
+    assert!(node.log().contains("multipart uploads"), "{}", node.log());
+    for (byte, code) in [(1, 0), (2, 11)] {
+        let source = file(&node, "source", &vec![byte; 9 << 20]);
+        let put = blob(&node, &["put", "k", &source, "--if-absent", "--store", "segments"]).await;
+        assert_eq!(put.code, Some(code), "{put:?}");
+    }
+}
+
+/// Starts a node on a scripted S3 server, without the probe.
+async fn on_bucket(endpoint: &str, more: Value) -> TestNode {
+    let mut storage = s3(endpoint, more);
+    storage["probe"] = json!(false);
+    TestNode::start(json!({"storage": storage})).await
+}
+
+#[tokio::test]
+async fn a_get_fails_if_the_object_is_replaced_between_two_ranges() {
+    let bucket = Worker::deciding(|seen| {
+        if seen.target.contains("list-type") {
+            return Answer::status(403);
+        }
+        // This server ignores ranges, and returns a new version from the second range on.
+        let is_replaced = seen.header("range").is_some_and(|range| !range.starts_with("bytes=0-"));
+        let etag = if is_replaced { "\"new\"" } else { "\"old\"" };
+        Answer::status(200).header("etag", etag).body(vec![u8::from(is_replaced); 9 << 20])
+    })
+    .await;
+    let node = on_bucket(&bucket.url(""), json!({})).await;
+    let stat = blob(&node, &["stat", "k", "--store", "segments"]).await;
+    assert_eq!(
+        stat,
+        told(0, "store  segments\nkey    k\nbytes  9437184\n", ""),
+        "without a listing"
+    );
+    let got = blob(&node, &["get", "k", &text(&node.path("copy")), "--store", "segments"]).await;
+    let is_explained = got.err.starts_with("transport: k was replaced while it was being read");
+    assert!(got.code == Some(20) && is_explained, "{got:?}");
+    assert!(!node.path("copy").exists() && !node.path("copy.part").exists());
+}
+
+const UPLOAD_STARTED: &str =
+    "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_may_take_longer_than_op_deadline_ms() {
+    let bucket = Relay::alone_in_time(|heard: &Heard| {
+        let completes = heard.method == "POST" && heard.target.contains("uploadId=");
+        let body = if completes { "<CompleteMultipartUploadResult/>" } else { UPLOAD_STARTED };
+        async move {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            Act::Answer(200, vec![("etag", "1".to_owned())], body.to_owned())
+        }
+    })
+    .await;
+    let endpoint = format!("http://127.0.0.1:{}", bucket.port);
+    let node = on_bucket(&endpoint, json!({"op_deadline_ms": 5_900})).await;
+    let source = file(&node, "source", &vec![0; 9 << 20]);
+    let put = blob(&node, &["put", "k", &source, "--store", "segments"]).await;
+    assert_eq!(put.code, Some(0), "{put:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_node_waits_for_the_abort_of_an_interrupted_upload() {
+    let aborts = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&aborts);
+    // The abort fails twice, so its third request is sent only after a pause.
+    let bucket = Worker::deciding(move |seen| match seen.method.as_str() {
+        "POST" => Answer::status(200).body(UPLOAD_STARTED),
+        "DELETE" if counted.fetch_add(1, Ordering::SeqCst) >= 2 => Answer::status(204),
+        _ => Answer::status(500),
+    })
+    .await;
+    let mut node = on_bucket(&bucket.url(""), json!({})).await;
+    let source = file(&node, "source", &vec![0; 9 << 20]);
+    assert_eq!(blob(&node, &["put", "k", &source, "--store", "segments"]).await.code, Some(20));
+    assert_eq!(node.stop().await, Some(0));
+    assert_eq!(aborts.load(Ordering::SeqCst), 3, "{}", node.log());
 }

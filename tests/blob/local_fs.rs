@@ -735,3 +735,32 @@ fn a_page_reads_only_the_directories_it_needs() {
         allow(&store.path("day/b"), 0o755);
     });
 }
+
+/// Three chunks of zeros, each of which takes two seconds to read.
+struct SlowSource;
+
+#[async_trait]
+impl BlobSource for SlowSource {
+    fn bytes(&self) -> u64 {
+        9 << 20
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError> {
+        sleep(Duration::from_secs(2)).await;
+        Ok(vec![0; usize::try_from(range.end - range.start).unwrap()].into())
+    }
+}
+
+#[tokio::test]
+async fn each_chunk_of_a_stepwise_write_has_its_own_deadline() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = LocalFs::new(&LocalFsSpec { root: dir.path().to_owned() });
+    let (limit, keys) = (Duration::from_millis(5_900), ["a", "b", "c"].map(key));
+    let body = || BlobBody::of_source(Arc::new(SlowSource));
+    let done = tokio::join!(
+        store.put_in_steps(&keys[0], body(), limit),
+        store.put_if_absent_in_steps(&keys[1], body(), limit),
+        store.put(&keys[2], body(), Some(Instant::now() + limit)),
+    );
+    assert_eq!(done, (Ok(()), Ok(()), Err(BlobError::Deadline)));
+}

@@ -231,7 +231,6 @@ async fn what_passes_is_tried_three_times_and_everything_else_once() {
         (416, 1, Ok(416)),
         (501, 1, Ok(501)),
         (408, 3, Err(transport_error("408"))),
-        (429, 3, Err(BlobError::Throttled { seconds: 1 })),
         (500, 3, Err(transport_error("500"))),
         (502, 3, Err(transport_error("502"))),
         (503, 3, Err(transport_error("503"))),
@@ -274,10 +273,22 @@ async fn a_store_has_words_of_its_own_for_what_passes() {
 
     // A throttle by its word is a throttle where the status is one that passes, and nothing else is.
     let server = ScriptedStore::saying([Say::status(503).body("SlowDown")]).await;
-    let throttled = Err(BlobError::Throttled { seconds: 1 });
-    assert_eq!((Way::to(&server, &options()).status().await, server.count()), (throttled, 3));
+    let way = Way::to(&server, &TransportOptions { retries: 0, ..options() });
+    assert_eq!((way.status().await, server.count()), (Err(BlobError::Throttled { seconds: 1 }), 1));
     let server = ScriptedStore::saying([Say::status(400).body("SlowDown")]).await;
     assert_eq!((Way::to(&server, &options()).status().await, server.count()), (Ok(400), 1));
+}
+
+#[tokio::test]
+async fn throttling_is_retried_until_the_deadline_and_uses_no_retries() {
+    let one_retry = TransportOptions { retries: 1, ..options() };
+    let server = ScriptedStore::saying([429, 429, 500, 200].map(Say::status)).await;
+    assert_eq!((Way::to(&server, &one_retry).status().await, server.count()), (Ok(200), 4));
+
+    // At 0, 0 and 0.5 s. The next backoff is at least 2.5 s.
+    let server = ScriptedStore::saying([Say::status(429)]).await;
+    let way = Way::to(&server, &TransportOptions { op_deadline_ms: 2_900, ..one_retry });
+    assert_eq!((way.status().await, server.count()), (Err(BlobError::Throttled { seconds: 1 }), 3));
 }
 
 #[tokio::test]
@@ -651,10 +662,13 @@ async fn a_breaker_that_is_open_sends_nothing() {
 }
 
 #[tokio::test]
-async fn the_attempts_of_one_operation_can_open_it() {
-    let server = ScriptedStore::saying([Say::closes()]).await;
+async fn a_request_counts_as_one_failure_however_many_attempts_it_has() {
+    let server = ScriptedStore::saying([Say::status(500)]).await;
     let way = Way::to(&server, &TransportOptions { retries: 5, ..with_breaker(2, 3_600_000) });
-    assert_eq!((way.status().await, server.count()), (Err(BlobError::BreakerOpen), 2));
+    for (state, attempts) in [(BreakerState::Closed, 6), (BreakerState::Open, 12)] {
+        assert_eq!(way.status().await, Err(transport_error("500")));
+        assert_eq!((way.breaker().state(), server.count()), (state, attempts));
+    }
 }
 
 #[tokio::test]

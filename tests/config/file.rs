@@ -1408,6 +1408,9 @@ fn what_has_no_store_of_its_own_is_in_that_of_storage() {
         row("claims[2]", "claim_check.stores[2]", "", true),
     ];
     assert_eq!(names(&config), expected);
+    let balanced = "bucket: hooks, endpoint: \"https://minio-1.us-east-1.elb.amazonaws.com\"";
+    let behind_elb = parse(&format!("storage: {{type: s3, s3: {{{balanced}}}}}")).unwrap();
+    assert!(behind_elb.storage.store.probes());
 }
 
 #[test]

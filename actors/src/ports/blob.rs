@@ -82,6 +82,17 @@ pub struct BlobMeta {
     pub version: Option<String>,
 }
 
+/// The result of [`Blob::probe_multipart_create`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MultipartConditions {
+    /// The store has no multipart uploads: a create works the same way at every size.
+    NotUsed,
+    /// A conditional multipart upload fails if the object exists.
+    Enforced,
+    /// The store ignores or rejects the condition on a multipart upload.
+    NotEnforced,
+}
+
 /// A store of objects. A deadline of `None` is the store's own (`op_deadline_ms`); one that is given is kept to if it is
 /// earlier. Nothing is sent past it.
 ///
@@ -96,7 +107,7 @@ pub trait Blob: Send + Sync + 'static {
         deadline: Option<Instant>,
     ) -> Result<(), BlobError>;
 
-    /// Like `put`, for an object of any size on a link of any speed. The transfer has no overall deadline: each step (the
+    /// Like `put`, for an object of any size. The transfer has no overall deadline: each step (the
     /// start of an upload, every part, its completion) gets its own, the shorter of `step_limit` and `op_deadline_ms`.
     /// The default performs the transfer as a single step.
     async fn put_in_steps(
@@ -105,7 +116,7 @@ pub trait Blob: Send + Sync + 'static {
         body: BlobBody,
         step_limit: Duration,
     ) -> Result<(), BlobError> {
-        self.put(key, body, Some(Instant::now() + step_limit)).await
+        self.put(key, body, Instant::now().checked_add(step_limit)).await
     }
 
     /// Writes the whole object unless there is one. An object that holds exactly `body` is this one: an answer may have
@@ -119,6 +130,26 @@ pub trait Blob: Send + Sync + 'static {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError>;
+
+    /// Like `put_if_absent`, with the deadlines of `put_in_steps`.
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        self.put_if_absent(key, body, Instant::now().checked_add(step_limit)).await
+    }
+
+    /// Tests whether the store enforces the condition of a create on a multipart upload. Writes and deletes a small object
+    /// at `key`, which must be unused. The adapter uses the result to choose how it sends later creates.
+    async fn probe_multipart_create(
+        &self,
+        _key: &BlobKey,
+        _deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        Ok(MultipartConditions::NotUsed)
+    }
 
     /// The whole object, checked against the digest the store keeps of it, if it keeps one.
     ///
@@ -142,7 +173,8 @@ pub trait Blob: Send + Sync + 'static {
     /// Removes the object. One that is not there has been removed.
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError>;
 
-    /// Every object whose key begins with `prefix`, which is any text, in the order of the keys' bytes.
+    /// Every object whose key begins with `prefix`, which is any text, in the order of the keys' bytes. Each page gets
+    /// the store's own deadline; `deadline` limits the complete listing.
     async fn list(
         &self,
         prefix: &str,

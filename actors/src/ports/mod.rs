@@ -18,7 +18,7 @@ mod sink;
 
 pub use blob::{
     Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobKey, BlobKeyError, BlobMeta, BlobScope,
-    BlobSource, BlobStores, BlobVerb, GET_MAX_BYTES, is_range_asked,
+    BlobSource, BlobStores, BlobVerb, GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
 pub use blob_key::{BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES, is_unfinished};
 pub use blob_listing::{BlobListing, BlobPage, BlobPager};

@@ -15,7 +15,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::Method;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::percent::encoded;
@@ -24,6 +23,7 @@ use crate::blob::body::read_in_time;
 use crate::blob::checksum::{DigestKind, RunningMd5, base64_digest};
 use crate::blob::multipart::PARTS_AT_ONCE;
 use crate::blob::transport::Ask;
+use crate::blob::write::Deadlines;
 
 /// The most a list may name.
 pub(super) const BLOCKS_MAX: u64 = 50_000;
@@ -59,7 +59,7 @@ impl Container {
         key: &BlobKey,
         (body, parts): (&BlobBody, Vec<Range<u64>>),
         over: Over,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Result<Written, BlobError> {
         let upload = self.entropy.bits();
         let mut ids = Vec::with_capacity(parts.len());
@@ -70,9 +70,10 @@ impl Container {
             if sending.len() == PARTS_AT_ONCE {
                 match ended(sending.join_next().await)? {
                     Written::Done => {}
-                    Written::IsThere(error) => return Ok(Written::IsThere(error)),
+                    Written::IsThere => return Ok(Written::IsThere),
                 }
             }
+            let deadline = deadlines.next();
             let pieces = read_in_time(body, part, deadline).await?;
             let of_part = base64_digest(DigestKind::Md5, &pieces);
             let ((), digest) = tokio::join!(whole.add(&pieces), of_part);
@@ -86,11 +87,11 @@ impl Container {
         while !sending.is_empty() {
             match ended(sending.join_next().await)? {
                 Written::Done => {}
-                Written::IsThere(error) => return Ok(Written::IsThere(error)),
+                Written::IsThere => return Ok(Written::IsThere),
             }
         }
         let ask = self.block_list(key, &ids, &whole.base64(), over).await?;
-        self.write(&ask, over, deadline).await
+        self.write(&ask, over, deadlines.next()).await
     }
 
     fn block(

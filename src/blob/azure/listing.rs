@@ -15,13 +15,13 @@ impl Container {
     pub(super) async fn list(
         &self,
         prefix: &str,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let mut entries = Vec::new();
         let mut seen = BTreeSet::new();
         let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
         loop {
-            let (page, _prefixes) = self.page(&query, deadline).await?;
+            let (page, _prefixes) = self.page(&query, self.transport.deadline(deadline)).await?;
             entries.extend(page.entries);
             let Some(next) = page.next else { break };
             if !seen.insert(next.clone()) {

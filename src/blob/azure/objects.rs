@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
-    GET_MAX_BYTES, is_range_asked,
+    GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,10 +22,10 @@ use super::refusal::says_it_exists;
 use crate::blob::answer::Answer;
 use crate::blob::body::read_in_time;
 use crate::blob::checksum::{DigestKind, base64_digest, check};
-use crate::blob::multipart::parts;
 use crate::blob::read_back;
 use crate::blob::transport::{Ask, Dialect as _, PAGE_MAX_BYTES, Transport};
 use crate::blob::version;
+use crate::blob::write::{self, Deadlines, Plan, Writer};
 
 /// More than any object has: ranges that begin behind it begin here, since not every server reads larger numbers.
 const OBJECT_MAX_BYTES: u64 = 1 << 50;
@@ -48,8 +49,8 @@ pub(super) enum Over {
 /// How a write ended.
 pub(super) enum Written {
     Done,
-    /// It was refused, in these words, because there seems to be an object.
-    IsThere(BlobError),
+    /// A create was rejected because the object seems to exist.
+    IsThere,
 }
 
 impl Over {
@@ -70,6 +71,35 @@ impl Azure {
     }
 }
 
+#[async_trait]
+impl Writer for Azure {
+    fn transport(&self) -> &Transport {
+        &self.0.transport
+    }
+
+    async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
+        match self.0.put(key, body, plan).await? {
+            Written::Done => Ok(()),
+            Written::IsThere => Err(BlobError::AlreadyExists),
+        }
+    }
+
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError> {
+        match self.0.holds(key, body, deadlines).await {
+            // It was deleted since, or another write was incomplete.
+            Err(BlobError::NotFound) => {
+                Err(BlobError::Transport("the object came and went meanwhile".to_owned()))
+            }
+            compared => compared,
+        }
+    }
+}
+
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Azure {
@@ -79,11 +109,16 @@ impl Blob for Azure {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let deadline = self.0.transport.deadline(deadline);
-        match self.0.put(key, &body, Over::Anything, deadline).await? {
-            Written::Done => Ok(()),
-            Written::IsThere(error) => Err(error),
-        }
+        write::put(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
     }
 
     async fn put_if_absent(
@@ -92,19 +127,24 @@ impl Blob for Azure {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let deadline = self.0.transport.deadline(deadline);
-        match self.0.put(key, &body, Over::Nothing, deadline).await? {
-            Written::Done => Ok(()),
-            Written::IsThere(_) => match self.0.holds(key, &body, deadline).await {
-                Ok(true) => Ok(()),
-                Ok(false) => Err(BlobError::AlreadyExists),
-                // It was there, and is gone again; or another write was half done.
-                Err(BlobError::NotFound) => {
-                    Err(BlobError::Transport("the object came and went meanwhile".to_owned()))
-                }
-                Err(error) => Err(error),
-            },
-        }
+        write::create(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        write::probe_multipart_create(self, key, deadline).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
@@ -148,7 +188,6 @@ impl Blob for Azure {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        let deadline = self.0.transport.deadline(deadline);
         self.0.list(prefix, deadline).await
     }
 
@@ -219,23 +258,23 @@ impl Container {
         if answer.status.is_success() {
             return Ok(Written::Done);
         }
-        let error = self.language.error(&answer);
         if over == Over::Nothing && says_it_exists(&self.language.refusal(&answer)) {
-            return Ok(Written::IsThere(error));
+            return Ok(Written::IsThere);
         }
-        Err(error)
+        Err(self.language.error(&answer))
     }
 
     async fn put(
         self: &Arc<Self>,
         key: &BlobKey,
         body: &BlobBody,
-        over: Over,
-        deadline: Instant,
+        plan: Plan,
     ) -> Result<Written, BlobError> {
-        if let Some(parts) = parts(self.transport.options(), body.bytes(), BLOCKS_MAX) {
-            return self.put_blocks(key, (body, parts), over, deadline).await;
+        let over = if plan.if_absent { Over::Nothing } else { Over::Anything };
+        if let Some(parts) = plan.parts(self.transport.options(), body.bytes(), BLOCKS_MAX) {
+            return self.put_blocks(key, (body, parts), over, plan.deadlines).await;
         }
+        let deadline = plan.deadlines.next();
         let mut ask = Ask::new(Method::PUT, self.object(key)?);
         ask.body = read_in_time(body, 0..body.bytes(), deadline).await?;
         let digest = base64_digest(DigestKind::Md5, &ask.body).await;
@@ -293,15 +332,16 @@ impl Container {
         &self,
         key: &BlobKey,
         body: &BlobBody,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
-        let meta = self.head(key, deadline).await?;
+        let meta = self.head(key, deadlines.next()).await?;
         if meta.bytes != body.bytes() {
             return Ok(false);
         }
-        let range = |at, length| self.range(key, meta.version.as_deref(), at, length, deadline);
+        let range =
+            |at, length, deadline| self.range(key, meta.version.as_deref(), at, length, deadline);
         let at_once = self.transport.options().multipart_part_bytes;
-        match read_back::holds(body, at_once, deadline, range).await {
+        match read_back::holds(body, at_once, deadlines, range).await {
             // Another writer replaced it during the comparison.
             Err(error) if error == BlobError::replaced(key) => Ok(false),
             compared => compared,

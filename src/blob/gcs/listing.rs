@@ -22,13 +22,13 @@ const FIELDS: &str = "kind,nextPageToken,prefixes,items(name,size)";
 pub(super) async fn all(
     gcs: &Gcs,
     prefix: &str,
-    deadline: Instant,
+    deadline: Option<Instant>,
 ) -> Result<Vec<BlobEntry>, BlobError> {
     let mut entries = Vec::new();
     let mut tokens = BTreeSet::new();
     let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
     loop {
-        let (page, _prefixes) = page(gcs, &query, deadline).await?;
+        let (page, _prefixes) = page(gcs, &query, gcs.transport.deadline(deadline)).await?;
         entries.extend(page.entries);
         let Some(next) = page.next else { break };
         if !tokens.insert(next.clone()) {

@@ -7,7 +7,7 @@
 //! | `token` | who we are |
 //! | `object`, `listing` | what the store says of objects |
 //! | `refusal` | what it says when it says no |
-//! | `resumable` | uploads in parts |
+//! | `put`, `resumable` | uploads in one request, and in parts |
 //!
 //! **Digests.** A small object is uploaded with its metadata (`uploadType=multipart`), because it is in the metadata that
 //! the API documents an MD5 the store validates (`md5Hash`); the `x-goog-hash` header, which Google's own clients send
@@ -17,22 +17,23 @@
 mod listing;
 mod object;
 mod places;
+mod put;
 mod refusal;
 mod resumable;
 mod spec;
 mod token;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
-    GET_MAX_BYTES, is_range_asked,
+    GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::header::{CONTENT_RANGE, RANGE};
 use http::{HeaderValue, Method, StatusCode};
-use serde_json::json;
 use tokio::time::Instant;
 
 pub use listing::{Page, parse_listing};
@@ -44,15 +45,15 @@ pub use spec::{GcsAuth, GcsSpec, open, open_at};
 pub use token::parse_token;
 
 use object::UPLOADED_FIELDS;
-use resumable::{Upload, part_bytes};
+use refusal::{condition_failed, misses_the_bucket};
 use token::Credentials;
 
 use super::answer::{Answer, short};
-use super::body::read_in_time;
 use super::checksum::{self, DigestKind};
-use super::read_back;
+use super::missing;
 use super::transport::{Ask, Transport};
 use super::version::check_version;
+use super::write::{self, Deadlines, Writer as _};
 
 /// What every object is, to the store.
 const CONTENT: &str = "application/octet-stream";
@@ -76,123 +77,32 @@ struct Gcs {
     entropy: Arc<dyn Entropy>,
 }
 
-/// One object that is written.
-struct Write<'a> {
-    key: &'a BlobKey,
-    /// Only if there is none: generation 0 is that of an object that is not there.
-    only_new: bool,
-}
-
-impl Write<'_> {
-    /// The first request of an upload, without its body.
-    fn ask(&self, gcs: &Gcs, upload_type: &str) -> Result<Ask, BlobError> {
-        let mut query = vec![
-            ("uploadType", upload_type),
-            ("name", self.key.as_str()),
-            ("fields", UPLOADED_FIELDS),
-        ];
-        if self.only_new {
-            query.push(("ifGenerationMatch", "0"));
-        }
-        if let Some((key, _)) = &gcs.kms_key {
-            query.push(("kmsKeyName", key));
-        }
-        let mut ask = Ask::new(Method::POST, gcs.places.uploads(&query)?);
-        if let Some((_, header)) = &gcs.kms_key {
-            ask.headers.insert("x-goog-encryption-kms-key-name", header.clone());
-        }
-        Ok(ask)
-    }
-
-    fn metadata(&self, md5: Option<&str>) -> Bytes {
-        let mut metadata = json!({"name": self.key.as_str(), "contentType": CONTENT});
-        if let (Some(md5), Some(fields)) = (md5, metadata.as_object_mut()) {
-            fields.insert("md5Hash".to_owned(), md5.into());
-        }
-        Bytes::from(metadata.to_string())
-    }
-}
-
 fn header(value: &str) -> Result<HeaderValue, BlobError> {
     HeaderValue::from_str(value).map_err(|error| BlobError::Misconfigured(error.to_string()))
 }
 
 impl Gcs {
-    async fn write(
-        self: &Arc<Self>,
-        write: &Write<'_>,
-        body: &BlobBody,
-        deadline: Instant,
-    ) -> Result<(), BlobError> {
-        if body.bytes() > self.transport.options().multipart_threshold_bytes {
-            return Upload::new(self, write, body, deadline).run().await;
+    /// Returns the error of a failed read or delete.
+    async fn object_error(&self, key: &BlobKey, answer: &Answer, deadline: Instant) -> BlobError {
+        let error = error(answer, About::Object, self.transport.now_ms());
+        let is_unexplained = answer.status == StatusCode::NOT_FOUND
+            && error != BlobError::NotFound
+            && !misses_the_bucket(&parse_error(&answer.body));
+        if !is_unexplained {
+            return error;
         }
-        let pieces = read_in_time(body, 0..body.bytes(), deadline).await?;
-        let md5 = checksum::base64_digest(DigestKind::Md5, &pieces).await;
-        let mut ask = write.ask(self, "multipart")?;
-        // Bodies are what strangers send: a boundary that they cannot foresee is in none.
-        let boundary = format!("{:032x}", self.entropy.bits());
-        let kind = header(&format!("multipart/related; boundary={boundary}"))?;
-        ask.headers.insert(CONTENT_TYPE, kind);
-        ask.headers.insert("x-goog-hash", header(&format!("md5={md5}"))?);
-        ask.body = related(&boundary, write.metadata(Some(&md5)), pieces);
-        let answer = self.transport.send(&**self, &ask, deadline).await?;
-        if !answer.status.is_success() {
-            return Err(error(&answer, About::Bucket, self.transport.now_ms()));
-        }
-        self.landed(write.key, &answer, &md5, body.bytes(), deadline).await
-    }
-
-    /// Compares what the store says it has now with what was sent.
-    ///
-    /// # Errors
-    /// `integrity` if it has something else, which is removed: nobody shall read it.
-    async fn landed(
-        &self,
-        key: &BlobKey,
-        answer: &Answer,
-        md5: &str,
-        bytes: u64,
-        deadline: Instant,
-    ) -> Result<(), BlobError> {
-        let Some(uploaded) = parse_uploaded(&answer.body) else {
-            return Err(BlobError::Transport("its answer to an upload names no object".to_owned()));
+        let list = |query: BlobListing| async move {
+            let (page, prefixes) = listing::page(self, &query, deadline).await?;
+            Ok(query.page(page.entries, prefixes, page.next))
         };
-        if uploaded.bytes == bytes && uploaded.md5.as_deref().is_none_or(|told| told == md5) {
-            return Ok(());
-        }
-        if let Some(generation) = &uploaded.generation {
-            let url = self.places.object(key, &[("ifGenerationMatch", generation)])?;
-            let _ = self.transport.send(self, &Ask::new(Method::DELETE, url), deadline).await;
-        }
-        let has = short(&uploaded.md5.unwrap_or_default());
-        let told = format!("{bytes} bytes ({md5}) were sent, it has {} ({has})", uploaded.bytes);
-        Err(BlobError::Integrity(told))
-    }
-
-    /// Whether the object that was in the way of a create holds just what was to be created.
-    ///
-    /// # Errors
-    /// `already_exists` if it does not.
-    async fn is_this(
-        &self,
-        key: &BlobKey,
-        body: &BlobBody,
-        deadline: Instant,
-    ) -> Result<(), BlobError> {
-        let part_bytes = part_bytes(self.transport.options().multipart_part_bytes);
-        let range = |offset, length| self.range(key, None, offset, length, deadline);
-        match read_back::holds(body, part_bytes, deadline, range).await? {
-            true => Ok(()),
-            false => Err(BlobError::AlreadyExists),
-        }
+        missing::confirm(key, list).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError> {
         let ask = Ask::new(Method::GET, self.places.object(key, &[("fields", UPLOADED_FIELDS)])?);
         let answer = self.transport.send(self, &ask, deadline).await?;
         if !answer.status.is_success() {
-            return Err(error(&answer, About::Object, self.transport.now_ms()));
+            return Err(self.object_error(key, &answer, deadline).await);
         }
         let no_size = || BlobError::Transport("the object's metadata has no size".to_owned());
         let object = parse_uploaded(&answer.body).ok_or_else(no_size)?;
@@ -216,13 +126,15 @@ impl Gcs {
         ask.headers.insert(RANGE, header(&format!("bytes={offset}-{last}"))?);
         ask.answer_max_bytes = length.max(SAID_MAX_BYTES);
         let answer = self.transport.send(self, &ask, deadline).await?;
-        check_version(&answer, "x-goog-generation", key, generation)?;
+        if answer.status != StatusCode::PRECONDITION_FAILED || condition_failed(&answer) {
+            check_version(&answer, "x-goog-generation", key, generation)?;
+        }
         match answer.status {
             StatusCode::PARTIAL_CONTENT => part_of(&answer, offset, length),
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
             // Who ignores the range has sent everything.
             StatusCode::OK => Ok(cut(&answer.body, offset, length)),
-            _refused => Err(error(&answer, About::Object, self.transport.now_ms())),
+            _refused => Err(self.object_error(key, &answer, deadline).await),
         }
     }
 }
@@ -252,18 +164,6 @@ fn cut(whole: &Bytes, offset: u64, length: u64) -> Bytes {
     whole.slice(from..from + length)
 }
 
-/// Metadata and bytes in one body.
-fn related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
-    let before =
-        format!("--{boundary}\r\ncontent-type: application/json; charset=UTF-8\r\n\r\n").into();
-    let between = format!("\r\n--{boundary}\r\ncontent-type: {CONTENT}\r\n\r\n").into();
-    let after = format!("\r\n--{boundary}--\r\n").into();
-    let mut body = vec![before, metadata, between];
-    body.extend(content);
-    body.push(after);
-    body
-}
-
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Blob for Store {
@@ -273,9 +173,16 @@ impl Blob for Store {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let Self(gcs) = self;
-        let deadline = gcs.transport.deadline(deadline);
-        gcs.write(&Write { key, only_new: false }, &body, deadline).await
+        write::put(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
     }
 
     async fn put_if_absent(
@@ -284,12 +191,24 @@ impl Blob for Store {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let Self(gcs) = self;
-        let deadline = gcs.transport.deadline(deadline);
-        match gcs.write(&Write { key, only_new: true }, &body, deadline).await {
-            Err(BlobError::AlreadyExists) => gcs.is_this(key, &body, deadline).await,
-            written => written,
-        }
+        write::create(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        write::probe_multipart_create(self, key, deadline).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
@@ -299,7 +218,7 @@ impl Blob for Store {
         ask.answer_max_bytes = GET_MAX_BYTES;
         let answer = gcs.transport.send(&**gcs, &ask, deadline).await?;
         if answer.status != StatusCode::OK {
-            return Err(error(&answer, About::Object, gcs.transport.now_ms()));
+            return Err(gcs.object_error(key, &answer, deadline).await);
         }
         checksum::check(DigestKind::Md5, md5_of(&answer.headers), &answer.body).await?;
         Ok(answer.body)
@@ -326,7 +245,7 @@ impl Blob for Store {
         if answer.status.is_success() {
             return Ok(());
         }
-        let error = error(&answer, About::Object, gcs.transport.now_ms());
+        let error = gcs.object_error(key, &answer, deadline).await;
         if error == BlobError::NotFound { Ok(()) } else { Err(error) }
     }
 
@@ -335,9 +254,7 @@ impl Blob for Store {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        let Self(gcs) = self;
-        let deadline = gcs.transport.deadline(deadline);
-        listing::all(gcs, prefix, deadline).await
+        listing::all(&self.0, prefix, deadline).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {

@@ -70,11 +70,30 @@ pub fn error(answer: &Answer, about: About, now_ms: u64) -> BlobError {
         400 if complains_of_a_digest(&refusal) => BlobError::Integrity(told),
         // A token has no date that a wrong clock could break.
         401 | 403 => BlobError::Forbidden(told),
-        404 if about == About::Bucket || misses_the_bucket(&refusal) => {
-            BlobError::Misconfigured(told)
-        }
+        404 if about == About::Object && misses_the_object(&refusal) => BlobError::NotFound,
         _known => answer.error(&refusal, now_ms),
     }
+}
+
+/// Returns the error of a failed upload request.
+pub(super) fn upload_error(answer: &Answer, if_absent: bool, now_ms: u64) -> BlobError {
+    if if_absent && condition_failed(answer) {
+        return BlobError::AlreadyExists;
+    }
+    error(answer, About::Bucket, now_ms)
+}
+
+/// Returns whether the request's own precondition failed. A 412 has other reasons too, such as `orgPolicyConstraintFailed`.
+/// Emulators send the status text as the reason, or none.
+pub(super) fn condition_failed(answer: &Answer) -> bool {
+    let reason = parse_error(&answer.body).code.replace(' ', "").to_ascii_lowercase();
+    answer.status == StatusCode::PRECONDITION_FAILED
+        && matches!(reason.as_str(), "conditionnotmet" | "preconditionfailed" | "")
+}
+
+/// The reason `notFound` is not enough: a missing bucket has it too.
+fn misses_the_object(refusal: &Refusal) -> bool {
+    refusal.code == "NoSuchKey" || refusal.message.starts_with("No such object")
 }
 
 /// `Provided MD5 hash "..." doesn't match calculated MD5 hash "..."`, and the like.
@@ -86,7 +105,7 @@ fn complains_of_a_digest(refusal: &Refusal) -> bool {
 }
 
 /// `The specified bucket does not exist.`, against `No such object: ...`.
-fn misses_the_bucket(refusal: &Refusal) -> bool {
+pub(super) fn misses_the_bucket(refusal: &Refusal) -> bool {
     let message = refusal.message.to_ascii_lowercase();
     refusal.code == "NoSuchBucket" || message.contains("bucket does not exist")
 }
@@ -166,7 +185,7 @@ mod tests {
     fn a_missing_bucket_is_no_missing_object() {
         assert_eq!(means(404, NO_OBJECT, About::Object), BlobError::NotFound);
         assert_eq!(means(404, "No such object: b/k", About::Object), BlobError::NotFound);
-        assert_eq!(means(404, "", About::Object), BlobError::NotFound);
+        assert_eq!(means(404, "", About::Object), BlobError::Misconfigured("404".to_owned()));
         let missing = BlobError::Misconfigured(
             "404 notFound: The specified bucket does not exist.".to_owned(),
         );
@@ -184,7 +203,7 @@ mod tests {
         assert_eq!(means(400, name, About::Bucket).as_str(), "misconfigured");
         assert_eq!(means(403, "", About::Bucket), BlobError::Forbidden("403".to_owned()));
         assert_eq!(means(401, "", About::Bucket), BlobError::Forbidden("401".to_owned()));
-        assert_eq!(means(412, "", About::Bucket), BlobError::AlreadyExists);
+        assert_eq!(means(412, "", About::Bucket), BlobError::Forbidden("412".to_owned()));
         assert_eq!(means(503, "", About::Bucket), BlobError::Transport("503".to_owned()));
     }
 }

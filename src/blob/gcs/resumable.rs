@@ -17,21 +17,23 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::object::persisted;
-use super::refusal::{About, error};
-use super::{CONTENT, Gcs, Write, header};
+use super::put::Write;
+use super::refusal::upload_error;
+use super::{CONTENT, Gcs, header};
 use crate::blob::answer::Answer;
 use crate::blob::begun::{self, Begun, to_its_end};
 use crate::blob::body::{read_in_time, total};
 use crate::blob::checksum::RunningMd5;
 use crate::blob::multipart::PART_STEP_BYTES;
 use crate::blob::transport::{Ask, Tries};
+use crate::blob::write::Deadlines;
 
 /// One object on its way.
 pub(super) struct Upload<'a> {
     gcs: &'a Arc<Gcs>,
     write: &'a Write<'a>,
     body: &'a BlobBody,
-    deadline: Instant,
+    deadlines: Deadlines,
     digest: PrefixDigest,
 }
 
@@ -82,9 +84,9 @@ impl<'a> Upload<'a> {
         gcs: &'a Arc<Gcs>,
         write: &'a Write<'a>,
         body: &'a BlobBody,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Self {
-        Self { gcs, write, body, deadline, digest: PrefixDigest::default() }
+        Self { gcs, write, body, deadlines, digest: PrefixDigest::default() }
     }
 
     /// Writes the object.
@@ -99,7 +101,7 @@ impl<'a> Upload<'a> {
                 Ok(Filled::Finished(answer)) => {
                     session.over();
                     let md5 = self.digest.md5.base64();
-                    let (bytes, deadline) = (self.body.bytes(), self.deadline);
+                    let (bytes, deadline) = (self.body.bytes(), self.deadlines.next());
                     return self.gcs.landed(self.write.key, &answer, &md5, bytes, deadline).await;
                 }
                 Ok(Filled::Gone) if begun_anew < self.gcs.transport.options().retries => {
@@ -112,7 +114,7 @@ impl<'a> Upload<'a> {
                     return Err(BlobError::Transport(text.to_owned()));
                 }
                 Err(error) => {
-                    session.take_back(self.deadline).await;
+                    session.take_back(self.deadlines.next()).await;
                     return Err(error);
                 }
             }
@@ -125,11 +127,12 @@ impl<'a> Upload<'a> {
         ask.headers.insert("x-upload-content-type", HeaderValue::from_static(CONTENT));
         ask.headers.insert("x-upload-content-length", HeaderValue::from(self.body.bytes()));
         ask.body = vec![self.write.metadata(None)];
-        let (gcs, key, deadline) = (Arc::clone(self.gcs), self.write.key.clone(), self.deadline);
+        let (gcs, key) = (Arc::clone(self.gcs), self.write.key.clone());
+        let (only_new, deadline) = (self.write.only_new, self.deadlines.next());
         let begins = async move {
             let answer = gcs.transport.send(&*gcs, &ask, deadline).await?;
             if !answer.status.is_success() {
-                return Err(error(&answer, About::Bucket, gcs.transport.now_ms()));
+                return Err(upload_error(&answer, only_new, gcs.transport.now_ms()));
             }
             let Some(location) = answer.header(LOCATION.as_str()) else {
                 let text = "its upload began nowhere: there is no Location";
@@ -145,28 +148,32 @@ impl<'a> Upload<'a> {
     async fn fill(&mut self, session: &Url) -> Result<Filled, BlobError> {
         let stalls_max = self.gcs.transport.options().retries;
         let (mut at, mut furthest, mut stalls) = (0, 0, 0);
-        let mut tries = Tries::default();
+        let (mut tries, mut deadline) = (Tries::default(), self.deadlines.next());
         loop {
-            let (ask, sent_to) = self.part(session, at).await?;
-            let sent =
-                self.gcs.transport.try_once(&**self.gcs, &ask, self.deadline, &mut tries).await?;
+            let (ask, sent_to) = self.part(session, at, deadline).await?;
+            let sent = self.gcs.transport.try_once(&**self.gcs, &ask, deadline, &mut tries).await?;
+            let was_accepted = sent.is_some();
             let answer = match sent {
                 Some(answer) => answer,
-                None => self.ask_how_far(session).await?,
+                None => self.ask_how_far(session, deadline).await?,
             };
             match answer.status {
                 StatusCode::PERMANENT_REDIRECT => at = reached(&answer, sent_to)?,
                 status if status.is_success() => return Ok(Filled::Finished(answer)),
                 StatusCode::NOT_FOUND | StatusCode::GONE => return Ok(Filled::Gone),
                 _refused => {
-                    return Err(error(&answer, About::Bucket, self.gcs.transport.now_ms()));
+                    let now_ms = self.gcs.transport.now_ms();
+                    return Err(upload_error(&answer, self.write.only_new, now_ms));
                 }
             }
             if at > furthest {
-                (furthest, stalls, tries) = (at, 0, Tries::default());
-            } else if stalls < stalls_max {
+                (furthest, stalls) = (at, 0);
+                (tries, deadline) = (Tries::default(), self.deadlines.next());
+            } else if was_accepted {
+                // Failed attempts are limited by `tries` and the deadline instead.
                 stalls += 1;
-            } else {
+            }
+            if stalls > stalls_max {
                 let text = format!("its upload does not get past {furthest} bytes");
                 return Err(BlobError::Transport(text));
             }
@@ -175,11 +182,16 @@ impl<'a> Upload<'a> {
 
     /// The request that carries the part at `at`, and where the part ends. At the end there is none left, and the upload
     /// is finished by asking.
-    async fn part(&mut self, session: &Url, at: u64) -> Result<(Ask, u64), BlobError> {
+    async fn part(
+        &mut self,
+        session: &Url,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(Ask, u64), BlobError> {
         let bytes = self.body.bytes();
         let part_bytes = part_bytes(self.gcs.transport.options().multipart_part_bytes);
         let end = bytes.min(at.saturating_add(part_bytes));
-        let pieces = read_in_time(self.body, at..end, self.deadline).await?;
+        let pieces = read_in_time(self.body, at..end, deadline).await?;
         self.digest.add(at, &pieces).await;
         let range = if at < end {
             format!("bytes {at}-{}/{bytes}", end - 1)
@@ -197,10 +209,10 @@ impl<'a> Upload<'a> {
         Ok((ask, end))
     }
 
-    async fn ask_how_far(&self, session: &Url) -> Result<Answer, BlobError> {
+    async fn ask_how_far(&self, session: &Url, deadline: Instant) -> Result<Answer, BlobError> {
         let mut ask = Ask::new(Method::PUT, session.clone());
         ask.headers.insert(CONTENT_RANGE, header(&format!("bytes */{}", self.body.bytes()))?);
-        self.gcs.transport.send(&**self.gcs, &ask, self.deadline).await
+        self.gcs.transport.send(&**self.gcs, &ask, deadline).await
     }
 }
 
@@ -218,11 +230,7 @@ impl begun::Upload for Session {
     async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
         let mut ask = Ask::new(Method::DELETE, self.url.clone());
         ask.headers.insert(http::header::CONTENT_LENGTH, HeaderValue::from_static("0"));
-        let mut tries = Tries::default();
-        match self.gcs.transport.try_once(&*self.gcs, &ask, deadline, &mut tries).await? {
-            Some(_) => Ok(()),
-            None => Err(BlobError::Transport("it was not heard".to_owned())),
-        }
+        self.gcs.transport.send_abort(&*self.gcs, &ask, deadline).await.map(drop)
     }
 }
 

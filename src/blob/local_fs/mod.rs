@@ -25,10 +25,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
-    GET_MAX_BYTES, is_range_asked,
+    GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -36,12 +37,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use super::body::read_in_time;
 use super::spec_error::BlobSpecError;
 use super::transport::World;
 use folder::Folder;
 use place::{Place, split};
-use unfinished::Unfinished;
 
 mod folder;
 mod listing;
@@ -50,9 +49,7 @@ mod place;
 mod root;
 mod sweep;
 mod unfinished;
-
-/// How much of a body is read and written at a time, in bytes: what a write holds in memory of one that lies elsewhere.
-const AT_ONCE_BYTES: u64 = 4 << 20;
+mod write;
 
 /// The number of names on a page of a listing.
 const PAGE_NAMES: usize = 1_000;
@@ -115,58 +112,6 @@ impl LocalFs {
         let place = Arc::clone(&self.place);
         blocking(deadline, move || work(&place)).await
     }
-
-    /// A file beside the place of `key` with all of `body` in it.
-    async fn written(
-        &self,
-        key: &BlobKey,
-        body: &BlobBody,
-        deadline: Option<Instant>,
-    ) -> Result<Unfinished, BlobError> {
-        let named = key.clone();
-        let mut file = self.at(deadline, move |place| place.begin(&named)).await?;
-        let mut at = 0;
-        while at < body.bytes() {
-            let end = body.bytes().min(at + AT_ONCE_BYTES);
-            let pieces = read_in_time(body, at..end, deadline).await?;
-            file = blocking(deadline, move || file.with(&pieces)).await?;
-            at = end;
-        }
-        Ok(file)
-    }
-
-    /// Whether there is an object already, and if so, whether it is `body`: then it is durable as well.
-    ///
-    /// # Errors
-    /// `already_exists`.
-    async fn is_there(
-        &self,
-        key: &BlobKey,
-        body: &BlobBody,
-        deadline: Option<Instant>,
-    ) -> Result<bool, BlobError> {
-        let named = key.clone();
-        let object = self.at(deadline, move |place| place.in_the_way(&named)).await?;
-        let Some(object) = object else { return Ok(false) };
-        if object.bytes() != body.bytes() {
-            return Err(BlobError::AlreadyExists);
-        }
-        let object = Arc::new(object);
-        let mut at = 0;
-        while at < body.bytes() {
-            let end = body.bytes().min(at + AT_ONCE_BYTES);
-            let pieces = read_in_time(body, at..end, deadline).await?;
-            let object = Arc::clone(&object);
-            if !blocking(deadline, move || object.holds(at, &pieces)).await? {
-                return Err(BlobError::AlreadyExists);
-            }
-            at = end;
-        }
-        // It may have been left there by a write that ended before it was durable.
-        let named = key.clone();
-        self.at(deadline, move |place| place.settle(&named, &object)).await?;
-        Ok(true)
-    }
 }
 
 /// Removes what crashes left, until there is no store any more that wants it.
@@ -218,8 +163,16 @@ impl Blob for LocalFs {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let file = self.written(key, &body, deadline).await?;
-        blocking(deadline, move || file.replace()).await
+        self.replace(key, &body, &|| deadline).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        self.replace(key, &body, &|| Instant::now().checked_add(step_limit)).await
     }
 
     async fn put_if_absent(
@@ -228,16 +181,24 @@ impl Blob for LocalFs {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        if self.is_there(key, &body, deadline).await? {
-            return Ok(());
-        }
-        let file = self.written(key, &body, deadline).await?;
-        if blocking(deadline, move || file.create()).await?
-            || self.is_there(key, &body, deadline).await?
-        {
-            return Ok(());
-        }
-        Err(BlobError::Transport(format!("{key} was there and is gone")))
+        self.create(key, &body, &|| deadline).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        self.create(key, &body, &|| Instant::now().checked_add(step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        _key: &BlobKey,
+        _deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        Ok(MultipartConditions::NotUsed)
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {

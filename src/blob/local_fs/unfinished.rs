@@ -134,7 +134,7 @@ impl Unfinished {
         }
     }
 
-    fn sync(&self) -> Result<(), BlobError> {
+    pub(super) fn sync(&self) -> Result<(), BlobError> {
         self.file.sync_all().map_err(|error| failed("sync", self.key.as_str(), errno(&error)))
     }
 }

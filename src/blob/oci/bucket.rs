@@ -21,6 +21,7 @@ use super::super::checksum::{DigestKind, base64_digest, check};
 use super::super::read_back;
 use super::super::transport::{Ask, Dialect, Transport};
 use super::super::version;
+use super::super::write::Deadlines;
 use super::instance_principal::InstancePrincipal;
 use super::listing::{Page, Pages, parse_page};
 use super::refused::{error, parse_error};
@@ -209,11 +210,11 @@ impl Bucket {
         &self,
         key: &BlobKey,
         body: &BlobBody,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
         let at_once = self.transport.options().multipart_part_bytes;
-        let range = |at, length| self.get_range(key, None, at, length, deadline);
-        read_back::holds(body, at_once, deadline, range).await
+        let range = |at, length, deadline| self.get_range(key, None, at, length, deadline);
+        read_back::holds(body, at_once, deadlines, range).await
     }
 
     pub(super) async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {
@@ -229,11 +230,11 @@ impl Bucket {
     pub(super) async fn list(
         &self,
         prefix: &str,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let mut pages = Pages::default();
         let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
-        while pages.add(self.page(&query, deadline).await?.0)? {
+        while pages.add(self.page(&query, self.transport.deadline(deadline)).await?.0)? {
             query.token = pages.start().map(str::to_owned);
         }
         pages.into_entries()

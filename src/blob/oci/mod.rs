@@ -16,18 +16,19 @@ pub mod signing;
 mod spec;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
-    is_range_asked,
+    MultipartConditions, is_range_asked,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::multipart::parts;
 use super::spec_error::BlobSpecError;
 use super::transport::{Transport, World};
+use super::write::{self, Deadlines, Plan, Writer};
 use bucket::{Bucket, Signer, Written, encoded};
 use instance_principal::InstancePrincipal;
 use spec::Signs;
@@ -66,27 +67,32 @@ pub fn open(
     Ok(Arc::new(Oci(Arc::new(Bucket { transport, endpoint, path, sse_key, signer }))))
 }
 
-impl Oci {
-    async fn write(
-        &self,
-        key: &BlobKey,
-        body: BlobBody,
-        only_new: bool,
-        deadline: Option<Instant>,
-    ) -> Result<(), BlobError> {
+#[async_trait]
+impl Writer for Oci {
+    fn transport(&self) -> &Transport {
+        &self.0.transport
+    }
+
+    async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
         let Self(bucket) = self;
-        let deadline = bucket.transport.deadline(deadline);
-        let options = bucket.transport.options();
-        let written = match parts(options, body.bytes(), multipart::PARTS_MAX) {
-            None => bucket.put_whole(key, &body, only_new, deadline).await?,
-            Some(parts) => multipart::put(bucket, key, &body, parts, only_new, deadline).await?,
-        };
+        let written =
+            match plan.parts(bucket.transport.options(), body.bytes(), multipart::PARTS_MAX) {
+                None => bucket.put_whole(key, body, plan.if_absent, plan.deadlines.next()).await?,
+                Some(parts) => multipart::put(bucket, key, body, parts, plan).await?,
+            };
         match written {
             Written::Done => Ok(()),
-            // It may be this one, landed in an attempt whose answer was lost.
-            Written::Taken if bucket.holds(key, &body, deadline).await? => Ok(()),
             Written::Taken => Err(BlobError::AlreadyExists),
         }
+    }
+
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError> {
+        self.0.holds(key, body, deadlines).await
     }
 }
 
@@ -99,7 +105,16 @@ impl Blob for Oci {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        self.write(key, body, false, deadline).await
+        write::put(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
     }
 
     async fn put_if_absent(
@@ -108,7 +123,24 @@ impl Blob for Oci {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        self.write(key, body, true, deadline).await
+        write::create(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        write::probe_multipart_create(self, key, deadline).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
@@ -137,7 +169,7 @@ impl Blob for Oci {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        self.0.list(prefix, self.0.transport.deadline(deadline)).await
+        self.0.list(prefix, deadline).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {

@@ -23,6 +23,7 @@ use super::super::body::read_in_time;
 use super::super::checksum::{DigestKind, base64_digest};
 use super::super::multipart::PARTS_AT_ONCE;
 use super::super::transport::Ask;
+use super::super::write::{Deadlines, Plan};
 use super::bucket::{Bucket, CONTENT_MD5, Written, encoded};
 use super::refused::{error, parse_error};
 use super::signing::value;
@@ -46,7 +47,7 @@ struct Upload {
     path: String,
     /// `uploadId=<id>`.
     query: String,
-    deadline: Instant,
+    deadlines: Deadlines,
 }
 
 /// Writes an object in `parts`, over what is there or not.
@@ -55,10 +56,10 @@ pub(super) async fn put(
     key: &BlobKey,
     body: &BlobBody,
     parts: Vec<Range<u64>>,
-    only_new: bool,
-    deadline: Instant,
+    plan: Plan,
 ) -> Result<Written, BlobError> {
-    let creates = create(Arc::clone(bucket), key.clone(), only_new, deadline);
+    let Plan { if_absent: only_new, deadlines, .. } = plan;
+    let creates = create(Arc::clone(bucket), key.clone(), only_new, deadlines);
     let Some(upload) = to_its_end(creates).await? else { return Ok(Written::Taken) };
     let written = match upload.send_all(body, parts).await {
         Ok(etags) => upload.commit(key, body, only_new, &etags).await,
@@ -67,7 +68,7 @@ pub(super) async fn put(
     if matches!(written, Ok(Written::Done)) {
         upload.over();
     } else {
-        upload.take_back(deadline).await;
+        upload.take_back(deadlines.next()).await;
     }
     written
 }
@@ -77,13 +78,13 @@ async fn create(
     bucket: Arc<Bucket>,
     key: BlobKey,
     only_new: bool,
-    deadline: Instant,
+    deadlines: Deadlines,
 ) -> Result<Option<Begun<Upload>>, BlobError> {
     let details = json!({ "object": key.as_str() });
     let mut ask = bucket.post("/u", None, &details)?;
     Bucket::conditions(&mut ask, only_new);
     bucket.encryption(&mut ask);
-    let answer = bucket.send(&ask, deadline).await?;
+    let answer = bucket.send(&ask, deadlines.next()).await?;
     if only_new && answer.status == StatusCode::PRECONDITION_FAILED {
         return Ok(None);
     }
@@ -93,7 +94,7 @@ async fn create(
     let path = format!("/u/{}", encoded(key.as_str()));
     let id = parse_upload_id(&answer.body)?;
     let query = format!("uploadId={}", encoded(&id));
-    Ok(Some(Begun::new(Upload { bucket, key, id, path, query, deadline })))
+    Ok(Some(Begun::new(Upload { bucket, key, id, path, query, deadlines })))
 }
 
 /// Reads the id of an upload that has begun.
@@ -144,13 +145,14 @@ impl Upload {
         body: BlobBody,
         range: Range<u64>,
     ) -> Result<(u64, String), BlobError> {
-        let pieces = read_in_time(&body, range, self.deadline).await?;
+        let deadline = self.deadlines.next();
+        let pieces = read_in_time(&body, range, deadline).await?;
         let digest = base64_digest(DigestKind::Md5, &pieces).await;
         let query = format!("{}&uploadPartNum={number}", self.query);
         let mut ask = Ask::new(Method::PUT, self.bucket.url(&self.path, Some(&query)));
         ask.headers.insert(CONTENT_MD5, value(&digest)?);
         Bucket::carry(&mut ask, pieces);
-        let answer = self.bucket.send(&ask, self.deadline).await?;
+        let answer = self.bucket.send(&ask, deadline).await?;
         if !answer.status.is_success() {
             return Err(error(&answer, self.bucket.now_ms()));
         }
@@ -171,7 +173,8 @@ impl Upload {
         let details = json!({ "partsToCommit": parts });
         let mut ask = self.bucket.post(&self.path, Some(&self.query), &details)?;
         Bucket::conditions(&mut ask, only_new);
-        let answer = self.bucket.send(&ask, self.deadline).await?;
+        ask.moves_bytes = body.bytes();
+        let answer = self.bucket.send(&ask, self.deadlines.next()).await?;
         if answer.status.is_success() {
             return Ok(Written::Done);
         }
@@ -186,7 +189,7 @@ impl Upload {
         // There is no such upload any more: it was committed, and the answer to that was lost.
         if answer.status == StatusCode::NOT_FOUND
             && of_the_upload
-            && self.bucket.holds(key, body, self.deadline).await == Ok(true)
+            && self.bucket.holds(key, body, self.deadlines).await == Ok(true)
         {
             return Ok(Written::Done);
         }
@@ -206,7 +209,7 @@ impl begun::Upload for Upload {
 
     async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
         let ask = Ask::new(Method::DELETE, self.bucket.url(&self.path, Some(&self.query)));
-        let answer = self.bucket.send(&ask, deadline).await?;
+        let answer = self.bucket.transport.send_abort(&*self.bucket, &ask, deadline).await?;
         let is_over = parse_error(&answer.body).code == "UploadNotFound";
         if answer.status.is_success() || is_over {
             return Ok(());

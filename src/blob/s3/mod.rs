@@ -8,30 +8,32 @@
 //! | [`dialect`], [`refusal`] | what an answer means |
 //! | [`reads`] | metadata, ranges and listing requests |
 //! | [`listing`], [`xml`] | pages of a listing |
-//! | [`multipart`] | large objects |
+//! | [`put`], [`multipart`] | writes in one request, and in parts |
 //!
 //! Requests are plain: their body is what it is, with its length, its digest in a header and in the signature. What newer
 //! clients do (`aws-chunked`, checksums behind the body) many stores do not take.
 
 mod address;
+mod aws_hosts;
 pub mod credentials;
 mod dialect;
 mod listing;
 mod multipart;
+mod put;
 mod reads;
 mod refusal;
 mod signing;
 mod spec;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
-    GET_MAX_BYTES, is_range_asked,
+    GET_MAX_BYTES, MultipartConditions, is_range_asked,
 };
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{HOST, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -39,11 +41,11 @@ use tokio::time::Instant;
 use url::Url;
 
 use address::Address;
+pub use aws_hosts::is_aws_endpoint;
 use credentials::{Chain, Environment};
 use dialect::S3Dialect;
 pub use dialect::completion_status;
 pub use listing::{ListPage, Pages, parse_listing};
-use multipart::PARTS_MAX;
 pub use multipart::{list_of, parse_upload_id};
 pub use reads::part_of;
 pub use refusal::{error, parse_error, refusal};
@@ -52,21 +54,14 @@ use signing::{CONTENT_SHA256, NOTHINGS_SHA256};
 pub use spec::S3Spec;
 
 use super::answer::{Answer, Refusal};
-use super::body::read_in_time;
 use super::checksum::{DigestKind, check, digest};
-use super::multipart::parts;
 use super::options::Sse;
-use super::read_back;
 use super::spec_error::BlobSpecError;
 use super::transport::{Ask, Dialect, Transport, World};
+use super::write::{self, Deadlines, Writer as _};
 
 const CHECKSUM_SHA256: HeaderName = HeaderName::from_static("x-amz-checksum-sha256");
-
-/// How much of an object is read at once to see whether it is the one that was written, in bytes.
-const COMPARED_AT_ONCE_BYTES: u64 = 8 << 20;
-
-/// As much is sent before an answer is waited for, in bytes: the system takes it all at once.
-const UNHEARD_BYTES: u64 = 64 << 10;
+const CHECKSUM_MODE: HeaderName = HeaderName::from_static("x-amz-checksum-mode");
 
 /// One bucket as a store.
 struct Store(Arc<S3>);
@@ -78,8 +73,10 @@ struct S3 {
     address: Address,
     /// What asks for encryption, on whatever begins an object.
     sse: HeaderMap,
-    /// No endpoint is configured.
+    /// The endpoint is Amazon S3 itself.
     is_aws: bool,
+    /// The store has rejected an `x-amz-checksum-*` header as unsupported.
+    rejects_checksums: AtomicBool,
 }
 
 /// A store as configured. Nothing is asked of it yet.
@@ -113,8 +110,17 @@ pub fn open_in(
         S3Dialect { region: spec.region.clone(), credentials, clock: Arc::clone(&world.clock) };
     let sse = sse_headers(spec.sse.as_ref())
         .map_err(|error| BlobSpecError::new("sse.key_id", error.to_string()))?;
-    let is_aws = spec.endpoint.is_none();
-    Ok(Arc::new(Store(Arc::new(S3 { transport, dialect, address, sse, is_aws }))))
+    let is_aws = is_aws_endpoint(address.endpoint());
+    transport.trust_multipart_conditions(is_aws);
+    let rejects_checksums = AtomicBool::new(false);
+    Ok(Arc::new(Store(Arc::new(S3 {
+        transport,
+        dialect,
+        address,
+        sse,
+        is_aws,
+        rejects_checksums,
+    }))))
 }
 
 fn sse_headers(sse: Option<&Sse>) -> Result<HeaderMap, BlobError> {
@@ -177,48 +183,6 @@ impl S3 {
         let error = error(answer, &refusal, self.transport.now_ms());
         (refusal, error)
     }
-
-    async fn write(
-        self: &Arc<Self>,
-        key: &BlobKey,
-        body: &BlobBody,
-        if_absent: bool,
-        deadline: Instant,
-    ) -> Result<(), BlobError> {
-        if let Some(parts) = parts(self.transport.options(), body.bytes(), PARTS_MAX) {
-            return self.put_in_parts(key, body, &parts, if_absent, deadline).await;
-        }
-        let pieces = read_in_time(body, 0..body.bytes(), deadline).await?;
-        let mut ask = self.ask(Method::PUT, self.address.of_key(key.as_str(), &[]));
-        let sha256 = digest(DigestKind::Sha256, &pieces).await;
-        ask.headers.insert(CONTENT_SHA256, header_value(&hex(&sha256))?);
-        ask.headers.insert(CHECKSUM_SHA256, header_value(&STANDARD.encode(&sha256))?);
-        ask.headers.extend(self.sse.clone());
-        if if_absent {
-            ask.headers.extend([if_none_match()]);
-        }
-        ask.body = pieces;
-        match self.send(&ask, deadline).await {
-            Ok(_) => Ok(()),
-            // A store that refuses before it has everything may hang up, and what it said is lost with what was sent.
-            Err(error @ BlobError::Transport(_)) if if_absent && body.bytes() > UNHEARD_BYTES => {
-                let there = self.range(key, None, 0, 1, deadline).await;
-                Err(there.map_or(error, |_| BlobError::AlreadyExists))
-            }
-            Err(error) => Err(elsewhere(error)),
-        }
-    }
-
-    /// Whether the object there is exactly `body`, of which no more than a piece is in memory.
-    async fn holds(
-        &self,
-        key: &BlobKey,
-        body: &BlobBody,
-        deadline: Instant,
-    ) -> Result<bool, BlobError> {
-        let range = |offset, length| self.range(key, None, offset, length, deadline);
-        read_back::holds(body, COMPARED_AT_ONCE_BYTES, deadline, range).await
-    }
 }
 
 /// What finds nothing where only a bucket must be has come to the wrong place.
@@ -238,8 +202,16 @@ impl Blob for Store {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let Self(bucket) = self;
-        bucket.write(key, &body, false, bucket.transport.deadline(deadline)).await
+        write::put(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
     }
 
     async fn put_if_absent(
@@ -248,20 +220,36 @@ impl Blob for Store {
         body: BlobBody,
         deadline: Option<Instant>,
     ) -> Result<(), BlobError> {
-        let Self(bucket) = self;
-        let deadline = bucket.transport.deadline(deadline);
-        match bucket.write(key, &body, true, deadline).await {
-            Err(BlobError::AlreadyExists) if bucket.holds(key, &body, deadline).await? => Ok(()),
-            written => written,
-        }
+        write::create(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        write::probe_multipart_create(self, key, deadline).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         let Self(bucket) = self;
         let mut ask = bucket.ask(Method::GET, bucket.address.of_key(key.as_str(), &[]));
-        ask.headers.insert("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
+        ask.headers.insert(CHECKSUM_MODE, HeaderValue::from_static("ENABLED"));
         ask.answer_max_bytes = GET_MAX_BYTES;
-        let answer = bucket.send(&ask, bucket.transport.deadline(deadline)).await?;
+        let deadline = bucket.transport.deadline(deadline);
+        let answer = bucket.send_with_checksum(ask, &CHECKSUM_MODE, deadline).await?;
+        if !answer.status.is_success() {
+            return Err(bucket.object_error(key, &answer, deadline).await);
+        }
         // That of an object in parts is a digest of digests, and ends with their number: it is read as none.
         check(DigestKind::Sha256, answer.header(CHECKSUM_SHA256.as_str()), &answer.body).await?;
         Ok(answer.body)
@@ -283,10 +271,13 @@ impl Blob for Store {
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let Self(bucket) = self;
         let ask = bucket.ask(Method::DELETE, bucket.address.of_key(key.as_str(), &[]));
-        match bucket.send(&ask, bucket.transport.deadline(deadline)).await {
-            Ok(_) | Err(BlobError::NotFound) => Ok(()),
-            Err(error) => Err(error),
+        let deadline = bucket.transport.deadline(deadline);
+        let answer = bucket.transport.send(&bucket.dialect, &ask, deadline).await?;
+        if answer.status.is_success() {
+            return Ok(());
         }
+        let error = bucket.object_error(key, &answer, deadline).await;
+        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
     }
 
     async fn list(
@@ -294,10 +285,10 @@ impl Blob for Store {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        let deadline = self.0.transport.deadline(deadline);
         let mut pages = Pages::default();
         let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
         loop {
+            let deadline = self.0.transport.deadline(deadline);
             query.token = pages.add(self.0.page(&query, deadline).await?.0)?;
             if query.token.is_none() {
                 return pages.into_listing(prefix);

@@ -3,6 +3,7 @@
 //! What a node leaves behind that is killed in between is for a lifecycle rule of the bucket
 //! (`AbortIncompleteMultipartUpload`).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use crate::blob::begun::{self, Begun, to_its_end};
 use crate::blob::body::read_in_time;
 use crate::blob::checksum::{DigestKind, base64_digest};
 use crate::blob::multipart::PARTS_AT_ONCE;
+use crate::blob::write::{Deadlines, Plan};
 use crate::blob::xml::elements;
 
 /// The most parts an object may have.
@@ -31,7 +33,7 @@ struct Upload {
     store: Arc<S3>,
     key: BlobKey,
     id: String,
-    deadline: Instant,
+    deadlines: Deadlines,
 }
 
 /// How the end of an upload was taken.
@@ -51,21 +53,21 @@ impl S3 {
         key: &BlobKey,
         body: &BlobBody,
         parts: &[Range<u64>],
-        if_absent: bool,
-        deadline: Instant,
+        plan: Plan,
     ) -> Result<(), BlobError> {
+        let Plan { if_absent, deadlines, .. } = plan;
         let mut conflicts = 0;
         loop {
             let (store, of) = (Arc::clone(self), key.clone());
             let begins = async move {
-                let id = store.begin(&of, deadline).await?;
-                Ok(Begun::new(Upload { store, key: of, id, deadline }))
+                let id = store.begin(&of, deadlines.next()).await?;
+                Ok(Begun::new(Upload { store, key: of, id, deadlines }))
             };
             let upload = to_its_end(begins).await?;
             let tags = match upload.send(body, parts).await {
                 Ok(tags) => tags,
                 Err(error) => {
-                    upload.take_back(deadline).await;
+                    upload.take_back(deadlines.next()).await;
                     return Err(error);
                 }
             };
@@ -74,7 +76,7 @@ impl S3 {
                 upload.over();
                 return Ok(());
             }
-            upload.take_back(deadline).await;
+            upload.take_back(deadlines.next()).await;
             match ended? {
                 Ended::Whole => return Ok(()),
                 Ended::Conflict(_) if conflicts < self.transport.options().retries => {
@@ -82,7 +84,7 @@ impl S3 {
                 }
                 Ended::Conflict(error) => return Err(error),
                 Ended::InDoubt(error) => {
-                    let is_whole = self.holds(key, body, deadline).await;
+                    let is_whole = self.holds(key, body, deadlines).await;
                     return if is_whole == Ok(true) { Ok(()) } else { Err(error) };
                 }
             }
@@ -123,9 +125,13 @@ impl Upload {
         parts: &[Range<u64>],
     ) -> Result<Vec<HeaderValue>, BlobError> {
         let numbered = (1_u32..).zip(parts.iter().cloned());
-        let sent = numbered.map(|(number, range)| self.part(body, number, range));
-        // As they come, and never more of them in memory than are on their way.
-        stream::iter(sent).buffered(PARTS_AT_ONCE).try_collect().await
+        let sent = numbered.map(|(number, range)| async move {
+            self.part(body, number, range).await.map(|tag| (number, tag))
+        });
+        // Unordered, so that the first failure cancels the other parts and counts once in the breaker.
+        let tags: BTreeMap<u32, HeaderValue> =
+            stream::iter(sent).buffer_unordered(PARTS_AT_ONCE).try_collect().await?;
+        Ok(tags.into_values().collect())
     }
 
     async fn part(
@@ -134,14 +140,15 @@ impl Upload {
         number: u32,
         range: Range<u64>,
     ) -> Result<HeaderValue, BlobError> {
-        let pieces = read_in_time(body, range, self.deadline).await?;
+        let deadline = self.deadlines.next();
+        let pieces = read_in_time(body, range, deadline).await?;
         let number = number.to_string();
         let query = [("partNumber", number.as_str()), ("uploadId", self.id.as_str())];
         let url = self.store.address.of_key(self.key.as_str(), &query);
         let mut ask = self.store.ask_with(Method::PUT, url, pieces).await?;
         let md5 = base64_digest(DigestKind::Md5, &ask.body).await;
         ask.headers.insert("content-md5", header_value(&md5)?);
-        let mut answer = self.store.send(&ask, self.deadline).await.map_err(elsewhere)?;
+        let mut answer = self.store.send(&ask, deadline).await.map_err(elsewhere)?;
         let tag = answer.headers.remove("etag");
         tag.ok_or_else(|| BlobError::Transport(format!("part {number} was taken without a tag")))
     }
@@ -161,7 +168,7 @@ impl Upload {
             ask.headers.extend([if_none_match()]);
         }
         let dialect = Completing(&self.store.dialect);
-        let answer = match self.store.transport.send(&dialect, &ask, self.deadline).await {
+        let answer = match self.store.transport.send(&dialect, &ask, self.deadlines.next()).await {
             Ok(answer) => answer,
             Err(error @ BlobError::Transport(_)) => return Ok(Ended::InDoubt(error)),
             Err(error) => return Err(error),
@@ -169,14 +176,15 @@ impl Upload {
         if answer.status.is_success() {
             return Ok(Ended::Whole);
         }
-        let (refusal, error) = self.store.refused(&answer);
+        let (refusal, _) = self.store.refused(&answer);
         if is_conflict(answer.status, &refusal) {
             return Ok(Ended::Conflict(BlobError::Transport(format!("409 {}", refusal.code))));
         }
+        let error = self.store.write_error(&answer, if_absent);
         if error == BlobError::AlreadyExists {
             return Err(error);
         }
-        Ok(Ended::InDoubt(elsewhere(error)))
+        Ok(Ended::InDoubt(error))
     }
 }
 
@@ -194,7 +202,7 @@ impl begun::Upload for Upload {
         let query = [("uploadId", self.id.as_str())];
         let url = self.store.address.of_key(self.key.as_str(), &query);
         let ask = self.store.ask(Method::DELETE, url);
-        let answer = self.store.transport.send(&self.store.dialect, &ask, deadline).await?;
+        let answer = self.store.transport.send_abort(&self.store.dialect, &ask, deadline).await?;
         if answer.status.is_success() {
             return Ok(());
         }

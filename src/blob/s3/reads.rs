@@ -10,7 +10,7 @@ use super::listing::{ListPage, parse_page};
 use super::{S3, elsewhere, header_value};
 use crate::blob::answer::Answer;
 use crate::blob::transport::PAGE_MAX_BYTES;
-use crate::blob::version;
+use crate::blob::{missing, version};
 
 /// The largest offset that stores accept.
 const OFFSET_MAX: u64 = i64::MAX.unsigned_abs();
@@ -53,8 +53,27 @@ impl S3 {
                 };
                 Ok(answer.body.slice(at(offset)..at(offset.saturating_add(length))))
             }
-            _refused => Err(self.refused(&answer).1),
+            _refused => Err(self.object_error(key, &answer, deadline).await),
         }
+    }
+
+    /// Returns the error of a failed read or delete.
+    pub(super) async fn object_error(
+        &self,
+        key: &BlobKey,
+        answer: &Answer,
+        deadline: Instant,
+    ) -> BlobError {
+        let (refusal, error) = self.refused(answer);
+        let names_what_is_missing = matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchBucket");
+        if answer.status != StatusCode::NOT_FOUND || names_what_is_missing {
+            return error;
+        }
+        let list = |query: BlobListing| async move {
+            let (page, prefixes) = self.page(&query, deadline).await?;
+            Ok(query.page(page.entries, prefixes, page.next))
+        };
+        missing::confirm(key, list).await
     }
 
     /// Requests one page, and returns it with its common prefixes.

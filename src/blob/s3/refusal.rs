@@ -1,7 +1,7 @@
 //! What S3 says when it does not do what it was asked, and the error it means.
 
 use ankusa_actors::ports::BlobError;
-use http::StatusCode;
+use http::{HeaderName, StatusCode};
 
 use crate::blob::answer::{Answer, Refusal, told};
 use crate::blob::xml::elements;
@@ -49,7 +49,9 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
     let told = told(answer.status, refusal);
     match refusal.code.as_str() {
         "NoSuchKey" => BlobError::NotFound,
-        "PreconditionFailed" => BlobError::AlreadyExists,
+        "" if answer.status == StatusCode::NOT_FOUND => {
+            BlobError::Misconfigured("404: no store is at this address".to_owned())
+        }
         "NoSuchBucket" | "NotImplemented" => BlobError::Misconfigured(told),
         // Whoever lists unfinished uploads and ends them may have ended ours.
         "NoSuchUpload" => BlobError::Transport(told),
@@ -68,6 +70,16 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
         | "TokenRefreshRequired" => BlobError::Forbidden(told),
         _other => answer.error(refusal, now_ms),
     }
+}
+
+/// Returns whether the response names this request header as unsupported.
+pub(super) fn rejects_header(answer: &Answer, name: &HeaderName) -> bool {
+    if !matches!(answer.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED) {
+        return false;
+    }
+    let body = String::from_utf8_lossy(&answer.body).to_ascii_lowercase();
+    let phrases = ["unsupported", "not supported", "notimplemented"];
+    body.contains(name.as_str()) && phrases.iter().any(|phrase| body.contains(phrase))
 }
 
 /// Whether temporary credentials have run out, whatever their end was said to be.
@@ -184,7 +196,7 @@ mod tests {
         let region = (BUCKET_REGION, "eu-west-1");
         for (status, code, headers, expected) in [
             (404, "NoSuchKey", vec![], BlobError::NotFound),
-            (404, "", vec![], BlobError::NotFound),
+            (404, "", vec![], BlobError::Misconfigured("404: no store is at this address".into())),
             (
                 404,
                 "NoSuchBucket",
@@ -197,8 +209,8 @@ mod tests {
                 vec![],
                 BlobError::Transport("404 NoSuchUpload: Because.".into()),
             ),
-            (412, "PreconditionFailed", vec![], BlobError::AlreadyExists),
-            (412, "", vec![], BlobError::AlreadyExists),
+            (412, "PreconditionFailed", vec![], forbidden("412 PreconditionFailed: Because.")),
+            (412, "", vec![], forbidden("412")),
             (400, "BadDigest", vec![], BlobError::Integrity("400 BadDigest: Because.".into())),
             (
                 400,

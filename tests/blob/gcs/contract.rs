@@ -41,8 +41,8 @@ async fn holds_but(trial: &BlobTrial, wrong: &[&str]) {
 #[tokio::test]
 async fn the_contract_holds_before_fake_gcs_server() {
     let emulator = Emulator::fake_gcs_server().await;
-    // It looks at no condition of an upload in parts.
-    holds_but(&trial(&emulator.url()), &["a_large_create_is_a_create"]).await;
+    // It ignores the condition of a resumable upload, so large creates pass only because the adapter avoids those.
+    holds_but(&trial(&emulator.url()), &[]).await;
 }
 
 #[tokio::test]

@@ -102,6 +102,16 @@ async fn every_part_has_its_own_attempts() {
 }
 
 #[tokio::test]
+async fn a_throttled_part_is_retried_beyond_the_retries() {
+    let fake = Fake::start().await;
+    for _ in 0..3 {
+        fake.fault("part", Fault::Says(super::Said::new(429, "")));
+    }
+    let asked = asked(&fake).await;
+    assert_eq!(asked.iter().filter(|line| line.starts_with("ask")).count(), 3);
+}
+
+#[tokio::test]
 async fn an_upload_the_store_forgot_begins_anew() {
     for status in [404, 410] {
         let fake = Fake::start().await;

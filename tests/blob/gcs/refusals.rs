@@ -54,17 +54,19 @@ async fn each_refusal_has_its_error_and_its_number_of_attempts() {
         (Said::new(504, "time"), 3, "transport: 504: time", 3),
         // So is a throttle, under any of its names.
         (slow(429, "rateLimitExceeded"), 2, "ok", 3),
-        (slow(429, "rateLimitExceeded"), 3, "throttled: not before 1 s", 3),
-        (slow(503, "rateLimitExceeded"), 3, "throttled: not before 1 s", 3),
-        (slow(403, "userRateLimitExceeded"), 3, "throttled: not before 1 s", 3),
         (slow(403, "rateLimitExceeded"), 1, "ok", 2),
-        (Said::new(429, ""), 3, "throttled: not before 1 s", 3),
         // One that asks for more time than there is is told at once.
         (Said::new(429, "").with("retry-after", "1000"), 1, "throttled: not before 1000 s", 1),
         (Said::new(503, "").with("retry-after", "1000"), 1, "throttled: not before 1000 s", 1),
         // The rest is final.
         (Said::error(403, "forbidden", "no"), 1, "forbidden: 403 forbidden: no", 1),
         (Said::error(401, "authError", "who"), 1, "forbidden: 401 authError: who", 1),
+        (
+            Said::error(412, "orgPolicyConstraintFailed", "CMEK"),
+            1,
+            "forbidden: 412 orgPolicyConstraintFailed: CMEK",
+            1,
+        ),
         (Said::new(400, "plain words\n"), 1, "misconfigured: 400: plain words", 1),
         (Said::error(409, "conflict", "c"), 1, "misconfigured: 409 conflict: c", 1),
         (
@@ -107,16 +109,42 @@ async fn a_missing_bucket_is_misconfigured_and_a_missing_object_is_not_there() {
     }
     let large = store.put(&key("k"), noise(super::STEP + 1).into(), None).await.unwrap_err();
     assert_eq!(large.as_str(), "misconfigured");
-    // A 404 that says nothing is of the bucket where nothing else can be missing.
-    let bare = Said::new(404, "");
+    // The fake lists the object, so a 404 without a reason is not believed.
+    let unconfirmed = "transport: 404 for k, but a listing does not confirm that it is missing";
     for (verb, asks) in VERBS {
-        let expected = match verb {
-            "get" | "get_range" => "not_found",
-            "delete" => "ok",
-            _ => "misconfigured: 404",
+        let (expected, requests) = match verb {
+            "get" | "get_range" | "delete" => (unconfirmed, 2),
+            _ => ("misconfigured: 404", 1),
         };
-        assert_eq!(comes_of(&bare, 1, verb, asks).await, (expected.to_owned(), 1), "{verb}");
+        let came = comes_of(&Said::new(404, ""), 1, verb, asks).await;
+        assert_eq!(came, (expected.to_owned(), requests), "{verb}");
     }
+}
+
+#[tokio::test]
+async fn every_kind_of_throttling_is_recognized() {
+    let fake = Fake::start().await;
+    let mut spec = spec(&fake.url());
+    spec.transport.retries = 0;
+    let store = Surroundings::new().open(&spec);
+    for (status, reason) in [(429, ""), (503, "rateLimitExceeded"), (403, "userRateLimitExceeded")]
+    {
+        fake.fault("get", Fault::Says(Said::error(status, reason, "slow down")));
+        assert_eq!(done(&store, "get").await, "throttled: not before 1 s", "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_policy_violation_is_not_a_failed_condition() {
+    let fake = Fake::start().await;
+    let store = Surroundings::new().open(&spec(&fake.url()));
+    let policy = || Fault::Says(Said::error(412, "orgPolicyConstraintFailed", "CMEK"));
+    let forbidden = BlobError::Forbidden("412 orgPolicyConstraintFailed: CMEK".to_owned());
+    fake.fault("part", policy());
+    let created = store.put_if_absent(&key("k"), noise(super::STEP + 1).into(), None).await;
+    assert_eq!(created, Err(forbidden.clone()));
+    fake.fault("range", policy());
+    assert_eq!(store.get_range_of(&key("k"), "1", 0, 1, None).await, Err(forbidden));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ankusa_actors::ports::{BlobEntry, BlobError, BlobScope, Clock};
+use ankusa_node::blob::advice::what_to_do;
 use ankusa_node::blob::s3::{S3Spec, open};
 use bytes::Bytes;
 
@@ -39,6 +40,7 @@ async fn a_request_is_plain_and_says_what_is_in_it() {
         ("content-length", "5"),
         ("host", &host),
         ("if-none-match", "*"),
+        ("user-agent", concat!("ankusa/", env!("CARGO_PKG_VERSION"))),
         ("x-amz-checksum-sha256", "LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ="),
         ("x-amz-content-sha256", sha256),
         ("x-amz-security-token", "token"),
@@ -94,7 +96,6 @@ async fn what_passes_is_tried_again_and_what_is_an_answer_is_not() {
         (409, "ConditionalRequestConflict", 3, Err("transport")),
         (409, "OperationAborted", 3, Err("transport")),
         (400, "RequestTimeout", 3, Err("transport")),
-        (503, "SlowDown", 3, Err("throttled")),
         (503, "", 3, Err("transport")),
         (500, "InternalError", 3, Err("transport")),
         (409, "BucketNotEmpty", 1, Err("misconfigured")),
@@ -303,9 +304,7 @@ async fn a_listing_that_fails_midway_is_an_error_and_no_shorter_list() {
 
 #[tokio::test]
 async fn what_was_never_there_has_been_removed() {
-    for answer in
-        [|| Act::status(204), || Act::ok(""), || Act::error(404, "NoSuchKey"), || Act::status(404)]
-    {
+    for answer in [|| Act::status(204), || Act::ok(""), || Act::error(404, "NoSuchKey")] {
         let relay = Relay::alone(move |_| answer()).await;
         assert_eq!(store(&spec(relay.port, "bkt")).delete(&key("k"), None).await, Ok(()));
         assert_eq!(relay.told(), ["DELETE /bkt/k"]);
@@ -313,4 +312,56 @@ async fn what_was_never_there_has_been_removed() {
     let relay = Relay::alone(|_| Act::error(404, "NoSuchBucket")).await;
     let error = store(&spec(relay.port, "bkt")).delete(&key("k"), None).await.unwrap_err();
     assert_eq!(error.to_string(), "misconfigured: 404 NoSuchBucket: Because.");
+}
+
+#[tokio::test]
+async fn a_bare_404_is_a_missing_object_only_if_a_listing_confirms_it() {
+    for (listing, expected) in [
+        (page(&[], None), "not_found"),
+        (page(&["k2"], Some("1")), "not_found"),
+        (page(&["k", "k2"], None), "transport"),
+        (page(&[], Some("1")), "transport"),
+        ("<html>a default page</html>".to_owned(), "transport"),
+    ] {
+        let sent = listing.clone();
+        let relay = Relay::alone(move |heard| {
+            if heard.target.contains("list-type") { Act::ok(&sent) } else { Act::status(404) }
+        });
+        let head = store(&spec(relay.await.port, "bkt")).head(&key("k"), None).await;
+        assert_eq!(head.unwrap_err().as_str(), expected, "{listing}");
+    }
+}
+
+#[tokio::test]
+async fn a_store_without_conditional_writes_is_reported_as_such() {
+    let relay = Relay::alone(|_| Act::error(501, "NotImplemented")).await;
+    let ours = store(&spec(relay.port, "bkt"));
+    let error = ours.put_if_absent(&key("k"), body(b"x"), None).await.unwrap_err();
+    let message = "the store has no conditional writes: 501 NotImplemented: Because.";
+    assert_eq!(error, BlobError::Misconfigured(message.to_owned()));
+    assert!(what_to_do(&error).contains("If-None-Match"), "{}", what_to_do(&error));
+    let error = ours.put(&key("k"), body(b"x"), None).await.unwrap_err();
+    assert!(what_to_do(&error).starts_with("check the name"), "{error}");
+}
+
+#[tokio::test]
+async fn a_store_that_rejects_checksum_headers_gets_content_md5() {
+    let relay = Relay::alone(|heard| {
+        let Some(name) = heard.headers.keys().find(|name| name.starts_with("x-amz-checksum"))
+        else {
+            return Act::ok("hello");
+        };
+        let message = format!("<Message>Unsupported header '{name}' received</Message>");
+        Act::Answer(400, vec![], format!("<Error><Code>InvalidArgument</Code>{message}</Error>"))
+    })
+    .await;
+    let (writer, reader) = (store(&spec(relay.port, "bkt")), store(&spec(relay.port, "bkt")));
+    for _ in 0..2 {
+        writer.put(&key("k"), body(b"hello"), None).await.unwrap();
+    }
+    let md5: Vec<_> =
+        relay.heard().iter().map(|put| put.headers.get("content-md5").cloned()).collect();
+    let of_hello = Some("XUFAKrxLKna5cZ2REBfFkg==".to_owned());
+    assert_eq!(md5, [None, of_hello.clone(), of_hello]);
+    assert_eq!(reader.get(&key("k"), None).await.unwrap(), "hello");
 }

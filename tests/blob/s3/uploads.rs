@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobBody, BlobError, BlobSource};
+use ankusa_actors::ports::{Blob, BlobBody, BlobError, BlobSource, MultipartConditions};
+use ankusa_node::blob::SINGLE_CREATE_MAX_BYTES;
 use ankusa_node::blob::multipart::PARTS_AT_ONCE;
 use ankusa_node::blob::options::{Sse, TransportOptions};
 use ankusa_node::blob::s3::S3Spec;
@@ -29,11 +30,25 @@ fn takes(heard: &Heard, end: impl Fn() -> Act) -> Act {
     let query = heard.target.split_once('?').map_or("", |(_, query)| query);
     match (heard.method.as_str(), query) {
         ("POST", "uploads=") => begun(),
+        ("POST", _) if is_probe(heard) => Act::error(412, "PreconditionFailed"),
+        ("GET", _) if is_probe(heard) => Act::ok("first"),
         ("POST", _) => end(),
         ("PUT", part) if part.starts_with("partNumber") => taken(),
         ("PUT", _) => Act::ok(""),
         _ => Act::status(204),
     }
+}
+
+fn is_probe(heard: &Heard) -> bool {
+    heard.target.contains("/probe")
+}
+
+/// Returns a store that sends large creates in parts.
+async fn probed(spec: &S3Spec) -> Arc<dyn Blob> {
+    let ours = store(spec);
+    let probed = ours.probe_multipart_create(&key("probe"), None).await;
+    assert_eq!(probed, Ok(MultipartConditions::Enforced));
+    ours
 }
 
 fn begun() -> Act {
@@ -51,12 +66,13 @@ fn whole() -> Act {
 }
 
 async fn put(relay: &Relay, if_absent: bool) -> Result<(), BlobError> {
-    let ours = store(&spec(relay.port, "bkt"));
-    if if_absent {
-        ours.put_if_absent(&key("k"), large().into(), None).await
-    } else {
-        ours.put(&key("k"), large().into(), None).await
+    let spec = spec(relay.port, "bkt");
+    if !if_absent {
+        return store(&spec).put(&key("k"), large().into(), None).await;
     }
+    let ours = probed(&spec).await;
+    relay.forget();
+    ours.put_if_absent(&key("k"), large().into(), None).await
 }
 
 #[tokio::test]
@@ -120,13 +136,13 @@ async fn an_end_that_began_with_200_is_what_it_turned_out_to_be() {
     let tried = [BEGIN, PART, PART, END, END, END, UNDO, LOOK];
     for (end, if_absent, asked, expected) in [
         (error("InternalError"), false, &tried[..], Err("transport")),
-        (error("SlowDown"), false, &tried[..7], Err("throttled")),
         // It stopped in the middle.
         ("  \n".to_owned(), false, &tried, Err("transport")),
         ("<CompleteMultipartUploadResult><ETag>".to_owned(), false, &tried, Err("transport")),
         (error("InvalidPart"), false, &undone, Err("misconfigured")),
         (error("AccessDenied"), false, &undone, Err("forbidden")),
-        (error("PreconditionFailed"), false, &undone[..5], Err("already_exists")),
+        (error("PreconditionFailed"), false, &undone, Err("forbidden")),
+        (error("PreconditionFailed"), true, &undone, Err("already_exists")),
     ] {
         let told = end.clone();
         let relay = Relay::alone(move |heard| takes(heard, || Act::ok(end.clone()))).await;
@@ -136,7 +152,7 @@ async fn an_end_that_began_with_200_is_what_it_turned_out_to_be() {
     }
     // The second time it works.
     let ends = AtomicUsize::new(0);
-    let failed = error("InternalError");
+    let failed = error("SlowDown");
     let relay = Relay::alone(move |heard| {
         takes(heard, || {
             if ends.fetch_add(1, Ordering::SeqCst) == 0 { Act::ok(failed.clone()) } else { whole() }
@@ -282,7 +298,7 @@ async fn unfinished(port: u16, bucket: &str) -> usize {
 async fn a_lost_race_leaves_no_parts_behind() {
     let server = seaweedfs();
     let spec = server.spec("races").await;
-    let ours = store(&spec);
+    let ours = probed(&spec).await;
     let begun = raw(server.port, "POST", "/races/other?uploads=", &[], b"").await;
     assert_eq!(
         (begun.status, unfinished(server.port, "races").await),
@@ -307,14 +323,14 @@ async fn an_upload_whose_end_was_answered_to_nobody_is_whole() {
         let lost = AtomicUsize::new(0);
         let relay = Relay::before(server.port, move |heard| {
             let is_end = heard.method == "POST" && heard.target.contains("?uploadId=");
-            if is_end && lost.fetch_add(1, Ordering::SeqCst) == 0 {
+            if is_end && !is_probe(heard) && lost.fetch_add(1, Ordering::SeqCst) == 0 {
                 Act::Lose
             } else {
                 Act::Forward
             }
         })
         .await;
-        let ours = store(&spec(relay.port, "lost-ends"));
+        let ours = probed(&spec(relay.port, "lost-ends")).await;
         let name = key(&format!("k-{if_absent}"));
         let put = if if_absent {
             ours.put_if_absent(&name, large().into(), None).await
@@ -361,4 +377,34 @@ async fn an_upload_out_of_time_is_undone_after_it() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), undone).await.expect("nobody waits for it");
+}
+
+#[tokio::test]
+async fn a_large_create_is_one_put_unless_the_store_enforces_multipart_conditions() {
+    // Unprobed, and probed against a store that ignores the condition or rejects it.
+    for end in [None, Some(whole as fn() -> Act), Some(|| Act::error(501, "NotImplemented"))] {
+        let relay = Relay::alone(move |heard| match end {
+            Some(end) if heard.method == "POST" && heard.target.contains("uploadId") => end(),
+            Some(_) | None => takes(heard, whole),
+        })
+        .await;
+        let ours = store(&spec(relay.port, "bkt"));
+        if end.is_some() {
+            let probed = ours.probe_multipart_create(&key("scratch"), None).await;
+            assert_eq!(probed, Ok(MultipartConditions::NotEnforced));
+            relay.forget();
+        }
+        ours.put_if_absent(&key("k"), large().into(), None).await.unwrap();
+        assert_eq!(relay.told(), ["PUT /bkt/k"]);
+        assert_eq!(relay.heard()[0].headers["if-none-match"], "*");
+    }
+}
+
+#[tokio::test]
+async fn a_create_too_large_for_one_put_first_checks_that_the_key_is_free() {
+    let relay = Relay::alone(|_| Act::ok("another")).await;
+    let huge = vec![0; usize::try_from(SINGLE_CREATE_MAX_BYTES).unwrap() + 1];
+    let created = store(&spec(relay.port, "bkt")).put_if_absent(&key("k"), huge.into(), None).await;
+    assert_eq!(created, Err(BlobError::AlreadyExists));
+    assert_eq!(relay.told(), ["HEAD /bkt/k", LOOK]);
 }

@@ -7,12 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ankusa_actors::ports::contract::blob::{BlobTrial, head_returns_a_version};
-use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobVerb, Clock, Entropy, Event, Events};
-use ankusa_drills_proxy::{Fault, Proxy, Rule, Seen};
+use ankusa_actors::ports::{
+    Blob, BlobError, BlobKey, BlobVerb, Clock, Entropy, Event, Events, MultipartConditions,
+};
+use ankusa_drills_proxy::{Fault, Proxy, Rule, Seen, When};
 use ankusa_node::blob::options::TransportOptions;
 use ankusa_node::blob::transport::World;
 use ankusa_node::host::HostClock;
 use bytes::Bytes;
+use futures_util::{FutureExt, TryFutureExt};
 use hyper::Method;
 use tokio::time::{Instant, timeout};
 
@@ -106,6 +109,7 @@ fn rows((digest, of_another): (&str, &str)) -> Vec<Row> {
     let silent = || vec![Fault::Blackhole.always()];
     let impatient = TransportOptions { timeout_ms: 300, ..options() };
     let nearly_over = TransportOptions { op_deadline_ms: 300, ..options() };
+    let no_retries = TransportOptions { retries: 0, ..options() };
     let never = "Fri, 31 Dec 2100 23:59:59 GMT";
     let dripped = Fault::Drip { bytes: 5, every: Duration::from_millis(2) };
     let endless = Fault::Drip { bytes: 1, every: Duration::from_millis(200) };
@@ -116,7 +120,12 @@ fn rows((digest, of_another): (&str, &str)) -> Vec<Row> {
         row("500 once", vec![Fault::status(500).times(1)], ALL, "ok", 2),
         row("500", vec![Fault::status(500).always()], ALL, "transport", 3),
         row("429 twice", vec![Fault::status(429).times(2)], ALL, "ok", 3),
-        row("429", vec![Fault::status(429).always()], ALL, "throttled", 3),
+        row("429 beyond the retries", vec![Fault::status(429).times(3)], WHOLE, "ok", 4),
+        Row {
+            options: no_retries,
+            ..row("429", vec![Fault::status(429).always()], ALL, "throttled", 1)
+        },
+        row("a bare 404", vec![Fault::status(404).always()], WRITES, "misconfigured", 1),
         row("429 for an hour", vec![Fault::throttle(429, "3600").always()], ALL, "throttled", 1),
         row("503 until 2100", vec![Fault::throttle(503, never).always()], READS, "throttled", 1),
         row("503 for a second", vec![Fault::throttle(503, "1").times(1)], WHOLE, "ok", 2),
@@ -152,6 +161,9 @@ fn rows((digest, of_another): (&str, &str)) -> Vec<Row> {
 pub async fn holds_for(subject: Subject) {
     let bench = Bench::new(subject).await;
     head_returns_a_version(&BlobTrial::of(Arc::clone(&bench.sound))).await;
+    let probed = bench.sound.probe_multipart_create(&bench.key(), None).await;
+    assert_eq!(probed, Ok(MultipartConditions::Enforced));
+    a_status_alone_says_nothing_about_an_object(&bench).await;
     let mut wrong = Vec::new();
     for row in rows(bench.subject.digest) {
         bench.hold(&row, &world(), &mut wrong).await;
@@ -161,15 +173,49 @@ pub async fn holds_for(subject: Subject) {
     assert_eq!(wrong, Vec::<String>::new());
 }
 
+async fn a_status_alone_says_nothing_about_an_object(bench: &Bench) {
+    let (store, key) = (bench.store(options(), world()), bench.prepare(BlobVerb::Get).await.key);
+    let body = b"404 page not found".to_vec();
+    let no_route = Fault::Answer { status: 404, headers: vec![], body };
+    // In the second case listings still work, and they contain the object.
+    let of_the_object = When { holds: "object".to_owned(), times: Some(1), ..When::default() };
+    for rule in [no_route.clone().always(), Rule { when: of_the_object, fault: no_route }] {
+        let reads = [
+            store.get(&key, None).map_ok(drop).boxed(),
+            store.get_range(&key, 0, 1, None).map_ok(drop).boxed(),
+            store.get_range_of(&key, "1", 0, 1, None).map_ok(drop).boxed(),
+            store.delete(&key, None),
+        ];
+        for (n, read) in reads.into_iter().enumerate() {
+            bench.proxy.break_by([rule.clone()]);
+            let word = word(&read.await);
+            assert!(matches!(word, "misconfigured" | "transport"), "call {n}: {word}, {rule:?}");
+        }
+    }
+    bench.proxy.break_by([Fault::status(404).always()]);
+    assert_eq!(word(&store.head(&key, None).await.map(drop)), "misconfigured");
+    bench.proxy.break_by([Fault::status(412).always()]);
+    let put = word(&store.put(&key, BODY.into(), None).await);
+    assert!(matches!(put, "forbidden" | "misconfigured"), "a 412 for a plain put: {put}");
+    bench.proxy.heal();
+    for seen in bench.proxy.take_seen() {
+        assert_eq!(seen.headers["user-agent"], concat!("ankusa/", env!("CARGO_PKG_VERSION")));
+    }
+}
+
 /// An object in parts: a part that is lost is sent again, and one that is refused leaves nothing behind.
 pub async fn uploads_hold_for(subject: Subject) {
     let bench = Bench::new(subject).await;
     assert_eq!(parts::wrong(&bench).await, Vec::<String>::new());
+    parts::each_step_has_its_own_deadline(&bench).await;
+    parts::a_failed_upload_does_not_open_the_breaker(&bench).await;
 }
 
 /// An object in parts whose put is dropped in the middle: no upload is left behind, of which `left` counts those there are.
 pub async fn dropped_uploads_are_taken_back_by(subject: Subject, left: impl AsyncFn() -> usize) {
-    parts::dropped(&Bench::new(subject).await, left).await;
+    let bench = Bench::new(subject).await;
+    parts::dropped(&bench, &left).await;
+    parts::an_abort_passes_an_open_breaker(&bench, &left).await;
 }
 
 /// Of a store whose credentials can be had anew: `expired` is how its provider says that they must be.

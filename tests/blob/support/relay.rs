@@ -120,6 +120,11 @@ impl Relay {
         self.heard.lock().unwrap().clone()
     }
 
+    /// Forgets the requests so far.
+    pub fn forget(&self) {
+        self.heard.lock().unwrap().clear();
+    }
+
     /// What was asked, as `GET /path`, without the queries' values.
     pub fn told(&self) -> Vec<String> {
         let told = |heard: &Heard| {

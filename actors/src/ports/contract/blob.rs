@@ -143,6 +143,7 @@ pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
     ("a_body_in_pieces_is_one_object", |t| Box::pin(a_body_in_pieces_is_one_object(t))),
     ("a_body_elsewhere_is_one_object", |t| Box::pin(a_body_elsewhere_is_one_object(t))),
     ("a_large_object_comes_back", |t| Box::pin(a_large_object_comes_back(t))),
+    ("a_stepwise_write_is_a_write", |t| Box::pin(a_stepwise_write_is_a_write(t))),
     ("a_body_that_cannot_be_read_is_not_written", |t| {
         Box::pin(a_body_that_cannot_be_read_is_not_written(t))
     }),

@@ -1,7 +1,7 @@
 //! `ankusa ctl blob get`: an object as a file, whole or not at all.
 //!
 //! An object of up to 8 MiB is read at once and checked against the digest its store keeps. A larger one is read in
-//! ranges, which nothing is kept of to check them against.
+//! ranges, which have no digest. All ranges come from the version that existed at the start.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -18,12 +18,12 @@ use super::{Failed, GetArgs, ObjectArgs, asked, bytes, show, stat};
 use crate::front::blob::RANGE_MAX_BYTES;
 
 pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitCode, Failed> {
-    let found = stat(path, &args.object).await?;
+    let (found, version) = stat(path, &args.object).await?;
     let size = found.get("bytes").and_then(Value::as_u64);
     let size = size.ok_or_else(|| "the node did not say how large it is".to_owned())?;
     let mut to = Destination::open(&args.file)?;
     let progress = Progress::of("reading", Some(size));
-    let copied = copy(path, &args.object, size, &mut to, &progress).await;
+    let copied = copy(path, &args.object, size, version, &mut to, &progress).await;
     progress.done();
     match copied {
         Ok(()) => to.keep()?,
@@ -40,18 +40,24 @@ async fn copy(
     path: &Path,
     object: &ObjectArgs,
     size: u64,
+    version: Option<String>,
     to: &mut Destination,
     progress: &Progress,
 ) -> Result<(), Failed> {
     if size <= RANGE_MAX_BYTES {
-        let whole = read(path, object, None).await?;
+        let whole = read(path, &object.path_and_query([])).await?;
         progress.add(whole.len());
         return to.write(&whole);
     }
     let mut offset = 0;
     while offset < size {
         let length = RANGE_MAX_BYTES.min(size - offset);
-        let range = read(path, object, Some((offset, length))).await?;
+        let target = object.path_and_query([
+            ("offset", Some(offset.to_string())),
+            ("length", Some(length.to_string())),
+            ("version", version.clone()),
+        ]);
+        let range = read(path, &target).await?;
         if u64::try_from(range.len()) != Ok(length) {
             return Err("the object became another one while it was read".to_owned().into());
         }
@@ -62,15 +68,8 @@ async fn copy(
     Ok(())
 }
 
-async fn read(
-    path: &Path,
-    object: &ObjectArgs,
-    range: Option<(u64, u64)>,
-) -> Result<Bytes, Failed> {
-    let field = |of: fn((u64, u64)) -> u64| range.map(|range| of(range).to_string());
-    let target = object
-        .path_and_query([("offset", field(|(from, _)| from)), ("length", field(|(_, len)| len))]);
-    bytes(asked(path, Method::GET, &target).await?).await
+async fn read(path: &Path, target: &str) -> Result<Bytes, Failed> {
+    bytes(asked(path, Method::GET, target).await?).await
 }
 
 /// Where the bytes go.

@@ -22,6 +22,7 @@ use super::super::http::{ask, whole};
 use super::super::{complain, print};
 use super::verbs::with_query;
 use super::{ended, render, socket, sources};
+use crate::front::blob::VERSION_HEADER;
 
 /// How long an answer may take to begin: the store has a deadline of its own, and the configuration says which.
 const LIMIT: Duration = Duration::from_secs(86_400);
@@ -161,7 +162,7 @@ pub(super) async fn run(path: &Path, verb: &BlobVerb, json: bool) -> Result<Exit
         BlobVerb::Ls(args) => list::run(path, args, json).await,
         BlobVerb::Put(args) => put::run(path, args, json).await,
         BlobVerb::Get(args) => get::run(path, args, json).await,
-        BlobVerb::Stat(object) => stat(path, object).await.map(|told| show(&told, json)),
+        BlobVerb::Stat(object) => stat(path, object).await.map(|(told, _)| show(&told, json)),
         BlobVerb::Rm(object) => {
             let removed = asked(path, Method::DELETE, &object.path_and_query([])).await;
             match removed {
@@ -192,11 +193,14 @@ impl ObjectArgs {
     }
 }
 
-/// How large the object is.
-async fn stat(path: &Path, object: &ObjectArgs) -> Result<Value, Failed> {
+/// Returns the object's description and, if the store reports one, its version.
+async fn stat(path: &Path, object: &ObjectArgs) -> Result<(Value, Option<String>), Failed> {
     let (store, key) = (object.of.store.clone(), object.key.clone());
     let target = with_query("/v1/blob/stat", [("store", Some(store)), ("key", Some(key))]);
-    told(asked(path, Method::GET, &target).await?).await
+    let answer = asked(path, Method::GET, &target).await?;
+    let version = answer.headers().get(VERSION_HEADER).and_then(|version| version.to_str().ok());
+    let version = version.map(str::to_owned);
+    Ok((told(answer).await?, version))
 }
 
 /// An answer that is no refusal.

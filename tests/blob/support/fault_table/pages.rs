@@ -51,7 +51,10 @@ fn rows() -> Vec<Listing> {
         needs_names: false,
     };
     let failing = |n: u64| (0..n).map(|_| Broken(Fault::status(500)));
+    let pause = || Broken(Fault::throttle(429, "2"));
+    let slow = vec![pause(), Page(0), pause(), Page(1), pause(), Page(2)];
     vec![
+        Listing { op_deadline_ms: 5_900, ..row("pages that are slow together", slow, "ok", 6) },
         row("all of its pages", vec![Page(0), Page(1), Page(2)], "ok", 3),
         row("its first page twice", vec![Page(0), Page(0)], "transport", 2),
         row("its second page twice", vec![Page(0), Page(1), Page(1)], "transport", 3),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobBody, BlobError};
+use ankusa_actors::ports::{BlobBody, BlobError, MultipartConditions};
 use ankusa_drills_proxy::{Fault, Rule, Seen, When};
 use ankusa_node::blob::options::TransportOptions;
 use hyper::Method;
@@ -87,11 +87,13 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
         let key = bench.key();
         let cut = TransportOptions { op_deadline_ms: row.op_deadline_ms, ..cut() };
         let store = bench.store(cut, world());
+        let probed = store.probe_multipart_create(&bench.key(), None).await;
+        let creates_in_parts = probed == Ok(MultipartConditions::Enforced);
         drop(bench.proxy.take_seen());
         bench.proxy.break_by(row.rules.clone());
         // Of both that end in the same requests, by turns.
         let put = async {
-            if n % 2 == 0 {
+            if n % 2 == 0 && creates_in_parts {
                 store.put_if_absent(&key, body.clone(), None).await
             } else {
                 store.put(&key, body.clone(), None).await
@@ -120,6 +122,43 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     wrong
 }
 
+/// An upload has at least two steps in sequence, which together exceed `op_deadline_ms`.
+pub(super) async fn each_step_has_its_own_deadline(bench: &Bench) {
+    let store = bench.store(TransportOptions { op_deadline_ms: 9_900, ..cut() }, world());
+    let (put, stepwise) = (bench.key(), bench.key());
+    bench.proxy.break_by([Fault::Late(Duration::from_secs(5)).always()]);
+    let done = tokio::join!(
+        store.put(&put, body(), None),
+        store.put_in_steps(&stepwise, body(), Duration::MAX),
+    );
+    bench.proxy.heal();
+    assert_eq!(done, (Err(BlobError::Deadline), Ok(())));
+    assert!(bench.sound.get(&stepwise, None).await.unwrap() == whole());
+}
+
+fn all_parts_fail(bench: &Bench) -> Rule {
+    let (method, holds) = (Some(Method::PUT), bench.subject.part.to_owned());
+    Rule { when: When { method, holds, ..When::default() }, fault: Fault::status(500) }
+}
+
+pub(super) async fn a_failed_upload_does_not_open_the_breaker(bench: &Bench) {
+    let store = bench.store(TransportOptions { breaker_failures: 4, ..cut() }, world());
+    bench.proxy.break_by([all_parts_fail(bench)]);
+    assert_eq!(word(&store.put(&bench.key(), body(), None).await), "transport");
+    bench.proxy.heal();
+    assert_eq!(store.put(&bench.key(), b"small".as_slice().into(), None).await, Ok(()));
+}
+
+pub(super) async fn an_abort_passes_an_open_breaker(bench: &Bench, left: impl AsyncFn() -> usize) {
+    let store = bench.store(TransportOptions { breaker_failures: 1, ..cut() }, world());
+    let (key, before) = (bench.key(), left().await);
+    bench.proxy.break_by([all_parts_fail(bench)]);
+    assert!(store.put(&key, body(), None).await.is_err());
+    bench.proxy.heal();
+    assert_eq!(store.get(&key, None).await, Err(BlobError::BreakerOpen));
+    assert_eq!(left().await, before);
+}
+
 /// Requests that carried a part.
 fn sent(seen: &[Seen], part: &str) -> usize {
     seen.iter().filter(|seen| seen.bytes > 0 && seen.target.contains(part)).count()
@@ -139,7 +178,8 @@ pub(super) async fn dropped(bench: &Bench, left: impl AsyncFn() -> usize) {
         drop(bench.proxy.take_seen());
         bench.proxy.break_by([Rule { when: at, fault: held }]);
         let of_put = key.clone();
-        let put = tokio::spawn(async move { store.put(&of_put, body(), None).await });
+        let put =
+            tokio::spawn(async move { store.put_in_steps(&of_put, body(), Duration::MAX).await });
         let mut seen = Vec::new();
         until(what, async || {
             seen.extend(bench.proxy.take_seen());

@@ -49,6 +49,9 @@ pub async fn a_create_leaves_another_object_alone(trial: &BlobTrial) {
 }
 
 pub async fn a_large_create_is_a_create(trial: &BlobTrial) {
+    // This must hold whatever the probe finds.
+    trial.store.probe_multipart_create(&trial.key("probe"), None).await.unwrap();
+    assert_eq!(trial.list("").await, []);
     let large = Bytes::from(noise(trial.large_bytes));
     trial.create("large", large.clone()).await.unwrap();
     trial.create("large", large.clone()).await.unwrap();

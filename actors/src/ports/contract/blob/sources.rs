@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -89,6 +90,23 @@ pub async fn a_large_object_comes_back(trial: &BlobTrial) {
         assert_eq!(trial.get(key).await.unwrap(), &b"small"[..], "{key}");
     }
     assert_eq!(trial.list("").await, [("elsewhere".to_owned(), 5), ("pieces".to_owned(), 5)]);
+}
+
+pub async fn a_stepwise_write_is_a_write(trial: &BlobTrial) {
+    let store = &trial.store;
+    let source = |bytes: &[u8]| BlobBody::of_source(Arc::new(Elsewhere::with(bytes.to_vec())));
+    for size in [0, 100, trial.large_bytes] {
+        let (name, bytes) = (size.to_string(), noise(size + 1));
+        let (key, first, second) = (trial.key(&name), &bytes[..size], &bytes[1..]);
+        let late = Err(BlobError::Deadline);
+        assert_eq!(store.put_in_steps(&key, source(first), Duration::ZERO).await, late);
+        assert_eq!(store.put_if_absent_in_steps(&key, source(first), Duration::ZERO).await, late);
+        assert_eq!(trial.get(&name).await, Err(BlobError::NotFound));
+        store.put_if_absent_in_steps(&key, source(first), Duration::MAX).await.unwrap();
+        assert!(trial.get(&name).await.unwrap() == first, "a create of {size} bytes");
+        store.put_in_steps(&key, source(second), Duration::MAX).await.unwrap();
+        assert!(trial.get(&name).await.unwrap() == second, "a put of {size} bytes");
+    }
 }
 
 /// Not at all, not half, and not over what is there.
