@@ -667,14 +667,21 @@ storage:
   s3:
     # It must exist. Default none.
     bucket: ""
-    # What signatures name. `auto` for R2; mostly anything for others.
+    # The region in signatures; `auto` for R2. Without this key: AWS_REGION, AWS_DEFAULT_REGION, the AWS profile's region,
+    # then us-east-1.
     region: us-east-1
-    # https://host, with a port and a path if it has them; null for AWS in that region.
+    # https://host, with an optional port and path. null: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL unless access_key_id is
+    # set, then AWS in that region.
     endpoint: null
     # Whether the bucket is named in the path; false names it before the host, which some stores insist on.
     path_style: true
-    # Who asks. null asks AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, then a web identity (AWS_WEB_IDENTITY_TOKEN_FILE and
-    # AWS_ROLE_ARN), then the instance. Both or neither.
+    # Credentials when neither profile nor access_key_id is set. auto: the first of AWS_ACCESS_KEY_ID, a web identity,
+    # AWS_PROFILE, an ECS or EKS container role, the EC2 instance role and the default AWS profile. instance: always the
+    # instance role. See docs/object-store-credentials.md.
+    auth: auto
+    # A profile with access keys in the AWS credentials or config file. Overrides the environment.
+    profile: null
+    # Static credentials; set both this and secret_access_key, or neither.
     access_key_id: null
     # Its secret: write ${VAR} or ${file:/path} here.
     secret_access_key: null
@@ -705,26 +712,35 @@ storage:
     multipart_threshold_bytes: 8388608
     # Bytes of a part, 5242880 to 268435456, a multiple of 262144. A few of them are in memory at once.
     multipart_part_bytes: 8388608
-    # Connections to the endpoint are pool_size, 1 to 10000, times pool_count. This key and the three that follow must be the
+    # Connections to the endpoint are pool_size, 1 to 10000, times pool_count. This key and the five that follow must be the
     # same for every store at one endpoint: they share its connections.
     pool_size: 32
     # 1 to 100.
     pool_count: 1
     # How long an attempt waits for a connection, in milliseconds, 1 to 86400000.
     pool_timeout: 5000
-    # A file of PEM certificates that the server's must descend from; null for those of the system.
+    # A file of PEM certificates that the server's must descend from; null for those of the system. STS and
+    # other token services are trusted with these or the system's.
     cacertfile: null
+    # An HTTP proxy for the store and its token service: http[s]://[user:password@]host:port. Metadata servers are never
+    # proxied. null or "" connects directly; HTTPS_PROXY applies only if you write "${HTTPS_PROXY}" here.
+    proxy: null
+    # Comma-separated domains, addresses and networks that bypass the proxy, in the syntax of NO_PROXY.
+    no_proxy: null
   # In this and the following blocks stand sse and the keys from op_deadline_ms on, too, with the same defaults.
   gcs:
     # It must exist. Default none.
     bucket: ""
     # Scheme, host and port.
     endpoint: https://storage.googleapis.com
-    # metadata: the service account of the machine or pod; token: the one below; none: nobody, for emulators. For sse,
-    # kms names a key of Cloud KMS and aes256 changes nothing.
+    # metadata: the service account of the machine or pod; service_account: service_account_key, or else the file in
+    # GOOGLE_APPLICATION_CREDENTIALS; token: the one below; none: for emulators. Without this key: service_account if there
+    # is such a key, otherwise metadata. For sse, kms names a key of Cloud KMS and aes256 changes nothing.
     auth: metadata
     # An OAuth 2.0 access token that nobody renews: with auth: token, and never without.
     token: null
+    # The JSON key of a service account: write ${file:/path} here.
+    service_account_key: null
   azure:
     # The storage account, unless there is an endpoint. Default none.
     account_name: ""
@@ -732,12 +748,14 @@ storage:
     container: ""
     # The account's URL; null for https://<account_name>.blob.core.windows.net.
     endpoint: null
-    # sas: the shared access signature below; managed_identity: of the machine or app; none: nobody, for emulators. For
-    # sse, kms names an encryption scope and aes256 changes nothing.
+    # sas: the shared access signature below; managed_identity: of the machine or app; workload_identity: of an AKS pod;
+    # none: for emulators. Without this key and sas_token, AZURE_FEDERATED_TOKEN_FILE selects workload_identity. For sse,
+    # kms names an encryption scope and aes256 changes nothing.
     auth: sas
     # A shared access signature that may read, add, create, write, delete and list: with auth: sas.
     sas_token: null
-    # Of a user-assigned identity, with auth: managed_identity; null for the only one there is.
+    # Of a user-assigned identity, with auth: managed_identity; null for the only one there is. With
+    # auth: workload_identity it overrides AZURE_CLIENT_ID.
     client_id: null
   oci:
     # Such as us-ashburn-1; null only with an endpoint.
@@ -746,7 +764,7 @@ storage:
     namespace: ""
     # It must exist. Default none.
     bucket: ""
-    # Scheme, host and port; null for https://objectstorage.<region>.oraclecloud.com.
+    # Scheme, host and port; null for https://objectstorage.<region>.oraclecloud.com, or the domain of the region's realm.
     endpoint: null
     # api_key: of a user, by the next four keys; instance_principal: as the instance; session_token: key_id and
     # private_key, which somebody else renews. For sse, kms names the OCID of a key and aes256 changes nothing.

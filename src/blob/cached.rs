@@ -1,10 +1,9 @@
-//! Credentials that expire: fetched once for all who ask, kept until shortly before their end ("Refreshing
-//! credentials").
+//! A cache for one set of expiring credentials.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, Clock};
-use tokio::sync::Mutex;
 
 /// What was fetched, and when it ends in milliseconds since the Unix epoch; `None` for never.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,54 +12,102 @@ pub struct Fetched<T> {
     pub expires_at_ms: Option<u64>,
 }
 
+/// The refresh window is divided into this many steps. Refreshes are at least one step apart, and the value is not used
+/// in the last step, when it could expire on the way to the store.
+const STEPS: u64 = 20;
+
 /// One value that is fetched when it is needed.
 pub struct Cached<T> {
-    kept: Mutex<Option<Fetched<T>>>,
+    /// Never locked across an await.
+    kept: Mutex<Option<Kept<T>>>,
+    /// Locked during a fetch.
+    fetching: tokio::sync::Mutex<()>,
     early_ms: u64,
 }
 
+struct Kept<T> {
+    fetched: Fetched<T>,
+    last_attempt_ms: u64,
+}
+
+pub(super) enum Lookup<T> {
+    Fresh(T),
+    /// The value is valid, and the caller should refresh it.
+    Due(T),
+    Missing,
+}
+
 impl<T: Clone + Send> Cached<T> {
-    /// Fetches anew from `early` before the end on.
+    /// Refreshes begin `early` before the expiry.
     pub fn new(early: Duration) -> Self {
         let early_ms = u64::try_from(early.as_millis()).unwrap_or(u64::MAX);
-        Self { kept: Mutex::new(None), early_ms }
+        Self { kept: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
     }
 
-    /// The value, fetched if there is none or it ends soon. Whoever asks meanwhile waits for that fetch. One that fails
-    /// does no harm while the value before has not ended.
+    /// Returns the value. If there is no valid one, concurrent callers wait for one fetch. If it expires soon, one
+    /// caller refreshes it while the others use the old value.
     ///
     /// # Errors
-    /// That of the fetch.
+    /// The fetch failed and there is no valid value.
     pub async fn get(
         &self,
         clock: &dyn Clock,
         fetch: impl Future<Output = Result<Fetched<T>, BlobError>> + Send,
     ) -> Result<T, BlobError> {
-        let mut kept = self.kept.lock().await;
-        let ends_in_ms = |kept: &Fetched<T>, now_ms: u64| {
-            kept.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms))
-        };
-        if let Some(kept) = &*kept
-            && ends_in_ms(kept, clock.now_ms()) > self.early_ms
-        {
-            return Ok(kept.value.clone());
+        match self.lookup(clock.now_ms()) {
+            Lookup::Fresh(value) => return Ok(value),
+            Lookup::Due(value) => return Ok(self.refresh(clock, fetch).await.unwrap_or(value)),
+            Lookup::Missing => {}
         }
-        match fetch.await {
-            Ok(fetched) => {
-                let value = fetched.value.clone();
-                *kept = Some(fetched);
-                Ok(value)
-            }
-            Err(error) => match &*kept {
-                Some(kept) if ends_in_ms(kept, clock.now_ms()) > 0 => Ok(kept.value.clone()),
-                Some(_) | None => Err(error),
-            },
+        let _fetching = self.fetching.lock().await;
+        match self.lookup(clock.now_ms()) {
+            Lookup::Fresh(value) | Lookup::Due(value) => Ok(value),
+            Lookup::Missing => Ok(self.keep(fetch.await?, clock)),
         }
     }
 
-    /// Drops the value: a store does not take it any more. Answers whether there was one.
+    /// Drops a value that the store rejected. Returns whether there was one.
     pub async fn forget(&self) -> bool {
-        self.kept.lock().await.take().is_some()
+        self.kept().take().is_some()
+    }
+
+    /// Returns `Due` at most once per step.
+    pub(super) fn lookup(&self, now_ms: u64) -> Lookup<T> {
+        let mut kept = self.kept();
+        let Some(Kept { fetched, last_attempt_ms }) = &mut *kept else { return Lookup::Missing };
+        let left_ms = fetched.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms));
+        let step_ms = self.early_ms / STEPS;
+        if left_ms <= step_ms {
+            Lookup::Missing
+        } else if left_ms > self.early_ms || now_ms.abs_diff(*last_attempt_ms) < step_ms {
+            Lookup::Fresh(fetched.value.clone())
+        } else {
+            *last_attempt_ms = now_ms;
+            Lookup::Due(fetched.value.clone())
+        }
+    }
+
+    /// Replaces a value that is still valid, unless a fetch is in progress. A failure is logged.
+    pub(super) async fn refresh(
+        &self,
+        clock: &dyn Clock,
+        fetch: impl Future<Output = Result<Fetched<T>, BlobError>> + Send,
+    ) -> Option<T> {
+        let _fetching = self.fetching.try_lock().ok()?;
+        let fetched = fetch.await.inspect_err(|error| {
+            tracing::warn!(%error, "cannot refresh object store credentials; using the current ones until they expire");
+        });
+        Some(self.keep(fetched.ok()?, clock))
+    }
+
+    fn keep(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
+        let value = fetched.value.clone();
+        *self.kept() = Some(Kept { fetched, last_attempt_ms: clock.now_ms() });
+        value
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<Kept<T>>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -14,7 +14,9 @@
 //! | [`missing`] | confirmation of a 404 that has no error code |
 //! | [`read_back`] | what is in the way of a create |
 //! | [`version`] | HEAD, and reads that are conditional on a version |
-//! | [`cached`], [`side`] | credentials that expire, and those who give them out |
+//! | [`cached`], `refreshing`, [`side`] | expiring credentials, and the client that fetches them |
+//! | [`environment`], `credential_file` | variables and files that hold credentials |
+//! | [`proxy`] | the HTTP proxy of a store |
 //! | [`xml`] | what S3 and Azure write |
 //! | [`observed`] | any store, with what is asked of it told |
 //! | [`probe`] | whether a store does what its answers say |
@@ -34,6 +36,8 @@ pub mod body;
 pub mod breaker;
 pub mod cached;
 pub mod checksum;
+mod credential_file;
+pub mod environment;
 mod exchange;
 pub mod file_source;
 pub mod gcs;
@@ -45,7 +49,9 @@ pub mod oci;
 pub mod options;
 pub mod pool;
 pub mod probe;
+pub mod proxy;
 mod read_back;
+mod refreshing;
 pub mod retry;
 pub mod s3;
 pub mod side;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::proxy::ProxyUrl;
+
 /// The transport of one store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -34,6 +36,10 @@ pub struct TransportOptions {
     pub pool_timeout: u64,
     /// PEM certificates the server's must descend from; `None` for the system's.
     pub cacertfile: Option<PathBuf>,
+    /// The HTTP proxy for the store and its token service; `None` or empty for direct connections.
+    pub proxy: Option<ProxyUrl>,
+    /// Comma-separated domains, addresses and networks that bypass `proxy`.
+    pub no_proxy: Option<String>,
 }
 
 impl Default for TransportOptions {
@@ -52,6 +58,8 @@ impl Default for TransportOptions {
             pool_count: 1,
             pool_timeout: 5_000,
             cacertfile: None,
+            proxy: None,
+            no_proxy: None,
         }
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::options::TransportOptions;
+use super::proxy;
 use super::spec_error::BlobSpecError;
 
 /// How long an idle connection is kept. Object stores close theirs after some seconds more.
@@ -55,6 +56,8 @@ impl Pools {
                 ("pool_timeout", known.pool_timeout == options.pool_timeout),
                 // With connections it is shared whom they trust.
                 ("cacertfile", known.cacertfile == options.cacertfile),
+                ("proxy", known.active_proxy() == options.active_proxy()),
+                ("no_proxy", known.no_proxy == options.no_proxy),
             ] {
                 if !is_same {
                     let text = format!("must be the same for every store at {endpoint}");
@@ -69,15 +72,29 @@ impl Pools {
     }
 }
 
+/// Reads the certificates in `cacertfile`, if it is set.
+pub(super) fn certificates(
+    options: &TransportOptions,
+) -> Result<Option<Vec<Certificate>>, BlobSpecError> {
+    let Some(path) = &options.cacertfile else { return Ok(None) };
+    let wrong =
+        |why: String| BlobSpecError::new("cacertfile", format!("{}: {why}", path.display()));
+    let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let roots = Certificate::from_pem_bundle(&pem).map_err(|error| wrong(error.to_string()))?;
+    if roots.is_empty() {
+        return Err(wrong("no certificate in it".to_owned()));
+    }
+    Ok(Some(roots))
+}
+
 impl Pool {
     fn new(endpoint: &str, options: &TransportOptions) -> Result<Self, BlobSpecError> {
         let wrong = |text: String| BlobSpecError::new("cacertfile", text);
         let connections = options.pool_size.saturating_mul(options.pool_count);
         let connections = usize::try_from(connections).unwrap_or(Semaphore::MAX_PERMITS);
-        let mut client = Client::builder()
+        let mut client = proxy::route(Client::builder(), options)?
             // What is configured is the endpoint; a store that sends elsewhere is another store.
             .redirect(Policy::none())
-            .no_proxy()
             .referer(false)
             // Trying again is the operation's, which counts, waits and signs.
             .retry(retry::never())
@@ -87,16 +104,9 @@ impl Pool {
             .pool_max_idle_per_host(connections)
             .pool_idle_timeout(IDLE)
             .connect_timeout(CONNECTS_WITHIN);
-        if let Some(path) = &options.cacertfile {
-            let pem = std::fs::read(path)
-                .map_err(|error| wrong(format!("{}: {error}", path.display())))?;
-            let roots = Certificate::from_pem_bundle(&pem)
-                .map_err(|error| wrong(format!("{}: {error}", path.display())))?;
-            if roots.is_empty() {
-                return Err(wrong(format!("{}: no certificate in it", path.display())));
-            }
+        if let Some(roots) = certificates(options)? {
             client = client.tls_certs_only(roots);
-        } else if endpoint.starts_with("http://") {
+        } else if endpoint.starts_with("http://") && !options.has_tls_proxy() {
             // A machine without root certificates can talk to a store that needs none.
             client = client.tls_certs_only([]);
         }

@@ -1,14 +1,22 @@
-//! Requests to those who give out credentials: a metadata server of the machine, STS, a federation endpoint.
+//! Requests for credentials: to a metadata server, STS, or a token or federation endpoint.
 
 use std::time::Duration;
 
 use ankusa_actors::ports::BlobError;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method};
 use reqwest::redirect::Policy;
-use reqwest::{Client, Request, retry};
+use reqwest::{Client, ClientBuilder, Request, retry};
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
+use url::{Url, form_urlencoded};
 
-use super::answer::Answer;
+use super::answer::{Answer, Refusal, told};
 use super::exchange::{Unread, read, root_cause};
+use super::options::TransportOptions;
+use super::spec_error::BlobSpecError;
+use super::transport::AGENT;
+use super::{pool, proxy};
 
 /// One request, in all: a metadata server that is not there does not refuse, it is silent.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,13 +30,26 @@ pub struct SideChannel {
 }
 
 impl SideChannel {
+    /// Returns a client for metadata servers, which are on the host's own link and never behind a proxy.
+    ///
     /// # Errors
     /// The machine has no root certificates.
     pub fn new() -> Result<Self, String> {
-        let client = Client::builder()
+        Self::build(Client::builder().no_proxy())
+    }
+
+    /// Returns a client for a remote token service. It uses the store's proxy, and trusts `cacertfile` in addition to
+    /// the system's roots: a store with a private CA can have a public token service.
+    pub(super) fn remote(options: &TransportOptions) -> Result<Self, BlobSpecError> {
+        let roots = pool::certificates(options)?.unwrap_or_default();
+        let client = proxy::route(Client::builder(), options)?.tls_certs_merge(roots);
+        Self::build(client).map_err(|why| BlobSpecError::new("cacertfile", why))
+    }
+
+    fn build(client: ClientBuilder) -> Result<Self, String> {
+        let client = client
             .redirect(Policy::none())
-            // Metadata servers are on the machine's own link.
-            .no_proxy()
+            .user_agent(AGENT)
             .referer(false)
             .retry(retry::never())
             .http1_only()
@@ -57,5 +78,32 @@ impl SideChannel {
             Ok(Answer { status, headers, body })
         };
         timeout_at(until, exchange).await.unwrap_or_else(|_| Err(failed("no answer in time")))
+    }
+}
+
+/// Builds a POST request with a URL-encoded form.
+pub(super) fn form_request(url: Url, fields: &[(&str, &str)]) -> Request {
+    let mut request = Request::new(Method::POST, url);
+    let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
+    request.headers_mut().insert(CONTENT_TYPE, kind);
+    let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    *request.body_mut() = Some(form.into());
+    request
+}
+
+/// Describes an OAuth 2.0 error response: its status, `error` and `error_description`.
+pub(super) fn oauth_message(answer: &Answer) -> String {
+    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let field = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let (code, message) = (field("error"), field("error_description"));
+    told(answer.status, &Refusal { code, message, ..Refusal::default() })
+}
+
+/// Converts the error response of a token endpoint.
+pub(super) fn oauth_error(principal: &str, answer: &Answer) -> BlobError {
+    let why = format!("token request for {principal} failed: {}", oauth_message(answer));
+    match answer.status.as_u16() {
+        408 | 429 | 500..=599 => BlobError::Transport(why),
+        _final => BlobError::Forbidden(why),
     }
 }

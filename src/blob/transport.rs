@@ -28,7 +28,7 @@ use super::spec_error::BlobSpecError;
 /// The longest answer that is no object, in bytes: a page of a listing, or what an error says.
 pub const PAGE_MAX_BYTES: u64 = 16 << 20;
 
-const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
+pub(super) const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 
 /// What the adapters of a node share.
 #[derive(Clone)]

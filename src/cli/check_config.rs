@@ -3,12 +3,13 @@
 use std::process::ExitCode;
 
 use super::{ConfigFile, complain, print};
-use crate::config::{Config, Role, WalType};
+use crate::config::{Config, Environment, Role, WalType};
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     match file.load() {
         Ok(config) => {
-            for warning in config.warnings() {
+            let of_stores = config.store_warnings(&Environment::of_the_process());
+            for warning in config.warnings().into_iter().chain(of_stores) {
                 complain(format_args!("warning: {warning}"));
             }
             print(&format!("config OK: {}\n", summary(&config)))

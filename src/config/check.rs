@@ -18,6 +18,7 @@ use ankusa_actors::ports::Clock;
 use super::Config;
 use super::error::{ConfigError, ConfigErrors};
 use super::key::{child, element};
+use crate::blob::environment::Environment;
 use crate::front::tls;
 use crate::host::HostClock;
 use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_errors};
@@ -31,7 +32,7 @@ const MIN_RATE_BYTES_PER_S: u64 = 1 << 20;
 
 /// # Errors
 /// Every mistake.
-pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
+pub(super) fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     check_node(config, &mut errors);
     check_http(config, &mut errors);
@@ -40,7 +41,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigErrors> {
     check_bounds_between_keys(config, &mut errors);
     check_limits(config, &mut errors);
     routes::check(config, &mut errors);
-    stores::check(config, &mut errors);
+    stores::check(config, environment, &mut errors);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let rules = SourceRules::new(config, &clock);
     for (id, source) in &config.sources {

@@ -6,6 +6,8 @@ use std::ffi::OsString;
 use figment::value::{Dict, Map, Value};
 use figment::{Metadata, Profile, Provider, util};
 
+use crate::blob;
+
 /// Variables that override a key whatever the file says: name, dotted key. A later one beats an earlier one.
 const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_ROLES", "node.roles"),
@@ -32,6 +34,14 @@ pub struct Environment(BTreeMap<OsString, OsString>);
 impl Environment {
     pub fn of_the_process() -> Self {
         Self(std::env::vars_os().collect())
+    }
+
+    /// The same variables, for the object store adapters.
+    pub(crate) fn of_stores(&self) -> blob::environment::Environment {
+        let variables = self.clone();
+        blob::environment::Environment::from_fn(move |name| {
+            Some(variables.get(name).ok()??.to_owned())
+        })
     }
 
     /// `None` when it is not set.

@@ -19,6 +19,7 @@ pub mod schema;
 mod shape;
 mod sources;
 mod storage;
+mod store_environment;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -141,10 +142,12 @@ impl Config {
         let mut shaped = shape::shaped(merged, &figment, &mut errors);
         ConfigErrors::none_of(errors)?;
         ConfigErrors::none_of(object_stores::select(&mut shaped))?;
+        let environment = environment.of_stores();
+        ConfigErrors::none_of(store_environment::complete(&mut shaped, &environment))?;
         let mut config =
             Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
         config.node.roles.extend(archives.then_some(Role::Storage));
-        check::check(&config)?;
+        check::check(&config, &environment)?;
         Ok(config)
     }
 

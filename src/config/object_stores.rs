@@ -16,7 +16,9 @@ use url::Url;
 use super::Config;
 use super::error::ConfigError;
 use super::key::{child, element};
+use super::store_environment::of_azure;
 use crate::blob::azure::{self, AzureSpec};
+use crate::blob::environment::Environment;
 use crate::blob::gcs::{self, GcsSpec};
 use crate::blob::local_fs::{self, LocalFsSpec};
 use crate::blob::oci::{self, OciSpec};
@@ -155,14 +157,25 @@ impl ObjectStore {
         scope: BlobScope,
         world: &World,
     ) -> Result<Arc<dyn Blob>, BlobSpecError> {
+        self.open_in(otherwise, scope, world, &Environment::of_process())
+    }
+
+    /// Like [`Self::open`], with the given environment variables.
+    pub(super) fn open_in(
+        &self,
+        otherwise: &Path,
+        scope: BlobScope,
+        world: &World,
+        environment: &Environment,
+    ) -> Result<Arc<dyn Blob>, BlobSpecError> {
         match &self.block {
             Block::Local(local) => {
                 let root = local.root.clone().unwrap_or_else(|| otherwise.to_owned());
                 local_fs::open(&LocalFsSpec { root }, scope, world)
             }
-            Block::S3(spec) => s3::open(spec, scope, world),
-            Block::Gcs(spec) => gcs::open(spec, scope, world),
-            Block::Azure(spec) => azure::open(spec, scope, world),
+            Block::S3(spec) => s3::open_in(spec, scope, world, environment),
+            Block::Gcs(spec) => gcs::open_in(spec, scope, world, environment),
+            Block::Azure(spec) => azure::open_in(spec, scope, world, &of_azure(environment)),
             Block::Oci(spec) => oci::open(spec, scope, world),
         }
     }

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 use url::Url;
 
 use super::Config;
+use crate::blob::proxy::ProxyUrl;
 
 /// What stands where something is hidden.
 pub const REDACTED: &str = "[REDACTED]";
@@ -65,6 +66,8 @@ const SHOWN_OF_STORES: &[&str] = &[
     "container",
     "key_fingerprint",
     "namespace",
+    "no_proxy",
+    "profile",
     "region",
     "root",
     "tenancy_ocid",
@@ -99,6 +102,7 @@ fn redact_store(store: &mut Value) {
         match &mut *value {
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
             Value::String(url) if key.ends_with("endpoint") => *url = redacted_endpoint(url),
+            Value::String(url) if key == "proxy" => *url = ProxyUrl(url.clone()).to_string(),
             // Which key something is encrypted with, is no key.
             Value::Object(_) if key == "sse" => {}
             Value::String(_) if SHOWN_OF_STORES.contains(&key.as_str()) => {}

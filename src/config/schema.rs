@@ -10,6 +10,8 @@ use std::sync::LazyLock;
 use ankusa_actors::model::rate_limit::{MAX_BYTES_BURST, MAX_BYTES_RATE, MAX_HOOKS};
 use ankusa_actors::model::sink_spec::{MAX_RESPONSE_BYTES, MAX_TIMEOUT_MS};
 
+pub(super) use stores::STORES;
+
 /// What the value of a key can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

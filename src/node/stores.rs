@@ -1,7 +1,7 @@
 //! The object stores of a node: opened at its boot, never asked anything by that, and tried before it runs where their
 //! conditions need proof.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
 use crate::blob::observed::Observed;
 use crate::blob::transport::World;
-use crate::config::{Config, NamedStore, ObjectStore};
+use crate::config::{Config, Environment, NamedStore, ObjectStore};
 
 /// The stores, and each of them once.
 pub(crate) struct Opened {
@@ -43,6 +43,7 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     for of in &named {
         opened.push((of, open_one(config, of, world, &mut folders)?));
     }
+    log_credentials(config, &named);
     let in_scope = |scope: BlobScope| {
         let found = opened.iter().filter(move |(of, _)| of.scope == scope);
         found.map(|(_, store)| Arc::clone(store))
@@ -56,6 +57,26 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
         claims: in_scope(BlobScope::Claims).collect(),
     };
     Ok(Opened { stores, distinct: distinct(config, &opened) })
+}
+
+/// Logs the credential source of each configured remote store once, and the warnings about its environment.
+fn log_credentials(config: &Config, named: &[NamedStore<'_>]) {
+    let environment = Environment::of_the_process();
+    let mut logged = BTreeSet::new();
+    for of in named.iter().filter(|of| logged.insert(&of.key)) {
+        let Some(report) = of.store.credentials(&environment.of_stores()) else { continue };
+        let proxy = of.store.block.transport().and_then(|options| options.active_proxy());
+        tracing::info!(
+            key = of.key,
+            store = of.store.shown(&config.local_root()),
+            source = report.source,
+            proxy = proxy.map(ToString::to_string),
+            "object store credentials"
+        );
+    }
+    for warning in config.store_warnings(&environment) {
+        tracing::warn!("{warning}");
+    }
 }
 
 /// Two that share a folder share what keeps its writes apart.

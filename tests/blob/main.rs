@@ -3,6 +3,7 @@
 
 mod archive;
 mod azure;
+mod credentials;
 mod ctl;
 mod gcs;
 mod local_fs;

@@ -3,3 +3,4 @@
 
 mod command_line;
 mod file;
+mod store_environment;

@@ -10,10 +10,10 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use reqwest::Request;
 use tokio::time::Instant;
 
-use super::identity::Identity;
 use super::refusal::{error, refusal};
 use super::sas::Sas;
 use crate::blob::answer::{Answer, Refusal};
+use crate::blob::refreshing::Refreshing;
 use crate::blob::transport::Dialect;
 
 const VERSION: HeaderName = HeaderName::from_static("x-ms-version");
@@ -30,7 +30,7 @@ pub(super) enum Credentials {
     /// Nothing: a container that is open to everybody, or an emulator.
     None,
     Sas(Sas),
-    Identity(Identity),
+    Identity(Refreshing<HeaderValue>),
 }
 
 pub(super) struct Language {
@@ -62,7 +62,7 @@ impl Dialect for Language {
             Credentials::None => {}
             Credentials::Sas(sas) => sas.append(request.url_mut()),
             Credentials::Identity(identity) => {
-                let bearer = identity.bearer(&*self.clock, deadline).await?;
+                let bearer = identity.get(deadline).await?;
                 request.headers_mut().insert(AUTHORIZATION, bearer);
             }
         }

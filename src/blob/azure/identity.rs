@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use reqwest::Request;
 use serde::Deserialize;
@@ -10,9 +11,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 use url::Url;
 
-use crate::blob::answer::{Answer, Refusal, told};
-use crate::blob::cached::{Cached, Fetched};
-use crate::blob::side::SideChannel;
+use crate::blob::answer::Answer;
+use crate::blob::cached::Fetched;
+use crate::blob::refreshing::Provider;
+use crate::blob::side::{SideChannel, oauth_message};
 
 /// Where every virtual machine has its own.
 const METADATA_HOST: &str = "http://169.254.169.254";
@@ -21,7 +23,7 @@ const METADATA_HOST: &str = "http://169.254.169.254";
 const RESOURCE: &str = "https://storage.azure.com/";
 
 /// So long before its end a token is renewed.
-const EARLY: Duration = Duration::from_secs(300);
+pub(super) const EARLY: Duration = Duration::from_secs(300);
 
 /// What the environment says of identities.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -32,6 +34,14 @@ pub struct Environment {
     pub identity_header: Option<String>,
     /// `AZURE_POD_IDENTITY_AUTHORITY_HOST`: instead of the metadata server's own address.
     pub metadata_host: Option<String>,
+    /// `AZURE_FEDERATED_TOKEN_FILE`. AKS sets this and the next three for a workload identity.
+    pub federated_token_file: Option<String>,
+    /// `AZURE_CLIENT_ID`.
+    pub client_id: Option<String>,
+    /// `AZURE_TENANT_ID`.
+    pub tenant_id: Option<String>,
+    /// `AZURE_AUTHORITY_HOST`.
+    pub authority_host: Option<String>,
 }
 
 impl Environment {
@@ -47,6 +57,10 @@ impl Environment {
             identity_endpoint: variable("IDENTITY_ENDPOINT"),
             identity_header: variable("IDENTITY_HEADER"),
             metadata_host: variable("AZURE_POD_IDENTITY_AUTHORITY_HOST"),
+            federated_token_file: variable("AZURE_FEDERATED_TOKEN_FILE"),
+            client_id: variable("AZURE_CLIENT_ID"),
+            tenant_id: variable("AZURE_TENANT_ID"),
+            authority_host: variable("AZURE_AUTHORITY_HOST"),
         }
     }
 }
@@ -55,7 +69,6 @@ impl Environment {
 pub(super) struct Identity {
     side: SideChannel,
     ask: TokenAsk,
-    bearer: Cached<HeaderValue>,
 }
 
 /// The request for one.
@@ -72,32 +85,23 @@ impl Identity {
     /// What is wrong with the environment, or the machine.
     pub(super) fn new(client_id: Option<&str>, environment: &Environment) -> Result<Self, String> {
         let ask = TokenAsk::new(client_id, environment)?;
-        Ok(Self { side: SideChannel::new()?, ask, bearer: Cached::new(EARLY) })
+        Ok(Self { side: SideChannel::new()?, ask })
     }
+}
 
-    /// The value of `Authorization`.
-    ///
-    /// # Errors
-    /// `transport` where asking again may help; else `forbidden`.
-    pub(super) async fn bearer(
+#[async_trait]
+impl Provider<HeaderValue> for Identity {
+    async fn fetch(
         &self,
         clock: &dyn Clock,
         deadline: Instant,
-    ) -> Result<HeaderValue, BlobError> {
-        let fetch = async {
-            let answer = self.side.ask(self.ask.request(), deadline).await?;
-            if answer.status == StatusCode::OK {
-                parse_token(&answer.body, clock.now_ms())
-            } else {
-                Err(refused(&answer))
-            }
-        };
-        self.bearer.get(clock, fetch).await
-    }
-
-    /// The next request brings a new one.
-    pub(super) async fn forget(&self) {
-        self.bearer.forget().await;
+    ) -> Result<Fetched<HeaderValue>, BlobError> {
+        let answer = self.side.ask(self.ask.request(), deadline).await?;
+        if answer.status == StatusCode::OK {
+            parse_token(&answer.body, clock.now_ms())
+        } else {
+            Err(refused(&answer))
+        }
     }
 }
 
@@ -133,7 +137,7 @@ impl TokenAsk {
     }
 }
 
-fn web_url(text: &str) -> Option<Url> {
+pub(super) fn web_url(text: &str) -> Option<Url> {
     let url = Url::parse(text).ok()?;
     (matches!(url.scheme(), "http" | "https") && url.has_host()).then_some(url)
 }
@@ -175,13 +179,7 @@ fn seconds(value: &Value) -> Option<u64> {
 
 /// The error of an answer without a token. The metadata server is restarted now and then, and says 404 or 410 meanwhile.
 pub fn refused(answer: &Answer) -> BlobError {
-    let word = |name: &str| {
-        let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned()
-    };
-    let (code, message) = (word("error"), word("error_description"));
-    let refusal = Refusal { code, message, region: None };
-    let told = format!("no token of the identity: {}", told(answer.status, &refusal));
+    let told = format!("no token of the identity: {}", oauth_message(answer));
     match answer.status.as_u16() {
         404 | 408 | 410 | 429 | 500..=599 => BlobError::Transport(told),
         _final => BlobError::Forbidden(told),

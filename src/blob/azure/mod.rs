@@ -3,7 +3,7 @@
 //! | | |
 //! |---|---|
 //! | [`AzureSpec`] | what the configuration says |
-//! | `dialect`, `sas`, `identity` | what proves who asks |
+//! | `dialect`, `sas`, `identity`, `workload` | what proves who asks |
 //! | `objects`, `blocks` | what is asked for each operation |
 //! | `listing`, `refusal`, on `xml` | what the answers say |
 //!
@@ -19,6 +19,7 @@ mod percent;
 mod refusal;
 mod sas;
 mod spec;
+mod workload;
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub use self::listing::{Page, parse_listing};
 pub use self::objects::is_range;
 pub use self::refusal::{error, parse_error, refusal};
 pub use self::sas::Sas;
-pub use self::spec::{AzureAuth, AzureSpec};
+pub use self::spec::{AzureAuth, AzureSpec, report};
 
 use self::dialect::Language;
 use self::objects::{Azure, Container, Over, Written, insert};
@@ -60,7 +61,7 @@ pub fn open_in(
 ) -> Result<Arc<dyn Blob>, BlobSpecError> {
     let url = spec.container_url()?;
     let encryption_scope = spec.encryption_scope()?;
-    let credentials = spec.credentials(environment)?;
+    let credentials = spec.credentials(environment, &world.clock)?;
     let bucket = url.path().trim_start_matches('/');
     let transport = Transport::new(scope, &url, bucket, &spec.transport, world)?;
     let language = Language { credentials, clock: Arc::clone(&world.clock) };

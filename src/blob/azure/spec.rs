@@ -1,15 +1,21 @@
 //! What the configuration says of a container, checked.
 
 use std::fmt;
+use std::sync::Arc;
 
+use ankusa_actors::ports::Clock;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize, Serializer};
 use url::Url;
 
 use super::dialect::Credentials;
-use super::identity::{Environment, Identity};
+use super::identity::{EARLY, Environment, Identity};
 use super::sas::Sas;
+use super::workload::WorkloadIdentity;
+use crate::blob::environment::CredentialReport;
 use crate::blob::options::{Sse, TransportOptions};
+use crate::blob::refreshing::Refreshing;
+use crate::blob::side::SideChannel;
 use crate::blob::spec_error::BlobSpecError;
 
 /// A container of an Azure storage account.
@@ -30,6 +36,7 @@ pub struct AzureSpec {
     #[serde(serialize_with = "hidden")]
     pub sas_token: Option<String>,
     /// The client id of a user-assigned identity, with `auth: managed_identity`; `None` for the only one there is.
+    /// With `auth: workload_identity` it overrides `AZURE_CLIENT_ID`.
     pub client_id: Option<String>,
     /// Server-side encryption: the `key_id` of `kms` names an encryption scope of the account. `aes256` changes nothing,
     /// as every object is encrypted anyway.
@@ -49,6 +56,8 @@ pub enum AzureAuth {
     ManagedIdentity,
     /// Not at all: for emulators.
     None,
+    /// By the federated token of an AKS pod.
+    WorkloadIdentity,
 }
 
 /// Neither a log nor a shown configuration tells it.
@@ -107,9 +116,17 @@ impl AzureSpec {
         Ok(url)
     }
 
+    /// Returns the `auth` of a store that does not set the key: workload identity if there is one and no SAS.
+    pub(crate) fn inferred_auth(&self, environment: &Environment) -> AzureAuth {
+        let has_sas = self.sas_token.as_ref().is_some_and(|token| !token.is_empty());
+        let is_workload = !has_sas && environment.federated_token_file.is_some();
+        if is_workload { AzureAuth::WorkloadIdentity } else { AzureAuth::Sas }
+    }
+
     pub(super) fn credentials(
         &self,
         environment: &Environment,
+        clock: &Arc<dyn Clock>,
     ) -> Result<Credentials, BlobSpecError> {
         let of_another = |given: bool, key: &str, auth: &str| match given {
             true => Err(BlobSpecError::new(key, format!("it goes with 'auth: {auth}' alone"))),
@@ -118,8 +135,13 @@ impl AzureSpec {
         let token = self.sas_token.as_deref().filter(|token| !token.is_empty());
         let client_id = self.client_id.as_deref().filter(|id| !id.is_empty());
         of_another(token.is_some() && self.auth != AzureAuth::Sas, "sas_token", "sas")?;
-        let has_identity = self.auth == AzureAuth::ManagedIdentity;
-        of_another(client_id.is_some() && !has_identity, "client_id", "managed_identity")?;
+        let has_identity =
+            matches!(self.auth, AzureAuth::ManagedIdentity | AzureAuth::WorkloadIdentity);
+        of_another(
+            client_id.is_some() && !has_identity,
+            "client_id",
+            "managed_identity' or 'auth: workload_identity",
+        )?;
         match self.auth {
             AzureAuth::None => Ok(Credentials::None),
             AzureAuth::Sas => {
@@ -130,8 +152,16 @@ impl AzureSpec {
             AzureAuth::ManagedIdentity => {
                 let identity = Identity::new(client_id, environment);
                 identity
-                    .map(Credentials::Identity)
+                    .map(|identity| Credentials::Identity(Refreshing::new(identity, EARLY, clock)))
                     .map_err(|text| BlobSpecError::new("auth", format!("managed_identity: {text}")))
+            }
+            AzureAuth::WorkloadIdentity => {
+                let side = SideChannel::remote(&self.transport)?;
+                WorkloadIdentity::new(client_id, environment, side)
+                    .map(|identity| Credentials::Identity(Refreshing::new(identity, EARLY, clock)))
+                    .map_err(|text| {
+                        BlobSpecError::new("auth", format!("workload_identity: {text}"))
+                    })
             }
         }
     }
@@ -147,6 +177,28 @@ impl AzureSpec {
         let scope = HeaderValue::from_str(key_id);
         scope.map(Some).map_err(|_| BlobSpecError::new("sse.key_id", "it is no value of a header"))
     }
+}
+
+/// Describes the source that a store of `spec` uses in `environment`.
+pub fn report(spec: &AzureSpec, environment: &Environment) -> CredentialReport {
+    let own_id = spec.client_id.as_deref().filter(|id| !id.is_empty());
+    let (source, client_id) = match spec.auth {
+        AzureAuth::None => ("none", None),
+        AzureAuth::Sas => ("sas_token in the configuration", None),
+        AzureAuth::ManagedIdentity => ("managed identity", own_id),
+        AzureAuth::WorkloadIdentity => {
+            ("workload identity", own_id.or(environment.client_id.as_deref()))
+        }
+    };
+    let mut report = CredentialReport::new(
+        client_id.map_or_else(|| source.to_owned(), |id| format!("{source} {id}")),
+    );
+    if spec.auth == AzureAuth::ManagedIdentity && environment.federated_token_file.is_some() {
+        let text = "AZURE_FEDERATED_TOKEN_FILE is ignored because auth is managed_identity; set \
+                    auth: workload_identity to use the pod's identity";
+        report.warnings.push(text.to_owned());
+    }
+    report
 }
 
 fn is_account(name: &str) -> bool {
@@ -232,7 +284,14 @@ mod tests {
 
     #[test]
     fn what_proves_who_asks_is_there_and_nothing_that_is_not_used() {
-        let checked = |spec: AzureSpec| spec.credentials(&Environment::default());
+        struct Epoch;
+        impl Clock for Epoch {
+            fn now_ms(&self) -> u64 {
+                0
+            }
+        }
+        let clock: Arc<dyn Clock> = Arc::new(Epoch);
+        let checked = |spec: AzureSpec| spec.credentials(&Environment::default(), &clock);
         assert!(matches!(checked(spec(|_| {})), Ok(Credentials::Sas(_))));
         let none =
             spec(|spec| (spec.auth, spec.sas_token) = (AzureAuth::None, Some(String::new())));

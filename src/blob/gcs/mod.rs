@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `spec` | what an operator says, and the store it makes |
 //! | `places` | addresses |
-//! | `token` | who we are |
+//! | `token`, `service_account` | credentials |
 //! | `object`, `listing` | what the store says of objects |
 //! | `refusal` | what it says when it says no |
 //! | `put`, `resumable` | uploads in one request, and in parts |
@@ -20,6 +20,7 @@ mod places;
 mod put;
 mod refusal;
 mod resumable;
+mod service_account;
 mod spec;
 mod token;
 
@@ -41,7 +42,7 @@ pub use object::{Uploaded, content_range, md5_of, parse_uploaded, persisted};
 pub use places::Places;
 pub use refusal::{About, error, parse_error};
 pub use resumable::reached;
-pub use spec::{GcsAuth, GcsSpec, open, open_at};
+pub use spec::{GcsAuth, GcsSpec, open, open_at, open_in, report};
 pub use token::parse_token;
 
 use object::UPLOADED_FIELDS;

@@ -113,8 +113,7 @@ pub(super) fn misses_the_bucket(refusal: &Refusal) -> bool {
 #[async_trait]
 impl Dialect for Gcs {
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError> {
-        let clock = self.transport.clock().as_ref();
-        if let Some(bearer) = self.credentials.bearer(clock, deadline).await? {
+        if let Some(bearer) = self.credentials.bearer(deadline).await? {
             request.headers_mut().insert(AUTHORIZATION, bearer);
         }
         Ok(())

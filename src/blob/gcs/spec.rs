@@ -9,14 +9,21 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::places::Places;
-use super::token::{Credentials, METADATA_HOST, MetadataServer, bearer};
+use super::service_account::{KeySource, ServiceAccount};
+use super::token::{Credentials, EARLY, METADATA_HOST, MetadataServer, bearer};
 use super::{Gcs, Store};
+use crate::blob::environment::{CredentialReport, Environment};
 use crate::blob::options::{Sse, TransportOptions};
+use crate::blob::refreshing::Refreshing;
+use crate::blob::side::SideChannel;
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::{Transport, World};
 
 /// The environment's word for where the metadata server is: a host, or a host and a port.
 const METADATA_HOST_VARIABLE: &str = "GCE_METADATA_HOST";
+
+/// Names a JSON key file.
+const KEY_FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
 /// Who we are to the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +36,8 @@ pub enum GcsAuth {
     Token,
     /// Nobody: emulators and public buckets.
     None,
+    /// A service-account key: `service_account_key`, or the file in `GOOGLE_APPLICATION_CREDENTIALS`.
+    ServiceAccount,
 }
 
 /// Section `gcs`: one bucket.
@@ -43,6 +52,8 @@ pub struct GcsSpec {
     pub auth: GcsAuth,
     /// The OAuth 2.0 access token, with `auth: token` and never without it.
     pub token: Option<String>,
+    /// The JSON key of a service account. A secret.
+    pub service_account_key: Option<String>,
     /// Encryption asked for with every put. `aes256` sends nothing: objects are encrypted whether asked or not.
     pub sse: Option<Sse>,
     /// How it is talked to.
@@ -57,13 +68,14 @@ impl Default for GcsSpec {
             endpoint: "https://storage.googleapis.com".to_owned(),
             auth: GcsAuth::default(),
             token: None,
+            service_account_key: None,
             sse: None,
             transport: TransportOptions::default(),
         }
     }
 }
 
-/// Everything but the token.
+/// Hides the token and the key.
 impl fmt::Debug for GcsSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GcsSpec")
@@ -71,9 +83,45 @@ impl fmt::Debug for GcsSpec {
             .field("endpoint", &self.endpoint)
             .field("auth", &self.auth)
             .field("token", &self.token.as_ref().map(|_hidden| "[REDACTED]"))
+            .field("service_account_key", &self.service_account_key.as_ref().map(|_| "[REDACTED]"))
             .field("sse", &self.sse)
             .field("transport", &self.transport)
             .finish()
+    }
+}
+
+impl GcsSpec {
+    /// Returns the `auth` of a store that does not set the key: a service account if there is a usable key.
+    pub(crate) fn inferred_auth(&self, environment: &Environment) -> GcsAuth {
+        let has_key = self.service_account_key.is_some()
+            || self.key_source(environment).is_some_and(|key| key.load().is_ok());
+        if has_key { GcsAuth::ServiceAccount } else { GcsAuth::Metadata }
+    }
+
+    fn key_source(&self, environment: &Environment) -> Option<KeySource> {
+        let file = || environment.get(KEY_FILE_VARIABLE).map(|path| KeySource::File(path.into()));
+        self.service_account_key.clone().map(KeySource::Text).or_else(file)
+    }
+}
+
+/// Describes the source that a store of `spec` uses in `environment`.
+pub fn report(spec: &GcsSpec, environment: &Environment) -> CredentialReport {
+    let key = || spec.key_source(environment).map(|key| key.load());
+    match spec.auth {
+        GcsAuth::None => CredentialReport::new("none"),
+        GcsAuth::Token => CredentialReport::new("token in the configuration"),
+        GcsAuth::ServiceAccount => {
+            let email = key().and_then(Result::ok).map(|key| key.email).unwrap_or_default();
+            CredentialReport::new(format!("service account key of {email}"))
+        }
+        GcsAuth::Metadata => {
+            let mut report = CredentialReport::new("metadata server");
+            report.warnings.extend(key().map(|key| {
+                let why = key.err().unwrap_or_else(|| "auth is metadata".to_owned());
+                format!("{KEY_FILE_VARIABLE} is ignored and the metadata server is used: {why}")
+            }));
+            report
+        }
     }
 }
 
@@ -86,8 +134,7 @@ pub fn open(
     scope: BlobScope,
     world: &World,
 ) -> Result<Arc<dyn Blob>, BlobSpecError> {
-    let host = std::env::var(METADATA_HOST_VARIABLE).ok().filter(|host| !host.is_empty());
-    open_at(spec, scope, world, host.as_deref().unwrap_or(METADATA_HOST))
+    open_in(spec, scope, world, &Environment::of_process())
 }
 
 /// The same, with the metadata server at `metadata_host`: a host, or a host and a port.
@@ -100,6 +147,19 @@ pub fn open_at(
     world: &World,
     metadata_host: &str,
 ) -> Result<Arc<dyn Blob>, BlobSpecError> {
+    open_in(spec, scope, world, &Environment::of(&[(METADATA_HOST_VARIABLE, metadata_host)]))
+}
+
+/// The same, with the given environment variables.
+///
+/// # Errors
+/// The first error in `spec`.
+pub fn open_in(
+    spec: &GcsSpec,
+    scope: BlobScope,
+    world: &World,
+    environment: &Environment,
+) -> Result<Arc<dyn Blob>, BlobSpecError> {
     let is_of_a_name =
         |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_' | '.');
     if spec.bucket.is_empty() || !spec.bucket.chars().all(is_of_a_name) {
@@ -108,7 +168,7 @@ pub fn open_at(
     }
     let endpoint = endpoint(&spec.endpoint)?;
     let kms_key = kms_key(spec.sse.as_ref())?;
-    let credentials = credentials(spec, metadata_host)?;
+    let credentials = credentials(spec, environment, world)?;
     let transport = Transport::new(scope, &endpoint, &spec.bucket, &spec.transport, world)?;
     let places = Places::new(endpoint, &spec.bucket);
     let entropy = Arc::clone(&world.entropy);
@@ -144,7 +204,15 @@ fn kms_key(sse: Option<&Sse>) -> Result<Option<(String, HeaderValue)>, BlobSpecE
     }
 }
 
-fn credentials(spec: &GcsSpec, metadata_host: &str) -> Result<Credentials, BlobSpecError> {
+fn credentials(
+    spec: &GcsSpec,
+    environment: &Environment,
+    world: &World,
+) -> Result<Credentials, BlobSpecError> {
+    let bad_key = |text: String| BlobSpecError::new("service_account_key", text);
+    if spec.service_account_key.is_some() && spec.auth != GcsAuth::ServiceAccount {
+        return Err(bad_key("requires auth: service_account".to_owned()));
+    }
     let refused = |text: &str| BlobSpecError::new("token", text);
     match (spec.auth, &spec.token) {
         (GcsAuth::Token, None) => Err(refused("is required with auth: token")),
@@ -152,14 +220,25 @@ fn credentials(spec: &GcsSpec, metadata_host: &str) -> Result<Credentials, BlobS
             let token = bearer(token).ok_or_else(|| refused("must be an access token"))?;
             Ok(Credentials::Token(token))
         }
-        (GcsAuth::Metadata | GcsAuth::None, Some(_)) => {
+        (GcsAuth::Metadata | GcsAuth::ServiceAccount | GcsAuth::None, Some(_)) => {
             Err(refused("is used with auth: token alone"))
         }
         (GcsAuth::None, None) => Ok(Credentials::None),
         (GcsAuth::Metadata, None) => {
-            let server =
-                MetadataServer::at(metadata_host).map_err(|why| BlobSpecError::new("auth", why))?;
-            Ok(Credentials::Metadata(server))
+            let host = environment.get(METADATA_HOST_VARIABLE);
+            let server = MetadataServer::at(host.as_deref().unwrap_or(METADATA_HOST))
+                .map_err(|why| BlobSpecError::new("auth", why))?;
+            Ok(Credentials::Fetched(Refreshing::new(server, EARLY, &world.clock)))
+        }
+        (GcsAuth::ServiceAccount, None) => {
+            let key = spec.key_source(environment).ok_or_else(|| {
+                bad_key(format!(
+                    "is required with auth: service_account, unless {KEY_FILE_VARIABLE} is set"
+                ))
+            })?;
+            key.load().map_err(bad_key)?;
+            let account = ServiceAccount { key, side: SideChannel::remote(&spec.transport)? };
+            Ok(Credentials::Fetched(Refreshing::new(account, EARLY, &world.clock)))
         }
     }
 }

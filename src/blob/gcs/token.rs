@@ -1,8 +1,9 @@
-//! Who we are: a bearer token, given or had from the metadata server of the machine.
+//! Bearer tokens: configured, or fetched from the metadata server or with a service-account key.
 
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
 use http::{HeaderValue, Method};
 use reqwest::Request;
 use serde::Deserialize;
@@ -10,7 +11,8 @@ use tokio::time::Instant;
 use url::Url;
 
 use crate::blob::answer::told;
-use crate::blob::cached::{Cached, Fetched};
+use crate::blob::cached::Fetched;
+use crate::blob::refreshing::{Provider, Refreshing};
 use crate::blob::side::SideChannel;
 
 use super::refusal::parse_error;
@@ -21,38 +23,31 @@ pub(super) const METADATA_HOST: &str = "metadata.google.internal";
 const TOKEN_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";
 
 /// A token is fetched anew so long before its end.
-const EARLY: Duration = Duration::from_secs(60);
+pub(super) const EARLY: Duration = Duration::from_secs(60);
 
 /// What a request proves who asks with.
 pub(super) enum Credentials {
     None,
     Token(HeaderValue),
-    Metadata(MetadataServer),
+    Fetched(Refreshing<HeaderValue>),
 }
 
 /// The tokens of the machine's service account, one at a time.
 pub(super) struct MetadataServer {
     place: Url,
     side: SideChannel,
-    kept: Cached<HeaderValue>,
 }
 
 impl Credentials {
     /// The value of `authorization`, if there is to be one.
     ///
     /// # Errors
-    /// `transport` if the metadata server may answer another time, `forbidden` if it has no token for us.
-    pub(super) async fn bearer(
-        &self,
-        clock: &dyn Clock,
-        deadline: Instant,
-    ) -> Result<Option<HeaderValue>, BlobError> {
+    /// `transport` if a retry may succeed, `forbidden` if the provider rejects the request.
+    pub(super) async fn bearer(&self, deadline: Instant) -> Result<Option<HeaderValue>, BlobError> {
         match self {
             Self::None => Ok(None),
             Self::Token(bearer) => Ok(Some(bearer.clone())),
-            Self::Metadata(server) => {
-                server.kept.get(clock, server.fetch(clock, deadline)).await.map(Some)
-            }
+            Self::Fetched(token) => token.get(deadline).await.map(Some),
         }
     }
 
@@ -61,8 +56,8 @@ impl Credentials {
     pub(super) async fn drop_token(&self) -> bool {
         match self {
             Self::None | Self::Token(_) => false,
-            Self::Metadata(server) => {
-                server.kept.forget().await;
+            Self::Fetched(token) => {
+                token.forget().await;
                 true
             }
         }
@@ -75,9 +70,12 @@ impl MetadataServer {
     pub(super) fn at(host: &str) -> Result<Self, String> {
         let place = format!("http://{host}{TOKEN_PATH}");
         let place = Url::parse(&place).map_err(|error| format!("{place}: {error}"))?;
-        Ok(Self { place, side: SideChannel::new()?, kept: Cached::new(EARLY) })
+        Ok(Self { place, side: SideChannel::new()? })
     }
+}
 
+#[async_trait]
+impl Provider<HeaderValue> for MetadataServer {
     async fn fetch(
         &self,
         clock: &dyn Clock,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ankusa_actors::model::certificate::Certificate;
 use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -18,16 +19,19 @@ use reqwest::Request;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use url::Url;
 
 use super::super::answer::{Answer, short, told};
-use super::super::cached::{Cached, Fetched};
+use super::super::cached::Fetched;
+use super::super::options::TransportOptions;
+use super::super::refreshing::{Provider, Refreshing};
 use super::super::retry::is_transient;
 use super::super::side::SideChannel;
 use super::super::spec_error::BlobSpecError;
+use super::realm;
 use super::refused::parse_error;
 use super::signing::{CONTENT_SHA256, GENERIC_FEDERATION, Identity, SigningKey, sign, value};
 use super::spec::{SESSION_PREFIX, is_token, origin};
@@ -47,11 +51,16 @@ pub(super) struct InstancePrincipalSpec {
     pub(super) region: Option<String>,
 }
 
-pub(super) struct InstancePrincipal {
+pub(super) struct InstancePrincipal(Refreshing<Identity>);
+
+/// Obtains session tokens.
+struct Federation {
     spec: InstancePrincipalSpec,
+    /// For the metadata server.
     side: SideChannel,
+    /// For the federation endpoint.
+    remote: SideChannel,
     clock: Arc<dyn Clock>,
-    session: Cached<Identity>,
 }
 
 /// The instance, by its certificate.
@@ -80,23 +89,34 @@ struct Claims {
 impl InstancePrincipal {
     pub(super) fn new(
         spec: InstancePrincipalSpec,
-        clock: Arc<dyn Clock>,
+        options: &TransportOptions,
+        clock: &Arc<dyn Clock>,
     ) -> Result<Self, BlobSpecError> {
         let side = SideChannel::new().map_err(|why| BlobSpecError::new("auth", why))?;
-        Ok(Self { spec, side, clock, session: Cached::new(EARLY) })
+        let remote = SideChannel::remote(options)?;
+        let federation = Federation { spec, side, remote, clock: Arc::clone(clock) };
+        Ok(Self(Refreshing::new(federation, EARLY, clock)))
     }
 
     /// Who signs now.
     pub(super) async fn identity(&self, deadline: Instant) -> Result<Identity, BlobError> {
-        self.session.get(&*self.clock, self.fetch(deadline)).await
+        self.0.get(deadline).await
     }
 
-    /// The token is not taken any more. Whether there was one.
+    /// Drops a rejected token. Returns true, because a new one can be fetched.
     pub(super) async fn forget(&self) -> bool {
-        self.session.forget().await
+        self.0.forget().await;
+        true
     }
+}
 
-    async fn fetch(&self, deadline: Instant) -> Result<Fetched<Identity>, BlobError> {
+#[async_trait]
+impl Provider<Identity> for Federation {
+    async fn fetch(
+        &self,
+        _: &dyn Clock,
+        deadline: Instant,
+    ) -> Result<Fetched<Identity>, BlobError> {
         let leaf = self.leaf(deadline).await?;
         let endpoint = self.federation(deadline).await?;
         let key = SigningKey::generate().await?;
@@ -107,7 +127,9 @@ impl InstancePrincipal {
         let value = Identity { key_id: format!("{SESSION_PREFIX}{token}"), key };
         Ok(Fetched { value, expires_at_ms: Some(end_ms) })
     }
+}
 
+impl Federation {
     async fn leaf(&self, deadline: Instant) -> Result<Leaf, BlobError> {
         let certificate = self.metadata("identity/cert.pem", deadline).await?;
         let key = self.metadata("identity/key.pem", deadline).await?;
@@ -127,8 +149,8 @@ impl InstancePrincipal {
             return Ok(endpoint.clone());
         }
         match &self.spec.region {
-            Some(region) => federation_of(region),
-            None => federation_of(&region_of(&self.metadata("instance/", deadline).await?)?),
+            Some(region) => federation_of(region, realm::domain(region)),
+            None => federation_of_instance(&self.metadata("instance/", deadline).await?),
         }
     }
 
@@ -170,7 +192,7 @@ impl InstancePrincipal {
         *request.body_mut() = Some(body.into());
         let now_ms = self.clock.now_ms();
         sign(&mut request, &leaf.identity, GENERIC_FEDERATION, now_ms).await?;
-        let answer = self.side.ask(request, deadline).await?;
+        let answer = self.remote.ask(request, deadline).await?;
         if answer.status != StatusCode::OK {
             return Err(refused(&answer, self.clock.now_ms(), "x509"));
         }
@@ -207,8 +229,16 @@ pub fn region_of(said: &str) -> Result<String, BlobError> {
     region.map_err(|error| misconfigured(&format!("the instance's metadata: {error}")))
 }
 
-fn federation_of(region: &str) -> Result<Url, BlobError> {
-    let endpoint = format!("https://auth.{region}.oraclecloud.com");
+/// The instance's metadata names the domain of its realm, which may be newer than the table of realms.
+fn federation_of_instance(metadata: &str) -> Result<Url, BlobError> {
+    let region = region_of(metadata)?;
+    let metadata: Value = serde_json::from_str(metadata).unwrap_or_default();
+    let domain = metadata.pointer("/regionInfo/realmDomainComponent").and_then(Value::as_str);
+    federation_of(&region, domain.unwrap_or_else(|| realm::domain(&region)))
+}
+
+fn federation_of(region: &str, domain: &str) -> Result<Url, BlobError> {
+    let endpoint = format!("https://auth.{region}.{domain}");
     origin("region", &endpoint).map_err(|error| misconfigured(&error.to_string()))
 }
 
@@ -274,10 +304,24 @@ mod tests {
 
     #[test]
     fn the_federation_endpoint_is_that_of_the_region() {
-        let said = r#"{"region":"phx","canonicalRegionName":"us-phoenix-1","shape":"VM"}"#;
-        let endpoint = region_of(said).and_then(|region| federation_of(&region));
-        let endpoint = endpoint.map(|url| url.to_string());
-        assert_eq!(endpoint, Ok("https://auth.us-phoenix-1.oraclecloud.com/".to_owned()));
+        for (metadata, host) in [
+            (
+                r#"{"region":"phx","canonicalRegionName":"us-phoenix-1"}"#,
+                "us-phoenix-1.oraclecloud.com",
+            ),
+            (r#"{"canonicalRegionName":"eu-frankfurt-2"}"#, "eu-frankfurt-2.oraclecloud.eu"),
+            (
+                r#"{"canonicalRegionName":"x-1","regionInfo":{"realmDomainComponent":"new.example"}}"#,
+                "x-1.new.example",
+            ),
+        ] {
+            let endpoint = federation_of_instance(metadata).map(String::from);
+            assert_eq!(endpoint, Ok(format!("https://auth.{host}/")));
+        }
+        let spec =
+            super::super::OciSpec { region: Some("uk-gov-london-1".into()), ..Default::default() };
+        let store = "https://objectstorage.uk-gov-london-1.oraclegovcloud.uk/";
+        assert_eq!(spec.endpoint_url().map(String::from), Ok(store.to_owned()));
     }
 
     #[test]

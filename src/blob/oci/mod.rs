@@ -11,6 +11,7 @@ mod bucket;
 mod instance_principal;
 pub mod listing;
 mod multipart;
+mod realm;
 pub mod refused;
 pub mod signing;
 mod spec;
@@ -38,7 +39,7 @@ pub use instance_principal::{certificates, parse_token, parse_token_end_ms, regi
 pub use listing::parse_listing;
 pub use multipart::parse_upload_id;
 pub use refused::{error, parse_error};
-pub use spec::{OciAuth, OciSpec};
+pub use spec::{OciAuth, OciSpec, report};
 
 /// One bucket as a store.
 struct Oci(Arc<Bucket>);
@@ -57,8 +58,8 @@ pub fn open(
     let sse_key = spec.sse_key()?;
     let signer = match spec.signs()? {
         Signs::Fixed(identity) => Signer::Fixed(identity),
-        Signs::Instance(spec) => {
-            let instance = InstancePrincipal::new(spec, Arc::clone(&world.clock))?;
+        Signs::Instance(instance) => {
+            let instance = InstancePrincipal::new(instance, &spec.transport, &world.clock)?;
             Signer::Instance(Box::new(instance))
         }
     };

@@ -6,9 +6,11 @@ use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
+use super::super::environment::CredentialReport;
 use super::super::options::{Sse, TransportOptions};
 use super::super::spec_error::BlobSpecError;
 use super::instance_principal::InstancePrincipalSpec;
+use super::realm;
 use super::signing::{Identity, SigningKey};
 
 /// What a key id of a session token begins with.
@@ -37,8 +39,7 @@ pub struct OciSpec {
     pub namespace: String,
     /// The bucket.
     pub bucket: String,
-    /// Scheme, host and port; `None` for `https://objectstorage.<region>.oraclecloud.com`. Realms of another domain need
-    /// it.
+    /// Scheme, host and port; `None` for `https://objectstorage.<region>.<domain of its realm>`.
     pub endpoint: Option<String>,
     /// How requests are signed; `api_key` by default.
     pub auth: OciAuth,
@@ -56,7 +57,7 @@ pub struct OciSpec {
     pub sse: Option<Sse>,
     /// Where an instance principal finds the instance's metadata; `None` for `http://169.254.169.254`.
     pub metadata_endpoint: Option<String>,
-    /// Where it exchanges its certificate for a token; `None` for `https://auth.<region>.oraclecloud.com`.
+    /// Where it exchanges its certificate for a token; `None` for `https://auth.<region>.<domain of its realm>`.
     pub federation_endpoint: Option<String>,
     /// Timeouts, retries, breaker, parts and connections.
     #[serde(flatten)]
@@ -103,9 +104,10 @@ impl OciSpec {
     pub(super) fn endpoint_url(&self) -> Result<Url, BlobSpecError> {
         match (&self.endpoint, &self.region) {
             (Some(endpoint), _) => origin("endpoint", endpoint),
-            (None, Some(region)) => {
-                origin("region", &format!("https://objectstorage.{region}.oraclecloud.com"))
-            }
+            (None, Some(region)) => origin(
+                "region",
+                &format!("https://objectstorage.{region}.{}", realm::domain(region)),
+            ),
             (None, None) => Err(BlobSpecError::new("region", "is required without an endpoint")),
         }
     }
@@ -158,6 +160,15 @@ impl OciSpec {
             .map_err(|error| BlobSpecError::new("private_key", error.to_string()))?;
         Ok(Signs::Fixed(Identity { key_id, key }))
     }
+}
+
+/// Describes the source that a store of `spec` uses.
+pub fn report(spec: &OciSpec) -> CredentialReport {
+    CredentialReport::new(match spec.auth {
+        OciAuth::ApiKey => "API key in the configuration",
+        OciAuth::InstancePrincipal => "instance principal",
+        OciAuth::SessionToken => "session token in the configuration",
+    })
 }
 
 fn required<'a>(key: &str, value: Option<&'a str>) -> Result<&'a str, BlobSpecError> {

@@ -82,10 +82,33 @@ impl Address {
     }
 }
 
-/// Where AWS has a service in a region.
+/// The domains of the AWS partitions other than `amazonaws.com`, by region prefix.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
+
+fn domain(region: &str) -> &'static str {
+    let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
+    partition.map_or("amazonaws.com", |(_, domain)| domain)
+}
+
+/// GovCloud is a partition of its own in the standard domain.
+pub(super) fn is_same_partition(one: &str, other: &str) -> bool {
+    domain(one) == domain(other) && one.starts_with("us-gov-") == other.starts_with("us-gov-")
+}
+
+pub(super) fn service_host(name: &str, region: &str) -> String {
+    format!("{name}.{region}.{}", domain(region))
+}
+
+/// Returns the URL of an AWS service in a region.
 pub(super) fn service(name: &str, region: &str) -> String {
-    let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
-    format!("https://{name}.{region}.amazonaws.com{suffix}")
+    format!("https://{}", service_host(name, region))
 }
 
 /// # Errors
@@ -246,6 +269,21 @@ mod tests {
         ] {
             let address = address(endpoint, bucket, path_style).unwrap();
             assert_eq!(shown(&address), (key.to_owned(), list.to_owned(), host.to_owned()));
+        }
+    }
+
+    #[test]
+    fn each_partition_has_its_domain() {
+        for (region, domain) in [
+            ("us-gov-west-1", "amazonaws.com"),
+            ("cn-north-1", "amazonaws.com.cn"),
+            ("eusc-de-east-1", "amazonaws.eu"),
+            ("us-iso-east-1", "c2s.ic.gov"),
+            ("us-isob-east-1", "sc2s.sgov.gov"),
+            ("eu-isoe-west-1", "cloud.adc-e.uk"),
+            ("us-isof-south-1", "csp.hci.ic.gov"),
+        ] {
+            assert_eq!(service("s3", region), format!("https://s3.{region}.{domain}"));
         }
     }
 

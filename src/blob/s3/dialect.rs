@@ -12,6 +12,7 @@ use super::credentials::Chain;
 use super::refusal::{
     is_conflict, is_cut_short, is_expiry, is_throttle, parse_error, refusal, status_of,
 };
+use super::region::RegionFallback;
 use super::signing::sign;
 use crate::blob::answer::{Answer, Refusal};
 use crate::blob::transport::Dialect;
@@ -19,6 +20,7 @@ use crate::blob::xml::elements;
 
 pub(super) struct S3Dialect {
     pub(super) region: String,
+    pub(super) fallback: RegionFallback,
     pub(super) credentials: Chain,
     pub(super) clock: Arc<dyn Clock>,
 }
@@ -27,8 +29,9 @@ pub(super) struct S3Dialect {
 impl Dialect for S3Dialect {
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError> {
         let keys = self.credentials.get(deadline).await?;
+        let region = self.fallback.redirect(request).unwrap_or(&self.region);
         // The date comes last: waiting for credentials may have taken a while.
-        sign(request, &keys, &self.region, self.clock.now_ms())
+        sign(request, &keys, region, self.clock.now_ms())
     }
 
     fn refusal(&self, answer: &Answer) -> Refusal {
@@ -37,7 +40,7 @@ impl Dialect for S3Dialect {
 
     async fn drops_credentials(&self, answer: &Answer, refusal: &Refusal) -> bool {
         let have_run_out = answer.status == StatusCode::UNAUTHORIZED || is_expiry(refusal);
-        have_run_out && self.credentials.forget().await
+        self.fallback.follows(refusal) || (have_run_out && self.credentials.forget().await)
     }
 
     fn is_throttle(&self, refusal: &Refusal) -> bool {

@@ -22,6 +22,7 @@ mod multipart;
 mod put;
 mod reads;
 mod refusal;
+mod region;
 mod signing;
 mod spec;
 
@@ -49,9 +50,10 @@ pub use listing::{ListPage, Pages, parse_listing};
 pub use multipart::{list_of, parse_upload_id};
 pub use reads::part_of;
 pub use refusal::{error, parse_error, refusal};
+use region::RegionFallback;
 pub use signing::Keys;
 use signing::{CONTENT_SHA256, NOTHINGS_SHA256};
-pub use spec::S3Spec;
+pub use spec::{S3Auth, S3Spec};
 
 use super::answer::{Answer, Refusal};
 use super::checksum::{DigestKind, check, digest};
@@ -106,8 +108,8 @@ pub fn open_in(
     let credentials = Chain::new(spec, environment, &world.clock)?;
     let transport =
         Transport::new(scope, address.endpoint(), &spec.bucket, &spec.transport, world)?;
-    let dialect =
-        S3Dialect { region: spec.region.clone(), credentials, clock: Arc::clone(&world.clock) };
+    let (region, fallback) = (spec.region.clone(), RegionFallback::new(spec));
+    let dialect = S3Dialect { region, fallback, credentials, clock: Arc::clone(&world.clock) };
     let sse = sse_headers(spec.sse.as_ref())
         .map_err(|error| BlobSpecError::new("sse.key_id", error.to_string()))?;
     let is_aws = is_aws_endpoint(address.endpoint());

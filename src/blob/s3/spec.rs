@@ -7,6 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::blob::options::{Sse, TransportOptions};
 use crate::blob::spec_error::BlobSpecError;
 
+/// The region of a store for which neither a key nor the environment names one.
+pub(super) const DEFAULT_REGION: &str = "us-east-1";
+
+/// The credential sources of a store without `access_key_id` or `profile`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum S3Auth {
+    /// The first source that the environment configures.
+    #[default]
+    Auto,
+    /// The EC2 instance role, whatever the environment contains.
+    Instance,
+}
+
 /// Section `s3`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -15,14 +29,19 @@ pub struct S3Spec {
     pub bucket: String,
     /// Its region, which signatures name: `us-east-1` unless said; `auto` for R2, mostly anything for others.
     pub region: String,
+    /// Whether `region` came from the environment. The loader sets it; the schema rejects it in a file.
+    #[serde(skip_serializing)]
+    pub region_is_inferred: bool,
     /// The store, as `https://host`, with a port and a path in front of the buckets if it has them; `None` for AWS in
     /// `region`.
     pub endpoint: Option<String>,
     /// Whether the bucket is named in the path, as it is unless this says otherwise, or in front of the host. A dot in the
     /// name of a bucket is no trouble in a path; in front of a host no certificate is good for it.
     pub path_style: bool,
-    /// With `secret_access_key`: who asks. Without either, the environment, a web identity and the instance are asked, in
-    /// this order.
+    pub auth: S3Auth,
+    /// The AWS profile to read the keys from. Overrides the environment.
+    pub profile: Option<String>,
+    /// Static credentials, with `secret_access_key`.
     pub access_key_id: Option<String>,
     pub secret_access_key: Option<String>,
     /// What temporary keys come with.
@@ -37,9 +56,12 @@ impl Default for S3Spec {
     fn default() -> Self {
         Self {
             bucket: String::new(),
-            region: "us-east-1".to_owned(),
+            region: DEFAULT_REGION.to_owned(),
+            region_is_inferred: false,
             endpoint: None,
             path_style: true,
+            auth: S3Auth::Auto,
+            profile: None,
             access_key_id: None,
             secret_access_key: None,
             session_token: None,
@@ -57,6 +79,8 @@ impl fmt::Debug for S3Spec {
             .field("region", &self.region)
             .field("endpoint", &self.endpoint)
             .field("path_style", &self.path_style)
+            .field("auth", &self.auth)
+            .field("profile", &self.profile)
             .field("access_key_id", &self.access_key_id)
             .field("secret_access_key", &hidden(&self.secret_access_key))
             .field("session_token", &hidden(&self.session_token))
@@ -73,9 +97,15 @@ impl S3Spec {
     /// The first mistake.
     pub(super) fn check(&self) -> Result<(), BlobSpecError> {
         let wrong = |key: &str, text: &str| Err(BlobSpecError::new(key, text));
-        let is_region = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_');
-        if self.region.is_empty() || !self.region.bytes().all(is_region) {
+        if !is_region(&self.region) {
             return wrong("region", "is no name of a region: letters, digits and dashes");
+        }
+        if self.profile.is_some() && self.access_key_id.is_some() {
+            return wrong("profile", "cannot be combined with access_key_id");
+        }
+        if self.auth == S3Auth::Instance && (self.profile.is_some() || self.access_key_id.is_some())
+        {
+            return wrong("auth", "instance cannot be combined with profile or access_key_id");
         }
         match (&self.access_key_id, &self.secret_access_key, &self.session_token) {
             (Some(_), None, _) => {
@@ -107,7 +137,11 @@ impl S3Spec {
     }
 }
 
-fn is_one_word(value: &str) -> bool {
+pub(super) fn is_region(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|c| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_'))
+}
+
+pub(super) fn is_one_word(value: &str) -> bool {
     !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
@@ -144,6 +178,7 @@ mod tests {
                 cacertfile: Some("/ca.pem".into()),
                 ..TransportOptions::default()
             },
+            ..S3Spec::default()
         };
         assert_eq!(spec, Ok(expected.clone()));
         assert_eq!(read(serde_json::to_value(&expected).unwrap()), Ok(expected));

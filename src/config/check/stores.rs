@@ -6,6 +6,7 @@ use super::super::error::ConfigError;
 use super::super::key::child;
 use super::super::object_stores::{Block, NamedStore};
 use super::Config;
+use crate::blob::environment::Environment;
 use crate::blob::options::TransportOptions;
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::World;
@@ -14,7 +15,7 @@ use crate::host::{HostClock, HostEntropy, NoEvents};
 /// The unit of `multipart_part_bytes`, in bytes.
 const PART_UNIT_BYTES: u64 = 256 << 10;
 
-pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
+pub(super) fn check(config: &Config, environment: &Environment, errors: &mut Vec<ConfigError>) {
     let prefix = &config.storage.key_prefix;
     if !is_prefix(prefix) {
         let constraint = "\"\" or parts like name/, of A-Z a-z 0-9 . _ -";
@@ -27,7 +28,14 @@ pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     for (at, named) in stores.iter().enumerate() {
         // One that stands for others, too, is wrong once.
         if stores.iter().position(|other| other.key == named.key) == Some(at) {
-            check_store(config, named, stores.get(..at).unwrap_or_default(), &world, errors);
+            check_store(
+                config,
+                named,
+                stores.get(..at).unwrap_or_default(),
+                &world,
+                environment,
+                errors,
+            );
         }
     }
 }
@@ -53,6 +61,7 @@ fn check_store(
     named: &NamedStore<'_>,
     before: &[NamedStore<'_>],
     world: &World,
+    environment: &Environment,
     errors: &mut Vec<ConfigError>,
 ) {
     let store = named.store;
@@ -71,9 +80,9 @@ fn check_store(
         errors.push(error);
         return;
     }
-    let opened = store.open(&config.local_root(), named.scope, world);
+    let opened = store.open_in(&config.local_root(), named.scope, world, environment);
     if let Err(error) = opened {
-        let other = before.iter().find(|other| is_with(config, other, named, &error));
+        let other = before.iter().find(|other| is_with(config, other, named, &error, environment));
         let told = |other: &NamedStore<'_>| {
             let block = child(&other.key, other.store.block.as_str());
             format!("{}, and {} is another", error.text, child(&block, &error.key))
@@ -89,11 +98,12 @@ fn is_with(
     other: &NamedStore<'_>,
     named: &NamedStore<'_>,
     error: &BlobSpecError,
+    environment: &Environment,
 ) -> bool {
     // Making a local store would make its folder, and it shares nothing.
     let is_remote = other.store.block.transport().is_some();
     let wrong = |named: &NamedStore<'_>, world: &World| {
-        named.store.open(&config.local_root(), named.scope, world).err()
+        named.store.open_in(&config.local_root(), named.scope, world, environment).err()
     };
     let both = world();
     is_remote

@@ -3,7 +3,7 @@
 use super::{Kind, MAX_MS, MIB, MS, MS_OR_ZERO, over_zero};
 
 /// Where a store is configured.
-const STORES: [&str; 3] = ["storage", "backup.store", "claim_check.stores[]"];
+pub(in crate::config) const STORES: [&str; 3] = ["storage", "backup.store", "claim_check.stores[]"];
 
 /// The blocks of stores that are reached over HTTP.
 const REMOTE: [&str; 4] = ["s3", "gcs", "azure", "oci"];
@@ -20,17 +20,20 @@ const KEYS: &[(&str, Kind)] = &[
     ("s3.region", Kind::Text),
     ("s3.endpoint", Kind::TextOrNull),
     ("s3.path_style", Kind::Flag),
+    ("s3.auth", Kind::Word(&["auto", "instance"])),
+    ("s3.profile", Kind::TextOrNull),
     ("s3.access_key_id", Kind::SecretOrNull),
     ("s3.secret_access_key", Kind::SecretOrNull),
     ("s3.session_token", Kind::SecretOrNull),
     ("gcs.bucket", Kind::Text),
     ("gcs.endpoint", Kind::Text),
-    ("gcs.auth", Kind::Word(&["metadata", "token", "none"])),
+    ("gcs.auth", Kind::Word(&["metadata", "service_account", "token", "none"])),
     ("gcs.token", Kind::SecretOrNull),
+    ("gcs.service_account_key", Kind::SecretOrNull),
     ("azure.account_name", Kind::Text),
     ("azure.container", Kind::Text),
     ("azure.endpoint", Kind::TextOrNull),
-    ("azure.auth", Kind::Word(&["sas", "managed_identity", "none"])),
+    ("azure.auth", Kind::Word(&["sas", "managed_identity", "workload_identity", "none"])),
     ("azure.sas_token", Kind::SecretOrNull),
     ("azure.client_id", Kind::TextOrNull),
     ("oci.region", Kind::TextOrNull),
@@ -65,6 +68,8 @@ pub(super) const TRANSPORT: &[(&str, Kind)] = &[
     ("pool_count", over_zero(100)),
     ("pool_timeout", over_zero(MAX_MS)),
     ("cacertfile", Kind::TextOrNull),
+    ("proxy", Kind::SecretOrNull),
+    ("no_proxy", Kind::TextOrNull),
 ];
 
 /// The keys of the archive. A segment of the largest `roll_bytes` plus the largest hook must stay readable.

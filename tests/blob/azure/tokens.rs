@@ -120,20 +120,24 @@ impl Clock for At {
 #[tokio::test]
 async fn a_token_is_renewed_shortly_before_its_end() {
     let service = Fake::start(|_| async { answer(200, &[], "1") }).await;
-    let metadata = Fake::scripted(vec![given("first"), refusal(500, ""), given("second")]).await;
+    let metadata = Fake::scripted(vec![given("first"), given("second")]).await;
     let clock = Arc::new(At(AtomicU64::new(1_000_000_000)));
     let world = world_at(Arc::clone(&clock) as Arc<dyn Clock>);
     let store =
         open_in(&spec(&service.origin), BlobScope::Claims, &world, &machine(&metadata)).unwrap();
     let k = key("k");
-    // 86,399 s less the five minutes, to the millisecond; then one that cannot be had yet.
-    for after_ms in [0, 86_098_999, 1, 0] {
+    // 86,399 s less the five minutes, to the millisecond. The last request starts the refresh.
+    for after_ms in [0, 86_098_999, 1] {
         clock.0.fetch_add(after_ms, Ordering::SeqCst);
         store.get(&k, None).await.unwrap();
     }
-    let expected = ["Bearer first", "Bearer first", "Bearer first", "Bearer second"];
-    assert_eq!(bearers(&service), expected);
-    assert_eq!(metadata.take_asked().len(), 3);
+    assert_eq!(bearers(&service), ["Bearer first"; 3]);
+    crate::common::until("the new token is used", async || {
+        store.get(&k, None).await.unwrap();
+        (bearers(&service) == ["Bearer second"]).then_some(())
+    })
+    .await;
+    assert_eq!(metadata.take_asked().len(), 2);
 }
 
 #[tokio::test]

@@ -27,6 +27,7 @@ fn a_section_is_read_with_its_defaults() {
         "sse": {"type": "kms", "key_id": "projects/p/k"}, "retries": 7, "pool_size": 3,
     });
     let expected = GcsSpec {
+        service_account_key: None,
         bucket: "b".to_owned(),
         endpoint: "http://127.0.0.1:1".to_owned(),
         auth: GcsAuth::Token,

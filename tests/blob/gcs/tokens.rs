@@ -8,6 +8,7 @@ use ankusa_node::blob::gcs::{GcsAuth, GcsSpec, open};
 
 use super::metadata::MetadataServer;
 use super::{Fake, Said, Surroundings, key, spec};
+use crate::common::until;
 
 /// A bucket with one object for those who have one of these.
 async fn guarded(tokens: &[&str]) -> Fake {
@@ -62,9 +63,10 @@ async fn the_machines_token_is_fetched_once_and_anew_a_minute_before_its_end() {
     around.clock.step_ms(3_500_000);
     assert_eq!((get(&store).await.as_str(), metadata.given()), ("ok", 1));
     around.clock.step_ms(50_000);
-    assert_eq!((get(&store).await.as_str(), metadata.given()), ("ok", 2));
+    assert_eq!(get(&store).await, "ok");
+    until("the background refresh", async || (metadata.given() == 2).then_some(())).await;
     allow(&fake, &["two"]);
-    assert_eq!((get(&store).await.as_str(), metadata.given()), ("ok", 2));
+    assert_eq!(get(&store).await, "ok");
 }
 
 #[tokio::test]
@@ -153,6 +155,7 @@ async fn the_environment_may_name_the_metadata_server() {
     let mut again = tokio::process::Command::new(std::env::current_exe().unwrap());
     again
         .args(["--exact", "gcs::tokens::the_environment_may_name_the_metadata_server"])
+        .env_clear()
         .env(ENDPOINT, fake.url())
         .env("GCE_METADATA_HOST", metadata.host());
     let output = again.output().await.unwrap();

@@ -605,11 +605,13 @@ async fn an_instance_signs_with_a_token_it_keeps_until_shortly_before_its_end() 
     put("a").await.unwrap();
     assert_eq!(exchanges(), 1);
     tick(TOKEN_S * 1_000 - 120_000);
-    put("a").await.unwrap();
+    assert_eq!(scene.objects.seen()[0].key_id, first[0].key_id);
+    crate::common::until("the refreshed token signs", async || {
+        put("a").await.unwrap();
+        (scene.objects.seen()[0].key_id != first[0].key_id).then_some(())
+    })
+    .await;
     assert_eq!(exchanges(), 2);
-    let later = scene.objects.seen();
-    assert_eq!(later[0].key_id, first[0].key_id);
-    assert_ne!(later[1].key_id, first[0].key_id);
     assert_eq!(*instance.refused.lock().unwrap(), Vec::<&str>::new());
 }
 

@@ -152,9 +152,10 @@ async fn without_keys_nothing_is_sent() {
 #[tokio::test]
 async fn sts_that_refuses_is_final_and_sts_that_fails_is_asked_again() {
     let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(token.path(), "token").unwrap();
     for (status, code, asked, expected) in [
         (403, "AccessDenied", 1, "forbidden: STS: 403 AccessDenied: Because."),
-        (400, "InvalidIdentityToken", 1, "forbidden: STS: 400 InvalidIdentityToken: Because."),
+        (400, "InvalidIdentityToken", 3, "transport: STS: 400 InvalidIdentityToken: Because."),
         (400, "IDPCommunicationError", 3, "transport: STS: 400 IDPCommunicationError: Because."),
         (503, "ServiceUnavailable", 3, "transport: STS: 503 ServiceUnavailable: Because."),
     ] {

@@ -1,5 +1,7 @@
 //! The role of the instance the node runs on, from its metadata service in the version that asks for a token first.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use ankusa_actors::ports::BlobError;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
@@ -10,6 +12,7 @@ use url::Url;
 
 use super::super::address::{Slash, encoded, endpoint_url};
 use super::super::signing::Keys;
+use super::profile::Profile;
 use super::{Environment, Told};
 use crate::blob::answer::short;
 use crate::blob::cached::Fetched;
@@ -24,8 +27,10 @@ const TOKEN_TTL_S: &str = "60";
 
 const ROLES: &str = "latest/meta-data/iam/security-credentials/";
 
-pub(in super::super) struct Instance {
+pub(super) struct Instance {
     endpoint: Url,
+    /// Set when the service has shown that this host has a role, or may have one.
+    may_have_role: AtomicBool,
 }
 
 #[derive(Deserialize)]
@@ -44,8 +49,7 @@ impl Instance {
     /// # Errors
     /// The service is nowhere a request could be sent to.
     pub(super) fn of(environment: &Environment) -> Result<Option<Self>, BlobSpecError> {
-        let disabled = environment.get("AWS_EC2_METADATA_DISABLED");
-        if disabled.is_some_and(|disabled| disabled.eq_ignore_ascii_case("true")) {
+        if environment.is_true("AWS_EC2_METADATA_DISABLED") {
             return Ok(None);
         }
         let name = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
@@ -55,12 +59,42 @@ impl Instance {
         // A path of it is in front of what is asked for.
         let path = format!("{}/", endpoint.path().trim_end_matches('/'));
         endpoint.set_path(&path);
-        Ok(Some(Self { endpoint }))
+        Ok(Some(Self { endpoint, may_have_role: AtomicBool::new(false) }))
+    }
+
+    /// Returns the keys of the role, or those of `profile` on a host without a role. An outage of the service after it
+    /// has named a role never switches the principal.
+    pub(super) async fn fetch_or(
+        &self,
+        profile: Option<&Profile>,
+        side: &SideChannel,
+        deadline: Instant,
+    ) -> Result<Fetched<Keys>, BlobError> {
+        let error = match self.fetch(side, deadline).await {
+            Ok(keys) => return Ok(keys),
+            Err(error) => error,
+        };
+        let Some(profile) = profile.filter(|_| !self.may_have_role.load(Ordering::Relaxed)) else {
+            return Err(error);
+        };
+        match (profile.fetch().await, error) {
+            (Ok(Some(keys)), error) => {
+                tracing::warn!(%error, "no EC2 instance role found; using the default AWS profile");
+                Ok(keys)
+            }
+            (Err(BlobError::Forbidden(also)), BlobError::Forbidden(why)) => {
+                Err(BlobError::Forbidden(format!("{why}; {also}")))
+            }
+            (Err(BlobError::Forbidden(also)), BlobError::Transport(why)) => {
+                Err(BlobError::Transport(format!("{why}; {also}")))
+            }
+            (Ok(None) | Err(_), error) => Err(error),
+        }
     }
 
     /// # Errors
     /// `forbidden` if the instance has no role; `transport` if it does not answer.
-    pub(super) async fn fetch(
+    async fn fetch(
         &self,
         side: &SideChannel,
         deadline: Instant,
@@ -75,6 +109,7 @@ impl Instance {
         let Some(role) = parse_role(&roles) else {
             return Err(BlobError::Forbidden("the instance has no role".to_owned()));
         };
+        self.may_have_role.store(true, Ordering::Relaxed);
         let path = format!("{ROLES}{}", encoded(&role, Slash::Encoded));
         let answer = self.ask(side, Method::GET, &path, token(), deadline).await?;
         parse_instance_keys(&answer)
@@ -100,7 +135,10 @@ impl Instance {
                 "the instance gives no credentials: {}",
                 answer.status
             ))),
-            _other => Err(BlobError::Transport(format!("the instance answers {}", answer.status))),
+            _other => {
+                self.may_have_role.store(true, Ordering::Relaxed);
+                Err(BlobError::Transport(format!("the instance answers {}", answer.status)))
+            }
         }
     }
 }
@@ -116,16 +154,20 @@ pub fn parse_role(roles: &[u8]) -> Option<String> {
 /// # Errors
 /// `transport` if they are not whole, `forbidden` if the instance says that it has none.
 pub fn parse_instance_keys(json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
+    parse_keys_of("the instance", json)
+}
+
+/// Parses the JSON that instances and container endpoints share. `source` names the sender in errors.
+pub(super) fn parse_keys_of(source: &str, json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
     let no =
-        |why: &str| BlobError::Transport(format!("the instance gives no whole credentials: {why}"));
+        |why: &str| BlobError::Transport(format!("{source} returned invalid credentials: {why}"));
     // Not a word of it: it may be half of them.
-    let told: RoleKeys =
-        serde_json::from_slice(json).map_err(|_| no("it is none of their answers"))?;
+    let told: RoleKeys = serde_json::from_slice(json).map_err(|_| no("not the expected JSON"))?;
     match told.code.as_deref() {
         Some("Success") | None => {}
         Some(code) => {
             return Err(BlobError::Forbidden(format!(
-                "the instance cannot take on its role: {}",
+                "{source} cannot take on its role: {}",
                 short(code)
             )));
         }
@@ -136,7 +178,7 @@ pub fn parse_instance_keys(json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
         session_token: told.token,
         expiration: told.expiration,
     };
-    told.keys().ok_or_else(|| no("something is missing"))
+    told.keys().ok_or_else(|| no("a field is missing"))
 }
 
 #[cfg(test)]

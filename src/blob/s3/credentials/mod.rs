@@ -1,7 +1,10 @@
-//! Who asks: the keys of the configuration, of the environment, of a web identity or of the instance, in this order.
+//! The access keys of an S3 store. `source` selects where they come from.
 
-mod environment;
+mod container;
 mod instance;
+mod location;
+mod profile;
+mod source;
 mod web_identity;
 
 use std::sync::Arc;
@@ -9,123 +12,99 @@ use std::time::Duration;
 
 use ankusa_actors::model::verify::rfc3339_unix_s;
 use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
 use tokio::time::Instant;
 
-pub use environment::Environment;
-use instance::Instance;
 pub use instance::{parse_instance_keys, parse_role};
-use web_identity::WebIdentity;
+pub use source::report;
+use source::{Remote, Source, no_keys, select};
 pub use web_identity::parse_sts_keys;
 
 use super::signing::Keys;
 use super::spec::S3Spec;
-use crate::blob::cached::{Cached, Fetched};
+use crate::blob::cached::Fetched;
+pub use crate::blob::environment::Environment;
+use crate::blob::refreshing::{Provider, Refreshing};
 use crate::blob::side::SideChannel;
 use crate::blob::spec_error::BlobSpecError;
 
-/// Temporary keys are fetched anew from so long before their end on. Instances have new ones five minutes before it.
+/// Temporary keys are refreshed this long before they expire. Instances have new ones five minutes before.
 const EARLY: Duration = Duration::from_secs(240);
 
-/// Where the keys of one store come from. Which it is does not change while the node runs.
+/// The keys of one store.
 pub(super) enum Chain {
     Fixed(Arc<Keys>),
-    Fetched(Box<Fetcher>),
-    /// There are none, and nobody may be asked.
-    Nowhere,
+    Fetched(Refreshing<Arc<Keys>>),
+    /// No keys, with the reason.
+    Unusable(String),
 }
 
-/// Keys that end.
-pub(super) struct Fetcher {
-    source: Source,
+struct Fetcher {
+    source: Remote,
     side: SideChannel,
-    kept: Cached<Arc<Keys>>,
-    clock: Arc<dyn Clock>,
-}
-
-enum Source {
-    WebIdentity(WebIdentity),
-    Instance(Instance),
 }
 
 impl Chain {
     /// # Errors
-    /// What is configured, or in the environment, is half of something.
+    /// The selected source is misconfigured.
     pub(super) fn new(
         spec: &S3Spec,
         environment: &Environment,
         clock: &Arc<dyn Clock>,
     ) -> Result<Self, BlobSpecError> {
-        if let (Some(id), Some(secret)) = (&spec.access_key_id, &spec.secret_access_key) {
-            return Ok(fixed(id, secret, spec.session_token.clone()));
-        }
-        let wrong = |text: &str| Err(BlobSpecError::new("access_key_id", text));
-        match (environment.get("AWS_ACCESS_KEY_ID"), environment.get("AWS_SECRET_ACCESS_KEY")) {
-            (Some(id), Some(secret)) => {
-                return Ok(fixed(&id, &secret, environment.get("AWS_SESSION_TOKEN")));
-            }
-            (Some(_), None) => {
-                return wrong("AWS_ACCESS_KEY_ID is set, and AWS_SECRET_ACCESS_KEY is not");
-            }
-            (None, Some(_)) => {
-                return wrong("AWS_SECRET_ACCESS_KEY is set, and AWS_ACCESS_KEY_ID is not");
-            }
-            (None, None) => {}
-        }
-        let source = if let Some(identity) = WebIdentity::of(environment, &spec.region)? {
-            Source::WebIdentity(identity)
-        } else if let Some(instance) = Instance::of(environment)? {
-            Source::Instance(instance)
-        } else {
-            return Ok(Self::Nowhere);
+        let source = match select(spec, environment)? {
+            Source::Fixed(keys, _) => return Ok(Self::Fixed(Arc::new(keys))),
+            Source::Unusable(why) => return Ok(Self::Unusable(why)),
+            Source::Remote(source) => source,
         };
-        let side = SideChannel::new().map_err(|text| BlobSpecError::new("access_key_id", text))?;
-        let (kept, clock) = (Cached::new(EARLY), Arc::clone(clock));
-        Ok(Self::Fetched(Box::new(Fetcher { source, side, kept, clock })))
+        let side = if matches!(source, Remote::WebIdentity(_)) {
+            SideChannel::remote(&spec.transport)?
+        } else {
+            SideChannel::new().map_err(|text| BlobSpecError::new("access_key_id", text))?
+        };
+        Ok(Self::Fetched(Refreshing::new(Fetcher { source, side }, EARLY, clock)))
     }
 
-    /// The keys to sign with now.
+    /// Returns the keys to sign with.
     ///
     /// # Errors
-    /// There are none; `transport` if there may be some in a moment.
+    /// There are none; `transport` if a retry may succeed.
     pub(super) async fn get(&self, deadline: Instant) -> Result<Arc<Keys>, BlobError> {
         match self {
             Self::Fixed(keys) => Ok(Arc::clone(keys)),
-            Self::Fetched(fetcher) => fetcher.get(deadline).await,
-            Self::Nowhere => Err(BlobError::Forbidden(
-                "no credentials: not in the configuration, not in the environment, and no instance is to be asked"
-                    .to_owned(),
-            )),
+            Self::Fetched(keys) => keys.get(deadline).await,
+            Self::Unusable(why) => Err(BlobError::Forbidden(why.clone())),
         }
     }
 
-    /// Drops keys that can be fetched anew. Answers whether there were such.
+    /// Drops rejected keys. Returns whether new ones can be fetched.
     pub(super) async fn forget(&self) -> bool {
-        match self {
-            Self::Fixed(_) | Self::Nowhere => false,
-            Self::Fetched(fetcher) => fetcher.kept.forget().await,
-        }
+        let Self::Fetched(keys) = self else { return false };
+        keys.forget().await;
+        true
     }
 }
 
-impl Fetcher {
-    async fn get(&self, deadline: Instant) -> Result<Arc<Keys>, BlobError> {
-        let fetch = async {
-            let Fetched { value, expires_at_ms } = match &self.source {
-                Source::WebIdentity(identity) => identity.fetch(&self.side, deadline).await?,
-                Source::Instance(instance) => instance.fetch(&self.side, deadline).await?,
-            };
-            Ok(Fetched { value: Arc::new(value), expires_at_ms })
+#[async_trait]
+impl Provider<Arc<Keys>> for Fetcher {
+    async fn fetch(
+        &self,
+        _: &dyn Clock,
+        deadline: Instant,
+    ) -> Result<Fetched<Arc<Keys>>, BlobError> {
+        let side = &self.side;
+        let Fetched { value, expires_at_ms } = match &self.source {
+            Remote::WebIdentity(identity) => identity.fetch(side, deadline).await?,
+            Remote::Container(container) => container.fetch(side, deadline).await?,
+            Remote::Profile(profile) => {
+                profile.fetch().await?.ok_or_else(|| BlobError::Forbidden(no_keys(profile)))?
+            }
+            Remote::Instance(instance, profile) => {
+                instance.fetch_or(profile.as_ref(), side, deadline).await?
+            }
         };
-        self.kept.get(&*self.clock, fetch).await
+        Ok(Fetched { value: Arc::new(value), expires_at_ms })
     }
-}
-
-fn fixed(id: &str, secret: &str, session_token: Option<String>) -> Chain {
-    Chain::Fixed(Arc::new(Keys {
-        access_key_id: id.to_owned(),
-        secret_access_key: secret.to_owned(),
-        session_token,
-    }))
 }
 
 /// What STS and the instance answer.
@@ -156,65 +135,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-
-    struct Epoch;
-
-    impl Clock for Epoch {
-        fn now_ms(&self) -> u64 {
-            0
-        }
-    }
-
-    fn chain(spec: &S3Spec, environment: &[(&str, &str)]) -> Result<String, String> {
-        let clock: Arc<dyn Clock> = Arc::new(Epoch);
-        let chain = Chain::new(spec, &Environment::of(environment), &clock)
-            .map_err(|error| error.to_string())?;
-        Ok(match chain {
-            Chain::Fixed(keys) => format!("{} {:?}", keys.access_key_id, keys.session_token),
-            Chain::Fetched(fetcher) => match fetcher.source {
-                Source::WebIdentity(_) => "web identity".to_owned(),
-                Source::Instance(_) => "instance".to_owned(),
-            },
-            Chain::Nowhere => "nowhere".to_owned(),
-        })
-    }
-
-    #[test]
-    fn keys_are_looked_for_in_order() {
-        let configured = S3Spec {
-            access_key_id: Some("spec".into()),
-            secret_access_key: Some("s".into()),
-            ..S3Spec::default()
-        };
-        let bare = S3Spec::default();
-        let identity =
-            [("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"), ("AWS_ROLE_ARN", "arn:aws:iam::1:role/r")];
-        let keys = [
-            ("AWS_ACCESS_KEY_ID", "env"),
-            ("AWS_SECRET_ACCESS_KEY", "s"),
-            ("AWS_SESSION_TOKEN", "t"),
-        ];
-        let all = [keys.as_slice(), &identity].concat();
-        let off = [("AWS_EC2_METADATA_DISABLED", "true")];
-        for (spec, environment, found) in [
-            (&configured, all.as_slice(), "spec None"),
-            (&bare, &all, "env Some(\"t\")"),
-            (&bare, &keys[..2], "env None"),
-            (&bare, &identity, "web identity"),
-            (&bare, &identity[1..], "instance"),
-            (&bare, &[("AWS_ACCESS_KEY_ID", ""), ("AWS_SECRET_ACCESS_KEY", "")], "instance"),
-            (&bare, &off, "nowhere"),
-        ] {
-            assert_eq!(chain(spec, environment), Ok(found.to_owned()), "{environment:?}");
-        }
-        for (environment, why) in [
-            (&keys[..1], "AWS_ACCESS_KEY_ID is set, and AWS_SECRET_ACCESS_KEY is not"),
-            (&keys[1..], "AWS_SECRET_ACCESS_KEY is set, and AWS_ACCESS_KEY_ID is not"),
-            (&identity[..1], "AWS_WEB_IDENTITY_TOKEN_FILE is set, and AWS_ROLE_ARN is not"),
-        ] {
-            assert_eq!(chain(&bare, environment), Err(format!("access_key_id: {why}")));
-        }
-    }
 
     #[test]
     fn keys_that_are_not_whole_are_none() {

@@ -3,27 +3,25 @@
 use std::path::PathBuf;
 
 use ankusa_actors::ports::BlobError;
-use http::{HeaderValue, Method, header};
-use reqwest::{Body, Request};
 use tokio::time::Instant;
 use url::Url;
 
-use super::super::address::{Slash, encoded, endpoint_url, service};
+use super::super::address::{endpoint_url, is_same_partition, service};
 use super::super::refusal::parse_error;
 use super::super::signing::Keys;
+use super::super::spec::S3Spec;
+use super::location::region_variable;
 use super::{Environment, Told};
 use crate::blob::answer::told;
 use crate::blob::cached::Fetched;
-use crate::blob::side::SideChannel;
+use crate::blob::credential_file;
+use crate::blob::side::{SideChannel, form_request};
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::xml::elements;
 
-/// The largest token that is sent, in bytes: STS takes 20,000 characters.
-const TOKEN_MAX_BYTES: u64 = 64 << 10;
-
-pub(in super::super) struct WebIdentity {
+pub(super) struct WebIdentity {
     token_file: PathBuf,
-    role_arn: String,
+    pub(super) role_arn: String,
     session_name: String,
     sts: Url,
 }
@@ -35,7 +33,7 @@ impl WebIdentity {
     /// It has half of one.
     pub(super) fn of(
         environment: &Environment,
-        region: &str,
+        spec: &S3Spec,
     ) -> Result<Option<Self>, BlobSpecError> {
         // A role alone may be meant for somebody else: it is a token that makes an identity.
         let Some(token_file) = environment.get("AWS_WEB_IDENTITY_TOKEN_FILE") else {
@@ -47,7 +45,7 @@ impl WebIdentity {
                 "AWS_WEB_IDENTITY_TOKEN_FILE is set, and AWS_ROLE_ARN is not".to_owned(),
             ));
         };
-        let sts = environment.get("AWS_ENDPOINT_URL_STS").unwrap_or_else(|| service("sts", region));
+        let sts = sts_endpoint(environment, spec);
         let sts =
             endpoint_url(&sts).map_err(|text| wrong(format!("AWS_ENDPOINT_URL_STS: {text}")))?;
         let session_name =
@@ -62,21 +60,15 @@ impl WebIdentity {
         side: &SideChannel,
         deadline: Instant,
     ) -> Result<Fetched<Keys>, BlobError> {
-        let token = self.token().await?;
+        let token = credential_file::token(&self.token_file).await?;
         let form = [
             ("Action", "AssumeRoleWithWebIdentity"),
             ("Version", "2011-06-15"),
             ("RoleArn", &self.role_arn),
             ("RoleSessionName", &self.session_name),
-            ("WebIdentityToken", token.trim()),
+            ("WebIdentityToken", &token),
         ];
-        let form = form.map(|(name, value)| format!("{name}={}", encoded(value, Slash::Encoded)));
-        let mut request = Request::new(Method::POST, self.sts.clone());
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        request.headers_mut().insert(header::CONTENT_TYPE, kind);
-        *request.body_mut() = Some(Body::from(form.join("&")));
-
-        let answer = side.ask(request, deadline).await?;
+        let answer = side.ask(form_request(self.sts.clone(), &form), deadline).await?;
         if answer.status.is_success() {
             return parse_sts_keys(&answer.body).ok_or_else(|| {
                 BlobError::Transport("STS answered without whole credentials".to_owned())
@@ -84,29 +76,30 @@ impl WebIdentity {
         }
         let refusal = parse_error(&answer.body);
         let why = format!("STS: {}", told(answer.status, &refusal));
-        // It asks the identity provider, and says that this has failed as if the token were wrong.
+        // STS reports a failure to reach the identity provider, and a token it has not learnt of yet, as client errors.
         let passes = matches!(
             refusal.code.as_str(),
-            "IDPCommunicationError" | "Throttling" | "RequestLimitExceeded"
+            "IDPCommunicationError"
+                | "InvalidIdentityToken"
+                | "Throttling"
+                | "RequestLimitExceeded"
         );
         match answer.status.as_u16() {
             400 | 401 | 403 | 404 if !passes => Err(BlobError::Forbidden(why)),
             _other => Err(BlobError::Transport(why)),
         }
     }
+}
 
-    /// What is in the file now: it is replaced while the node runs.
-    async fn token(&self) -> Result<String, BlobError> {
-        let path = self.token_file.display();
-        let unread = |error: std::io::Error| {
-            BlobError::Transport(format!("the token in {path} cannot be read: {error}"))
-        };
-        let bytes = tokio::fs::metadata(&self.token_file).await.map_err(unread)?.len();
-        if bytes > TOKEN_MAX_BYTES {
-            return Err(BlobError::Forbidden(format!("{path} is no token: it has {bytes} bytes")));
-        }
-        tokio::fs::read_to_string(&self.token_file).await.map_err(unread)
-    }
+/// `AWS_ENDPOINT_URL` applies only if the store uses it too. Otherwise STS is called in the workload's region, if its
+/// keys are valid in the bucket's.
+fn sts_endpoint(environment: &Environment, spec: &S3Spec) -> String {
+    let shared =
+        environment.get("AWS_ENDPOINT_URL").filter(|url| spec.endpoint.as_ref() == Some(url));
+    environment.get("AWS_ENDPOINT_URL_STS").or(shared).unwrap_or_else(|| {
+        let own = region_variable(environment).filter(|own| is_same_partition(own, &spec.region));
+        service("sts", own.as_deref().unwrap_or(&spec.region))
+    })
 }
 
 /// Reads the keys that STS gives; `None` unless they are whole.
@@ -137,6 +130,24 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+
+    #[test]
+    fn sts_is_in_the_region_of_the_workload_unless_a_variable_names_it() {
+        let endpoint = Some("http://store".to_owned());
+        let spec = S3Spec { region: "eu-west-1".into(), endpoint, ..S3Spec::default() };
+        let of_bucket = "https://sts.eu-west-1.amazonaws.com";
+        let shared = ("AWS_ENDPOINT_URL", "http://store");
+        for (variables, expected) in [
+            (&[][..], of_bucket),
+            (&[("AWS_REGION", "us-west-2")], "https://sts.us-west-2.amazonaws.com"),
+            (&[("AWS_REGION", "us-gov-west-1")], of_bucket),
+            (&[("AWS_ENDPOINT_URL", "http://other")], of_bucket),
+            (&[shared], "http://store"),
+            (&[shared, ("AWS_ENDPOINT_URL_STS", "http://sts")], "http://sts"),
+        ] {
+            assert_eq!(sts_endpoint(&Environment::of(variables), &spec), expected);
+        }
+    }
 
     #[test]
     fn the_keys_of_an_answer_are_read_if_it_is_whole() {
