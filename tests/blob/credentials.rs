@@ -364,6 +364,7 @@ async fn a_store_configured_by_the_environment_is_logged_and_follows_the_buckets
     ]);
     let ran = run(command).await;
     assert_eq!(signers(&bucket)[..2], ["task@eu-west-1", "task@us-east-1"]);
+    assert_eq!(bucket.asked()[0].line(), bucket.asked()[1].line(), "the request is repeated");
     let lines: Vec<&str> =
         ran.err.lines().filter(|line| line.contains("object store credentials")).collect();
     let [line] = lines[..] else { panic!("{}", ran.err) };

@@ -82,7 +82,9 @@ impl Address {
     }
 }
 
-/// The domains of the AWS partitions other than `amazonaws.com`, by region prefix.
+const STANDARD_DOMAIN: &str = "amazonaws.com";
+
+/// The domains of the other AWS partitions, by region prefix.
 const PARTITIONS: [(&str, &str); 6] = [
     ("cn-", "amazonaws.com.cn"),
     ("eusc-", "amazonaws.eu"),
@@ -92,9 +94,14 @@ const PARTITIONS: [(&str, &str); 6] = [
     ("us-isof-", "csp.hci.ic.gov"),
 ];
 
+/// Returns the domain of every partition.
+pub(super) fn domains() -> impl Iterator<Item = &'static str> {
+    PARTITIONS.into_iter().map(|(_, domain)| domain).chain([STANDARD_DOMAIN])
+}
+
 fn domain(region: &str) -> &'static str {
     let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
-    partition.map_or("amazonaws.com", |(_, domain)| domain)
+    partition.map_or(STANDARD_DOMAIN, |(_, domain)| domain)
 }
 
 /// GovCloud is a partition of its own in the standard domain.

@@ -3,21 +3,13 @@
 
 use url::Url;
 
-/// The domain of each AWS partition.
-const DOMAINS: [&str; 7] = [
-    ".amazonaws.com",
-    ".amazonaws.com.cn",
-    ".amazonaws.eu",
-    ".c2s.ic.gov",
-    ".sc2s.sgov.gov",
-    ".cloud.adc-e.uk",
-    ".csp.hci.ic.gov",
-];
+use super::address::domains;
 
 /// Returns whether the host is `[bucket.]s3[-variant][.dualstack][.region][.vpce]` below an AWS domain.
 pub fn is_aws_endpoint(endpoint: &Url) -> bool {
     let host = endpoint.host_str().unwrap_or_default();
-    let Some(name) = DOMAINS.iter().find_map(|domain| host.strip_suffix(domain)) else {
+    let Some(name) = domains().find_map(|domain| host.strip_suffix(domain)?.strip_suffix('.'))
+    else {
         return false;
     };
     let mut labels = name.rsplit('.').peekable();
