@@ -795,13 +795,35 @@ intake:
   # give a replacement node the same one. Default null: the host name.
   node_id: null
 
-# Backups are not in this release; where they will be kept is.
+# Checkpoints of the store in an object store. See docs/backup-and-restore.md.
 backup:
-  # A store as storage is one, without key_prefix: {type: s3, s3: {bucket: backups}}. Its type must be said. null for that of
-  # storage.
+  # Take backups, and restore the latest at boot if the store does not exist. Default false.
+  enabled: false
+  # Time between the starts of two backups, in milliseconds, > 0. A lost host loses the hooks of up to one
+  # interval plus one upload. Default 60000.
+  interval_ms: 60000
+  # Backups kept in each store, 1 to 1000. Default 3.
+  keep: 3
+  # The limit of each object store call and of each part of an upload, in milliseconds, > 0. Default 120000.
+  timeout_ms: 120000
+  # The limit of the backup at a clean stop, in milliseconds, > 0. Default 20000.
+  final_timeout_ms: 20000
+  # Time between two reads of the complete latest backup, in milliseconds, 1 to 2592000000. Default null: never.
+  verify_interval_ms: null
+  # /ready reports an older backup as stale. In milliseconds, 1 to 2592000000, and at least interval_ms. Default null.
+  max_age_ms: null
+  # A stale backup makes the node unready. Requires max_age_ms. Default false.
+  require_fresh: false
+  # Signs manifests with HMAC-SHA256: a string of at least 32 bytes, or a list whose first key signs and any key verifies.
+  # With a key, an unsigned backup is not restored. Default null.
+  signing_key: null
+  # The store for backups, shaped like storage without key_prefix: {type: s3, s3: {bucket: backups}}. The type is required,
+  # and a local root must exist. Default null: the store of storage.
   store: null
+  # A second store that also receives every backup, and is restored from if the first fails. Default null.
+  secondary: null
 
-# Claim packs are not in this release either.
+# Claim packs are not in this release.
 claim_check:
   # Such stores, in the order they are written to, the next one when one fails, as in
   # [{type: gcs, gcs: {bucket: claims}}]. Empty for that of storage.
@@ -815,6 +837,7 @@ claim_check:
 #   ANKUSA_ADMIN_PORT, ANKUSA_ADMIN_IP      admin.port, admin.ip
 #   ANKUSA_ROUTES_ENABLED                   routes.enabled
 #   ANKUSA_WAL_TYPE                         wal.type
+#   ANKUSA_BACKUP_ENABLED                   backup.enabled
 #   ANKUSA_STORAGE_TYPE                     storage.type
 #   ANKUSA_STORAGE_KEY_PREFIX               storage.key_prefix
 #   ANKUSA_S3_BUCKET                        storage.s3.bucket

@@ -1,6 +1,7 @@
 //! What the control socket and the admin port can ask, and the shapes they answer.
 
 mod archive;
+mod backup;
 mod dlq;
 mod dump;
 mod hooks;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 use crate::edge::RouteStoreHandle;
 use crate::node::{Handles, NodeSettings};
 
+pub use backup::describe_run;
 pub use dump::{Dump, DumpCursor};
 pub use hooks::describe_hook;
 pub use recount::recounted;

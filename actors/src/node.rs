@@ -2,6 +2,7 @@
 
 #[cfg(feature = "sim")]
 mod builder;
+mod restored;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +14,13 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
 use tokio::sync::watch;
 
 use crate::archive::{Archive, ArchiveHandle, ArchiveSetup};
+use crate::backup::{BackupHandle, BackupSetup};
 use crate::dispatch::{DispatchConfig, DispatchHandle};
 use crate::edge::{
     Guard, Ingest, IngestConfig, LimitsHandle, QuarantineConfig, QuarantineHandle,
     RateLimitsConfig, RouteStoreHandle, RoutesSettings, SourceStoreHandle,
 };
+use crate::model::backup::random_token;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
 use crate::queue::{
@@ -28,13 +31,14 @@ use crate::sources::{SourceSet, SourceSetup, SourceTable};
 use crate::steady::SteadyClock;
 use crate::store::ready::Readiness;
 use crate::store::{StoreConfig, StoreHandle};
-use crate::supervision::{Board, Slot, Supervisor, SupervisorMsg};
+use crate::supervision::{Board, Slot, Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 use crate::upkeep::quarantine_reaper::QuarantineReaperMsg;
 use crate::upkeep::{DlqConfig, DlqHandle, Evictor, RecountHandle, ScrubHandle};
 
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
+pub use restored::{PrepareError, StoreOrigin, prepare_store};
 
 /// What the node does ("Roles"). Every role shares the one database, so they run in one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +93,8 @@ pub struct NodeSettings {
 pub struct NodeOptions {
     /// Without it, the role `storage` records archive obligations but writes no segments.
     pub archive: Option<ArchiveSetup>,
+    /// Without it, backups are disabled.
+    pub backup: Option<BackupSetup>,
     pub dlq: DlqConfig,
 }
 
@@ -103,6 +109,7 @@ pub struct Handles {
     pub syncer: SyncerHandle,
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,
+    pub backup: BackupHandle,
     pub dlq: DlqHandle,
     pub scrub: ScrubHandle,
     pub recount: RecountHandle,
@@ -134,6 +141,7 @@ pub struct Node {
     task: JoinHandle<()>,
     stopping: watch::Sender<bool>,
     handles: Handles,
+    stop_limit: Duration,
 }
 
 impl Node {
@@ -156,11 +164,23 @@ impl Node {
         sources: impl Into<SourceSetup>,
         front: MakeFront,
     ) -> Result<Self, ActorProcessingErr> {
+        Self::spawn(ports, settings, options, sources.into(), front, Tree::node).await
+    }
+
+    async fn spawn(
+        ports: Ports,
+        settings: NodeSettings,
+        options: NodeOptions,
+        sources: SourceSetup,
+        front: MakeFront,
+        root: fn(&Tree) -> SupervisorArgs,
+    ) -> Result<Self, ActorProcessingErr> {
         let (stopping, stopping_seen) = watch::channel(false);
-        let sources = sources.into();
         let handles = handles(&ports, &settings, &options, &sources, stopping_seen);
         let steady = Arc::new(SteadyClock::over(Arc::clone(&ports.clock)));
+        let backup_writer = options.backup.as_ref().map(|_| random_token(ports.entropy.bits()));
         let tree = Tree {
+            backup_writer: backup_writer.unwrap_or_default(),
             ports,
             steady,
             settings,
@@ -169,16 +189,23 @@ impl Node {
             handles: handles.clone(),
             front,
         };
+        let root = root(&tree);
+        let stop_limit = root.stop_limit();
         let (root, task) =
-            Actor::spawn(None, Supervisor, tree.node()).await.map_err(|error| match error {
+            Actor::spawn(None, Supervisor, root).await.map_err(|error| match error {
                 SpawnErr::StartupFailed(why) => why,
                 SpawnErr::ActorAlreadyStarted | SpawnErr::ActorAlreadyRegistered(_) => error.into(),
             })?;
-        Ok(Self { root, task, stopping, handles })
+        Ok(Self { root, task, stopping, handles, stop_limit })
     }
 
     pub fn handles(&self) -> &Handles {
         &self.handles
+    }
+
+    /// The limit for [`Node::stop`] that lets every child use its own.
+    pub const fn stop_limit(&self) -> Duration {
+        self.stop_limit
     }
 
     /// Says that a stop has begun, without beginning it: `/ready` answers draining from here on.
@@ -252,6 +279,7 @@ fn handles(
     Handles {
         board: Board::default(),
         archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
+        backup: BackupHandle::new(options.backup.as_ref(), &ports.cpu, &ports.events),
         readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
         store,
         mark,

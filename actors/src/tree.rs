@@ -8,6 +8,8 @@
 //! |   |   |-- syncer   Syncer
 //! |   |   `-- writer   Writer
 //! |   `-- services     one_for_one    20 in 60 s a child, then later and later
+//! |       |-- backup   Backup         with backup.enabled
+//! |       |-- backup_verifier BackupVerifier  with backup.verify_interval_ms
 //! |       |-- source_store SourceStore  where the API keeps sources
 //! |       |-- route_store RouteStore   role edge, where the route guard is on
 //! |       |-- rate_limiter RateLimiter             role edge
@@ -27,9 +29,11 @@
 //! ```
 //!
 //! Stop is start reversed: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper, dispatch,
-//! catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store, writer, syncer, store.
+//! catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store, backup_verifier,
+//! backup (which takes the final backup), writer, syncer, store. A supervisor's stop limit is derived from its children's.
 
 mod archive;
+mod backup;
 mod dlq;
 mod keepers;
 
@@ -87,9 +91,6 @@ const STOP_REAPER: Duration = Duration::from_secs(5);
 /// How long the store may take to close.
 const STOP_STORE: Duration = Duration::from_secs(30);
 
-/// More than all of its children together: a supervisor that is killed kills its children unasked.
-const STOP_SUPERVISOR: Duration = Duration::from_secs(180);
-
 /// The children of `front` that the adapters bring, in start order.
 pub struct Front {
     /// Started before the batchers, stopped after them: the control socket and the admin port.
@@ -109,6 +110,8 @@ pub(crate) struct Tree {
     pub(crate) steady: Arc<dyn Clock>,
     pub(crate) settings: NodeSettings,
     pub(crate) dlq: DlqConfig,
+    /// The nonce that identifies this process in its backups.
+    pub(crate) backup_writer: String,
     pub(crate) sources: SourceSetup,
     pub(crate) handles: Handles,
     pub(crate) front: MakeFront,
@@ -123,18 +126,22 @@ impl Tree {
             Intensity { restarts: 3, within: Duration::from_secs(60) },
             Exhausted::Fail,
             vec![
-                ChildSpec::supervisor("core", Shutdown::Stop(STOP_SUPERVISOR), move || core.core()),
-                ChildSpec::supervisor("front", Shutdown::Stop(STOP_SUPERVISOR), move || {
-                    front.front()
-                }),
+                ChildSpec::subtree("core", move || core.core()),
+                ChildSpec::subtree("front", move || front.front()),
             ],
         )
     }
 
+    /// The tree that prepares a restored store.
+    pub(crate) fn store_and_compactor(&self) -> SupervisorArgs {
+        let children = [self.store()].into_iter().chain(self.compactor()).collect();
+        let never = Intensity { restarts: 0, within: Duration::from_secs(60) };
+        self.supervisor("node", Strategy::RestForOne, never, Exhausted::Fail, children)
+    }
+
     fn core(&self) -> SupervisorArgs {
         let (queue, services) = (self.clone(), self.clone());
-        let queue =
-            ChildSpec::supervisor("queue", Shutdown::Stop(STOP_SUPERVISOR), move || queue.queue());
+        let queue = ChildSpec::subtree("queue", move || queue.queue());
         self.supervisor(
             "core",
             Strategy::RestForOne,
@@ -143,9 +150,7 @@ impl Tree {
             vec![
                 self.store(),
                 self.after_predecessor(queue),
-                ChildSpec::supervisor("services", Shutdown::Stop(STOP_SUPERVISOR), move || {
-                    services.services()
-                }),
+                ChildSpec::subtree("services", move || services.services()),
             ],
         )
     }
@@ -166,8 +171,9 @@ impl Tree {
             Strategy::OneForOne,
             Intensity { restarts: 20, within: Duration::from_secs(60) },
             Exhausted::RetryLater(Backoff::default()),
-            self.services_of_roles()
+            self.backup_children()
                 .into_iter()
+                .chain(self.services_of_roles())
                 .chain([self.dedupe_sweeper(), self.scrubber(), self.recounter()])
                 .collect(),
         )

@@ -1,4 +1,4 @@
-//! `ankusa inspect`: reads archive objects from disk, without a node or a configuration.
+//! `ankusa inspect`: reads archive objects and backup manifests from disk, without a node or a configuration.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,6 +10,7 @@ use ankusa_actors::admin::describe_hook;
 use ankusa_actors::model::archive::{
     DayManifest, FormatError, Index, MAX_OBJECT_BYTES, Segment, decode_hook,
 };
+use ankusa_actors::model::backup::{MANIFEST_NAME, Manifest};
 use ankusa_actors::model::ids::{HookId, Seq};
 use bytes::Bytes;
 use clap::Args;
@@ -19,7 +20,7 @@ use super::{complain, ctl};
 
 #[derive(Debug, Args)]
 pub(super) struct InspectArgs {
-    /// A segment (.seg), an index (.idx), a day manifest, or a directory of them at any depth
+    /// A segment (.seg), an index (.idx), a day manifest, a backup's manifest.json, or a directory of them at any depth
     path: PathBuf,
     /// Print one JSON line per hook instead of a summary
     #[arg(long, conflicts_with = "body")]
@@ -41,6 +42,7 @@ enum Kind {
     Segment,
     Index,
     Manifest,
+    Backup,
 }
 
 impl Kind {
@@ -48,6 +50,7 @@ impl Kind {
         match path.extension()?.to_str()? {
             "seg" => Some(Self::Segment),
             "idx" => Some(Self::Index),
+            _other if path.ends_with(MANIFEST_NAME) => Some(Self::Backup),
             _other => path.ends_with("_manifest.json").then_some(Self::Manifest),
         }
     }
@@ -56,6 +59,7 @@ impl Kind {
     fn by_content(object: &[u8]) -> Self {
         match object {
             [b'A', b'N', b'K', b'I', ..] | [131, ..] => Self::Index,
+            [b'{', ..] if object.windows(7).any(|word| word == b"\"files\"") => Self::Backup,
             [b'{', ..] => Self::Manifest,
             _other => Self::Segment,
         }
@@ -89,7 +93,10 @@ impl<W: Write> Inspection<'_, W> {
             files.push(path.clone());
         }
         if files.is_empty() && self.errors == 0 {
-            self.fail(path, "the directory has no .seg, .idx or _manifest.json file");
+            self.fail(
+                path,
+                "the directory has no .seg, .idx, _manifest.json or manifest.json file",
+            );
         }
         for file in &files {
             // An index is read together with its segment.
@@ -168,6 +175,7 @@ impl<W: Write> Inspection<'_, W> {
             Kind::Segment => self.segment(path, &object, index),
             Kind::Index => self.index(path, &object),
             Kind::Manifest => self.manifest(path, &object),
+            Kind::Backup => self.backup(path, &object),
         }
     }
 
@@ -233,6 +241,26 @@ impl<W: Write> Inspection<'_, W> {
         let ids = manifest.min_id.as_deref().zip(manifest.max_id.as_deref());
         self.summarize(path, &kind, None, manifest.bytes, seqs, ids);
         Ok(())
+    }
+
+    /// Prints a backup manifest in full if it is the only file, and as a summary row otherwise. The signature is not checked.
+    fn backup(&mut self, path: &Path, object: &Bytes) -> io::Result<()> {
+        let parsed = Manifest::decode(object, None);
+        let Ok(parsed) =
+            parsed.map_err(|error| self.fail(path, format!("manifest_invalid: {error}")))
+        else {
+            return Ok(());
+        };
+        let backup = &parsed.manifest;
+        if path != self.args.path || self.args.id.is_some() {
+            let kind = format!("backup of {} files", backup.files.len());
+            self.summarize(path, &kind, None, backup.bytes(), None, None);
+            return Ok(());
+        }
+        let mut shown = json!(backup);
+        (shown["bytes"], shown["signed"]) = (json!(backup.bytes()), json!(parsed.is_signed()));
+        let text = if self.args.json { format!("{shown}\n") } else { ctl::table("files", &shown) };
+        self.out.write_all(text.as_bytes())
     }
 
     /// Whether this hook is printed.

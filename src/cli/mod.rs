@@ -4,6 +4,7 @@
 //! 0 done, 1 it did not work or the answer is no, 2 the arguments make no sense, 3 a recount found counters that are wrong
 //! and left them, 10 to 20 a store of objects would not (`ctl blob`), 78 the configuration is wrong.
 
+mod backup;
 mod blob_check;
 mod check_config;
 mod ctl;
@@ -56,8 +57,13 @@ enum Command {
     Recount(recount::RecountArgs),
     /// Try every object store of the configuration, without a node: exit 0 if each does what its answers say
     BlobCheck(ConfigFile),
-    /// Summarize or extract hooks from archive files on disk. Needs no running node. Exits 1 if a file is corrupt
+    /// Summarize or extract hooks from archive files on disk, or summarize backup manifests. Needs no running node. Exits 1 if a file is corrupt
     Inspect(inspect::InspectArgs),
+    /// List, verify or rehearse the configured backups. Needs no running node
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Restore a backup into an empty directory. Never overwrites a database. A node on an empty volume does this itself
+    Restore(backup::RestoreArgs),
     /// Ask or tell the node on this machine through its control socket
     Ctl(ctl::CtlArgs),
 }
@@ -99,6 +105,8 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
         Command::BlobCheck(file) => blob_check::run(&file),
         Command::Recount(args) => recount::run(&args),
         Command::Inspect(args) => inspect::run(&args),
+        Command::Backup(command) => backup::run(&command),
+        Command::Restore(args) => backup::restore(&args),
         Command::Ctl(args) => ctl::run(&args),
     }
 }

@@ -25,6 +25,7 @@ const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_S3_REGION", "storage.s3.region"),
     ("ANKUSA_S3_ENDPOINT", "storage.s3.endpoint"),
     ("ANKUSA_GCS_BUCKET", "storage.gcs.bucket"),
+    ("ANKUSA_BACKUP_ENABLED", "backup.enabled"),
 ];
 
 /// The variables a configuration may see.

@@ -5,6 +5,7 @@
 //! `config/reference.yml` documents every key for people.
 
 mod archive;
+mod backup;
 mod check;
 mod environment;
 mod error;
@@ -41,14 +42,16 @@ use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
 pub use archive::{ArchiveRetention, IntakeConfig};
+pub use backup::{BackupConfig, SigningKeyConfig};
 pub use environment::Environment;
 pub use error::{ConfigError, ConfigErrors};
 pub use listeners::{
     AdminConfig, ClientAuth, Http2Config, HttpConfig, Secret, TlsConfig, TokenConfig,
 };
 pub use node::{ControlConfig, LogConfig, LogFormat, LogLevel, NodeConfig, Role, ShutdownConfig};
+pub(crate) use object_stores::SECONDARY;
 pub use object_stores::{
-    BackupConfig, Block, ClaimCheckConfig, LocalConfig, NamedStore, ObjectStore, StorageConfig,
+    Block, ClaimCheckConfig, LocalConfig, NamedStore, ObjectStore, StorageConfig,
 };
 pub(crate) use redact::redacted_source;
 pub use redact::{REDACTED, redacted};
@@ -168,7 +171,7 @@ impl Config {
 
     /// What is worth a log line at boot although it is no mistake.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = backup::warnings(self);
         if !self.has_role(Role::Storage) && self.archive.retention_days.is_some() {
             warnings.push(
                 "archive.retention_days has no effect: node.roles does not include storage"

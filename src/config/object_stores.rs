@@ -1,4 +1,4 @@
-//! Where objects are kept: the config sections `storage`, `backup.store` and `claim_check.stores`, which are alike.
+//! Where objects are kept: the config sections `storage`, `backup.store`, `backup.secondary` and `claim_check.stores`, which are alike.
 //!
 //! A store is its type and the block of that type. Blocks of other types are held to the spelling of their keys and then
 //! dropped, so that one file can carry several.
@@ -26,6 +26,9 @@ use crate::blob::options::TransportOptions;
 use crate::blob::s3::{self, S3Spec};
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::World;
+
+/// The name of `backup.secondary` among the stores.
+pub(crate) const SECONDARY: &str = "secondary backup";
 
 /// Section `storage`: where segments are, and whatever has no store of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,14 +59,6 @@ impl Default for StorageConfig {
             store: ObjectStore::default(),
         }
     }
-}
-
-/// Section `backup`. This release makes none: only its store is there.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct BackupConfig {
-    /// `None` for that of `storage`.
-    pub store: Option<ObjectStore>,
 }
 
 /// Section `claim_check`. This release makes no claims: only their stores are there.
@@ -295,6 +290,10 @@ impl Config {
             None => named("storage", BlobScope::Backup, &storage.store),
         };
         let mut stores = vec![named("storage", BlobScope::Segments, &storage.store), backup];
+        stores.extend(self.backup.secondary.iter().map(|store| NamedStore {
+            name: SECONDARY.to_owned(),
+            ..named("backup.secondary", BlobScope::Backup, store)
+        }));
         let claims = &self.claim_check.stores;
         if claims.is_empty() {
             let claims = named("storage", BlobScope::Claims, &storage.store);
@@ -323,10 +322,12 @@ pub(super) fn select(root: &mut Value) -> Vec<ConfigError> {
     if let Some(Value::Dict(_, storage)) = root.get_mut("storage") {
         select_block(storage, "storage", &mut errors);
     }
-    if let Some(Value::Dict(_, backup)) = root.get_mut("backup")
-        && let Some(Value::Dict(_, store)) = backup.get_mut("store")
-    {
-        select_block(store, "backup.store", &mut errors);
+    for name in ["store", "secondary"] {
+        if let Some(Value::Dict(_, backup)) = root.get_mut("backup")
+            && let Some(Value::Dict(_, store)) = backup.get_mut(name)
+        {
+            select_block(store, &child("backup", name), &mut errors);
+        }
     }
     if let Some(Value::Dict(_, claims)) = root.get_mut("claim_check")
         && let Some(Value::Array(_, stores)) = claims.get_mut("stores")

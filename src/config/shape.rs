@@ -111,6 +111,8 @@ impl Shaper<'_> {
             Kind::Port => self.port(value, key),
             Kind::Text | Kind::TextOrNull => self.text(value, key, false),
             Kind::Secret | Kind::SecretOrNull => self.text(value, key, true),
+            // Null is its default. Elsewhere an empty secret is an error.
+            Kind::Secrets if pattern == "backup.signing_key" && is_null(&value) => Some(value),
             Kind::Secrets => self.secrets(value, key),
             Kind::Word(words) => self.word(value, key, pattern, words),
             Kind::Ip => match value.as_str().map(str::parse::<std::net::IpAddr>) {

@@ -1,14 +1,10 @@
 //! Admin routes for one hook by id, and for the archive.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use ankusa_actors::archive::{
     ArchiveError, Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch, NodeFilter,
 };
 use ankusa_actors::model::archive::{Day, node_name};
 use ankusa_actors::model::ids::HookId;
-use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
@@ -19,22 +15,17 @@ use axum::http::header::{
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use futures_util::stream;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
+use super::jobs;
 use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::routes::{Api, Control, failed, unavailable};
 use super::table::Table;
 use crate::blob::advice::what_to_do;
-
-/// Time between two progress lines of a job.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn routes() -> Table<Api> {
     let lookup: &[(&str, &[u16])] = &[("GET", &[200, 400, 404, 500, 502, 503])];
@@ -168,36 +159,17 @@ async fn verify(
     Ok(run(|report| async move { archive.verify(day, &report).await }))
 }
 
-/// Runs a job and streams its report as JSON lines. The last line has `done` or `error`. A client that disconnects cancels
-/// the job; one that stops reading does not pause it, because a paused job could hold up a reopen of the store.
+/// Runs a job and streams its report.
 fn run<R, F>(job: impl FnOnce(watch::Sender<R>) -> F) -> Response
 where
     R: Default + Serialize + Send + Sync + 'static,
     F: Future<Output = Result<(), ArchiveError>> + Send + 'static,
 {
     let (sender, report) = watch::channel(R::default());
-    let mut task = JoinSet::new();
-    task.spawn(job(sender));
-    let lines = stream::unfold((task, report), |(mut task, report)| async move {
-        let ended = timeout(PROGRESS_INTERVAL, task.join_next()).await;
-        let mut line = json!(&*report.borrow());
-        let fields = line.as_object_mut()?;
-        match ended {
-            Ok(None) => return None,
-            // Lists can be long, and are sent once.
-            Err(_running) => fields.retain(|_, value| !value.is_array()),
-            Ok(Some(ended)) => {
-                let outcome =
-                    match ended.unwrap_or(Err(ArchiveError::Interrupted("the job failed"))) {
-                        Ok(()) => json!({"done": true}),
-                        Err(error) => explain(&error).1,
-                    };
-                fields.extend(outcome.as_object()?.clone());
-            }
-        }
-        Some((Ok::<_, Infallible>(format!("{line}\n")), (task, report)))
-    });
-    ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
+    let job = job(sender);
+    let job =
+        async { job.await.map_or_else(|error| explain(&error).1, |()| json!({"done": true})) };
+    jobs::stream(report, job, || explain(&ArchiveError::Interrupted("the job failed")).1)
 }
 
 fn explain(error: &ArchiveError) -> (StatusCode, Value) {

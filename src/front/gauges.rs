@@ -98,6 +98,9 @@ impl GaugesState {
             }
         }
         metrics.archive.set_oldest_age_ms(admin.oldest_unarchived_age_ms().unwrap_or(0));
+        if admin.handles.backup.settings().is_some() {
+            metrics.backup.set_age(admin.handles.backup.status().age());
+        }
         if let Ok(size) = DlqSize::read(&admin.handles.store) {
             metrics.dlq.set(size.rows, size.bytes, admin.handles.dlq.full().is_some());
         }

@@ -3,6 +3,7 @@
 pub mod admin;
 mod archive;
 pub mod auth;
+mod backup;
 pub mod blob;
 pub mod body;
 mod connection;
@@ -13,6 +14,7 @@ pub mod gauges;
 mod head_watch;
 pub mod http2;
 pub mod ingest;
+mod jobs;
 mod limits;
 pub mod listener;
 mod own_answer;
@@ -24,6 +26,7 @@ pub mod routes_admin;
 mod socket;
 pub mod sources;
 pub mod spool;
+pub(crate) mod starting;
 pub mod table;
 pub mod tls;
 

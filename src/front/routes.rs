@@ -25,6 +25,7 @@ use tower::ServiceExt;
 
 use super::archive;
 use super::auth::{Authorizer, Refused};
+use super::backup;
 use super::blob;
 use super::limits;
 use super::listener::{Origin, Serve};
@@ -108,6 +109,7 @@ fn guarded() -> Table<Api> {
         .route("/v1/wal", get(wal), &[("GET", &[200])])
         .merge(queue::routes())
         .merge(archive::routes())
+        .merge(backup::routes())
         .merge(limits::routes())
         .merge(sources::routes())
         .or(&[401, 403])
@@ -129,6 +131,7 @@ pub fn control_routes(control: Control) -> Router {
         .route("/v1/stop", post(stop))
         .merge(queue::control_routes())
         .merge(archive::control_routes())
+        .merge(backup::control_routes())
         .merge(blob::control_routes())
         .method_not_allowed_fallback(not_found)
         .with_state(control.clone());
@@ -150,6 +153,7 @@ fn scope_of(method: &Method, path: &str) -> &'static str {
         "/metrics" => "metrics:read",
         "/v1/config" => "config:read",
         "/v1/wal" => "wal:read",
+        "/v1/backup" => "backup:read",
         other => {
             let scope = queue::scope_of(method, other).or_else(|| limits::scope_of(method, other));
             scope.or_else(|| archive::scope_of(other)).unwrap_or("*")

@@ -2,8 +2,10 @@
 
 mod assembly;
 mod limits;
+mod listeners;
 mod memory;
 mod probing;
+pub(crate) mod restore;
 mod runtimes;
 mod sockets;
 pub(crate) mod stores;
@@ -11,9 +13,10 @@ pub(crate) mod stores;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ankusa_actors::node::Node;
+use ankusa_actors::ports::BlobScope;
 use rustix::process::{getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -27,9 +30,6 @@ pub(crate) use assembly::rocks_options;
 
 /// The tree has given up: whoever manages the process starts it again.
 const EXIT_GAVE_UP: u8 = 70;
-
-/// How long the whole tree may take to stop on top of the drain: batchers, dispatch, writer, syncer, store.
-const STOP_EXTRA: Duration = Duration::from_secs(60);
 
 /// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped, 1 refused to boot, 70 gave up. Told twice to
 /// stop it ends as if killed.
@@ -67,7 +67,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
     let (stop, stop_asked) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);
-    let mut booting = pin!(assembly::start(&config, cpu, Arc::new(stop), &found_unsafe));
+    let mut booting = pin!(assembly::start(&config, cpu, Arc::new(stop.clone()), &found_unsafe));
     let mut told_to_stop = false;
     let booted = loop {
         tokio::select! {
@@ -78,13 +78,18 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
                 }
                 // An open cannot be left half-way: the threads of RocksDB would outlive what they use.
                 info!("told to stop while starting; stopping once the store is open");
+                stop.send_replace(true);
                 told_to_stop = true;
             }
             booted = &mut booting => break booted,
         }
     };
     let node = match booted {
-        Ok(node) => node,
+        Ok(Some(node)) => node,
+        Ok(None) => {
+            info!("stopped during the restore; the next start resumes it");
+            return ExitCode::SUCCESS;
+        }
         Err(error) => {
             error!("cannot start: {error}");
             return ExitCode::FAILURE;
@@ -92,14 +97,13 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
     };
     info!(took_ms = started.elapsed().as_millis(), "started");
     if told_to_stop {
-        return stop_node(node, &config, signals).await;
+        return stop_node(node, signals).await;
     }
-    serve(node, &config, signals, stop_asked, unsafe_found).await
+    serve(node, signals, stop_asked, unsafe_found).await
 }
 
 async fn serve(
     mut node: Node,
-    config: &Config,
     mut signals: Signals,
     mut stop_asked: watch::Receiver<bool>,
     mut unsafe_found: watch::Receiver<probing::Unsafe>,
@@ -119,12 +123,12 @@ async fn serve(
             return ExitCode::from(EXIT_GAVE_UP);
         }
     }
-    let stopped = stop_node(node, config, signals).await;
+    let stopped = stop_node(node, signals).await;
     code.unwrap_or(stopped)
 }
 
-async fn stop_node(node: Node, config: &Config, mut signals: Signals) -> ExitCode {
-    let limit = Duration::from_millis(config.shutdown.drain_ms) + STOP_EXTRA;
+async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
+    let limit = node.stop_limit();
     tokio::select! {
         biased;
         () = signals.asked() => exit_at_once(),
@@ -161,6 +165,14 @@ fn banner(config: &Config) {
     );
     let store = config.instance_dir().join("store");
     info!("store at {}. Durable to power loss on THIS host only.", store.display());
+    if config.backup.enabled {
+        let backups = config.object_stores().into_iter().filter(|of| of.scope == BlobScope::Backup);
+        let stores: Vec<_> = backups.map(|of| of.store.shown(&config.local_root())).collect();
+        let (stores, interval_ms) = (stores.join(" and "), config.backup.interval_ms);
+        info!(
+            "backing up to {stores} every {interval_ms} ms; a lost host loses the hooks since the last backup"
+        );
+    }
     if config.has_role(Role::Storage) {
         let (store, node) =
             (config.storage.store.shown(&config.local_root()), config.archive_config().node);

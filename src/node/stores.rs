@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
+use ankusa_actors::backup::BackupSetup;
+use ankusa_actors::ports::{Blob, BlobScope, BlobStores, Events};
 
+use crate::blob::local_fs::{LocalFs, LocalFsSpec};
 use crate::blob::observed::Observed;
 use crate::blob::transport::World;
-use crate::config::{Config, Environment, NamedStore, ObjectStore};
+use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
+use crate::host::{HostClock, HostEntropy};
 
 /// The stores, and each of them once.
 pub(crate) struct Opened {
     pub(crate) stores: BlobStores,
+    pub(crate) backup: BackupSetup,
     pub(crate) distinct: Vec<Distinct>,
 }
 
@@ -31,6 +35,12 @@ pub(crate) struct Distinct {
     pub(crate) store: Arc<dyn Blob>,
 }
 
+/// The host's clock and randomness, with new connection pools and circuit breakers.
+pub(crate) fn world(events: Arc<dyn Events>) -> World {
+    let (clock, entropy) = (Arc::new(HostClock), Arc::new(HostEntropy));
+    World { clock, entropy, events, pools: Arc::default(), breakers: Arc::default() }
+}
+
 /// Opens every store. One that is reached at the same endpoint as another has its connections, and one in the same bucket
 /// its breaker.
 ///
@@ -39,6 +49,12 @@ pub(crate) struct Distinct {
 pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let named = config.object_stores();
     let mut folders: BTreeMap<PathBuf, Arc<dyn Blob>> = BTreeMap::new();
+    // A configured root for backups is never created, not even by the archive: it may be a volume that is not mounted.
+    let backups = named.iter().filter(|of| of.scope == BlobScope::Backup && config.backup.enabled);
+    let roots = backups.filter_map(|of| of.store.local_root(&config.local_root()));
+    for root in roots.filter(|root| *root != config.local_root()) {
+        folders.insert(root.clone(), Arc::new(LocalFs::existing(&LocalFsSpec { root })));
+    }
     let mut opened: Vec<(&NamedStore<'_>, Arc<dyn Blob>)> = Vec::new();
     for of in &named {
         opened.push((of, open_one(config, of, world, &mut folders)?));
@@ -56,7 +72,13 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
         backup: first(BlobScope::Backup)?,
         claims: in_scope(BlobScope::Claims).collect(),
     };
-    Ok(Opened { stores, distinct: distinct(config, &opened) })
+    let secondary = opened.iter().find(|(of, _)| of.name == SECONDARY);
+    let backup = BackupSetup {
+        primary: Arc::clone(&stores.backup),
+        secondary: secondary.map(|(_, store)| Arc::clone(store)),
+        settings: config.backup_settings(),
+    };
+    Ok(Opened { stores, backup, distinct: distinct(config, &opened) })
 }
 
 /// Logs the credential source of each configured remote store once, and the warnings about its environment.

@@ -11,20 +11,21 @@ use std::{io, path::Path};
 use ankusa_actors::model::batch::{Batch, Change};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::ports::{
-    Direction, Kv, KvError, Lane, Look, Moment, Page, Scan, StoreStats, Verified,
+    Checkpoint, Direction, Kv, KvError, Lane, Look, Moment, Page, Scan, StoreStats, Verified,
 };
 use async_trait::async_trait;
 use rocksdb::{
     ColumnFamily, DB, DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot, WriteBatch,
     WriteOptions,
 };
+use tokio::sync::Mutex;
 use tokio::task::coop::consume_budget;
 
 use super::compression::Compression;
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
 use super::threads::Worker;
-use super::{scrub, stats, tombstones};
+use super::{checkpoint, scrub, stats, tombstones};
 
 /// Keys that are looked for in memory where they are asked for, at about a microsecond each: a group of fresh dedupe keys
 /// costs no hand-over. More of them, and those that memory does not know, go to the blocking pool, 32 us away.
@@ -39,12 +40,17 @@ pub struct RocksKv {
     sync: Worker<()>,
     _tombstones: tombstones::Watch,
     database: Arc<Database>,
+    checkpoint_turn: Arc<Mutex<()>>,
 }
 
 impl RocksKv {
     /// Starts its threads. `closes` is told what to seal the database with, if all of it is on the
     /// disk, and hung up on once the files are closed.
-    pub(super) fn over(db: DB, closes: mpsc::Sender<CloseFacts>) -> io::Result<Self> {
+    pub(super) fn over(
+        db: DB,
+        closes: mpsc::Sender<CloseFacts>,
+        checkpoint_turn: Arc<Mutex<()>>,
+    ) -> io::Result<Self> {
         let database = Arc::new(Database {
             db,
             reading: ReadOptions::default(),
@@ -64,6 +70,7 @@ impl RocksKv {
             sync: Worker::all_at_once("ankusa-sync", "sync", move || syncs.sync())?,
             _tombstones: tombstones::Watch::start(move || watched.tend(&mut compression))?,
             database,
+            checkpoint_turn,
         })
     }
 
@@ -165,6 +172,23 @@ impl Kv for RocksKv {
 
     async fn stats(&self) -> Result<StoreStats, KvError> {
         self.off_the_runtime("stats", |database| stats::read(&database.db)).await
+    }
+
+    async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        let turn = Arc::clone(&self.checkpoint_turn).lock_owned().await;
+        self.off_the_runtime("checkpoint", move |database| {
+            // After a failed write, only the next open may decide what is flushed.
+            if database.write_failed.load(Ordering::Relaxed) {
+                return Err(not_running(
+                    "checkpoint",
+                    "a write has failed since the store was opened",
+                ));
+            }
+            checkpoint::create(&database.db, turn).inspect_err(|error| {
+                database.write_failed.fetch_or(error.op == "flush", Ordering::Relaxed);
+            })
+        })
+        .await
     }
 
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {

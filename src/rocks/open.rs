@@ -7,7 +7,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ use super::{info_log, probe, room, stats, tombstones};
 
 const GIB: u64 = 1 << 30;
 
+/// The size at which the manifest of a store with backups is rewritten. RocksDB raises it for a store with many files.
+const SHORT_MANIFEST_BYTES: usize = 256 << 10;
+
 /// Opens the database in one directory.
 pub struct RocksEngine {
     path: PathBuf,
@@ -35,6 +38,9 @@ pub struct RocksEngine {
     report: Mutex<OpenReport>,
     /// An open that was given up on and what was said of it.
     overdue: Mutex<Option<(JoinHandle<()>, OpenError)>>,
+    /// Held while a checkpoint's directory exists, which may be across a reopen.
+    checkpoint_turn: Arc<tokio::sync::Mutex<()>>,
+    is_backed_up: bool,
 }
 
 impl RocksEngine {
@@ -46,7 +52,15 @@ impl RocksEngine {
             closed: Mutex::default(),
             report: Mutex::default(),
             overdue: Mutex::default(),
+            checkpoint_turn: Arc::default(),
+            is_backed_up: false,
         }
+    }
+
+    /// Keeps RocksDB's manifest short if the store is backed up. Every backup uploads it, and it grows with each flush.
+    #[must_use]
+    pub fn backed_up(self, is_backed_up: bool) -> Self {
+        Self { is_backed_up, ..self }
     }
 
     pub fn path(&self) -> &Path {
@@ -84,12 +98,12 @@ impl Engine for RocksEngine {
             return Err(error);
         }
         let (told, opened) = oneshot::channel();
-        let (path, options) = (self.path.clone(), self.options);
+        let (path, options, is_backed_up) = (self.path.clone(), self.options, self.is_backed_up);
         // A thread of its own, not the blocking pool: one that reads for ever must not keep the process from ending.
         let opener = std::thread::Builder::new().name("ankusa-open".to_owned());
         let started = opener.spawn(move || {
             // Too late, it is dropped here and so closed again.
-            let _ = told.send(open_blocking(&path, &options));
+            let _ = told.send(open_blocking(&path, &options, is_backed_up));
         });
         let opener =
             started.map_err(|error| self.refused_by_io("cannot start a thread", &error))?;
@@ -105,7 +119,7 @@ impl Engine for RocksEngine {
             }
         };
         let (closes, closed) = mpsc::channel();
-        let kv = RocksKv::over(db, closes)
+        let kv = RocksKv::over(db, closes, Arc::clone(&self.checkpoint_turn))
             .map_err(|error| self.refused_by_io("cannot start a thread", &error))?;
         *lock(&self.closed) = Some(closed);
         *lock(&self.report) = report;
@@ -151,7 +165,7 @@ impl Engine for RocksEngine {
 }
 
 /// A call of the file system beside the database, off the runtime.
-async fn beside<T: Send + 'static>(
+pub(super) async fn beside<T: Send + 'static>(
     op: &'static str,
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, KvError> {
@@ -172,7 +186,11 @@ fn overdue(deadline: Duration) -> String {
     )
 }
 
-fn open_blocking(path: &Path, options: &RocksOptions) -> Result<(DB, OpenReport), Refusal> {
+fn open_blocking(
+    path: &Path,
+    options: &RocksOptions,
+    is_backed_up: bool,
+) -> Result<(DB, OpenReport), Refusal> {
     let io_error = |error: io::Error| (class_of_io(&error), error.to_string());
     probe::create_synced(path).map_err(io_error)?;
     if let Some(orphan) = data_without_a_database(path).map_err(io_error)? {
@@ -182,6 +200,9 @@ fn open_blocking(path: &Path, options: &RocksOptions) -> Result<(DB, OpenReport)
     refuse_if_open_elsewhere(path)?;
     let before = guard::before_open(path)?;
     let mut database = options.database();
+    if is_backed_up {
+        database.set_max_manifest_file_size(SHORT_MANIFEST_BYTES);
+    }
     database.set_info_logger(info_log::logger(path));
     let opened = DB::open_cf_descriptors(&database, path, options.families());
     let db = opened.map_err(guard::refused)?;

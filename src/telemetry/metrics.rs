@@ -4,6 +4,7 @@
 //! sources and an atomic add, without an allocation. Series therefore exist, at zero, before anything has happened.
 
 mod archive;
+mod backup;
 mod blob;
 mod dlq;
 mod gauges;
@@ -32,6 +33,7 @@ use crate::config::Config;
 use crate::config::schema::{KEYS, Kind};
 
 pub use archive::ArchiveSeries;
+pub use backup::BackupSeries;
 use blob::BlobSeries;
 pub use dlq::DlqGauges;
 pub use gauges::{DispatchGauges, Gauges, QueueGauges};
@@ -61,6 +63,7 @@ pub struct Metrics {
     /// Bytes of the bodies that are being received.
     pub body_memory: Gauge<u64, AtomicU64>,
     pub archive: ArchiveSeries,
+    pub backup: BackupSeries,
     ingest: IngestSeries,
     limits: LimitSeries,
     wal: WalSeries,
@@ -127,6 +130,7 @@ impl Metrics {
             sources: SourceStoreSeries::new(to),
             blob: BlobSeries::new(to),
             archive: ArchiveSeries::new(to),
+            backup: BackupSeries::new(to, &config.backup),
             restarts: to.counters(
                 "ankusa_instance_child_restarts",
                 "Restarts of a child of the supervision tree",
@@ -266,6 +270,7 @@ impl Events for Metrics {
             }
             Event::SourceChanged { source_id: _, what } => self.sources.changed(what),
             Event::Archive(event) => self.archive.emit(event),
+            Event::Backup(event) => self.backup.emit(event),
             Event::Blob(event) => self.blob.emit(event),
             Event::ChildRestarted { child } => {
                 self.restarts.of([("child", child)]).inc();

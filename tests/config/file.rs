@@ -299,13 +299,7 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
     for section in ["audit", "health", "lifecycle", "metrics", "secrets"] {
         assert_eq!(refused(&format!("{section}: {{}}")), format!("{section}: not in this release"));
     }
-    for key in [
-        "backup.enabled",
-        "backup.secondary",
-        "claim_check.port",
-        "claim_check.retention_days",
-        "intake.kafka",
-    ] {
+    for key in ["claim_check.port", "claim_check.retention_days", "intake.kafka"] {
         let (section, name) = key.split_once('.').unwrap();
         let text = format!("{section}: {{{name}: 1}}");
         assert_eq!(refused(&text), format!("{key}: not in this release"));
@@ -1123,9 +1117,11 @@ fn blocks() -> [(&'static str, Value); 4] {
 
 /// The key of the reference that tells of `key`: what stores have in common it tells of once.
 fn shown_as(key: &str) -> Option<String> {
-    for (stores, list) in
-        [("backup.store.", "backup.store"), ("claim_check.stores[].", "claim_check.stores")]
-    {
+    for (stores, list) in [
+        ("backup.store.", "backup.store"),
+        ("backup.secondary.", "backup.secondary"),
+        ("claim_check.stores[].", "claim_check.stores"),
+    ] {
         if key.starts_with(stores) {
             return Some(list.to_owned());
         }
@@ -1231,7 +1227,11 @@ fn every_key_of_the_reference_has_a_comment_with_its_bounds() {
 fn the_schema_holds_every_number_of_the_structs() {
     // A key the schema lets through and serde does not know would be refused twice; one it does not know could not be
     // set at all. Both ways are in the reference test; here, that every bound fits the field behind it.
-    let is_of_a_store = |key: &str| key.starts_with("storage.") || key.starts_with("backup.store.");
+    let is_of_a_store = |key: &str| {
+        ["storage.", "backup.store.", "backup.secondary."]
+            .iter()
+            .any(|store| key.starts_with(store))
+    };
     for (key, kind) in
         KEYS.iter().filter(|(key, _)| !key.contains(['*', '[']) && !is_of_a_store(key))
     {
@@ -1334,6 +1334,7 @@ fn a_store_is_configured_alike_wherever_it_is() {
     };
     assert!(of("storage.").len() > 80);
     assert_eq!(of("storage."), of("backup.store."));
+    assert_eq!(of("storage."), of("backup.secondary."));
     assert_eq!(of("storage."), of("claim_check.stores[]."));
 }
 

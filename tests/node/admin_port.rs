@@ -324,6 +324,7 @@ async fn what_is_not_there_is_404_and_node_local_verbs_are_not() {
         ("GET", "/v1/tree"),
         ("POST", "/v1/recount"),
         ("POST", "/v1/archive/flush"),
+        ("POST", "/v1/backup/now"),
         ("GET", "/v1/dump"),
         ("POST", "/v1/store/reopen"),
         ("POST", "/v1/crash?child=writer"),

@@ -4,6 +4,7 @@
 mod admin_port;
 mod answers;
 mod archive;
+mod backup;
 mod common;
 mod control_socket;
 mod crash_children;

@@ -1,6 +1,7 @@
 //! Tests of the RocksDB adapter. `rocks_overdue` and `rocks_wal_bound` each need their own process.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod checkpoint;
 mod contract;
 mod guard;
 mod model_based;

@@ -23,7 +23,8 @@ impl Admin {
 
     /// Whether a hook sent now would be taken, and if not, why: a key for each check, `ok` or `failing`, and in `reasons`
     /// one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with its own
-    /// reasons and with `advice`.
+    /// reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only with
+    /// `backup.require_fresh`.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
         let store = self.handles.readiness.store_failure().await;
@@ -35,7 +36,13 @@ impl Admin {
             ("disk", disk.map(FailureClass::as_str)),
         ];
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
-        let status = match (draining, checks.iter().all(|(_, failure)| failure.is_none())) {
+        let mut is_ready = checks.iter().all(|(_, failure)| failure.is_none());
+        let backup = &self.handles.backup;
+        if let Some((is_fresh, settings)) = backup.is_fresh().zip(backup.settings()) {
+            checks.push(("backup", (!is_fresh).then_some("stale")));
+            is_ready &= is_fresh || !settings.require_fresh;
+        }
+        let status = match (draining, is_ready) {
             (true, _) => "draining",
             (false, true) => "ready",
             (false, false) => "unavailable",

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
+use super::reconcile::MAX_PLAUSIBLE_SEQ;
 use super::{Archive, ArchiveError};
 use crate::model::archive::is_same_node;
 use crate::model::cf::Cf;
@@ -71,6 +72,6 @@ impl Archive {
             }
         }
         // A corrupt name or manifest must not exhaust the seq space.
-        Ok(highest.map(|seq| if seq.0 < u64::MAX / 2 { seq } else { Seq(0) }))
+        Ok(highest.map(|seq| if seq.0 <= MAX_PLAUSIBLE_SEQ { seq } else { Seq(0) }))
     }
 }

@@ -16,6 +16,8 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::Seq;
 use crate::model::keys::HookKey;
 
+pub(super) const MAX_PLAUSIBLE_SEQ: u64 = u64::MAX / 2;
+
 /// The nodes whose segments are catalogued. Segments in the undated layout name no node and always are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeFilter {
@@ -36,6 +38,9 @@ pub struct ReconcileReport {
     pub skipped: u64,
     pub days_done: usize,
     pub days: usize,
+    /// The highest seq in the name of a matching segment, readable or not.
+    #[serde(skip)]
+    pub highest_seq: u64,
 }
 
 impl Archive {
@@ -78,6 +83,10 @@ impl Archive {
         // In reverse: of two segments with the same first seq, the longer one contains the other.
         for segment in self.bucket.segments(prefix, None).await?.iter().rev() {
             let result = unless_corrupt(self.reconcile_segment(compactor, segment).await)?;
+            // A corrupt name must not exhaust the seq space.
+            if let last @ ..=MAX_PLAUSIBLE_SEQ = segment.name.last.0 {
+                report.send_modify(|report| report.highest_seq = report.highest_seq.max(last));
+            }
             if let Err(error) = &result {
                 warn!(%error, "reconcile skipped a segment");
             }

@@ -216,6 +216,13 @@ impl QuarantineHandle {
         }
     }
 
+    /// Waits for the batch being written, and returns false if a failed one is still being rolled back. If the actor is not
+    /// running, none of its writes can still be answered 503.
+    pub async fn barrier(&self) -> bool {
+        let Some(actor) = self.slot().get() else { return true };
+        matches!(actor.call(QuarantineMsg::Barrier, None).await, Ok(CallResult::Success(true)))
+    }
+
     async fn remove(&self, keys: Vec<HeldKey>) -> Result<PenSize, KvError> {
         let pen = self.slot.get().ok_or_else(ended)?;
         match pen.call(|reply| QuarantineMsg::Remove { keys, reply }, None).await {

@@ -59,6 +59,8 @@ pub enum QuarantineMsg {
     Remove { keys: Vec<HeldKey>, reply: RpcReplyPort<Result<PenSize, KvError>> },
     /// Count what is held, now: answers what had been taken for it, and what it is.
     Recount { reply: RpcReplyPort<Result<(PenSize, PenSize), KvError>> },
+    /// Replies, after the batch being written, whether no fence is in progress.
+    Barrier(RpcReplyPort<bool>),
     /// Panic, for a drill.
     Crash,
 }
@@ -145,6 +147,7 @@ impl Actor for Quarantine {
             QuarantineMsg::Recount { reply } => {
                 let _ = reply.send(state.recount(&myself).await);
             }
+            QuarantineMsg::Barrier(reply) => drop(reply.send(state.fencing.is_none())),
             QuarantineMsg::Crash => told_to_crash(),
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Values and rules. Nothing here is async, nothing here does IO.
 
 pub mod archive;
+pub mod backup;
 pub mod batch;
 pub mod certificate;
 pub mod cf;

@@ -162,6 +162,28 @@ pub enum ArchiveEvent {
     Pruned,
 }
 
+/// Progress of backups. A target is `primary` or `secondary`.
+#[derive(Clone, Copy, Debug)]
+pub enum BackupEvent {
+    /// Every target has the new backup, which has this size.
+    Succeeded {
+        bytes: u64,
+        took: Duration,
+    },
+    Failed,
+    Uploaded {
+        target: &'static str,
+        bytes: u64,
+    },
+    PurgeFailed {
+        target: &'static str,
+    },
+    Verified {
+        target: &'static str,
+        ok: bool,
+    },
+}
+
 /// One thing that happened.
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
@@ -272,6 +294,7 @@ pub enum Event<'a> {
         keys: u64,
     },
     Archive(ArchiveEvent),
+    Backup(BackupEvent),
     Blob(BlobEvent<'a>),
     ChildRestarted {
         child: &'a str,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 
+use super::Checkpoint;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
@@ -175,6 +176,16 @@ pub trait Kv: Send + Sync + 'static {
     }
 
     async fn stats(&self) -> Result<StoreStats, KvError>;
+
+    /// Flushes the memtables and returns the files of the database, which include every batch applied before this call.
+    /// Waits until the previous checkpoint has been dropped. A wrapper must forward this call: the default fails.
+    ///
+    /// # Errors
+    /// With the op `flush`, a write of the database failed, as in [`Kv::sync`]. Any other error leaves it unaffected.
+    async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        let detail = "this engine does not support checkpoints".to_owned();
+        Err(KvError { class: FailureClass::Other, op: "checkpoint", detail })
+    }
 
     /// Reads the rows of `cf` from `from` on and drops them again, each block checked and none kept in memory; stops
     /// after the row that makes it `max_bytes`, or at damage.

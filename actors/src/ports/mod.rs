@@ -1,5 +1,6 @@
 //! What the node needs from the world. `src/` implements these for real, `sim` in memory.
 
+mod backup;
 mod blob;
 mod blob_body;
 mod blob_key;
@@ -16,6 +17,7 @@ mod kv;
 pub mod sim;
 mod sink;
 
+pub use backup::{Checkpoint, RestoreDir, RestoreFile};
 pub use blob::{
     Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobKey, BlobKeyError, BlobMeta, BlobScope,
     BlobSource, BlobStores, BlobVerb, GET_MAX_BYTES, MultipartConditions, is_range_asked,
@@ -27,8 +29,8 @@ pub use clock::Clock;
 pub use cpu::Cpu;
 pub use entropy::Entropy;
 pub use events::{
-    ArchiveEvent, BlobEvent, DeliveryResult, DlqEviction, Event, Events, IngestOutcome,
-    QuarantineDeletion, RefusedReason, ReopenResult,
+    ArchiveEvent, BackupEvent, BlobEvent, DeliveryResult, DlqEviction, Event, Events,
+    IngestOutcome, QuarantineDeletion, RefusedReason, ReopenResult,
 };
 pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,

@@ -58,6 +58,19 @@ struct Groups {
     failed: bool,
     /// When the rows of the newest group are due, in Unix milliseconds.
     stamp_ms: u64,
+    entered: u64,
+    fences: u64,
+}
+
+/// Counts since the node started. A backup compares them to learn the outcome of the groups in its checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LedgerTotals {
+    pub entered: u64,
+    /// Groups that were synced or handed to a fence. They leave in the order they entered.
+    pub resolved: u64,
+    /// Fence attempts.
+    pub fences: u64,
+    pub is_failed: bool,
 }
 
 /// Shared by the Writer and the Syncer.
@@ -82,6 +95,7 @@ impl Ledger {
             return Err(group);
         }
         groups.open.push_back(group);
+        groups.entered += 1;
         Ok(())
     }
 
@@ -138,6 +152,7 @@ impl Ledger {
         let mut groups = self.groups();
         groups.failed = true;
         groups.applied = 0;
+        groups.fences += 1;
         let open = std::mem::take(&mut groups.open);
         groups.fenced.extend(open);
         groups.fenced.iter().map(|group| (group.first, group.last)).collect()
@@ -197,6 +212,12 @@ impl Ledger {
     /// Groups entered and not yet answered or fenced.
     pub fn open_groups(&self) -> usize {
         self.groups().open.len()
+    }
+
+    pub fn totals(&self) -> LedgerTotals {
+        let Groups { entered, open, fences, failed, .. } = &*self.groups();
+        let resolved = entered - open.len() as u64;
+        LedgerTotals { entered: *entered, resolved, fences: *fences, is_failed: *failed }
     }
 
     pub fn is_failed(&self) -> bool {

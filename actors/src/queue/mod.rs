@@ -30,7 +30,7 @@ pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
 pub(crate) use inbox::Inbox;
 pub use joined::{Joined, JoinedLanes};
-pub use ledger::Ledger;
+pub use ledger::{Ledger, LedgerTotals};
 pub use mark::SyncedMark;
 pub(crate) use reply::reply;
 pub use reply::{CommitAnswer, Refusal, Reply, Waiting};

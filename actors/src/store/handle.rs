@@ -105,7 +105,7 @@ impl Drop for Token {
 /// The database, for the length of one call. Fields drop in order: the handle first, then the token.
 pub struct Lease {
     kv: Arc<Box<dyn Kv>>,
-    sync_failure: Arc<OnceLock<KvError>>,
+    pub(super) sync_failure: Arc<OnceLock<KvError>>,
     _token: Arc<Token>,
     generation: u64,
 }
@@ -372,7 +372,7 @@ impl StoreHandle {
         }
     }
 
-    fn tell(&self, generation: u64, result: Result<(), KvError>) -> Result<(), KvError> {
+    pub(super) fn tell(&self, generation: u64, result: Result<(), KvError>) -> Result<(), KvError> {
         if let Err(error) = &result {
             let class = error.class;
             self.door.write_failed(class, error.op, generation);

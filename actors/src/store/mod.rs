@@ -10,6 +10,7 @@
 //! * **Supervised by:** `core`, rest_for_one: everything that uses the store restarts behind it.
 
 mod boot;
+mod checkpoint;
 mod config;
 mod handle;
 mod not_open;
@@ -29,7 +30,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 pub use boot::BootError;
 pub use config::StoreConfig;
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};
-pub use offline::{OfflineError, OfflineRecount, recount_offline};
+pub use offline::{OfflineError, OfflineRecount, next_seq_offline, recount_offline};
 pub use paging::{after, scan};
 pub use recount::{RECOUNT_ROWS_MAX, Recount, Recounted};
 pub use reopen::{PROBE_RETRY, ReopenPlan};

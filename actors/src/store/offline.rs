@@ -1,4 +1,4 @@
-//! A store that no node has open, opened for a recount and closed again.
+//! Operations that open a store without a node and close it again.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::boot::{self, BootError};
 use super::recount::{Recounted, count, put_right, undisturbed};
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
-use crate::model::keys::TenantKey;
+use crate::model::keys::{META_NEXT_SEQ, TenantKey, read_u64};
 use crate::ports::{Engine, Kv, KvError, OpenError};
 
 /// What a recount without a node came to.
@@ -54,6 +54,19 @@ pub async fn recount_offline(
         engine.close(kv).await;
     }
     done
+}
+
+/// Opens the store with the checks of a boot, and returns its next seq.
+///
+/// # Errors
+/// The reason that a boot would fail with.
+pub async fn next_seq_offline(engine: &dyn Engine) -> Result<u64, OfflineError> {
+    let kv = engine.open().await?;
+    let checked = boot::check(kv.as_ref()).await;
+    let next_seq = kv.get(Cf::Default, META_NEXT_SEQ);
+    engine.close(kv).await;
+    checked?;
+    Ok(next_seq?.as_deref().and_then(read_u64).unwrap_or(1))
 }
 
 impl OfflineRecount {

@@ -20,6 +20,13 @@ pub enum Shutdown {
     Drain(Duration),
 }
 
+impl Shutdown {
+    pub(super) const fn limit(self) -> Duration {
+        let (Self::Stop(limit) | Self::Drain(limit)) = self;
+        limit
+    }
+}
+
 /// A message that makes its actor panic: what `ctl crash` and the drills send.
 pub trait Crash {
     fn crash() -> Self;
@@ -74,6 +81,11 @@ impl ChildSpec {
         Self::build(id, shutdown, strategy, &Slot::<SupervisorMsg>::default(), move || {
             (Supervisor, make())
         })
+    }
+
+    /// A supervisor as a child, with the stop limit that its own children need.
+    pub fn subtree(id: &str, make: impl Fn() -> SupervisorArgs + Send + Sync + 'static) -> Self {
+        Self::supervisor(id, Shutdown::Stop(make().stop_limit()), make)
     }
 
     /// Has the child, and all it spawns, run on that runtime; with `None`, on its supervisor's.

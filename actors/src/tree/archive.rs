@@ -14,7 +14,7 @@ const STOP: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
 impl Tree {
     /// The archive, if this node writes to it.
-    fn writable_archive(&self) -> Option<Archive> {
+    pub(super) fn writable_archive(&self) -> Option<Archive> {
         self.handles.archive.archive().filter(|_| self.settings.roles.storage).cloned()
     }
 
@@ -27,28 +27,29 @@ impl Tree {
     }
 
     pub(super) fn archive_children(&self) -> Vec<ChildSpec> {
-        let Some(archive) = self.writable_archive() else { return Vec::new() };
-        let (handle, stopping) = (&self.handles.archive, &self.handles.stopping);
-        let compactor = CompactorArgs {
-            archive: archive.clone(),
+        self.compactor().into_iter().chain(self.catalogue_keeper()).collect()
+    }
+
+    pub(super) fn compactor(&self) -> Option<ChildSpec> {
+        let args = CompactorArgs {
+            archive: self.writable_archive()?,
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),
-            handle: handle.clone(),
-            stopping: stopping.clone(),
+            handle: self.handles.archive.clone(),
+            stopping: self.handles.stopping.clone(),
         };
-        let keeper = CatalogueKeeperArgs {
-            archive,
+        let make = move || (Compactor, args.clone());
+        Some(ChildSpec::new("compactor", STOP, self.handles.archive.slot(), make))
+    }
+
+    fn catalogue_keeper(&self) -> Option<ChildSpec> {
+        let args = CatalogueKeeperArgs {
+            archive: self.writable_archive()?,
             events: Arc::clone(&self.ports.events),
-            compactor: handle.clone(),
-            stopping: stopping.clone(),
+            compactor: self.handles.archive.clone(),
+            stopping: self.handles.stopping.clone(),
         };
-        vec![
-            ChildSpec::new("compactor", STOP, handle.slot(), move || {
-                (Compactor, compactor.clone())
-            }),
-            ChildSpec::new("catalogue_keeper", STOP, &Slot::default(), move || {
-                (CatalogueKeeper, keeper.clone())
-            }),
-        ]
+        let make = move || (CatalogueKeeper, args.clone());
+        Some(ChildSpec::new("catalogue_keeper", STOP, &Slot::default(), make))
     }
 }

@@ -9,6 +9,7 @@
 
 mod admin;
 mod archive;
+mod backup;
 mod commit;
 mod common;
 mod dedupe;

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-fn bench() -> Bench {
+pub fn bench() -> Bench {
     let mut bench = Bench::default();
     let source = |id: &str, tenant: &str, on_verify_failure| {
         let spec: VerifySpec =
@@ -49,7 +49,7 @@ fn held() -> Answer {
 
 const UNAVAILABLE: &str = "store_unavailable";
 
-fn sending(node: &Node, source: &'static str, body: &str) -> JoinHandle<Answer> {
+pub fn sending(node: &Node, source: &'static str, body: &str) -> JoinHandle<Answer> {
     let (ingest, body) = (Arc::clone(&node.handles().ingest), body.to_owned());
     tokio::spawn(async move {
         let signature = (Bytes::from("X-Hub-Signature-256"), Bytes::from("sha256=00"));

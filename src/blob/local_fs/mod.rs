@@ -44,6 +44,7 @@ use place::{Place, split};
 
 mod folder;
 mod listing;
+mod mounted;
 mod object;
 mod place;
 mod root;
@@ -79,11 +80,21 @@ pub fn open(
 pub struct LocalFs {
     place: Arc<Place>,
     opened: OnceCell<()>,
+    must_exist: bool,
 }
 
 impl LocalFs {
     pub fn new(spec: &LocalFsSpec) -> Self {
-        Self { place: Arc::new(Place::new(spec.root.clone())), opened: OnceCell::new() }
+        Self {
+            place: Arc::new(Place::new(spec.root.clone())),
+            opened: OnceCell::new(),
+            must_exist: false,
+        }
+    }
+
+    /// A store whose root is never created: every call fails until the root exists and its volume is mounted.
+    pub fn existing(spec: &LocalFsSpec) -> Self {
+        Self { must_exist: true, ..Self::new(spec) }
     }
 
     pub fn root(&self) -> &Path {
@@ -95,7 +106,8 @@ impl LocalFs {
     async fn opened(&self, deadline: Option<Instant>) -> Result<(), BlobError> {
         let open = async || {
             let place = Arc::clone(&self.place);
-            blocking(deadline, move || root::make(&place.root)).await?;
+            let prepare = if self.must_exist { mounted::check } else { root::make };
+            blocking(deadline, move || prepare(&place.root)).await?;
             let place = Arc::downgrade(&self.place);
             drop(tokio::task::spawn_blocking(move || sweep(&place)));
             Ok::<(), BlobError>(())

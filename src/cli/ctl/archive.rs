@@ -3,23 +3,18 @@
 use std::fmt::Write;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use ankusa_actors::model::archive::Day;
 use clap::{Args, Subcommand};
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value};
 
-use super::super::http::{ask, whole};
 use super::super::{complain, print};
+use super::jobs::{last_line, object, request, show};
 use super::verbs::{Shape, in_path, with_query};
-use super::{ended, pass_on, render, socket};
-
-/// Time allowed for a response to begin. A lookup may search the whole local store.
-const LIMIT: Duration = Duration::from_secs(3_600);
+use super::{pass_on, render};
 
 #[derive(Debug, Args)]
 pub(super) struct HookArgs {
@@ -108,41 +103,6 @@ pub(super) async fn run(path: &Path, verb: &ArchiveVerb, json: bool) -> Result<E
     Ok(finish(follow(response, pending).await?, json))
 }
 
-/// Sends a request. An error response becomes `Err`, or with `json` is printed and becomes `None`.
-async fn request(
-    path: &Path,
-    method: Method,
-    target: &str,
-    json: bool,
-) -> Result<Option<Response<Incoming>>, String> {
-    let response = ask(socket::connect(path).await?, method, target, LIMIT).await;
-    let response = response.map_err(|error| error.to_string())?;
-    let status = response.status();
-    if status.is_success() {
-        return Ok(Some(response));
-    }
-    let error = object(response).await.unwrap_or_default();
-    if !json {
-        return Err(render::refusal(status, &error.into()));
-    }
-    show(error, true);
-    Ok(None)
-}
-
-async fn object(response: Response<Incoming>) -> Result<Map<String, Value>, String> {
-    parse(&whole(response).await.map_err(|error| error.to_string())?.1)
-}
-
-fn parse(json: &[u8]) -> Result<Map<String, Value>, String> {
-    serde_json::from_slice(json)
-        .map_err(|error| format!("cannot read the node's response: {error}"))
-}
-
-fn show(object: Map<String, Value>, json: bool) -> ExitCode {
-    let value = Value::Object(object);
-    print(&if json { ended(&value.to_string()) } else { render::answer(Shape::Facts, &value) })
-}
-
 /// Reads a job's progress lines, draws a bar if standard error is a terminal, and returns the last line. A flush counts
 /// hooks up to `pending`; the other jobs count days.
 async fn follow(
@@ -154,24 +114,13 @@ async fn follow(
     let template = format!("[{{bar:30}}] {{pos}}/{{len}} {unit}, {{msg}} {{elapsed}}");
     let style = ProgressStyle::with_template(&template).map_err(|error| error.to_string())?;
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
-    let (mut body, mut buffer) = (response.into_body(), Vec::new());
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
-        buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
-            let line = parse(buffer.drain(..=end).as_slice())?;
-            if line.contains_key("done") || line.contains_key("error") {
-                return Ok(line);
-            }
-            let number = |name: &str| line.get(name).and_then(Value::as_u64).unwrap_or(0);
-            let segments =
-                ["segments", "catalogued", "present", "conflicts", "skipped"].map(number);
-            bar.set_length(pending.unwrap_or_else(|| number("days")));
-            bar.set_position(number(position));
-            bar.set_message(format!("{} segments", segments.iter().sum::<u64>()));
-        }
-    }
-    Err("the node stopped before the job finished".to_owned())
+    let draw = |number: &dyn Fn(&str) -> u64| {
+        let segments = ["segments", "catalogued", "present", "conflicts", "skipped"].map(number);
+        bar.set_length(pending.unwrap_or_else(|| number("days")));
+        bar.set_position(number(position));
+        bar.set_message(format!("{} segments", segments.iter().sum::<u64>()));
+    };
+    last_line(response, draw).await
 }
 
 /// Prints a job's last line. An error, a bad object or a skipped segment is a failure.

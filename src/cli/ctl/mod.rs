@@ -4,9 +4,11 @@
 //! answer on as it came.
 
 mod archive;
+mod backup;
 mod blob;
 mod chunked;
 mod dlq;
+mod jobs;
 mod limits;
 mod render;
 mod routes;
@@ -26,6 +28,7 @@ use serde_json::Value;
 
 use super::http::{AskError, ask_with, whole};
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, print};
+pub(super) use render::cell;
 use verbs::{DlqVerb, Shape, Verb};
 
 #[derive(Debug, Args)]
@@ -76,6 +79,9 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
         if let Verb::Archive(archive) = verb {
             return archive::run(&path, archive, args.json).await;
         }
+        if let Verb::Backup(backup) = verb {
+            return backup::run(&path, backup, args.json).await;
+        }
         if let Verb::Routes(routes) = verb {
             return routes::run(&path, routes, args.json).await;
         }
@@ -124,6 +130,11 @@ async fn show(answer: Response<Incoming>, verb: &Verb, json: bool) -> Result<Exi
 /// A list of alike objects under `key`, as a table.
 pub(super) fn table(key: &'static str, value: &Value) -> String {
     render::answer(Shape::Rows(key), value)
+}
+
+/// An object as one line per value.
+pub(super) fn facts(value: &Value) -> String {
+    render::answer(Shape::Facts, value)
 }
 
 /// Whether a count found counters wrong and left them so.

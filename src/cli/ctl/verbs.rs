@@ -10,6 +10,7 @@ use hyper::{Method, Request, StatusCode};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::archive::{ArchiveVerb, HookArgs};
+use super::backup::BackupVerb;
 use super::blob::BlobVerb;
 use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::routes::RoutesVerb;
@@ -39,6 +40,9 @@ pub(super) enum Verb {
     /// Show, flush, reconcile or verify the archive
     #[command(subcommand)]
     Archive(ArchiveVerb),
+    /// Take, show, list or verify backups
+    #[command(subcommand)]
+    Backup(BackupVerb),
     /// What the queue holds, of the node or of one tenant
     Stats {
         /// Only of this tenant
@@ -191,6 +195,7 @@ impl Verb {
             | Self::Blob(_)
             | Self::Hook(_)
             | Self::Archive(_)
+            | Self::Backup(_)
             | Self::Scrub { now: false }
             | Self::Dump => Method::GET,
             Self::Store(StoreVerb::Reopen)
@@ -231,6 +236,7 @@ impl Verb {
             | Self::Blob(_)
             | Self::Hook(_)
             | Self::Archive(_)
+            | Self::Backup(_)
             | Self::Purge(_)
             | Self::Dlq(DlqVerb::Replay(_) | DlqVerb::Purge(_)) => String::new(),
             Self::Recount { repair } => {
@@ -255,6 +261,7 @@ impl Verb {
             | Self::Blob(_)
             | Self::Hook(_)
             | Self::Archive(_)
+            | Self::Backup(_)
             | Self::Store(_)
             | Self::Scrub { .. }
             | Self::Crash { .. }
@@ -290,6 +297,7 @@ impl Verb {
             | Self::Blob(_)
             | Self::Hook(_)
             | Self::Archive(_)
+            | Self::Backup(_)
             | Self::Dump
             | Self::Scrub { .. }
             | Self::Crash { .. } => LIMIT,

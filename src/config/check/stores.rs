@@ -22,6 +22,7 @@ pub(super) fn check(config: &Config, environment: &Environment, errors: &mut Vec
         errors.push(ConfigError::must("storage.key_prefix", constraint, format!("{prefix:?}")));
     }
     super::super::archive::check(config, errors);
+    super::super::backup::check(config, errors);
     let stores = config.object_stores();
     // As the node will: whatever it would refuse is told here, and what stores owe each other, too.
     let world = world();

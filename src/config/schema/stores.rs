@@ -3,7 +3,8 @@
 use super::{Kind, MAX_MS, MIB, MS, MS_OR_ZERO, over_zero};
 
 /// Where a store is configured.
-pub(in crate::config) const STORES: [&str; 3] = ["storage", "backup.store", "claim_check.stores[]"];
+pub(in crate::config) const STORES: [&str; 4] =
+    ["storage", "backup.store", "backup.secondary", "claim_check.stores[]"];
 
 /// The blocks of stores that are reached over HTTP.
 const REMOTE: [&str; 4] = ["s3", "gcs", "azure", "oci"];
@@ -72,9 +73,9 @@ pub(super) const TRANSPORT: &[(&str, Kind)] = &[
     ("no_proxy", Kind::TextOrNull),
 ];
 
-/// The keys of the archive. A segment of the largest `roll_bytes` plus the largest hook must stay readable.
+/// The keys of the archive and of backups. A segment of the largest `roll_bytes` plus the largest hook must stay readable.
 #[rustfmt::skip]
-const ARCHIVE: &[(&str, Kind)] = &[
+const SECTIONS: &[(&str, Kind)] = &[
     ("storage.key_prefix", Kind::Text),
     ("storage.roll_bytes", over_zero(512 * MIB)),
     ("storage.roll_ms", MS_OR_ZERO),
@@ -83,22 +84,21 @@ const ARCHIVE: &[(&str, Kind)] = &[
     ("storage.catalogue_retention_days", over_zero(MAX_DAYS)),
     ("archive.retention_days", Kind::WholeOrNull { min: 1, max: MAX_DAYS }),
     ("intake.node_id", Kind::TextOrNull),
+    ("backup.enabled", Kind::Flag),
+    ("backup.interval_ms", MS),
+    ("backup.keep", over_zero(1_000)),
+    ("backup.timeout_ms", MS),
+    ("backup.final_timeout_ms", MS),
+    ("backup.verify_interval_ms", Kind::WholeOrNull { min: 1, max: 30 * MAX_MS }),
+    ("backup.max_age_ms", Kind::WholeOrNull { min: 1, max: 30 * MAX_MS }),
+    ("backup.require_fresh", Kind::Flag),
+    ("backup.signing_key", Kind::Secrets),
 ];
 
 const MAX_DAYS: u64 = 36_500;
 
 /// What the documented system has beside stores, and this release has not.
 pub(super) const LATER_KEYS: &[&str] = &[
-    "backup.enabled",
-    "backup.final_timeout_ms",
-    "backup.interval_ms",
-    "backup.keep",
-    "backup.max_age_ms",
-    "backup.require_fresh",
-    "backup.secondary",
-    "backup.signing_key",
-    "backup.timeout_ms",
-    "backup.verify_interval_ms",
     "claim_check.auth",
     "claim_check.ip",
     "claim_check.key_layout",
@@ -132,7 +132,7 @@ pub(super) fn keys() -> impl Iterator<Item = (String, Kind)> {
         let remote: Vec<_> = remote.collect();
         local.into_iter().chain(remote)
     });
-    let archive = ARCHIVE.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
+    let archive = SECTIONS.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
     let (storage, sections): (Vec<_>, Vec<_>) =
         archive.partition(|(key, _)| key.starts_with("storage."));
     storage.into_iter().chain(stores).chain(sections)

@@ -330,6 +330,18 @@ pub(super) fn after_close(store: &Path, facts: CloseFacts) {
     }
 }
 
+/// Seals a manifest that RocksDB has begun since the open. The checkpoint has a copy of its synced bytes.
+pub(super) fn after_checkpoint(store: &Path, checkpoint: &Path) -> io::Result<()> {
+    match (seal::read(store)?, manifest::current(checkpoint)?) {
+        (Found::Sealed(seal), Some(manifest)) if manifest != seal.manifest => {
+            let (manifest_bytes, manifest_sha256) =
+                seal::sealed_prefix(&checkpoint.join(&manifest), None)?;
+            seal::write(store, &Seal { manifest, manifest_bytes, manifest_sha256, ..seal })
+        }
+        _unchanged => Ok(()),
+    }
+}
+
 fn reseal(store: &Path, next_seq: u64, closed: Option<[u64; Cf::ALL.len()]>) -> io::Result<()> {
     let mut looks = 1;
     let (manifest, (manifest_bytes, manifest_sha256)) = loop {

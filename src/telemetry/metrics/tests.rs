@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{
-    ArchiveEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction, IngestOutcome,
-    QuarantineDeletion, RefusedReason, ReopenResult, StoreStats,
+    ArchiveEvent, BackupEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction,
+    IngestOutcome, QuarantineDeletion, RefusedReason, ReopenResult, StoreStats,
 };
 
 use super::*;
@@ -148,6 +148,17 @@ fn every_series_comes_out_as_documented() {
         metrics.emit(&Event::Archive(event));
     }
     metrics.archive.set_oldest_age_ms(1_500);
+    for event in [
+        BackupEvent::Succeeded { bytes: 37, took: Duration::from_millis(2_500) },
+        BackupEvent::Failed,
+        BackupEvent::Uploaded { target: "primary", bytes: 38 },
+        BackupEvent::PurgeFailed { target: "secondary" },
+        BackupEvent::Verified { target: "primary", ok: true },
+        BackupEvent::Verified { target: "secondary", ok: false },
+    ] {
+        metrics.emit(&Event::Backup(event));
+    }
+    metrics.backup.set_age(Duration::from_secs(39));
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
         std::fs::write(golden, metrics.encode()).unwrap();

@@ -23,6 +23,8 @@ pub const META_MIGRATION: &[u8] = b"m:migration";
 pub const META_AUDIT_SEQ: &[u8] = b"m:audit_seq";
 pub const META_AUDIT_KEY: &[u8] = b"m:audit_key";
 pub const META_INCARNATION: &[u8] = b"m:incarnation";
+/// The id of the incarnation that a restore began, until the audit trail records it.
+pub const META_INCARNATION_PENDING: &[u8] = b"m:incarnation_pending";
 pub const META_LIFECYCLE_CURSOR: &[u8] = b"m:lifecycle_cursor";
 
 /// The key of the segment that the Compactor is uploading, until its catalogue row is written. Ours.

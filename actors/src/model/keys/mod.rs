@@ -23,10 +23,11 @@ pub use dead::{DeadByTenantKey, DeadKey, DeadValue};
 pub use dedupe::{DedupeKey, DedupeValue, ExpiryKey, Held};
 pub use default::{
     META_ARCHIVE_RECONCILE, META_ARCHIVE_UPLOAD, META_AUDIT_KEY, META_AUDIT_SEQ,
-    META_FORMAT_VERSION, META_INCARNATION, META_LIFECYCLE_CURSOR, META_MIGRATION, META_NEXT_ORD,
-    META_NEXT_SEQ, META_READY_PROBE, META_ROUTE_RULES, META_STORE_ID, META_SYNCED_THROUGH,
-    RateLimitKey, ReplayKey, RouteKey, SourceKey, SourceRevisionKey, erase_progress_key,
-    erased_key, imported_key, read_tolerant, read_u64, u32_value, u64_value,
+    META_FORMAT_VERSION, META_INCARNATION, META_INCARNATION_PENDING, META_LIFECYCLE_CURSOR,
+    META_MIGRATION, META_NEXT_ORD, META_NEXT_SEQ, META_READY_PROBE, META_ROUTE_RULES,
+    META_STORE_ID, META_SYNCED_THROUGH, RateLimitKey, ReplayKey, RouteKey, SourceKey,
+    SourceRevisionKey, erase_progress_key, erased_key, imported_key, read_tolerant, read_u64,
+    u32_value, u64_value,
 };
 pub use deliveries::{
     ActiveKey, ClaimedKey, DeliveryKey, DueKey, DueKind, DueValue, HookKey, SizeValue,

@@ -1,17 +1,21 @@
 //! The database on a simulated disk.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::disk::{Family, Image, SimDisk};
+use crate::model::backup::CURRENT;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::digest::hex;
 use crate::model::failure::FailureClass;
 use crate::ports::{
-    Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, Page, Scan,
-    StoreStats, Verified,
+    BlobError, BlobSource, Checkpoint, Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane,
+    Look, Moment, OpenError, Page, Scan, StoreStats, Verified,
 };
 
 /// Opens databases on one disk.
@@ -124,6 +128,25 @@ impl Kv for SimKv {
         look(&SimMoment { disk: &self.disk, open: self.open, image })
     }
 
+    /// One shared file per column family that has rows, named after its content. Others write before the call returns.
+    async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        let image = self.disk.read(self.open, "checkpoint", Image::clone)?;
+        self.disk.pass_read().await;
+        let mut files = vec![(CURRENT.to_owned(), "MANIFEST-000001\n".to_owned())];
+        for cf in Cf::ALL.into_iter().filter(|cf| !image.family(*cf).is_empty()) {
+            let text = String::from_utf8_lossy;
+            let rows = image.family(cf).iter();
+            let rows: String =
+                rows.map(|(key, value)| format!("{} {}\n", hex(key), text(value))).collect();
+            let number = rows
+                .bytes()
+                .fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+            files.push((format!("{number}.sst"), rows));
+        }
+        let source = |content: String| Arc::new(SimFile(content.into())) as Arc<dyn BlobSource>;
+        Ok(files.into_iter().map(|(name, content)| (name, source(content))).collect())
+    }
+
     async fn stats(&self) -> Result<StoreStats, KvError> {
         self.disk.pass_read().await;
         self.disk.read(self.open, "stats", |image| {
@@ -138,6 +161,20 @@ impl Kv for SimKv {
                 ..StoreStats::default()
             }
         })
+    }
+}
+
+struct SimFile(Bytes);
+
+#[async_trait]
+impl BlobSource for SimFile {
+    fn bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError> {
+        let index = |at| usize::try_from(at).unwrap_or(usize::MAX);
+        Ok(self.0.slice(index(range.start)..index(range.end)))
     }
 }
 

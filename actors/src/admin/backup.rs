@@ -1,0 +1,41 @@
+//! `GET /v1/backup`.
+
+use serde_json::{Value, json};
+
+use super::Admin;
+use super::status::millis;
+use crate::backup::RunReport;
+
+/// The result of a run, as `POST /v1/backup/now` and the status show it.
+pub fn describe_run(run: &RunReport) -> Value {
+    json!({
+        "id": run.id,
+        "files": run.files,
+        "bytes": run.bytes,
+        "uploaded_bytes": run.uploaded_bytes,
+        "took_ms": millis(run.took),
+    })
+}
+
+impl Admin {
+    /// The last backup, failures and verifications since the node started. It sends no request to the object store.
+    pub fn backup_status(&self) -> Value {
+        let backup = &self.handles.backup;
+        let status = backup.status();
+        let verified = status.verified.iter().map(|(target, (at, result))| {
+            let shown = json!({"ago_ms": millis(at.elapsed()), "id": result["id"], "error": result["message"]});
+            (target.as_str().to_owned(), shown)
+        });
+        json!({
+            "enabled": backup.settings().is_some(),
+            "targets": backup.targets().iter().map(|target| target.name.as_str()).collect::<Vec<_>>(),
+            "age_ms": backup.settings().map(|_| millis(status.age())),
+            "fresh": backup.is_fresh(),
+            "running": status.is_running,
+            "last": status.last.as_ref().map(describe_run),
+            "failures": status.failures,
+            "last_error": status.last_error,
+            "verified": Value::Object(verified.collect()),
+        })
+    }
+}

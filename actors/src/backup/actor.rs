@@ -1,0 +1,242 @@
+//! Schedules backup runs: one per interval, one on request, and a final one at a clean stop.
+//!
+//! A run is a task of this actor, so a restart of the store never waits for an upload.
+//!
+//! * **Owns:** `m:store_id`, the checkpoint, and everything under the backup root of each target.
+//! * **Talks to:** the store, the ledger, the Quarantine and the object stores. Nothing on the ack path waits for it.
+//! * **Supervised by:** `services`, one_for_one. It starts first, so it stops after everything that changes rows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tracing::{debug, error, info};
+
+use super::run::Uploader;
+use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
+use crate::model::retry::{Next, RetryPolicy};
+use crate::ports::{BackupEvent, Clock, Entropy, Event, Events};
+use crate::supervision::{Crash, told_to_crash};
+
+const MAX_BACKOFF_MS: u64 = 60_000;
+
+type RunResult = Result<RunReport, BackupError>;
+
+pub enum BackupMsg {
+    /// The interval has elapsed. Only the newest timer counts.
+    Tick { timer: u64 },
+    /// Run a backup that begins after this message.
+    Now(RpcReplyPort<RunResult>),
+    /// The task of the current run is ending.
+    Finished,
+    /// A verification found this object missing or corrupt: upload it again with the next run.
+    Repair { target: TargetName, key: String },
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for BackupMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub struct BackupArgs {
+    pub settings: BackupSettings,
+    pub source: CheckpointSource,
+    /// The nonce of this process. It must survive restarts of the actor.
+    pub writer: String,
+    pub archive_node: Option<String>,
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    pub events: Arc<dyn Events>,
+    pub handle: BackupHandle,
+    pub stopping: watch::Receiver<bool>,
+}
+
+struct Run {
+    /// One task, which returns the uploader. The result is `None` if the run was cancelled.
+    task: JoinSet<(Uploader, Option<RunResult>)>,
+    /// Dropping it cancels the run.
+    cancel: oneshot::Sender<()>,
+    started: Instant,
+    callers: Vec<RpcReplyPort<RunResult>>,
+}
+
+/// Sends [`BackupMsg::Finished`] when a run ends, even by a panic.
+struct NotifyOnDrop(ActorRef<BackupMsg>);
+
+impl Drop for NotifyOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.cast(BackupMsg::Finished);
+    }
+}
+
+pub struct BackupState {
+    args: BackupArgs,
+    /// Exactly one of these two is set.
+    uploader: Option<Uploader>,
+    run: Option<Run>,
+    /// Callers and repairs for the next run.
+    callers: Vec<RpcReplyPort<RunResult>>,
+    repairs: Vec<(TargetName, String)>,
+    timer: u64,
+}
+
+pub struct Backup;
+
+impl Actor for Backup {
+    type Msg = BackupMsg;
+    type State = BackupState;
+    type Arguments = BackupArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<BackupMsg>,
+        args: BackupArgs,
+    ) -> Result<BackupState, ActorProcessingErr> {
+        args.handle.status.send_modify(|status| status.is_running = false);
+        // After a restart of this actor, the interval continues.
+        let wait = args.settings.interval.saturating_sub(args.handle.status().age());
+        myself.send_after(wait, || BackupMsg::Tick { timer: 0 });
+        let uploader = Some(Uploader::new(args.clone()));
+        Ok(BackupState { args, uploader, run: None, callers: vec![], repairs: vec![], timer: 0 })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<BackupMsg>,
+        message: BackupMsg,
+        state: &mut BackupState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            BackupMsg::Tick { timer } if timer == state.timer => state.start_run(&myself),
+            BackupMsg::Tick { .. } => {}
+            BackupMsg::Now(caller) => {
+                state.callers.push(caller);
+                state.start_run(&myself);
+            }
+            BackupMsg::Finished => state.finish_run(&myself).await?,
+            BackupMsg::Repair { target, key } => state.repairs.push((target, key)),
+            BackupMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<BackupMsg>,
+        state: &mut BackupState,
+    ) -> Result<(), ActorProcessingErr> {
+        if let Some(Run { mut task, cancel, .. }) = state.run.take() {
+            drop(cancel);
+            state.uploader = task.join_next().await.transpose()?.map(|(uploader, _)| uploader);
+        }
+        // A restart of the store also stops this actor, and must not wait for a backup.
+        let is_clean_stop = *state.args.stopping.borrow();
+        if let Some(mut uploader) = state.take_uploader().filter(|_| is_clean_stop) {
+            let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
+            let result = timeout(state.args.settings.final_timeout, uploader.run()).await;
+            match state.record(result.unwrap_or(Err(timed_out))) {
+                Ok(RunReport { id, .. }) => info!(%id, "final backup complete"),
+                Err(error) => {
+                    error!(%error, "the final backup failed; the previous backup remains")
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl BackupState {
+    fn take_uploader(&mut self) -> Option<Uploader> {
+        let mut uploader = self.uploader.take()?;
+        uploader.corrupt.extend(self.repairs.drain(..));
+        Some(uploader)
+    }
+
+    /// Starts a run, unless one is in progress.
+    fn start_run(&mut self, myself: &ActorRef<BackupMsg>) {
+        let Some(mut uploader) = self.take_uploader() else { return };
+        self.args.handle.status.send_modify(|status| status.is_running = true);
+        let ((cancel, cancelled), notify) = (oneshot::channel(), NotifyOnDrop(myself.clone()));
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let _notify = notify;
+            let result = tokio::select! {
+                biased;
+                _ = cancelled => None,
+                result = uploader.run() => Some(result),
+            };
+            (uploader, result)
+        });
+        let callers = std::mem::take(&mut self.callers);
+        self.run = Some(Run { task, cancel, started: Instant::now(), callers });
+    }
+
+    /// Reports the result of a run, and schedules the next.
+    ///
+    /// # Errors
+    /// The run panicked.
+    async fn finish_run(&mut self, myself: &ActorRef<BackupMsg>) -> Result<(), ActorProcessingErr> {
+        let Some(mut run) = self.run.take() else { return Ok(()) };
+        let Some((uploader, Some(result))) = run.task.join_next().await.transpose()? else {
+            return Err("a backup run ended without a result".into());
+        };
+        self.uploader = Some(uploader);
+        let before = self.args.handle.status();
+        let result = self.record(result);
+        let wait = match &result {
+            Ok(RunReport { id, bytes, uploaded_bytes, .. }) => {
+                if before.last.is_none() || before.failures > 0 {
+                    info!(%id, bytes, uploaded_bytes, "backup complete");
+                } else {
+                    debug!(%id, bytes, uploaded_bytes, "backup complete");
+                }
+                self.args.settings.interval.saturating_sub(run.started.elapsed())
+            }
+            Err(error) => {
+                let failures = before.failures.saturating_add(1);
+                error!(%error, failures, "backup failed; retrying");
+                self.backoff(failures)
+            }
+        };
+        for caller in run.callers {
+            let _ = caller.send(result.clone());
+        }
+        self.timer += 1;
+        let (timer, wait) =
+            (self.timer, if self.callers.is_empty() { wait } else { Duration::ZERO });
+        myself.send_after(wait, move || BackupMsg::Tick { timer });
+        Ok(())
+    }
+
+    fn record(&self, result: RunResult) -> RunResult {
+        self.args.handle.status.send_modify(|status| {
+            status.is_running = false;
+            status.failures = if result.is_ok() { 0 } else { status.failures.saturating_add(1) };
+            status.last_error = result.as_ref().err().map(ToString::to_string);
+            status.last = result.as_ref().ok().copied().or(status.last);
+        });
+        self.args.events.emit(&Event::Backup(match &result {
+            Ok(report) => BackupEvent::Succeeded { bytes: report.bytes, took: report.took },
+            Err(_) => BackupEvent::Failed,
+        }));
+        result
+    }
+
+    fn backoff(&self, failures: u32) -> Duration {
+        let base_ms =
+            u64::try_from(self.args.settings.interval.as_millis() * 2).unwrap_or(u64::MAX);
+        let policy =
+            RetryPolicy { base_ms, max_ms: MAX_BACKOFF_MS, max_attempts: u32::MAX, jitter: true };
+        Duration::from_millis(match policy.after(failures, self.args.entropy.unit()) {
+            Next::RetryIn(wait_ms) => wait_ms,
+            Next::GiveUp => MAX_BACKOFF_MS,
+        })
+    }
+}

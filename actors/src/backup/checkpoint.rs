@@ -1,0 +1,86 @@
+//! Takes a checkpoint that is safe to publish.
+//!
+//! A checkpoint includes writes that are applied but not yet synced. If such a write then fails, a fence deletes it from
+//! the live store and its sender gets 503, but the checkpoint would still restore it. A checkpoint is therefore used only
+//! if no fence was in progress when it began, and every write that it may include has since succeeded.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::BackupError;
+use crate::edge::QuarantineHandle;
+use crate::model::backup::random_token;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::{META_NEXT_SEQ, META_STORE_ID, read_u64};
+use crate::ports::{Checkpoint, Entropy, Lane};
+use crate::queue::Ledger;
+use crate::store::StoreHandle;
+
+/// The longest wait for the writes in flight.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+const SETTLE_POLL: Duration = Duration::from_millis(5);
+
+/// The store, and the two writers that can roll back a hook.
+#[derive(Clone)]
+pub struct CheckpointSource {
+    pub store: StoreHandle,
+    pub ledger: Ledger,
+    pub quarantine: QuarantineHandle,
+}
+
+impl CheckpointSource {
+    /// Returns `m:store_id`, and creates it on the first backup.
+    pub(super) async fn store_id(&self, entropy: &dyn Entropy) -> Result<String, BackupError> {
+        if let Some(id) = self.store.get(Cf::Default, META_STORE_ID)? {
+            return Ok(String::from_utf8_lossy(&id).into_owned());
+        }
+        let (id, mut batch) = (random_token(entropy.bits()), Batch::default());
+        batch.put(Cf::Default, META_STORE_ID, id.as_bytes());
+        self.store.apply_synced(batch, Lane::Background).await?;
+        Ok(id)
+    }
+
+    /// Returns a checkpoint, and a lower bound of its next seq.
+    pub(super) async fn take(&self) -> Result<(Checkpoint, u64), BackupError> {
+        let failed = |why: &str| BackupError::Checkpoint(why.to_owned());
+        let before = self.store.state();
+        if !before.accepting {
+            // The flush could use up the space that deliveries need.
+            return Err(failed("the store's disk is nearly full"));
+        }
+        let fences = self.ledger.totals().fences;
+        if !self.is_settled(before.generation, fences).await {
+            return Err(failed("the store is recovering from a failed write"));
+        }
+        let next_seq = self.store.get(Cf::Default, META_NEXT_SEQ)?;
+        let checkpoint = self.store.checkpoint().await?;
+        if !self.is_settled(before.generation, fences).await {
+            return Err(failed(
+                "a write failed or stalled during the checkpoint, which was discarded",
+            ));
+        }
+        Ok((checkpoint, next_seq.as_deref().and_then(read_u64).unwrap_or(1)))
+    }
+
+    /// Waits for the writes in flight. Returns whether they succeeded without a reopen or another fence.
+    async fn is_settled(&self, generation: u64, fences: u64) -> bool {
+        let entered = self.ledger.totals().entered;
+        let settled = async {
+            loop {
+                let totals = self.ledger.totals();
+                if totals.is_failed || totals.fences != fences {
+                    return false;
+                }
+                if totals.resolved >= entered {
+                    return self.quarantine.barrier().await;
+                }
+                sleep(SETTLE_POLL).await;
+            }
+        };
+        let settled = timeout(SETTLE_TIMEOUT, settled).await.unwrap_or(false);
+        let state = self.store.state();
+        settled && state.open && state.failing.is_none() && state.generation == generation
+    }
+}

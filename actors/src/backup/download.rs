@@ -1,0 +1,169 @@
+//! Reads a backup and checks every byte. A restore writes the files to a directory; a verification discards them.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+use tokio::sync::watch;
+use tracing::info;
+
+use super::sha256::{CHUNK_BYTES, Sha256};
+use super::{BackupError, Target};
+use crate::model::backup::{BackupFile, BackupId, FileKind, Manifest};
+use crate::model::ops::STORE_FORMAT;
+use crate::ports::{BlobError, RestoreDir};
+
+/// Concurrent requests of a restore. Each holds one chunk in memory. A verification reads one file at a time.
+const RESTORE_CONCURRENCY: usize = 8;
+
+/// How often a download moves on to a newer backup because a purge removed the one it was reading.
+const MAX_RESTARTS: u32 = 5;
+
+/// A build that does not compare checksums, for a drill to catch.
+const CANARY_SKIP_SHA: bool = cfg!(feature = "canary-skip-sha");
+
+/// The progress of a transfer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Progress {
+    pub bytes_done: u64,
+    pub bytes_total: u64,
+}
+
+/// The name and SHA-256 of each file that has been read and checked. Another attempt does not read them again.
+#[derive(Debug, Default)]
+struct Downloaded(BTreeSet<(String, String)>);
+
+impl Downloaded {
+    fn contains(&self, file: &BackupFile) -> bool {
+        self.0.contains(&(file.name.clone(), file.sha256.clone()))
+    }
+}
+
+impl Target {
+    /// Reads the backup `wanted`, or the latest, into `directory`; without one it only verifies. Returns `None` if no id
+    /// was given and the target has no backup. The manifest and every file's size are checked before anything is written.
+    ///
+    /// # Errors
+    /// The first failed check, read or write.
+    pub async fn download(
+        &self,
+        wanted: Option<BackupId>,
+        directory: Option<&dyn RestoreDir>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<Option<Manifest>, BackupError> {
+        let id = if wanted.is_some() { wanted } else { self.latest().await? };
+        let Some(mut id) = id else { return Ok(None) };
+        let (mut done, mut restarts) = (Downloaded::default(), 0);
+        loop {
+            let error = match self.download_one(id, directory, &mut done, progress).await {
+                Ok(manifest) => return Ok(Some(manifest)),
+                Err(error) => error,
+            };
+            let may_restart = wanted.is_none() && restarts < MAX_RESTARTS;
+            match if may_restart { self.latest().await.ok().flatten() } else { None } {
+                Some(newer) if newer != id => {
+                    info!(%error, %newer, "LATEST has moved; continuing with the newer backup");
+                    (id, restarts) = (newer, restarts + 1);
+                }
+                Some(_) | None => return Err(error),
+            }
+        }
+    }
+
+    async fn download_one(
+        &self,
+        id: BackupId,
+        directory: Option<&dyn RestoreDir>,
+        done: &mut Downloaded,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<Manifest, BackupError> {
+        let manifest = self.trusted_manifest(id).await?;
+        if let Some(newer) = manifest.format_version.filter(|format| *format > STORE_FORMAT) {
+            return Err(BackupError::FormatNewer(newer));
+        }
+        // A private file is another object in each backup, even if its content is the same.
+        let (kept, mut missing): (Vec<_>, Vec<_>) = manifest
+            .files
+            .iter()
+            .partition(|file| file.kind == FileKind::Shared && done.contains(file));
+        // Private files first: a purge deletes them first.
+        missing.sort_by_key(|file| file.kind == FileKind::Shared);
+        let concurrency = if directory.is_some() { RESTORE_CONCURRENCY } else { 1 };
+
+        let checks: Vec<_> = missing.iter().map(|file| self.check_size(file)).collect();
+        let mut checks = stream::iter(checks).buffered(concurrency);
+        while checks.next().await.transpose()?.is_some() {}
+        drop(checks);
+
+        done.0 = kept.iter().map(|file| (file.name.clone(), file.sha256.clone())).collect();
+        if let Some(directory) = directory {
+            let keep = kept.iter().map(|file| file.name.clone()).collect();
+            directory.begin(&manifest, &keep).await.map_err(BackupError::Write)?;
+        }
+        let bytes_done = kept.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
+        progress.send_replace(Progress { bytes_done, bytes_total: manifest.bytes() });
+
+        let copies: Vec<_> =
+            missing.iter().map(|file| self.copy(file, directory, progress)).collect();
+        let mut copies = stream::iter(copies).buffer_unordered(concurrency);
+        while let Some(file) = copies.next().await.transpose()? {
+            done.0.insert((file.name.clone(), file.sha256.clone()));
+        }
+        drop(copies);
+        Ok(manifest)
+    }
+
+    fn download_failed(&self, file: &BackupFile, error: BlobError) -> BackupError {
+        BackupError::Download { key: self.full_key(file.relative_key()), error }
+    }
+
+    fn size_mismatch(&self, file: &BackupFile, found: u64) -> BackupError {
+        let key = self.full_key(file.relative_key());
+        BackupError::SizeMismatch { key, expected: file.size, found }
+    }
+
+    async fn check_size(&self, file: &BackupFile) -> Result<(), BackupError> {
+        let head =
+            async { self.blob.head(&self.blob_key(file.relative_key())?, self.deadline()).await };
+        let found = head.await.map_err(|error| self.download_failed(file, error))?.bytes;
+        if found == file.size { Ok(()) } else { Err(self.size_mismatch(file, found)) }
+    }
+
+    async fn copy<'a>(
+        &self,
+        file: &'a BackupFile,
+        directory: Option<&dyn RestoreDir>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<&'a BackupFile, BackupError> {
+        let failed = |error| self.download_failed(file, error);
+        let key = self.blob_key(file.relative_key()).map_err(failed)?;
+        let mut output = match directory {
+            Some(directory) => {
+                Some(directory.create(&file.name).await.map_err(BackupError::Write)?)
+            }
+            None => None,
+        };
+        let (mut sha256, mut offset) = (Sha256::new(), 0);
+        while offset < file.size {
+            let length = CHUNK_BYTES.min(file.size - offset);
+            let chunk =
+                self.blob.get_range(&key, offset, length, self.deadline()).await.map_err(failed)?;
+            if chunk.len() as u64 != length {
+                return Err(self.size_mismatch(file, offset + chunk.len() as u64));
+            }
+            sha256 = sha256.update(&*self.cpu, chunk.clone()).await?;
+            if let Some(output) = &mut output {
+                output.append(chunk).await.map_err(BackupError::Write)?;
+            }
+            offset += length;
+            progress.send_modify(|progress| progress.bytes_done += length);
+        }
+        if sha256.hex() != file.sha256 && !CANARY_SKIP_SHA {
+            return Err(BackupError::ChecksumMismatch { key: key.to_string() });
+        }
+        if let Some(output) = &mut output {
+            output.finish().await.map_err(BackupError::Write)?;
+        }
+        Ok(file)
+    }
+}

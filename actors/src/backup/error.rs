@@ -1,0 +1,76 @@
+//! Why a backup, a verification or a restore failed.
+
+use serde_json::{Value, json};
+
+use crate::model::backup::{BackupId, ManifestError};
+use crate::model::ops::STORE_FORMAT;
+use crate::ports::{BlobError, KvError};
+
+/// Each message starts with a stable code.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("backup_unreachable: {key}: {error}")]
+    Unreachable { key: String, error: BlobError },
+    #[error("no_backup: the object store has no {key}")]
+    NoBackup { key: String },
+    #[error("manifest_invalid: {why} ({key})")]
+    ManifestInvalid { key: String, why: ManifestError },
+    #[error(
+        "store_format_newer: the backup has store format {0} and this release supports {STORE_FORMAT}; \
+         use the release that wrote it"
+    )]
+    FormatNewer(u64),
+    #[error("download_failed: {key}: {error}")]
+    Download { key: String, error: BlobError },
+    #[error("size_mismatch: {key} has {found} bytes, and the manifest lists {expected}")]
+    SizeMismatch { key: String, expected: u64, found: u64 },
+    #[error("checksum_mismatch: {key} is corrupt: its SHA-256 differs from the manifest's")]
+    ChecksumMismatch { key: String },
+    #[error("write_failed: {}", .0.detail)]
+    Write(KvError),
+    #[error("upload_failed: {key}: {error}")]
+    Upload { key: String, error: BlobError },
+    #[error(
+        "foreign_backup: backup refused: {root} already holds backups of store {theirs}, and this is store \
+         {ours}; give each node its own storage.key_prefix"
+    )]
+    Foreign { root: String, theirs: String, ours: String },
+    #[error(
+        "prefix_shared: backup refused: LATEST in {root} names {latest}, a backup of this store that this node \
+         did not write; stop one of the two nodes and restart the other"
+    )]
+    PrefixShared { root: String, latest: BackupId },
+    #[error("checkpoint_failed: {0}")]
+    Checkpoint(String),
+    #[error("checkpoint_incomplete: {0}")]
+    CheckpointIncomplete(String),
+    #[error("interrupted: {0}")]
+    Interrupted(&'static str),
+    #[error("secondary: {0}")]
+    Secondary(Box<Self>),
+}
+
+impl BackupError {
+    /// The code as `error`, and the full text as `message`.
+    pub fn to_json(&self) -> Value {
+        let message = self.to_string();
+        json!({"error": message.split(':').next(), "message": message})
+    }
+
+    /// The key of the file that is missing or corrupt in the target, if that is the error.
+    pub(super) fn bad_key(&self) -> Option<&str> {
+        if let Self::SizeMismatch { key, .. }
+        | Self::ChecksumMismatch { key }
+        | Self::Download { key, error: BlobError::NotFound } = self
+        {
+            return Some(key);
+        }
+        None
+    }
+}
+
+impl From<KvError> for BackupError {
+    fn from(error: KvError) -> Self {
+        Self::Checkpoint(error.to_string())
+    }
+}

@@ -1,0 +1,57 @@
+//! Listings and verifications of every target as JSON, the same with and without a running node.
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::{BackupError, Progress, Target, TargetName};
+use crate::model::backup::Manifest;
+
+/// The result of reading one target back.
+#[derive(Clone, Debug)]
+pub struct Verification {
+    pub target: TargetName,
+    pub result: Result<Manifest, BackupError>,
+}
+
+impl Verification {
+    /// Reads the latest backup of `target` and checks every byte. A target without a backup fails with `no_backup`.
+    pub async fn of(target: &Target, progress: &watch::Sender<Progress>) -> Self {
+        let result = target.download(None, None, progress).await;
+        Self {
+            target: target.name,
+            result: result.and_then(|it| it.ok_or_else(|| target.no_backup())),
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let target = self.target.as_str();
+        match &self.result {
+            Ok(backup) => {
+                json!({"target": target, "id": backup.id, "files": backup.files.len(), "bytes": backup.bytes()})
+            }
+            Err(error) => target_error(self.target, error),
+        }
+    }
+}
+
+pub fn verification_report(verifications: &[Verification]) -> Value {
+    json!({"targets": verifications.iter().map(Verification::to_json).collect::<Vec<_>>()})
+}
+
+/// The `backups` of every target, and the `errors` of the targets that cannot be listed.
+pub async fn list_backups(targets: &[Target]) -> Value {
+    let (mut backups, mut errors) = (Vec::new(), Vec::new());
+    for target in targets {
+        match target.list().await {
+            Ok(listed) => backups.extend(listed),
+            Err(error) => errors.push(target_error(target.name, &error)),
+        }
+    }
+    json!({"backups": backups, "errors": errors})
+}
+
+fn target_error(target: TargetName, error: &BackupError) -> Value {
+    let mut value = error.to_json();
+    value["target"] = json!(target.as_str());
+    value
+}

@@ -1,0 +1,232 @@
+//! One object store that holds backups. Every call has its own deadline, and keys are relative to the backup root.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use super::{BackupError, BackupSettings};
+use crate::model::backup::{
+    BackupId, LATEST_KEY, MANIFEST_MAX_BYTES, MANIFEST_NAME, Manifest, ManifestError, Parsed,
+    SigningKeys,
+};
+use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
+
+/// The most bytes of `LATEST` that are read: an id and any whitespace around it.
+const LATEST_MAX_BYTES: u64 = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TargetName {
+    Primary,
+    Secondary,
+}
+
+impl TargetName {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Secondary => "secondary",
+        }
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Target {
+    pub name: TargetName,
+    /// `<storage.key_prefix>backup/`.
+    pub(super) root: String,
+    pub(super) blob: Arc<dyn Blob>,
+    pub(super) cpu: Arc<dyn Cpu>,
+    pub(super) keys: SigningKeys,
+    timeout: Duration,
+}
+
+/// One row of `backup list`. The optional members are absent if the manifest is invalid.
+#[derive(Clone, Debug, Serialize)]
+pub struct ListedBackup {
+    pub target: &'static str,
+    pub id: BackupId,
+    pub latest: bool,
+    pub created_at_ms: Option<u64>,
+    pub files: Option<usize>,
+    pub bytes: Option<u64>,
+    pub store_id: Option<String>,
+    /// Why this backup cannot be restored with the present configuration.
+    pub error: Option<String>,
+}
+
+/// The size of every object of a target, by relative key.
+pub(super) type Objects = BTreeMap<String, u64>;
+
+/// The backups that have a manifest in `objects`, oldest first.
+pub(super) fn backup_ids(objects: &Objects) -> impl DoubleEndedIterator<Item = BackupId> {
+    objects
+        .keys()
+        .filter_map(|key| key.strip_suffix(MANIFEST_NAME)?.strip_suffix('/')?.parse().ok())
+}
+
+pub(super) fn manifest_key(id: BackupId) -> String {
+    format!("{id}/{MANIFEST_NAME}")
+}
+
+impl Target {
+    pub(super) fn new(
+        name: TargetName,
+        blob: &Arc<dyn Blob>,
+        settings: &BackupSettings,
+        cpu: &Arc<dyn Cpu>,
+    ) -> Self {
+        Self {
+            name,
+            root: format!("{}backup/", settings.key_prefix),
+            blob: Arc::clone(blob),
+            cpu: Arc::clone(cpu),
+            keys: settings.signing_keys.clone(),
+            timeout: settings.timeout,
+        }
+    }
+
+    pub(super) fn full_key(&self, relative: &str) -> String {
+        format!("{}{relative}", self.root)
+    }
+
+    pub(super) fn blob_key(&self, relative: &str) -> Result<BlobKey, BlobError> {
+        BlobKey::new(self.full_key(relative))
+            .map_err(|why| BlobError::Misconfigured(why.to_string()))
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        Some(Instant::now() + self.timeout)
+    }
+
+    fn unreachable(&self, relative: &str, error: BlobError) -> BackupError {
+        BackupError::Unreachable { key: self.full_key(relative), error }
+    }
+
+    fn invalid(&self, relative: &str, why: ManifestError) -> BackupError {
+        BackupError::ManifestInvalid { key: self.full_key(relative), why }
+    }
+
+    pub fn no_backup(&self) -> BackupError {
+        BackupError::NoBackup { key: self.full_key(LATEST_KEY) }
+    }
+
+    /// Reads the first `limit` bytes of an object; `None` if it does not exist.
+    async fn read(&self, relative: &str, limit: u64) -> Result<Option<bytes::Bytes>, BackupError> {
+        let read = async {
+            self.blob.get_range(&self.blob_key(relative)?, 0, limit, self.deadline()).await
+        };
+        match read.await {
+            Ok(object) => Ok(Some(object)),
+            Err(BlobError::NotFound) => Ok(None),
+            Err(error) => Err(self.unreachable(relative, error)),
+        }
+    }
+
+    pub(super) async fn put(&self, relative: &str, body: BlobBody) -> Result<(), BackupError> {
+        let put =
+            async { self.blob.put_in_steps(&self.blob_key(relative)?, body, self.timeout).await };
+        put.await.map_err(|error| BackupError::Upload { key: self.full_key(relative), error })
+    }
+
+    pub(super) async fn delete(&self, relative: &str) -> Result<(), BackupError> {
+        let delete = async { self.blob.delete(&self.blob_key(relative)?, self.deadline()).await };
+        delete.await.map_err(|error| self.unreachable(relative, error))
+    }
+
+    /// Lists the target. A listing that breaks off is an error.
+    pub(super) async fn objects(&self) -> Result<Objects, BackupError> {
+        let query = BlobListing { prefix: self.root.clone(), ..BlobListing::default() };
+        let (mut pager, mut objects) =
+            (BlobPager::new(Arc::clone(&self.blob), query), Objects::new());
+        loop {
+            let page =
+                timeout(self.timeout, pager.next()).await.unwrap_or(Err(BlobError::Deadline));
+            let Some(page) = page.map_err(|error| self.unreachable("", error))? else {
+                return Ok(objects);
+            };
+            objects.extend(page.entries.iter().filter_map(|entry| {
+                Some((entry.key.strip_prefix(&self.root)?.to_owned(), entry.bytes))
+            }));
+        }
+    }
+
+    /// Returns the id in `LATEST`, or `None` if there is no backup. An empty store would start on `None`, so a listing
+    /// must confirm it.
+    ///
+    /// # Errors
+    /// `backup_unreachable`, or `manifest_invalid` if the content is not an id.
+    pub async fn latest(&self) -> Result<Option<BackupId>, BackupError> {
+        let Some(object) = self.read(LATEST_KEY, LATEST_MAX_BYTES).await? else {
+            if self.objects().await?.contains_key(LATEST_KEY) {
+                let why = "the object is listed, but reading it returned not_found".to_owned();
+                return Err(self.unreachable(LATEST_KEY, BlobError::Transport(why)));
+            }
+            return Ok(None);
+        };
+        // An operator may have written it with an editor that adds a byte order mark.
+        let text = String::from_utf8_lossy(&object);
+        let id = text.trim_start_matches('\u{feff}').trim().parse();
+        id.map(Some).map_err(|_| self.invalid(LATEST_KEY, ManifestError::BadId))
+    }
+
+    /// Reads a manifest without checking its signature.
+    pub(super) async fn manifest(&self, id: BackupId) -> Result<Parsed, BackupError> {
+        let key = manifest_key(id);
+        let object = self.read(&key, MANIFEST_MAX_BYTES + 1).await?;
+        let object = object.ok_or_else(|| self.invalid(&key, ManifestError::NotFound))?;
+        let decoded = self.cpu.run_blocking(move || Manifest::decode(&object, Some(id))).await;
+        let decoded = decoded.ok_or(BackupError::Interrupted("a background task failed"))?;
+        decoded.map_err(|why| self.invalid(&key, why))
+    }
+
+    /// Reads a manifest and checks its signature.
+    pub(super) async fn trusted_manifest(&self, id: BackupId) -> Result<Manifest, BackupError> {
+        let parsed = self.manifest(id).await?;
+        parsed.check_signature(&self.keys).map_err(|why| self.invalid(&manifest_key(id), why))?;
+        if parsed.is_signed() && self.keys.is_empty() {
+            warn!(%id, "the backup's signature is unverified: backup.signing_key is not set");
+        }
+        Ok(parsed.manifest)
+    }
+
+    /// Describes every backup that has a manifest, newest first.
+    ///
+    /// # Errors
+    /// `backup_unreachable`. An invalid manifest is reported in its row.
+    pub async fn list(&self) -> Result<Vec<ListedBackup>, BackupError> {
+        // The list is most needed when LATEST is invalid.
+        let latest = match self.latest().await {
+            Err(BackupError::ManifestInvalid { .. }) => None,
+            latest => latest?,
+        };
+        let mut ids: Vec<_> = backup_ids(&self.objects().await?).chain(latest).collect();
+        ids.sort_unstable_by(|a, b| b.cmp(a));
+        ids.dedup();
+        let mut rows = Vec::new();
+        for id in ids {
+            let (manifest, error) = match self.manifest(id).await {
+                Ok(parsed) => {
+                    (Some(parsed.manifest.clone()), parsed.check_signature(&self.keys).err())
+                }
+                Err(BackupError::ManifestInvalid { why, .. }) => (None, Some(why)),
+                Err(error) => return Err(error),
+            };
+            rows.push(ListedBackup {
+                target: self.name.as_str(),
+                id,
+                latest: latest == Some(id),
+                created_at_ms: manifest.as_ref().map(|manifest| manifest.created_at_ms),
+                files: manifest.as_ref().map(|manifest| manifest.files.len()),
+                bytes: manifest.as_ref().map(Manifest::bytes),
+                store_id: manifest.and_then(|manifest| manifest.store_id),
+                error: error.map(|error| error.to_string()),
+            });
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,59 @@
+//! Identifiers of backups, stores and writers.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Serialize, Serializer};
+
+const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+const LOWERCASE_BASE32: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+
+const ID_CHARS: u32 = 26;
+const MAX_MS: u64 = (1 << 48) - 1;
+
+/// A ULID: 48 bits of Unix milliseconds, 64 random bits and 16 zero bits. Ids sort by time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupId(u128);
+
+impl BackupId {
+    /// Creates an id that sorts after `previous`, even if the clock has stepped back.
+    pub fn after(previous: Option<Self>, now_ms: u64, random: u128) -> Self {
+        let earliest_ms = previous.map_or(0, |id| (id.0 >> 80) + 1);
+        let ms = u128::from(now_ms).max(earliest_ms).min(u128::from(MAX_MS));
+        Self(ms << 80 | (random & u128::from(u64::MAX)) << 16)
+    }
+}
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&base32(self.0, ID_CHARS, CROCKFORD))
+    }
+}
+
+impl Serialize for BackupId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl FromStr for BackupId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let digit = |value: u128, byte: u8| {
+            let digit = CROCKFORD.iter().position(|known| *known == byte)?;
+            Some(value.checked_mul(32)? | digit as u128)
+        };
+        let id = text.bytes().try_fold(0, digit).filter(|_| text.len() == ID_CHARS as usize);
+        id.map(Self).ok_or("a backup id is 26 characters, as `ankusa backup list` prints it")
+    }
+}
+
+/// 80 random bits as 16 characters of lowercase base32: a store id, a writer nonce or an incarnation id.
+pub fn random_token(random: u128) -> String {
+    base32(random, 16, LOWERCASE_BASE32)
+}
+
+fn base32(value: u128, chars: u32, alphabet: &[u8; 32]) -> String {
+    (0..chars).rev().map(|at| char::from(alphabet[((value >> (5 * at)) & 31) as usize])).collect()
+}

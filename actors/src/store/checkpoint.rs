@@ -1,0 +1,22 @@
+//! Checkpoints of the open database.
+
+use super::StoreHandle;
+use crate::ports::{Checkpoint, KvError};
+
+impl StoreHandle {
+    /// Takes a checkpoint: [`crate::ports::Kv::checkpoint`]. The lease ends with this call, so reading the files never
+    /// delays a reopen.
+    ///
+    /// # Errors
+    /// The checkpoint failed. A failed flush is reported to the Store first.
+    pub async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        let lease = self.lease()?;
+        let checkpoint = lease.kv().checkpoint().await;
+        if let Some(error) = checkpoint.as_ref().err().filter(|error| error.op == "flush") {
+            // A flush also syncs the WAL, so no later fsync of this open can be trusted.
+            let _ = lease.sync_failure.set(error.clone());
+            self.tell(lease.generation(), Err(error.clone()))?;
+        }
+        checkpoint
+    }
+}

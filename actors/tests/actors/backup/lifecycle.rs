@@ -1,0 +1,108 @@
+//! When backups run: the interval, retries, freshness, restarts and the stop.
+
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::backup::BackupSettings;
+use ankusa_actors::ports::BlobVerb;
+use serde_json::json;
+
+use super::{LATEST, Rig, down, key_with, latest};
+use crate::common::secs;
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_runs_every_interval_and_resumes_after_an_outage() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.accept("one").await;
+    secs(59).await;
+    assert!(rig.primary.journal().is_empty());
+    secs(62).await;
+    assert_eq!((rig.events("Backup(Succeeded"), latest(&rig.primary).next_seq), (2, Some(2)));
+
+    rig.primary.fail(down(BlobVerb::Put));
+    secs(300).await;
+    rig.accept("two").await;
+    let status = rig.backup().status();
+    assert!(status.failures >= 4 && status.last_error.unwrap().starts_with("upload_failed"));
+    rig.primary.heal();
+    secs(61).await;
+    assert!(key_with(&rig.primary, "two").is_some());
+    assert_eq!(rig.backup().status().failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requested_backup_does_not_share_a_run_that_began_earlier() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.primary.slow(seconds(1));
+    secs(65).await;
+    assert!(rig.backup().status().is_running);
+    rig.accept("late").await;
+    assert_eq!(rig.run().await, "ok");
+    assert!(key_with(&rig.primary, "late").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_backup_is_reported_and_makes_the_node_unready_only_if_required() {
+    for require_fresh in [false, true] {
+        let settings = BackupSettings {
+            max_age: Some(seconds(90)),
+            require_fresh,
+            ..BackupSettings::default()
+        };
+        let rig = Rig::start(settings).await;
+        let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "0");
+        rig.primary.fail(down(BlobVerb::Put));
+        secs(89).await;
+        assert_eq!(admin.ready().await.1["backup"], "ok");
+        secs(2).await;
+        let (is_ready, body) = admin.ready().await;
+        assert_eq!((is_ready, &body["reasons"]), (!require_fresh, &json!({"backup": "stale"})));
+        rig.primary.heal();
+        rig.run().await;
+        assert!(admin.ready().await.0 && rig.backup().is_fresh() == Some(true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clean_stop_cancels_the_current_run_and_takes_a_final_backup() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.primary.slow(seconds(1));
+    secs(65).await;
+    rig.accept("last").await;
+    let limit = rig.node.stop_limit();
+    assert!(rig.node.stop(limit).await);
+    assert!(key_with(&rig.primary, "last").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_final_backup_that_times_out_leaves_the_previous_one_and_a_clean_stop() {
+    // Far more than any fixed stop limit would allow.
+    let (final_timeout, timeout) = (seconds(3_600), seconds(7_200));
+    let rig =
+        Rig::start(BackupSettings { final_timeout, timeout, ..BackupSettings::default() }).await;
+    rig.run().await;
+    let before = rig.primary.objects()[LATEST].clone();
+    rig.primary.slow(seconds(1_000));
+    let limit = rig.node.stop_limit();
+    assert!(rig.node.stop(limit).await);
+    assert_eq!(rig.primary.objects()[LATEST], before);
+    assert!(rig.bench.events.lines().iter().any(|line| line.contains("Backup(Failed")));
+    assert!(!rig.bench.disk.is_open());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_the_store_neither_waits_for_an_upload_nor_takes_a_final_backup() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.run().await;
+    rig.primary.slow(seconds(100));
+    secs(61).await;
+    assert!(rig.node.handles().board.crash("store"));
+    secs(1).await;
+    rig.accept("after the restart").await;
+    rig.primary.slow(Duration::ZERO);
+    assert_eq!(rig.run().await, "ok", "the restarted actor is the same writer");
+}

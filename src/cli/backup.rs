@@ -1,0 +1,252 @@
+//! `ankusa backup` and `ankusa restore`: read the configured backups without a running node.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ankusa_actors::backup::{Progress, Target, Verification, list_backups, verification_report};
+use ankusa_actors::model::backup::{BackupId, Manifest, random_token};
+use ankusa_actors::ports::{Clock, Cpu, Entropy};
+use ankusa_actors::store::recount_offline;
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, ctl, print};
+use crate::config::{Config, LogLevel};
+use crate::host::{HostClock, HostCpu, HostEntropy, NoEvents};
+use crate::node::restore::{self, RestoreError};
+use crate::node::{rocks_options, stores};
+use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
+use crate::telemetry;
+
+#[derive(Debug, Args)]
+pub(super) struct Common {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Print JSON instead of tables
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum BackupCommand {
+    /// List the backups in each target, newest first
+    List(Common),
+    /// Read the latest backup of each target and check its signature and every checksum. Exits 1 if a check fails
+    Verify(Common),
+    /// Restore the latest backup into a scratch directory, open and recount it, report the recovery time, and delete it
+    Rehearse {
+        #[command(flatten)]
+        common: Common,
+        /// Create the scratch directory here. It needs space for the whole backup. Default: node.data_dir
+        #[arg(long, value_name = "DIR")]
+        scratch: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    #[command(flatten)]
+    common: Common,
+    /// Restore this backup instead of the latest
+    #[arg(long, value_name = "ID", value_parser = |text: &str| text.trim().to_ascii_uppercase().parse::<BackupId>())]
+    backup: Option<BackupId>,
+    /// The directory that receives the database files. Default: the node's store, <data_dir>/<instance>/store
+    #[arg(long, value_name = "DIR")]
+    to: Option<PathBuf>,
+}
+
+pub(super) fn run(command: &BackupCommand) -> ExitCode {
+    match command {
+        BackupCommand::List(common) => with_session(common, async |session| {
+            Ok(show_list(&list_backups(&session.targets).await, common.json))
+        }),
+        BackupCommand::Verify(common) => with_session(common, async |session| {
+            let mut verifications = Vec::new();
+            for target in &session.targets {
+                let verification = Verification::of(target, &session.progress);
+                verifications.push(session.with_bar("verifying", verification).await);
+            }
+            Ok(show_verification(&verification_report(&verifications), common.json))
+        }),
+        BackupCommand::Rehearse { common, scratch } => with_session(common, async |session| {
+            session.rehearse(scratch.as_deref(), common.json).await
+        }),
+    }
+}
+
+pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
+    with_session(&args.common, async |session| {
+        let store = || session.config.instance_dir().join("store");
+        let path = args.to.clone().unwrap_or_else(store);
+        let mut report = session.restore(&path, args.backup).await?;
+        report["path"] = json!(path.to_string_lossy());
+        Ok(show(&report, args.common.json))
+    })
+}
+
+struct Session {
+    config: Config,
+    targets: Vec<Target>,
+    progress: watch::Sender<Progress>,
+}
+
+fn with_session(
+    common: &Common,
+    work: impl AsyncFnOnce(&Session) -> Result<ExitCode, String>,
+) -> ExitCode {
+    let mut config = match common.config.load() {
+        Ok(config) => config,
+        Err(code) => return code,
+    };
+    // These commands also read the backups of a node that has stopped taking them.
+    config.backup.enabled = true;
+    if config.log.level == LogLevel::Info {
+        config.log.level = LogLevel::Warning;
+    }
+    telemetry::logs::start(&config.log);
+    let result = converse(async {
+        let world = stores::world(Arc::new(NoEvents));
+        let cpu: Arc<dyn Cpu> =
+            Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
+        let targets = stores::open(&config, &world)?.backup.targets(&cpu);
+        work(&Session { config, targets, progress: watch::Sender::default() }).await
+    });
+    result.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|why| {
+        complain(why);
+        ExitCode::FAILURE
+    })
+}
+
+impl Session {
+    /// Runs `work` with a progress bar, if standard error is a terminal.
+    async fn with_bar<T>(&self, what: &'static str, work: impl Future<Output = T>) -> T {
+        let (bar, mut work) = (bytes_bar(what), std::pin::pin!(work));
+        loop {
+            if let Ok(result) = tokio::time::timeout(Duration::from_millis(100), &mut work).await {
+                return result;
+            }
+            let Progress { bytes_done, bytes_total } = *self.progress.borrow();
+            bar.set_length(bytes_total);
+            bar.set_position(bytes_done);
+        }
+    }
+
+    /// Restores into `path`, and describes the backup. SIGINT and SIGTERM interrupt it with an error.
+    async fn restore(&self, path: &Path, wanted: Option<BackupId>) -> Result<Value, String> {
+        let failed =
+            |error: RestoreError| format!("cannot restore into {}: {error}", path.display());
+        let (directory, contents) =
+            RestoreDirectory::lock(path).map_err(|error| failed(error.into()))?;
+        match contents {
+            Contents::Empty | Contents::Interrupted(_) => {}
+            Contents::Unrecognized(names) => return Err(failed(RestoreError::Unrecognized(names))),
+            Contents::Database | Contents::Restored(_) => {
+                let path = path.display();
+                return Err(format!(
+                    "{path} already contains a database; move it away, or choose another directory with --to"
+                ));
+            }
+        }
+        let (stop, stopped) = watch::channel(false);
+        for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+            let (mut signal, stop) =
+                (signal(kind).map_err(|error| error.to_string())?, stop.clone());
+            tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
+        }
+        let (engine, started) =
+            (RocksEngine::new(path, rocks_options(&self.config)), Instant::now());
+        let download = restore::download(
+            &self.targets,
+            wanted,
+            (&directory, &engine),
+            &self.progress,
+            &stopped,
+        );
+        let restored = self.with_bar("restoring", download).await.map_err(failed)?;
+        let no_backup = || {
+            self.targets
+                .iter()
+                .take(1)
+                .map(|target| target.no_backup().to_string())
+                .collect::<String>()
+        };
+        let (target, manifest) = restored.ok_or_else(no_backup)?;
+        Ok(json!({
+            "target": target.as_str(),
+            "id": manifest.id,
+            "files": manifest.files.len(),
+            "bytes": manifest.bytes(),
+            "next_seq": manifest.next_seq,
+            "data_age_ms": age_ms(&manifest),
+            "recovery_ms": started.elapsed().as_millis(),
+        }))
+    }
+
+    async fn rehearse(&self, parent: Option<&Path>, json: bool) -> Result<ExitCode, String> {
+        let name = format!("rehearsal-{}", random_token(HostEntropy.bits()));
+        let path = parent.unwrap_or(&self.config.node.data_dir).join(name);
+        let rehearsed = async {
+            let report = self.restore(&path, None).await?;
+            let engine = RocksEngine::new(&path, rocks_options(&self.config));
+            let recount =
+                recount_offline(&engine, false).await.map_err(|error| error.to_string())?;
+            Ok::<_, String>((report, recount))
+        };
+        let rehearsed = rehearsed.await;
+        if let Err(error) = std::fs::remove_dir_all(&path)
+            && path.exists()
+        {
+            complain(format_args!("cannot remove {}: {error}", path.display()));
+        }
+        let (mut report, recount) = rehearsed?;
+        report["rows"] = json!(recount.counted.rows);
+        report["wrong_counters"] = json!(recount.counted.wrong.len());
+        let printed = show(&report, json);
+        Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
+    }
+}
+
+fn age_ms(manifest: &Manifest) -> u64 {
+    HostClock.now_ms().saturating_sub(manifest.created_at_ms)
+}
+
+/// A bar on standard error that is hidden unless that is a terminal, and cleared when it is dropped.
+pub(super) fn bytes_bar(what: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template(
+        "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}",
+    );
+    let bar = ProgressBar::no_length().with_message(what).with_finish(ProgressFinish::AndClear);
+    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}
+
+pub(super) fn show(report: &Value, json: bool) -> ExitCode {
+    print(&if json { format!("{report}\n") } else { ctl::facts(report) })
+}
+
+/// Prints the result of [`list_backups`]. A target that cannot be listed is a failure.
+pub(super) fn show_list(report: &Value, json: bool) -> ExitCode {
+    let rows = || json!({"backups": report["backups"]});
+    let printed = print(&if json { format!("{report}\n") } else { ctl::table("backups", &rows()) });
+    fail_on(report["errors"].as_array().into_iter().flatten(), printed)
+}
+
+/// Prints the result of [`verification_report`]. A target without a valid backup is a failure.
+pub(super) fn show_verification(report: &Value, json: bool) -> ExitCode {
+    let targets = report["targets"].as_array().into_iter().flatten();
+    let (bad, good): (Vec<_>, Vec<_>) = targets.partition(|target| target.get("error").is_some());
+    let table = || ctl::table("verified backups", &json!({"verified backups": good}));
+    let printed = print(&if json { format!("{report}\n") } else { table() });
+    fail_on(bad, printed)
+}
+
+fn fail_on<'a>(errors: impl IntoIterator<Item = &'a Value>, otherwise: ExitCode) -> ExitCode {
+    errors.into_iter().fold(otherwise, |_, error| {
+        complain(format_args!("{}: {}", ctl::cell(&error["target"]), ctl::cell(&error["message"])));
+        ExitCode::FAILURE
+    })
+}

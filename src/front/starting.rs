@@ -1,0 +1,134 @@
+//! Serves `/health` and `/ready` while the node restores its store or replays the WAL, before the listeners exist.
+//!
+//! Every other request gets 503. A boot that takes less than [`GRACE`] serves nothing here: connections wait in the
+//! kernel's queue until the real listeners accept them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::archive::ReconcileReport;
+use ankusa_actors::backup::Progress;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue, RETRY_AFTER};
+use hyper::{Method, Request, Response, StatusCode, Version};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::listener::{Acceptor, Origin, Serve, Server, Terms};
+
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The time allowed to discard a request body, and to finish requests at the handover.
+const DRAIN: Duration = Duration::from_secs(1);
+
+/// What a starting node is doing.
+#[derive(Clone, Debug)]
+pub(crate) enum Phase {
+    /// Checking the configuration's object stores.
+    Preparing,
+    Restoring(watch::Receiver<Progress>),
+    Reconciling(watch::Receiver<ReconcileReport>),
+    /// Opening the store, which replays this much WAL.
+    Opening {
+        wal_bytes: u64,
+    },
+}
+
+impl Phase {
+    fn to_json(&self) -> Value {
+        match self {
+            Self::Preparing => json!({"phase": "preparing"}),
+            Self::Restoring(progress) => {
+                let Progress { bytes_done, bytes_total } = *progress.borrow();
+                json!({"phase": "restoring", "bytes_done": bytes_done, "bytes_total": bytes_total})
+            }
+            Self::Reconciling(report) => {
+                let ReconcileReport { catalogued, days_done, days, .. } = *report.borrow();
+                json!({"phase": "reconciling", "segments": catalogued, "days_done": days_done, "days": days})
+            }
+            Self::Opening { wal_bytes } => json!({"phase": "opening", "wal_bytes": wal_bytes}),
+        }
+    }
+}
+
+/// One socket, and the body of its `/health`.
+pub(crate) struct EarlyListener {
+    pub(crate) acceptor: Acceptor,
+    pub(crate) terms: Terms,
+    pub(crate) health: Value,
+}
+
+/// Serves the listeners until `handover` is raised. Dropping `handover` at the end signals that the sockets are free.
+pub(crate) async fn serve(
+    listeners: Vec<EarlyListener>,
+    phase: watch::Receiver<Phase>,
+    mut handover: watch::Receiver<bool>,
+) {
+    let since = Instant::now();
+    if timeout(GRACE, handover.wait_for(|due| *due)).await.is_ok() {
+        return;
+    }
+    let start = |EarlyListener { acceptor, terms, health }| {
+        Server::start(acceptor, terms, Arc::new(Starting { health, phase: phase.clone(), since }))
+    };
+    let servers: Vec<_> = listeners.into_iter().map(start).collect();
+    drop(handover.wait_for(|due| *due).await);
+    futures_util::future::join_all(servers.into_iter().map(|server| server.stop(DRAIN))).await;
+}
+
+struct Starting {
+    health: Value,
+    phase: watch::Receiver<Phase>,
+    since: Instant,
+}
+
+impl Starting {
+    fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
+        let mut startup = self.phase.borrow().to_json();
+        startup["elapsed_ms"] = json!(self.since.elapsed().as_millis());
+        let body = match path {
+            "/health" if method == Method::GET || method == Method::HEAD => {
+                return super::json(StatusCode::OK, &self.health);
+            }
+            "/ready" => json!({
+                "status": "unavailable",
+                "instance": self.health["instance"],
+                "store": "failing",
+                "disk": "ok",
+                "reasons": {"store": "not_running"},
+                "startup": startup,
+            }),
+            _other => json!({"error": "store_unavailable", "message": "the node is starting"}),
+        };
+        let mut response = super::json(StatusCode::SERVICE_UNAVAILABLE, &body);
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        response
+    }
+}
+
+impl Serve for Arc<Starting> {
+    type Body = Full<Bytes>;
+    type Error = Infallible;
+
+    fn serve(
+        &self,
+        request: Request<Incoming>,
+        _origin: Origin,
+    ) -> impl Future<Output = Result<Response<Full<Bytes>>, Infallible>> + Send + 'static {
+        let mut response = self.respond(request.method(), request.uri().path());
+        if request.version() != Version::HTTP_2 {
+            // The next request should reach the real listener.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        async move {
+            // Closing with unread data would reset the connection, and the client might not see the response.
+            let mut body = request.into_body();
+            let _ = timeout(DRAIN, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+            Ok(response)
+        }
+    }
+}

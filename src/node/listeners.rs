@@ -1,0 +1,272 @@
+//! The children of `front`: the listeners and the gauge sampler.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::node::{Handles, NodeSettings};
+use ankusa_actors::ports::{BlobStores, Clock};
+use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
+use ankusa_actors::tree::Front;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::assembly::{BootError, VERSION};
+use super::sockets::Sockets;
+use crate::config::{self, Config};
+use crate::front::admin::{AdminServer, AdminServerArgs};
+use crate::front::auth::Authorizer;
+use crate::front::body::BodyMemory;
+use crate::front::control::{ControlServer, ControlServerArgs};
+use crate::front::gauges::{Gauges, GaugesArgs};
+use crate::front::http2::Http2Limits;
+use crate::front::ingest::{IngestServer, IngestServerArgs};
+use crate::front::listener::{Acceptor, Limits, Terms};
+use crate::front::routes::{Api, Control, admin_routes};
+use crate::front::routes_admin::{RoutesApi, listener_routes};
+use crate::front::sources::SourcesApi;
+use crate::front::spool::Spool;
+use crate::front::starting::EarlyListener;
+use crate::front::tls::Tls;
+use crate::sources::SourceRules;
+use crate::telemetry::metrics::Metrics;
+
+/// How long the admin port and the control socket wait for requests under way at a stop.
+const DRAIN_ADMIN: Duration = Duration::from_secs(1);
+
+/// What a listener gets on top of its own drain before it is killed.
+const STOP_EXTRA: Duration = Duration::from_secs(5);
+
+/// What the children of `front` are made from, at every start of it.
+pub(super) struct FrontParts {
+    pub(super) config: Config,
+    pub(super) settings: NodeSettings,
+    pub(super) rules: Arc<SourceRules>,
+    pub(super) sockets: Sockets,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) certificates: Certificates,
+    pub(super) stop: Arc<watch::Sender<bool>>,
+    pub(super) stores: BlobStores,
+    /// Raised to end [`crate::front::starting::serve`], which drops its receiver when the sockets are free.
+    pub(super) handover: watch::Sender<bool>,
+}
+
+/// What the listeners prove themselves with. It outlives them.
+pub(super) struct Certificates {
+    ingest: Option<Arc<Tls>>,
+    admin: Option<Arc<Tls>>,
+    /// With the files of the admin port.
+    routes: Option<Arc<Tls>>,
+}
+
+impl Certificates {
+    pub(super) fn open(config: &Config, metrics: &Metrics) -> Result<Self, BootError> {
+        let (http, admin) = (&config.http, &config.admin);
+        let ingest = Arc::clone(&metrics.listeners.ingest);
+        let ingest = Tls::open(&http.tls, http.http2.enabled, ingest);
+        let of_admin = Tls::open(&admin.tls, false, Arc::clone(&metrics.listeners.admin));
+        let of_routes = metrics.listeners.routes.clone();
+        let of_routes = of_routes.map(|series| Tls::open(&admin.tls, false, series));
+        let of_routes = of_routes.transpose().map_err(|error| format!("admin.{error}"))?;
+        Ok(Self {
+            routes: of_routes.flatten(),
+            ingest: ingest.map_err(|error| format!("http.{error}"))?,
+            admin: of_admin.map_err(|error| format!("admin.{error}"))?,
+        })
+    }
+}
+
+impl FrontParts {
+    pub(super) fn children(&self, handles: &Handles) -> Front {
+        let admin = Admin::new(handles.clone(), self.settings.clone(), VERSION);
+        let handover = self.handover.clone();
+        let control = self.control(&admin).after(move || {
+            handover.send_replace(true);
+            let handover = handover.clone();
+            async move { handover.closed().await }
+        });
+        let mut before = vec![control, self.gauges(&admin)];
+        before.extend(self.admin(&admin));
+        before.extend(self.routes(&admin));
+        Front { before, after: self.ingest(&admin, handles).into_iter().collect() }
+    }
+
+    /// The sockets that serve health checks during the boot. The control socket is among them only if a restore may follow:
+    /// otherwise `ctl` waits for the node.
+    pub(super) fn early_listeners(&self, with_control: bool) -> io::Result<Vec<EarlyListener>> {
+        let (sockets, certificates, series) =
+            (&self.sockets, &self.certificates, &self.metrics.listeners);
+        let (instance, roles) = (&self.settings.instance, self.settings.roles.names());
+        let public = json!({"status": "ok", "instance": instance});
+        let full =
+            json!({"status": "ok", "instance": instance, "version": VERSION, "roles": roles});
+        let mut listeners = Vec::new();
+        let mut add =
+            |acceptor, limits, tls: Option<&Arc<Tls>>, series: &Arc<_>, health: &Value| {
+                let terms = Terms { limits, tls: tls.cloned(), series: Arc::clone(series) };
+                listeners.push(EarlyListener { acceptor, terms, health: health.clone() });
+            };
+        if let Some(socket) = &sockets.ingest {
+            add(
+                Acceptor::tcp(socket)?,
+                self.ingest_limits(),
+                certificates.ingest.as_ref(),
+                &series.ingest,
+                &public,
+            );
+        }
+        if let Some(socket) = &sockets.admin {
+            add(
+                Acceptor::tcp(socket)?,
+                self.limits(),
+                certificates.admin.as_ref(),
+                &series.admin,
+                &full,
+            );
+        }
+        if with_control {
+            add(Acceptor::unix(&sockets.control)?, self.limits(), None, &series.control, &full);
+        }
+        Ok(listeners)
+    }
+
+    fn limits(&self) -> Limits {
+        let http = &self.config.http;
+        Limits {
+            header_timeout: Duration::from_millis(http.header_timeout_ms),
+            idle_timeout: Duration::from_millis(http.idle_timeout_ms),
+            max_connections: http.max_connections,
+            max_headers: http.max_headers,
+            max_header_bytes: http.max_header_bytes,
+            http2: None,
+        }
+    }
+
+    /// The ingest port alone speaks HTTP/2.
+    fn ingest_limits(&self) -> Limits {
+        let http2 = &self.config.http.http2;
+        let limits = Http2Limits {
+            max_streams: http2.max_streams,
+            stream_window_bytes: http2.stream_window_bytes,
+            connection_window_bytes: http2.connection_window_bytes,
+            max_frame_bytes: http2.max_frame_bytes,
+            max_resets: http2.max_resets,
+        };
+        Limits { http2: http2.enabled.then_some(limits), ..self.limits() }
+    }
+
+    fn api(&self, admin: &Admin, authorizer: Authorizer) -> Api {
+        Api {
+            admin: admin.clone(),
+            metrics: Arc::clone(&self.metrics),
+            config: Arc::new(config::redacted(&self.config)),
+            sources: SourcesApi {
+                rules: Arc::clone(&self.rules),
+                configured: Arc::new(self.config.sources.clone()),
+                ingest: self.config.http.ingest(),
+            },
+            authorizer,
+        }
+    }
+
+    fn control(&self, admin: &Admin) -> ChildSpec {
+        let args = ControlServerArgs {
+            socket: Arc::clone(&self.sockets.control),
+            path: self.sockets.control_path.clone(),
+            terms: Terms {
+                limits: self.limits(),
+                tls: None,
+                series: Arc::clone(&self.metrics.listeners.control),
+            },
+            drain: DRAIN_ADMIN,
+            control: Control {
+                // The file mode is the authentication.
+                api: self.api(admin, Authorizer::default()),
+                allow_crash: self.config.control.allow_crash,
+                stop: Arc::clone(&self.stop),
+                stores: self.stores.clone(),
+                spool: Spool {
+                    folder: self.config.instance_dir(),
+                    leave_bytes: self.config.store.resume_free_bytes,
+                },
+            },
+        };
+        let shutdown = Shutdown::Stop(DRAIN_ADMIN + STOP_EXTRA);
+        ChildSpec::new("control", shutdown, &Slot::default(), move || (ControlServer, args.clone()))
+    }
+
+    fn gauges(&self, admin: &Admin) -> ChildSpec {
+        let args = GaugesArgs {
+            interval: Duration::from_millis(self.config.admin.gauge_interval_ms),
+            data_dir: self.config.instance_dir(),
+            clock: Arc::clone(&self.clock),
+            admin: admin.clone(),
+            metrics: Arc::clone(&self.metrics),
+        };
+        let shutdown = Shutdown::Stop(STOP_EXTRA);
+        ChildSpec::new("gauges", shutdown, &Slot::default(), move || (Gauges, args.clone()))
+    }
+
+    fn admin(&self, admin: &Admin) -> Option<ChildSpec> {
+        let args = AdminServerArgs {
+            socket: Arc::clone(self.sockets.admin.as_ref()?),
+            terms: Terms {
+                limits: self.limits(),
+                tls: self.certificates.admin.clone(),
+                series: Arc::clone(&self.metrics.listeners.admin),
+            },
+            drain: DRAIN_ADMIN,
+            routes: admin_routes(self.api(admin, Authorizer::new(&self.config.admin.tokens))),
+            stopping: admin.handles.stopping.clone(),
+        };
+        let shutdown = Shutdown::Stop(DRAIN_ADMIN + STOP_EXTRA);
+        let make = move || (AdminServer, args.clone());
+        Some(ChildSpec::new("admin", shutdown, &Slot::default(), make))
+    }
+
+    fn routes(&self, admin: &Admin) -> Option<ChildSpec> {
+        let api = RoutesApi {
+            admin: admin.clone(),
+            authorizer: Authorizer::new(&self.config.admin.tokens),
+        };
+        let args = AdminServerArgs {
+            socket: Arc::clone(self.sockets.routes.as_ref()?),
+            terms: Terms {
+                limits: self.limits(),
+                tls: self.certificates.routes.clone(),
+                series: Arc::clone(self.metrics.listeners.routes.as_ref()?),
+            },
+            drain: DRAIN_ADMIN,
+            routes: listener_routes(api),
+            stopping: admin.handles.stopping.clone(),
+        };
+        let shutdown = Shutdown::Stop(DRAIN_ADMIN + STOP_EXTRA);
+        let make = move || (AdminServer, args.clone());
+        Some(ChildSpec::new("routes_admin", shutdown, &Slot::default(), make))
+    }
+
+    fn ingest(&self, admin: &Admin, handles: &Handles) -> Option<ChildSpec> {
+        let drain = Duration::from_millis(self.config.shutdown.drain_ms);
+        let args = IngestServerArgs {
+            socket: Arc::clone(self.sockets.ingest.as_ref()?),
+            terms: Terms {
+                limits: self.ingest_limits(),
+                tls: self.certificates.ingest.clone(),
+                series: Arc::clone(&self.metrics.listeners.ingest),
+            },
+            body_timeout: Duration::from_millis(self.config.http.body_timeout_ms),
+            body_memory: BodyMemory::new(
+                self.config.http.max_body_memory_bytes,
+                self.metrics.body_memory.clone(),
+            ),
+            drain,
+            ingest: Arc::clone(&handles.ingest),
+            admin: admin.clone(),
+        };
+        let shutdown = Shutdown::Stop(drain + STOP_EXTRA);
+        let make = move || (IngestServer, args.clone());
+        Some(ChildSpec::new("ingest", shutdown, &Slot::default(), make))
+    }
+}

@@ -1,0 +1,211 @@
+//! Restores the store from a backup: at boot, and for `ankusa restore`.
+//!
+//! 1. [`download`] reads a backup from the first target that has a valid one, publishes `CURRENT`, and checks that the
+//!    database opens with the next seq that the backup recorded.
+//! 2. At boot, [`prepare_store`] reconciles it with the archive and begins a new incarnation.
+//! 3. The marker is removed, and the node starts as on any other store.
+
+use std::io;
+use std::path::Path;
+
+use ankusa_actors::backup::{BackupError, Progress, Target, TargetName};
+use ankusa_actors::model::backup::{BackupId, CURRENT, Manifest};
+use ankusa_actors::node::{
+    NodeOptions, NodeSettings, Ports, PrepareError, StoreOrigin, prepare_store,
+};
+use ankusa_actors::ports::Engine;
+use ankusa_actors::store::next_seq_offline;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::front::starting::Phase;
+use crate::rocks::{Contents, RESTORE_MARKER, RestoreDirectory, RestoreMarker, remove_checkpoint};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error(transparent)]
+    Prepare(#[from] PrepareError),
+    #[error("write_failed: {0}")]
+    Directory(#[from] io::Error),
+    #[error(
+        "unrecognized_store_files: {}: the directory has database files but no CURRENT. Nothing was changed; \
+         move them away to restore the backup",
+        .0.iter().take(5).map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ")
+    )]
+    Unrecognized(Vec<String>),
+    #[error(
+        "restore_interrupted: {RESTORE_MARKER} names backup {0}, but {1}. Correct the configuration, or empty the \
+         directory to start without that data"
+    )]
+    Interrupted(String, &'static str),
+}
+
+/// Restores the backup `wanted`, or the latest, from the first target where that succeeds. `engine` must open `directory`.
+/// Returns `None` if no target has a backup.
+///
+/// # Errors
+/// The first target's error. The directory then has no `CURRENT`.
+pub(crate) async fn download(
+    targets: &[Target],
+    wanted: Option<BackupId>,
+    (directory, engine): (&RestoreDirectory, &dyn Engine),
+    progress: &watch::Sender<Progress>,
+    stop: &watch::Receiver<bool>,
+) -> Result<Option<(TargetName, Manifest)>, RestoreError> {
+    let mut first_error = None;
+    for target in targets {
+        let downloaded = tokio::select! {
+            biased;
+            () = stopped(stop.clone()) => return Err(PrepareError::Stopped.into()),
+            downloaded = target.download(wanted, Some(directory), progress) => downloaded,
+        };
+        let error = match downloaded {
+            Ok(None) => continue,
+            Ok(Some(manifest)) => {
+                directory.commit().await.map_err(BackupError::Write)?;
+                // An open cannot be interrupted.
+                let Err(error) = check(engine, manifest.next_seq).await else {
+                    return Ok(Some((target.name, manifest)));
+                };
+                directory.revert().await.map_err(BackupError::Write)?;
+                error
+            }
+            Err(error) => error,
+        };
+        warn!(%error, target = target.name.as_str(), "cannot restore from this target");
+        first_error.get_or_insert(error);
+    }
+    first_error.map_or(Ok(None), |error| Err(error.into()))
+}
+
+async fn stopped(mut stop: watch::Receiver<bool>) {
+    if stop.wait_for(|stop| *stop).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn check(engine: &dyn Engine, recorded: Option<u64>) -> Result<(), BackupError> {
+    let incomplete = BackupError::CheckpointIncomplete;
+    let found = next_seq_offline(engine).await.map_err(|error| incomplete(error.to_string()))?;
+    match recorded.filter(|recorded| found < *recorded) {
+        Some(recorded) => Err(incomplete(format!(
+            "the restored store's next seq is {found}, and the backup recorded {recorded}: hooks are missing"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Restores the store if it does not exist and backups are enabled, and completes a restore that an earlier boot or
+/// `ankusa restore` began. Returns false if `stop` interrupted it.
+///
+/// # Errors
+/// The node must not start.
+pub(super) async fn at_boot(
+    store: &Path,
+    node: (Ports, NodeSettings, NodeOptions),
+    phase: &watch::Sender<Phase>,
+    stop: &watch::Receiver<bool>,
+) -> Result<bool, String> {
+    match restore_if_needed(store, node, phase, stop).await {
+        Ok(()) => {
+            if store.join(CURRENT).exists()
+                && let Err(error) = remove_checkpoint(store)
+            {
+                warn!(%error, "cannot remove an earlier backup's checkpoint");
+            }
+            Ok(true)
+        }
+        Err(RestoreError::Prepare(PrepareError::Stopped)) => Ok(false),
+        Err(error) => Err(format!("store_restore_failed: {}: {error}", store.display())),
+    }
+}
+
+async fn restore_if_needed(
+    store: &Path,
+    node: (Ports, NodeSettings, NodeOptions),
+    phase: &watch::Sender<Phase>,
+    stop: &watch::Receiver<bool>,
+) -> Result<(), RestoreError> {
+    let (ports, _, options) = &node;
+    let targets = options.backup.as_ref().map(|setup| setup.targets(&ports.cpu));
+    // The open reports a directory that cannot be read.
+    match (Contents::of(store), &targets) {
+        (Ok(Contents::Database), _) => return Ok(()),
+        (Ok(Contents::Empty | Contents::Unrecognized(_)) | Err(_), None) => return Ok(()),
+        _restores => {}
+    }
+    let (directory, contents) = RestoreDirectory::lock(store)?;
+    let into = (&directory, &*ports.engine);
+    let marker = match contents {
+        Contents::Database => return Ok(()),
+        Contents::Unrecognized(names) => return Err(RestoreError::Unrecognized(names)),
+        Contents::Restored(marker) => {
+            info!(backup = marker.backup, "the store's restore is not complete; reconciling now");
+            check(&*ports.engine, marker.next_seq).await?;
+            marker
+        }
+        Contents::Empty => restore_latest(targets, None, into, phase, stop).await?,
+        Contents::Interrupted(marker) => {
+            info!(backup = marker.backup, "a restore was interrupted; starting it again");
+            restore_latest(targets, marker.backup, into, phase, stop).await?
+        }
+    };
+    let origin = match marker.backup {
+        Some(_) => StoreOrigin::Restored { archive_node: marker.archive_node },
+        None => StoreOrigin::New,
+    };
+    let report = watch::Sender::default();
+    phase.send_replace(Phase::Reconciling(report.subscribe()));
+    let next_seq = prepare_store(node, &origin, &report, stopped(stop.clone())).await?;
+    directory.finish().await.map_err(BackupError::Write)?;
+    let report = report.borrow();
+    info!(
+        next_seq = next_seq.0,
+        catalogued = report.catalogued,
+        skipped = report.skipped,
+        "the store is reconciled with the archive"
+    );
+    Ok(())
+}
+
+/// `interrupted` is the backup that an earlier attempt found. If so, a missing backup is an error.
+async fn restore_latest(
+    targets: Option<Vec<Target>>,
+    interrupted: Option<String>,
+    (directory, engine): (&RestoreDirectory, &dyn Engine),
+    phase: &watch::Sender<Phase>,
+    stop: &watch::Receiver<bool>,
+) -> Result<RestoreMarker, RestoreError> {
+    let progress = watch::Sender::default();
+    phase.send_replace(Phase::Restoring(progress.subscribe()));
+    let why_none =
+        if targets.is_some() { "no backup exists now" } else { "backup.enabled is false" };
+    let targets = targets.unwrap_or_default();
+    info!(path = %directory.path().display(), "the store does not exist; checking for a backup");
+    let restored = download(&targets, None, (directory, engine), &progress, stop).await?;
+    let Some((target, manifest)) = restored else {
+        if let Some(backup) = interrupted {
+            return Err(RestoreError::Interrupted(backup, why_none));
+        }
+        for target in &targets {
+            let listed = target.list().await?;
+            if let Some(newest) = listed.first() {
+                let (target, id) = (newest.target, newest.id);
+                warn!(target, %id, "a backup exists, but no LATEST names it; `ankusa restore --backup ID` can restore it");
+            }
+        }
+        info!("no backup to restore; starting an empty store");
+        directory.begin_fresh().await.map_err(BackupError::Write)?;
+        return Ok(RestoreMarker::default());
+    };
+    let (id, bytes, created_at_ms) = (manifest.id, manifest.bytes(), manifest.created_at_ms);
+    match target {
+        TargetName::Primary => info!(%id, bytes, created_at_ms, "restored from the backup"),
+        TargetName::Secondary => {
+            warn!(%id, bytes, created_at_ms, "restored from the SECONDARY backup")
+        }
+    }
+    Ok(RestoreMarker::of(&manifest))
+}

@@ -1,0 +1,289 @@
+//! The store directory during a restore.
+//!
+//! The marker `RESTORE-IN-PROGRESS` is durable before the first file is written, and `CURRENT` appears only after every
+//! other file is durable. After a power cut, the directory is therefore in one of the states of [`Contents`], and a partial
+//! restore is never opened as a database.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ankusa_actors::model::backup::{CURRENT, FileKind, Manifest};
+use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::open::beside;
+use super::probe::{create_synced, sync_directory};
+use super::room;
+
+pub const RESTORE_MARKER: &str = "RESTORE-IN-PROGRESS";
+
+const MARKER_TEMPORARY: &str = "RESTORE-IN-PROGRESS.tmp";
+const CURRENT_TEMPORARY: &str = "CURRENT.restored";
+const SEAL: &str = "SEAL";
+
+const MARKER_MAX_BYTES: u64 = 4_096;
+
+/// The first line of a marker when no backup existed.
+const FRESH: &str = "fresh";
+
+/// A build that publishes `CURRENT` before the other files, for a drill to catch.
+const CANARY_CURRENT_FIRST: bool = cfg!(feature = "canary-current-first");
+
+/// The content of the marker: the backup's id or `fresh`, then `name=value` lines for the steps after the download.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreMarker {
+    /// `None` if no backup existed.
+    pub backup: Option<String>,
+    pub next_seq: Option<u64>,
+    pub archive_node: Option<String>,
+}
+
+impl RestoreMarker {
+    pub fn of(manifest: &Manifest) -> Self {
+        let (next_seq, archive_node) = (manifest.next_seq, manifest.archive_node.clone());
+        Self { backup: Some(manifest.id.to_string()), next_seq, archive_node }
+    }
+
+    fn encode(&self) -> String {
+        let lines = [
+            Some(self.backup.as_deref().unwrap_or(FRESH).to_owned()),
+            self.next_seq.map(|seq| format!("next_seq={seq}")),
+            self.archive_node.as_ref().map(|node| format!("archive_node={node}")),
+        ];
+        lines.into_iter().flatten().map(|line| line + "\n").collect()
+    }
+
+    fn decode(text: &str) -> Self {
+        let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+        let first = text.lines().next().unwrap_or_default().trim();
+        Self {
+            backup: (first != FRESH).then(|| first.escape_debug().to_string()),
+            next_seq: value("next_seq=").and_then(|seq| seq.parse().ok()),
+            archive_node: value("archive_node=").map(str::to_owned),
+        }
+    }
+}
+
+/// What a store directory contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// No database files. The directory may not exist.
+    Empty,
+    Database,
+    /// A database whose restore has not been completed by a boot.
+    Restored(RestoreMarker),
+    /// A restore that was interrupted before `CURRENT`.
+    Interrupted(RestoreMarker),
+    /// Database files with neither `CURRENT` nor a marker, sorted. They may be a corrupt store that is worth recovering.
+    Unrecognized(Vec<String>),
+}
+
+impl Contents {
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn of(store: &Path) -> io::Result<Self> {
+        let names = match file_names(store) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Empty),
+            names => names?,
+        };
+        let has_current = names.contains(CURRENT);
+        if names.contains(RESTORE_MARKER) {
+            let mut text = Vec::new();
+            File::open(store.join(RESTORE_MARKER))?
+                .take(MARKER_MAX_BYTES)
+                .read_to_end(&mut text)?;
+            let marker = RestoreMarker::decode(&String::from_utf8_lossy(&text));
+            return Ok(if has_current {
+                Self::Restored(marker)
+            } else {
+                Self::Interrupted(marker)
+            });
+        }
+        let evidence: Vec<_> = names.into_iter().filter(|name| is_store_data(name)).collect();
+        Ok(match (has_current, evidence.is_empty()) {
+            (true, _) => Self::Database,
+            (false, true) => Self::Empty,
+            (false, false) => Self::Unrecognized(evidence),
+        })
+    }
+}
+
+fn file_names(store: &Path) -> io::Result<BTreeSet<String>> {
+    let name =
+        |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    fs::read_dir(store)?.map(name).collect()
+}
+
+/// Whether a file holds rows, or proves that a store existed here.
+fn is_store_data(name: &str) -> bool {
+    let is_data = [".sst", ".blob", ".log"].iter().any(|extension| name.ends_with(extension));
+    is_data || name.starts_with("MANIFEST-") || name == SEAL
+}
+
+/// A store directory that this process has locked for a restore. Cheap to clone.
+#[derive(Clone)]
+pub struct RestoreDirectory {
+    path: PathBuf,
+    _lock: Arc<File>,
+}
+
+impl RestoreDirectory {
+    /// Creates the directory if necessary, locks it, and returns its contents.
+    ///
+    /// # Errors
+    /// The file system's error, or another process is restoring into it.
+    pub fn lock(path: &Path) -> io::Result<(Self, Contents)> {
+        create_synced(path)?;
+        let lock = File::open(path)?;
+        // Any other error means that the file system has no locks.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            return Err(io::Error::other("another process is restoring into this directory"));
+        }
+        Ok((Self { path: path.to_owned(), _lock: Arc::new(lock) }, Contents::of(path)?))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Marks the directory for a new, empty store.
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub async fn begin_fresh(&self) -> Result<(), KvError> {
+        self.run(|path| mark_and_clear(path, &RestoreMarker::default(), &BTreeSet::new())).await
+    }
+
+    /// Turns the downloaded files into a database by publishing `CURRENT`.
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub async fn commit(&self) -> Result<(), KvError> {
+        self.run(|path| {
+            sync_directory(path)?;
+            if !CANARY_CURRENT_FIRST {
+                fs::rename(path.join(CURRENT_TEMPORARY), path.join(CURRENT))?;
+            }
+            sync_directory(path)
+        })
+        .await
+    }
+
+    /// Reverts [`Self::commit`] after the database failed a check.
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub async fn revert(&self) -> Result<(), KvError> {
+        self.remove(CURRENT).await
+    }
+
+    /// Removes the marker: from now on this is an ordinary store.
+    ///
+    /// # Errors
+    /// The file system's error.
+    pub async fn finish(self) -> Result<(), KvError> {
+        self.remove(RESTORE_MARKER).await
+    }
+
+    async fn remove(&self, name: &'static str) -> Result<(), KvError> {
+        self.run(move |path| fs::remove_file(path.join(name)).and_then(|()| sync_directory(path)))
+            .await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, KvError> {
+        let directory = self.clone();
+        beside("restore", move || work(&directory.path)).await
+    }
+}
+
+/// Writes the marker durably, then deletes the files of an earlier attempt except `keep`. Foreign files stay.
+fn mark_and_clear(path: &Path, marker: &RestoreMarker, keep: &BTreeSet<String>) -> io::Result<()> {
+    let mut file = File::create(path.join(MARKER_TEMPORARY))?;
+    file.write_all(marker.encode().as_bytes())?;
+    file.sync_all()?;
+    fs::rename(path.join(MARKER_TEMPORARY), path.join(RESTORE_MARKER))?;
+    sync_directory(path)?;
+    for name in file_names(path)?.difference(keep) {
+        if is_store_data(name) || FileKind::of(name).is_some() || name == CURRENT_TEMPORARY {
+            fs::remove_file(path.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl RestoreDir for RestoreDirectory {
+    async fn begin(&self, manifest: &Manifest, keep: &BTreeSet<String>) -> Result<(), KvError> {
+        let missing = manifest.files.iter().filter(|file| !keep.contains(&file.name));
+        let needed = missing.fold(0_u64, |sum, file| sum.saturating_add(file.size));
+        let (marker, keep) = (RestoreMarker::of(manifest), keep.clone());
+        self.run(move |path| {
+            mark_and_clear(path, &marker, &keep)?;
+            let free = room::look(path, 0)?.free_bytes;
+            if free < needed {
+                let why = format!("the backup needs {needed} bytes, and the disk has {free} free");
+                return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn create(&self, name: &str) -> Result<Box<dyn RestoreFile>, KvError> {
+        let is_deferred = name == CURRENT && !CANARY_CURRENT_FIRST;
+        let name = if is_deferred { CURRENT_TEMPORARY } else { name }.to_owned();
+        // A cancelled attempt may still be creating or writing a file of this name, so it is unlinked, not truncated.
+        let file = self.run(move |path| {
+            let _ = fs::remove_file(path.join(&name));
+            File::create_new(path.join(name))
+        });
+        Ok(Box::new(Output(Arc::new(file.await?))))
+    }
+}
+
+struct Output(Arc<File>);
+
+#[async_trait]
+impl RestoreFile for Output {
+    async fn append(&mut self, chunk: Bytes) -> Result<(), KvError> {
+        let file = Arc::clone(&self.0);
+        beside("restore", move || (&*file).write_all(&chunk)).await
+    }
+
+    async fn finish(&mut self) -> Result<(), KvError> {
+        let file = Arc::clone(&self.0);
+        beside("restore", move || file.sync_all()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marker_format_is_stable() {
+        let (backup, archive_node) =
+            (Some("01H47BDB4P04HMASW9NF6YY000".to_owned()), Some("a".to_owned()));
+        let full = RestoreMarker { backup, next_seq: Some(7), archive_node };
+        let full_text = "01H47BDB4P04HMASW9NF6YY000\nnext_seq=7\narchive_node=a\n";
+        for (marker, text) in [(full, full_text), (RestoreMarker::default(), "fresh\n")] {
+            assert_eq!((marker.encode().as_str(), &RestoreMarker::decode(text)), (text, &marker));
+        }
+    }
+
+    #[test]
+    fn only_one_process_restores_into_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_first, contents) = RestoreDirectory::lock(&dir.path().join("store")).unwrap();
+        assert_eq!(contents, Contents::Empty);
+        let error = RestoreDirectory::lock(&dir.path().join("store")).err().unwrap();
+        assert_eq!(error.to_string(), "another process is restoring into this directory");
+    }
+}

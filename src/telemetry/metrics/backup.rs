@@ -1,0 +1,86 @@
+//! The series of backups.
+
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use ankusa_actors::ports::BackupEvent;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::Registrar;
+use super::series::Family;
+use crate::config::BackupConfig;
+
+#[derive(Debug)]
+pub struct BackupSeries {
+    runs: Family<Counter>,
+    failures: Counter,
+    uploaded: Family<Counter>,
+    purge_failures: Family<Counter>,
+    verified: Family<Counter>,
+    verify_failed: Family<Counter>,
+    age: Gauge<f64, AtomicU64>,
+    duration: Gauge<f64, AtomicU64>,
+    size: Gauge<u64, AtomicU64>,
+}
+
+impl BackupSeries {
+    pub(super) fn new(to: &mut Registrar, config: &BackupConfig) -> Self {
+        let series = Self {
+            runs: to.counters("ankusa_backup_runs", "Backup runs by result"),
+            failures: to.add("ankusa_backup_failures", "Failed backup runs", Counter::default()),
+            uploaded: to.counters("ankusa_backup_uploaded_bytes", "Bytes uploaded to a backup target"),
+            purge_failures: to.counters("ankusa_backup_purge_failures", "Failed attempts to delete old backups"),
+            verified: to.counters("ankusa_backup_verified", "Successful verifications of the latest backup"),
+            verify_failed: to.counters("ankusa_backup_verify_failed", "Failed verifications of the latest backup"),
+            age: to.add(
+                "ankusa_backup_age_seconds",
+                "Age of the data in the last successful backup; before the first, time since the start; 0 if backups are disabled",
+                Gauge::default(),
+            ),
+            duration: to.add("ankusa_backup_duration_seconds", "Duration of the last successful backup", Gauge::default()),
+            size: to.add("ankusa_backup_size_bytes", "Size of the last successful backup", Gauge::default()),
+        };
+        // An alert on an increase needs the series before its first failure.
+        if config.enabled {
+            for result in ["ok", "error"] {
+                series.runs.of([("result", result)]).inc_by(0);
+            }
+            for target in
+                ["primary"].into_iter().chain(config.secondary.as_ref().map(|_| "secondary"))
+            {
+                series.verify_failed.of([("target", target)]).inc_by(0);
+                series.purge_failures.of([("target", target)]).inc_by(0);
+            }
+        }
+        series
+    }
+
+    pub fn set_age(&self, age: Duration) {
+        self.age.set(age.as_secs_f64());
+    }
+
+    pub(super) fn emit(&self, event: BackupEvent) {
+        match event {
+            BackupEvent::Succeeded { bytes, took } => {
+                self.size.set(bytes);
+                self.duration.set(took.as_secs_f64());
+                self.set_age(took);
+                self.runs.of([("result", "ok")]).inc()
+            }
+            BackupEvent::Failed => {
+                self.failures.inc();
+                self.runs.of([("result", "error")]).inc()
+            }
+            BackupEvent::Uploaded { target, bytes } => {
+                self.uploaded.of([("target", target)]).inc_by(bytes)
+            }
+            BackupEvent::PurgeFailed { target } => {
+                self.purge_failures.of([("target", target)]).inc()
+            }
+            BackupEvent::Verified { target, ok } => {
+                if ok { &self.verified } else { &self.verify_failed }.of([("target", target)]).inc()
+            }
+        };
+    }
+}

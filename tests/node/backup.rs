@@ -1,0 +1,273 @@
+//! Backup and restore on the local file system, through the binary.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ankusa_actors::model::backup::{Manifest, SigningKeys};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::common::http::request;
+use crate::common::node::{TestNode, Told, merge, run, sink};
+use crate::common::until;
+use crate::common::worker::{Answer, Worker};
+
+const STORE: &str = "data/default/store";
+const MARKER: &str = "data/default/store/RESTORE-IN-PROGRESS";
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+fn local(node: &TestNode, name: &str) -> Value {
+    fs::create_dir_all(node.path(name)).unwrap();
+    json!({"type": "local", "local": {"root": node.path(name)}})
+}
+
+/// A node that keeps its hooks, because it does not deliver, and backs up on request only.
+async fn start(worker: &Worker, more: Value) -> TestNode {
+    let source = json!({"sinks": [sink(worker)], "dedupe": {"header": "x-id"}});
+    let mut node =
+        TestNode::new(json!({"node": {"roles": ["edge", "storage"]}, "sources": {"demo": source}}));
+    let mut config = json!({
+        "storage": local(&node, "archive"),
+        "intake": {"node_id": "old-host"},
+        "backup": {"enabled": true, "interval_ms": 3_600_000, "store": local(&node, "primary")},
+    });
+    merge(&mut config, more);
+    node.configure(config);
+    node.boot().await;
+    node
+}
+
+async fn send(node: &TestNode, key: &str) -> Value {
+    node.ask(&request("POST", "/webhooks/demo", &[("x-id", key)], key.as_bytes()))
+        .await
+        .unwrap()
+        .value()
+}
+
+async fn back_up(node: &TestNode) -> String {
+    node.ctl(&["--json", "backup", "now"]).await.value()["id"].as_str().unwrap().to_owned()
+}
+
+fn lose_host(node: &mut TestNode) {
+    node.kill();
+    fs::remove_dir_all(node.path("data")).unwrap();
+}
+
+async fn offline(node: &TestNode, args: &[&str]) -> Told {
+    let mut command = node.command();
+    command.args(args).arg("--config").arg(node.config_file());
+    run(command).await
+}
+
+/// Asserts that a boot fails with this reason.
+async fn refuses(node: &mut TestNode, reason: &str) {
+    let count = |node: &TestNode| {
+        node.log()
+            .lines()
+            .filter(|line| line.contains("cannot start") && line.contains(reason))
+            .count()
+    };
+    let before = count(node);
+    node.spawn();
+    assert_eq!(node.exit().await.code(), Some(1), "{}", node.log());
+    until(reason, async || (count(node) > before).then_some(())).await;
+}
+
+fn manifest_path(node: &TestNode) -> PathBuf {
+    let id = fs::read_to_string(node.path("primary/backup/LATEST")).unwrap();
+    node.path(&format!("primary/backup/{id}/manifest.json"))
+}
+
+fn flip_a_shared_file(root: &Path) {
+    let file = fs::read_dir(root.join("backup/sst")).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[10] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+async fn incarnation(node: &TestNode) -> Option<Vec<u8>> {
+    let mut rows = node.dump().await.rows.into_iter();
+    rows.find(|(_, key, _)| key == b"m:incarnation_pending").map(|(_, _, value)| value)
+}
+
+#[tokio::test]
+async fn a_lost_host_is_replaced_by_booting_on_an_empty_disk() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node =
+        start(&worker, json!({"backup": {"signing_key": KEY, "max_age_ms": 3_600_000}})).await;
+    assert!(node.log().contains("on the same disk as the store"));
+    assert_eq!((node.restarts("backup").await, incarnation(&node).await), (0, None));
+    let backed_up = send(&node, "backed up").await;
+    back_up(&node).await;
+    let archived = send(&node, "only archived").await;
+    assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+    send(&node, "lost").await;
+    lose_host(&mut node);
+
+    node.configure(json!({"intake": {"node_id": "new-host"}}));
+    node.boot().await;
+    assert_eq!((node.hooks().await.len(), node.counter("archive_pending").await), (1, 0));
+    assert_eq!(send(&node, "backed up").await["id"], backed_up["id"], "the dedupe key is back");
+    let fetched = node.ctl(&["--json", "hook", archived["id"].as_str().unwrap()]).await.value();
+    assert_eq!((&fetched["seq"], &node.status().await["next_seq"]), (&json!(2), &json!(3)));
+    assert!(incarnation(&node).await.is_some() && !node.path(MARKER).exists());
+    assert_eq!(node.get("/ready").await.value()["backup"], "ok");
+    node.assert_sound().await;
+
+    // A clean stop is a backup, and the replacement has inherited the store id.
+    send(&node, "before the stop").await;
+    assert_eq!(node.stop().await, Some(0));
+    fs::remove_dir_all(node.path("data")).unwrap();
+    node.configure(json!({"node": {"roles": ["edge", "dispatch"]}, "backup": {"signing_key": ["x".repeat(32), KEY]}}));
+    node.boot().await;
+    node.drained().await;
+    let mut bodies: Vec<_> = worker.seen().into_iter().map(|seen| seen.body).collect();
+    bodies.sort();
+    assert_eq!(bodies, [&b"backed up"[..], b"before the stop"]);
+}
+
+#[tokio::test]
+async fn an_unusable_backup_refuses_the_boot_and_never_becomes_an_empty_store() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({})).await;
+    send(&node, "one").await;
+    back_up(&node).await;
+    lose_host(&mut node);
+    let files = |node: &TestNode| fs::read_dir(node.path(STORE)).unwrap().count();
+
+    fs::rename(node.path("primary"), node.path("unmounted")).unwrap();
+    refuses(&mut node, "backup_unreachable").await;
+    fs::rename(node.path("unmounted"), node.path("primary")).unwrap();
+
+    let (path, original) = (manifest_path(&node), fs::read(manifest_path(&node)).unwrap());
+    let rewrite = |change: fn(&mut Manifest)| {
+        let mut manifest = Manifest::decode(&original, None).unwrap().manifest;
+        change(&mut manifest);
+        fs::write(&path, manifest.encode(&SigningKeys::default())).unwrap();
+    };
+    rewrite(|manifest| manifest.files[0].size += 1);
+    refuses(&mut node, "size_mismatch").await;
+    rewrite(|manifest| manifest.format_version = Some(99));
+    refuses(&mut node, "store_format_newer").await;
+    assert_eq!(files(&node), 0);
+
+    fs::write(node.path(STORE).join("000099.sst"), "of a corrupt store").unwrap();
+    refuses(&mut node, "unrecognized_store_files: 000099.sst").await;
+    fs::remove_file(node.path(STORE).join("000099.sst")).unwrap();
+
+    rewrite(|manifest| manifest.next_seq = Some(99));
+    refuses(&mut node, "checkpoint_incomplete").await;
+    assert!(node.path(MARKER).exists() && !node.path(STORE).join("CURRENT").exists());
+    node.configure(json!({"backup": {"enabled": false}}));
+    refuses(&mut node, "restore_interrupted").await;
+    node.configure(json!({"backup": {"enabled": true}}));
+
+    rewrite(|_| {});
+    fs::remove_dir(node.path("archive")).unwrap();
+    fs::write(node.path("archive"), "not a directory").unwrap();
+    refuses(&mut node, "archive_reconcile_failed").await;
+    fs::remove_file(node.path("archive")).unwrap();
+    node.boot().await;
+    assert!(node.log().contains("reconciling now"));
+    assert_eq!(node.hooks().await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_corrupt_primary_falls_back_to_the_secondary() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let secondary = tempfile::tempdir().unwrap();
+    let store = json!({"type": "local", "local": {"root": secondary.path()}});
+    let mut node = start(&worker, json!({"backup": {"secondary": store}})).await;
+    send(&node, "one").await;
+    back_up(&node).await;
+    flip_a_shared_file(&node.path("primary"));
+    let verified = node.ctl(&["backup", "verify"]).await;
+    assert!(
+        verified.code == Some(1) && verified.err.contains("primary: checksum_mismatch"),
+        "{verified:?}"
+    );
+    let metrics = node.admin("/metrics").await.text();
+    assert!(metrics.contains(
+        "ankusa_backup_verify_failed_total{instance=\"default\",target=\"primary\"} 1\n"
+    ));
+    lose_host(&mut node);
+    node.boot().await;
+    assert!(node.log().contains("restored from the SECONDARY backup"));
+    assert_eq!(node.hooks().await.len(), 1);
+}
+
+#[tokio::test]
+async fn health_checks_are_served_during_a_restore_and_sigterm_interrupts_it() {
+    // A bucket that accepts connections and never responds.
+    let bucket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", bucket.local_addr().unwrap());
+    let s3 = json!({"bucket": "backups", "endpoint": endpoint, "access_key_id": "a", "secret_access_key": "b", "timeout_ms": 100_000});
+    let store = json!({"type": "s3", "probe": false, "s3": s3});
+    let mut node = TestNode::new(json!({"backup": {"enabled": true, "store": store}}));
+    node.spawn();
+    let ready =
+        until("the control socket responds", async || node.control("GET", "/ready").await.ok())
+            .await;
+    assert_eq!((ready.status, &ready.value()["startup"]["phase"]), (503, &json!("restoring")));
+    assert_eq!((node.get("/health").await.status, node.admin("/health").await.status), (200, 200));
+    let hook = node.post("/webhooks/demo", b"early").await;
+    assert_eq!((hook.status, hook.header("retry-after")), (503, Some("1")));
+    node.signal(Signal::TERM);
+    assert_eq!(node.exit().await.code(), Some(0));
+    assert!(!node.path(STORE).join("CURRENT").exists());
+}
+
+#[tokio::test]
+async fn the_commands_list_verify_rehearse_restore_and_inspect() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({})).await;
+    let none = offline(&node, &["backup", "rehearse"]).await;
+    assert!(none.code == Some(1) && none.err.contains("no_backup"), "{none:?}");
+    send(&node, "one").await;
+    let older = back_up(&node).await;
+    send(&node, "two").await;
+    let newer = back_up(&node).await;
+
+    assert_eq!(node.admin("/v1/backup").await.value()["last"]["id"], newer);
+    assert!(node.ctl(&["backup", "status"]).await.out.contains(&newer));
+    let listed = offline(&node, &["backup", "list", "--json"]).await.value();
+    assert_eq!(listed, node.ctl(&["--json", "backup", "list"]).await.value());
+    assert_eq!(
+        (&listed["backups"][0]["latest"], &listed["backups"][1]["id"]),
+        (&json!(true), &json!(older))
+    );
+    assert_eq!(
+        offline(&node, &["backup", "verify", "--json"]).await.value()["targets"][0]["id"],
+        newer
+    );
+    let rehearsed = offline(&node, &["backup", "rehearse", "--json"]).await.value();
+    assert_eq!((&rehearsed["next_seq"], &rehearsed["wrong_counters"]), (&json!(3), &json!(0)));
+    assert_eq!(
+        fs::read_dir(node.path("data")).unwrap().count(),
+        1,
+        "the scratch directory is gone"
+    );
+    let mut inspect = node.command();
+    inspect.arg("inspect").arg(manifest_path(&node)).arg("--json");
+    assert_eq!(run(inspect).await.value()["id"], newer);
+
+    let refused = offline(&node, &["restore"]).await;
+    assert!(
+        refused.code == Some(1) && refused.err.contains("already contains a database"),
+        "{refused:?}"
+    );
+    lose_host(&mut node);
+    assert_eq!(offline(&node, &["restore", "--backup", &older]).await.code, Some(0));
+    node.boot().await;
+    assert!(node.hooks().await.len() == 1 && incarnation(&node).await.is_some());
+
+    // RocksDB now issues the newer backup's file numbers again. That backup must stay intact.
+    send(&node, "another two").await;
+    back_up(&node).await;
+    let elsewhere = node.path("elsewhere");
+    let restored =
+        offline(&node, &["restore", "--backup", &newer, "--to", elsewhere.to_str().unwrap()]).await;
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    assert_eq!(node.ctl(&["backup", "verify"]).await.code, Some(0));
+}

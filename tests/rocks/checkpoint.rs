@@ -1,0 +1,77 @@
+//! Checkpoints of a real database.
+
+use std::fs;
+use std::path::Path;
+
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::ports::{Checkpoint, Engine, Kv, Lane};
+use ankusa_node::rocks::{RocksEngine, RocksOptions};
+
+fn engine(path: &Path) -> RocksEngine {
+    RocksEngine::new(path, RocksOptions::default()).backed_up(true)
+}
+
+async fn put(kv: &dyn Kv, key: &[u8]) {
+    let mut batch = Batch::default();
+    batch.put(Cf::Audit, key, b"value");
+    kv.apply(batch, Lane::Commit).await.unwrap();
+}
+
+async fn copy(checkpoint: &Checkpoint, to: &Path) {
+    for (name, file) in checkpoint {
+        fs::write(to.join(name), file.read(0..file.bytes()).await.unwrap()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_checkpoint_has_the_unsynced_rows_of_its_moment_and_outlives_a_reopen() {
+    let (dir, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let live = engine(&dir.path().join("store"));
+    let kv = live.open().await.unwrap();
+    put(&*kv, b"before").await;
+    let checkpoint = kv.checkpoint().await.unwrap();
+    put(&*kv, b"after").await;
+    live.close(kv).await;
+    let _reopened = live.open().await.unwrap();
+    assert!(dir.path().join("store.checkpoint/CURRENT").exists());
+    copy(&checkpoint, copied.path()).await;
+    let restored = engine(copied.path()).open().await.unwrap();
+    let has = |key: &[u8]| restored.get(Cf::Audit, key).unwrap().is_some();
+    assert_eq!((has(b"before"), has(b"after")), (true, false));
+}
+
+#[tokio::test]
+async fn a_store_on_its_own_file_system_keeps_the_checkpoint_inside_it() {
+    let (dir, volume) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
+    std::os::unix::fs::symlink(volume.path(), dir.path().join("store")).unwrap();
+    let crosses_devices = fs::write(volume.path().join("probe"), b"")
+        .and_then(|()| fs::hard_link(volume.path().join("probe"), dir.path().join("probe")))
+        .is_err();
+    let kv = engine(&dir.path().join("store")).open().await.unwrap();
+    put(&*kv, b"row").await;
+    let _checkpoint = kv.checkpoint().await.unwrap();
+    assert_eq!(volume.path().join("store.checkpoint/CURRENT").exists(), crosses_devices);
+}
+
+#[tokio::test]
+async fn many_checkpoints_keep_the_manifest_short_and_sealed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    let kv = engine(&store).open().await.unwrap();
+    let current = || fs::read_to_string(store.join("CURRENT")).unwrap();
+    let first = current();
+    // The manifest records each file's smallest and largest key.
+    let mut rounds = 0;
+    while current() == first {
+        put(&*kv, &[b'k'; 16 << 10]).await;
+        drop(kv.checkpoint().await.unwrap());
+        rounds += 1;
+        assert!(rounds < 100, "the manifest is never rewritten");
+    }
+    let checkpoint = kv.checkpoint().await.unwrap();
+    let sealed = checkpoint.keys().find(|name| name.starts_with("MANIFEST-")).unwrap();
+    assert!(fs::read_to_string(store.join("SEAL")).unwrap().contains(sealed));
+    drop(kv);
+    assert!(engine(&store).open().await.is_ok());
+}
