@@ -434,11 +434,14 @@ async fn a_folder_that_cannot_be_made_keeps_no_node_from_starting() {
     assert_eq!(said, told(19, "", &format!("{why}{advice}")));
 }
 
-/// `blob-check` of a configuration.
+/// Runs `blob-check`, and removes the log lines that name the source of credentials.
 async fn blob_check(node: &TestNode) -> Told {
     let mut command = node.command();
     command.args(["blob-check", "--config"]).arg(node.config_file());
-    run(command).await
+    let said = run(command).await;
+    let other_lines =
+        said.err.split_inclusive('\n').filter(|line| !line.contains("object store credentials"));
+    Told { err: other_lines.collect(), ..said }
 }
 
 #[tokio::test]
