@@ -13,7 +13,15 @@ admin:
 # Archive every hook for 90 days. Credentials come from the environment or the instance's role.
 storage:
   type: s3
+  # Backups need one prefix per node.
+  key_prefix: node-a/
   s3: {bucket: example-hooks, region: us-east-1}
+
+# A lost host is replaced by starting this configuration on an empty volume.
+backup:
+  enabled: true
+  verify_interval_ms: 86400000
+  max_age_ms: 300000
 
 archive:
   retention_days: 90

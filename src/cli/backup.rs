@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, ctl, print};
 use crate::config::{Config, LogLevel};
 use crate::host::{HostClock, HostCpu, HostEntropy, NoEvents};
-use crate::node::restore::{self, RestoreError};
+use crate::node::restore::{self, RestoreError, Restored};
 use crate::node::{rocks_options, stores};
 use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
 use crate::telemetry;
@@ -83,7 +83,7 @@ pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
     with_session(&args.common, async |session| {
         let store = || session.config.instance_dir().join("store");
         let path = args.to.clone().unwrap_or_else(store);
-        let mut report = session.restore(&path, args.backup).await?;
+        let mut report = session.restore(&path, args.backup, 0).await?;
         report["path"] = json!(path.to_string_lossy());
         Ok(show(&report, args.common.json))
     })
@@ -137,11 +137,17 @@ impl Session {
     }
 
     /// Restores into `path`, and describes the backup. SIGINT and SIGTERM interrupt it with an error.
-    async fn restore(&self, path: &Path, wanted: Option<BackupId>) -> Result<Value, String> {
+    async fn restore(
+        &self,
+        path: &Path,
+        wanted: Option<BackupId>,
+        spare_bytes: u64,
+    ) -> Result<Value, String> {
         let failed =
             |error: RestoreError| format!("cannot restore into {}: {error}", path.display());
         let (directory, contents) =
             RestoreDirectory::lock(path).map_err(|error| failed(error.into()))?;
+        let directory = directory.leaving_free(spare_bytes);
         match contents {
             Contents::Empty | Contents::Interrupted(_) => {}
             Contents::Unrecognized(names) => return Err(failed(RestoreError::Unrecognized(names))),
@@ -175,7 +181,7 @@ impl Session {
                 .map(|target| target.no_backup().to_string())
                 .collect::<String>()
         };
-        let (target, manifest) = restored.ok_or_else(no_backup)?;
+        let Restored { target, manifest, .. } = restored.ok_or_else(no_backup)?;
         Ok(json!({
             "target": target.as_str(),
             "id": manifest.id,
@@ -191,7 +197,8 @@ impl Session {
         let name = format!("rehearsal-{}", random_token(HostEntropy.bits()));
         let path = parent.unwrap_or(&self.config.node.data_dir).join(name);
         let rehearsed = async {
-            let report = self.restore(&path, None).await?;
+            // A node may be running on the same disk.
+            let report = self.restore(&path, None, self.config.store.resume_free_bytes).await?;
             let engine = RocksEngine::new(&path, rocks_options(&self.config));
             let recount =
                 recount_offline(&engine, false).await.map_err(|error| error.to_string())?;

@@ -4,15 +4,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::{BlobError, Entropy, MultipartConditions};
+use ankusa_actors::ports::{BlobError, MultipartConditions};
 use tokio::time::Instant;
 
 use super::{ConfigFile, complain, converse, print};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
-use crate::blob::transport::World;
 use crate::config::Config;
-use crate::host::{HostClock, HostEntropy, NoEvents};
+use crate::host::NoEvents;
 use crate::node::stores::{self, Distinct};
 use crate::telemetry;
 
@@ -41,14 +40,8 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
 
 /// Whether all of them are safe.
 async fn check(config: &Config) -> Result<bool, String> {
-    let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
-    let world = World {
-        clock: Arc::new(HostClock),
-        entropy: Arc::clone(&entropy),
-        events: Arc::new(NoEvents),
-        pools: Arc::default(),
-        breakers: Arc::default(),
-    };
+    let world = stores::world(Arc::new(NoEvents));
+    let entropy = Arc::clone(&world.entropy);
     let mut all_safe = true;
     for Distinct { names, shown, prefix, store, .. } in stores::open(config, &world)?.distinct {
         // A reader that went away is no failure of the store's.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveSetup;
+use ankusa_actors::backup::TargetName;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
@@ -18,8 +19,9 @@ use tracing::warn;
 
 use super::listeners::{Certificates, FrontParts};
 use super::probing::{self, Unsafe};
+use super::restore::{self, Booted};
 use super::sockets::Sockets;
-use super::{restore, stores};
+use super::stores;
 use crate::config::{CompactionStyle, Config, Role, SourceStoreType};
 use crate::front::starting::{self, Phase};
 use crate::host::{HostClock, HostCpu, HostEntropy};
@@ -86,7 +88,8 @@ pub(super) async fn start(
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
     let node = (ports.clone(), settings.clone(), options.clone());
-    if !restore::at_boot(&store, node, &phase, &stop_requested).await? {
+    let booted = restore::at_boot(&store, node, &phase, &stop_requested).await?;
+    if booted == Booted::Interrupted {
         return Ok(None);
     }
     let wal_bytes = ports.engine.room().await.map_or(0, |room| room.wal_bytes);
@@ -94,6 +97,9 @@ pub(super) async fn start(
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
     let node = Node::start_with(ports, settings, options, sources, front).await?;
     unless_started.forget();
+    if booted == Booted::PrimaryIsCorrupt {
+        node.handles().backup.upload_again(TargetName::Primary);
+    }
     warn_of_unarchived_hooks(config, &node);
     probing::go_on(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some(node))

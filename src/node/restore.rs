@@ -42,6 +42,23 @@ pub(crate) enum RestoreError {
     Interrupted(String, &'static str),
 }
 
+/// A successful [`download`].
+pub(crate) struct Restored {
+    pub(crate) target: TargetName,
+    pub(crate) manifest: Manifest,
+    /// Whether the primary was skipped because one of its files is missing or corrupt.
+    primary_is_corrupt: bool,
+}
+
+/// The result of [`at_boot`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Booted {
+    Ready,
+    /// Ready, but the next backup must not reuse the primary's files.
+    PrimaryIsCorrupt,
+    Interrupted,
+}
+
 /// Restores the backup `wanted`, or the latest, from the first target where that succeeds. `engine` must open `directory`.
 /// Returns `None` if no target has a backup.
 ///
@@ -53,8 +70,8 @@ pub(crate) async fn download(
     (directory, engine): (&RestoreDirectory, &dyn Engine),
     progress: &watch::Sender<Progress>,
     stop: &watch::Receiver<bool>,
-) -> Result<Option<(TargetName, Manifest)>, RestoreError> {
-    let mut first_error = None;
+) -> Result<Option<Restored>, RestoreError> {
+    let mut first_error = None::<BackupError>;
     for target in targets {
         let downloaded = tokio::select! {
             biased;
@@ -67,7 +84,13 @@ pub(crate) async fn download(
                 directory.commit().await.map_err(BackupError::Write)?;
                 // An open cannot be interrupted.
                 let Err(error) = check(engine, manifest.next_seq).await else {
-                    return Ok(Some((target.name, manifest)));
+                    let primary_is_corrupt =
+                        first_error.is_some_and(|error| error.bad_key().is_some());
+                    return Ok(Some(Restored {
+                        target: target.name,
+                        manifest,
+                        primary_is_corrupt,
+                    }));
                 };
                 directory.revert().await.map_err(BackupError::Write)?;
                 error
@@ -98,7 +121,7 @@ async fn check(engine: &dyn Engine, recorded: Option<u64>) -> Result<(), BackupE
 }
 
 /// Restores the store if it does not exist and backups are enabled, and completes a restore that an earlier boot or
-/// `ankusa restore` began. Returns false if `stop` interrupted it.
+/// `ankusa restore` began.
 ///
 /// # Errors
 /// The node must not start.
@@ -107,17 +130,17 @@ pub(super) async fn at_boot(
     node: (Ports, NodeSettings, NodeOptions),
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
-) -> Result<bool, String> {
+) -> Result<Booted, String> {
     match restore_if_needed(store, node, phase, stop).await {
-        Ok(()) => {
+        Ok(booted) => {
             if store.join(CURRENT).exists()
                 && let Err(error) = remove_checkpoint(store)
             {
                 warn!(%error, "cannot remove an earlier backup's checkpoint");
             }
-            Ok(true)
+            Ok(booted)
         }
-        Err(RestoreError::Prepare(PrepareError::Stopped)) => Ok(false),
+        Err(RestoreError::Prepare(PrepareError::Stopped)) => Ok(Booted::Interrupted),
         Err(error) => Err(format!("store_restore_failed: {}: {error}", store.display())),
     }
 }
@@ -127,24 +150,26 @@ async fn restore_if_needed(
     node: (Ports, NodeSettings, NodeOptions),
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
-) -> Result<(), RestoreError> {
+) -> Result<Booted, RestoreError> {
     let (ports, _, options) = &node;
     let targets = options.backup.as_ref().map(|setup| setup.targets(&ports.cpu));
     // The open reports a directory that cannot be read.
     match (Contents::of(store), &targets) {
-        (Ok(Contents::Database), _) => return Ok(()),
-        (Ok(Contents::Empty | Contents::Unrecognized(_)) | Err(_), None) => return Ok(()),
+        (Ok(Contents::Database), _) => return Ok(Booted::Ready),
+        (Ok(Contents::Empty | Contents::Unrecognized(_)) | Err(_), None) => {
+            return Ok(Booted::Ready);
+        }
         _restores => {}
     }
     let (directory, contents) = RestoreDirectory::lock(store)?;
     let into = (&directory, &*ports.engine);
-    let marker = match contents {
-        Contents::Database => return Ok(()),
+    let (marker, booted) = match contents {
+        Contents::Database => return Ok(Booted::Ready),
         Contents::Unrecognized(names) => return Err(RestoreError::Unrecognized(names)),
         Contents::Restored(marker) => {
             info!(backup = marker.backup, "the store's restore is not complete; reconciling now");
             check(&*ports.engine, marker.next_seq).await?;
-            marker
+            (marker, Booted::Ready)
         }
         Contents::Empty => restore_latest(targets, None, into, phase, stop).await?,
         Contents::Interrupted(marker) => {
@@ -167,7 +192,7 @@ async fn restore_if_needed(
         skipped = report.skipped,
         "the store is reconciled with the archive"
     );
-    Ok(())
+    Ok(booted)
 }
 
 /// `interrupted` is the backup that an earlier attempt found. If so, a missing backup is an error.
@@ -177,7 +202,7 @@ async fn restore_latest(
     (directory, engine): (&RestoreDirectory, &dyn Engine),
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
-) -> Result<RestoreMarker, RestoreError> {
+) -> Result<(RestoreMarker, Booted), RestoreError> {
     let progress = watch::Sender::default();
     phase.send_replace(Phase::Restoring(progress.subscribe()));
     let why_none =
@@ -185,7 +210,7 @@ async fn restore_latest(
     let targets = targets.unwrap_or_default();
     info!(path = %directory.path().display(), "the store does not exist; checking for a backup");
     let restored = download(&targets, None, (directory, engine), &progress, stop).await?;
-    let Some((target, manifest)) = restored else {
+    let Some(Restored { target, manifest, primary_is_corrupt }) = restored else {
         if let Some(backup) = interrupted {
             return Err(RestoreError::Interrupted(backup, why_none));
         }
@@ -198,7 +223,7 @@ async fn restore_latest(
         }
         info!("no backup to restore; starting an empty store");
         directory.begin_fresh().await.map_err(BackupError::Write)?;
-        return Ok(RestoreMarker::default());
+        return Ok((RestoreMarker::default(), Booted::Ready));
     };
     let (id, bytes, created_at_ms) = (manifest.id, manifest.bytes(), manifest.created_at_ms);
     match target {
@@ -207,5 +232,6 @@ async fn restore_latest(
             warn!(%id, bytes, created_at_ms, "restored from the SECONDARY backup")
         }
     }
-    Ok(RestoreMarker::of(&manifest))
+    let booted = if primary_is_corrupt { Booted::PrimaryIsCorrupt } else { Booted::Ready };
+    Ok((RestoreMarker::of(&manifest), booted))
 }

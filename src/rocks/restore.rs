@@ -128,6 +128,7 @@ fn is_store_data(name: &str) -> bool {
 #[derive(Clone)]
 pub struct RestoreDirectory {
     path: PathBuf,
+    spare_bytes: u64,
     _lock: Arc<File>,
 }
 
@@ -143,7 +144,16 @@ impl RestoreDirectory {
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(io::Error::other("another process is restoring into this directory"));
         }
-        Ok((Self { path: path.to_owned(), _lock: Arc::new(lock) }, Contents::of(path)?))
+        Ok((
+            Self { path: path.to_owned(), spare_bytes: 0, _lock: Arc::new(lock) },
+            Contents::of(path)?,
+        ))
+    }
+
+    /// Rejects a backup that would leave less than `spare_bytes` free on the disk.
+    #[must_use]
+    pub fn leaving_free(self, spare_bytes: u64) -> Self {
+        Self { spare_bytes, ..self }
     }
 
     pub fn path(&self) -> &Path {
@@ -222,13 +232,13 @@ fn mark_and_clear(path: &Path, marker: &RestoreMarker, keep: &BTreeSet<String>) 
 impl RestoreDir for RestoreDirectory {
     async fn begin(&self, manifest: &Manifest, keep: &BTreeSet<String>) -> Result<(), KvError> {
         let missing = manifest.files.iter().filter(|file| !keep.contains(&file.name));
-        let needed = missing.fold(0_u64, |sum, file| sum.saturating_add(file.size));
+        let needed = missing.fold(self.spare_bytes, |sum, file| sum.saturating_add(file.size));
         let (marker, keep) = (RestoreMarker::of(manifest), keep.clone());
         self.run(move |path| {
             mark_and_clear(path, &marker, &keep)?;
             let free = room::look(path, 0)?.free_bytes;
             if free < needed {
-                let why = format!("the backup needs {needed} bytes, and the disk has {free} free");
+                let why = format!("the restore needs {needed} free bytes, and the disk has {free}");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
             Ok(())

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ankusa_actors::model::backup::{Manifest, SigningKeys};
+use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::common::http::request;
+use crate::common::http::{Client, request};
 use crate::common::node::{TestNode, Told, merge, run, sink};
 use crate::common::until;
 use crate::common::worker::{Answer, Worker};
@@ -195,6 +196,16 @@ async fn a_corrupt_primary_falls_back_to_the_secondary() {
     node.boot().await;
     assert!(node.log().contains("restored from the SECONDARY backup"));
     assert_eq!(node.hooks().await.len(), 1);
+
+    // The next backups repair the primary, and a purge leaves no empty directory behind.
+    for _ in 0..4 {
+        back_up(&node).await;
+    }
+    assert_eq!(node.ctl(&["backup", "verify"]).await.code, Some(0));
+    assert_eq!(
+        fs::read_dir(node.path("primary/backup")).unwrap().count(),
+        3 + ["sst", "LATEST"].len()
+    );
 }
 
 #[tokio::test]
@@ -216,6 +227,28 @@ async fn health_checks_are_served_during_a_restore_and_sigterm_interrupts_it() {
     node.signal(Signal::TERM);
     assert_eq!(node.exit().await.code(), Some(0));
     assert!(!node.path(STORE).join("CURRENT").exists());
+}
+
+#[tokio::test]
+async fn health_checks_are_served_while_the_store_opens() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = TestNode::demo(&worker).await;
+    node.accepted(b"in the WAL").await;
+    node.kill();
+    // The open blocks on this pipe until the test writes to it.
+    let seal = node.path(STORE).join("SEAL");
+    let content = fs::read(&seal).unwrap();
+    fs::remove_file(&seal).unwrap();
+    mkfifoat(CWD, &seal, Mode::RWXU).unwrap();
+    node.spawn();
+    let port = node.http_port;
+    until("the ingest port is bound", async || Client::try_tcp(port).await.ok()).await;
+    let startup = node.get("/ready").await.value()["startup"].clone();
+    assert!(startup["phase"] == "opening" && startup["wal_bytes"].as_u64() > Some(0), "{startup}");
+    assert_eq!(node.get("/health").await.status, 200);
+    fs::write(&seal, content).unwrap();
+    assert_eq!(node.control("GET", "/ready").await.unwrap().status, 200);
+    node.accepted(b"after the handover").await;
 }
 
 #[tokio::test]
@@ -248,6 +281,10 @@ async fn the_commands_list_verify_rehearse_restore_and_inspect() {
         1,
         "the scratch directory is gone"
     );
+    node.configure(json!({"store": {"resume_free_bytes": 1_u64 << 40}}));
+    let too_large = offline(&node, &["backup", "rehearse"]).await;
+    assert!(too_large.err.contains("write_failed: the restore needs"), "{too_large:?}");
+    node.configure(json!({"store": {"resume_free_bytes": 1_u64 << 30}}));
     let mut inspect = node.command();
     inspect.arg("inspect").arg(manifest_path(&node)).arg("--json");
     assert_eq!(run(inspect).await.value()["id"], newer);

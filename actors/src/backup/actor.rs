@@ -32,8 +32,8 @@ pub enum BackupMsg {
     Now(RpcReplyPort<RunResult>),
     /// The task of the current run is ending.
     Finished,
-    /// A verification found this object missing or corrupt: upload it again with the next run.
-    Repair { target: TargetName, key: String },
+    /// Upload this object again with the next run, because it is missing or corrupt; with `None`, every object.
+    Repair { target: TargetName, key: Option<String> },
     /// Panic, for a drill.
     Crash,
 }
@@ -83,7 +83,7 @@ pub struct BackupState {
     run: Option<Run>,
     /// Callers and repairs for the next run.
     callers: Vec<RpcReplyPort<RunResult>>,
-    repairs: Vec<(TargetName, String)>,
+    repairs: Vec<(TargetName, Option<String>)>,
     timer: u64,
 }
 

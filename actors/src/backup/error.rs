@@ -40,6 +40,10 @@ pub enum BackupError {
          did not write; stop one of the two nodes and restart the other"
     )]
     PrefixShared { root: String, latest: BackupId },
+    #[error(
+        "{0}; backup refused because the latest backup's owner is unknown. If the prefix is this node's, delete LATEST"
+    )]
+    OwnerUnknown(Box<Self>),
     #[error("checkpoint_failed: {0}")]
     Checkpoint(String),
     #[error("checkpoint_incomplete: {0}")]
@@ -58,7 +62,7 @@ impl BackupError {
     }
 
     /// The key of the file that is missing or corrupt in the target, if that is the error.
-    pub(super) fn bad_key(&self) -> Option<&str> {
+    pub fn bad_key(&self) -> Option<&str> {
         if let Self::SizeMismatch { key, .. }
         | Self::ChecksumMismatch { key }
         | Self::Download { key, error: BlobError::NotFound } = self

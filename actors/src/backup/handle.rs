@@ -128,6 +128,11 @@ impl BackupHandle {
         }
     }
 
+    /// Makes the next run upload every file to a target, instead of reusing the files that it has.
+    pub fn upload_again(&self, target: TargetName) {
+        self.slot.cast(BackupMsg::Repair { target, key: None });
+    }
+
     /// Verifies every target, in the caller's task. Failures are logged and counted.
     pub async fn verify(&self, progress: &watch::Sender<Progress>) -> Vec<Verification> {
         let mut verifications = Vec::new();
@@ -152,7 +157,7 @@ impl BackupHandle {
             Ok(backup) => info!(target, id = %backup.id, "backup verified"),
             Err(error) => {
                 error!(target, %error, "backup verification failed");
-                if let Some(key) = error.bad_key().map(str::to_owned) {
+                if let key @ Some(_) = error.bad_key().map(str::to_owned) {
                     self.slot.cast(BackupMsg::Repair { target: verification.target, key });
                 }
             }

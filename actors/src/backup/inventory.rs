@@ -29,9 +29,13 @@ impl Inventory {
     /// # Errors
     /// `foreign_backup` or `prefix_shared`. The check fails closed: an unreadable latest manifest is also an error.
     pub(super) async fn read(target: &Target, owner: &Owner<'_>) -> Result<Self, BackupError> {
-        let (latest, mut manifests) = (target.latest().await?, BTreeMap::new());
+        let unknown = |error| match error {
+            BackupError::ManifestInvalid { .. } => BackupError::OwnerUnknown(Box::new(error)),
+            other => other,
+        };
+        let (latest, mut manifests) = (target.latest().await.map_err(unknown)?, BTreeMap::new());
         if let Some(id) = latest {
-            let manifest = target.manifest(id).await?.manifest;
+            let manifest = target.manifest(id).await.map_err(unknown)?.manifest;
             check_owner(target, &manifest, owner)?;
             manifests.insert(id, Ok(manifest));
         }

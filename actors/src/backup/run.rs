@@ -29,8 +29,8 @@ pub(super) struct Uploader {
     digests: BTreeMap<(String, u64), String>,
     /// The digests of the shared keys written since each target's last manifest, so that a failed run is resumed.
     uploaded: BTreeMap<TargetName, BTreeMap<String, String>>,
-    /// Full keys that a verification found missing or corrupt. They are uploaded again.
-    pub(super) corrupt: BTreeSet<(TargetName, String)>,
+    /// Full keys that must be uploaded again. `None` stands for every key of the target.
+    pub(super) corrupt: BTreeSet<(TargetName, Option<String>)>,
 }
 
 impl Uploader {
@@ -124,7 +124,7 @@ impl Uploader {
             if file.kind == FileKind::Shared {
                 let uploaded = self.uploaded.entry(target.name).or_default();
                 uploaded.insert(file.relative_key().to_owned(), file.sha256.clone());
-                self.corrupt.remove(&(target.name, file.key.clone()));
+                self.corrupt.remove(&(target.name, Some(file.key.clone())));
             }
         }
         // The upload may have taken long, and another node that has published since may also have purged these files. The
@@ -164,7 +164,12 @@ impl Uploader {
                 FileKind::Private => (format!("{}/{}", manifest.id, file.name), false),
             };
             file.key = target.full_key(&key);
-            if !is_present || self.corrupt.contains(&(target.name, file.key.clone())) {
+            let is_suspect =
+                self.corrupt.contains(&(target.name, None)) && !uploaded.contains_key(&key);
+            if !is_present
+                || is_suspect
+                || self.corrupt.contains(&(target.name, Some(file.key.clone())))
+            {
                 missing.push(file.clone());
             }
         }

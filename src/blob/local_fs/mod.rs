@@ -12,7 +12,7 @@
 //! * The root is made at the first call, and never again: when a disk is no longer mounted, nothing is written beside it.
 //! * A disk that does not answer is waited for until the deadline of a call; there is none unless the caller has one.
 //!   What it does afterwards it does all the same, whole.
-//! * Folders that become empty stay. They are no objects and are never listed.
+//! * Directories that become empty stay and are never listed. Only a backup's own directory is removed.
 //!
 //! What the system answers comes to the following; nothing is tried again here, for a POSIX error does not pass by itself.
 //!
@@ -40,7 +40,7 @@ use tracing::{info, warn};
 use super::spec_error::BlobSpecError;
 use super::transport::World;
 use folder::Folder;
-use place::{Place, split};
+use place::Place;
 
 mod folder;
 mod listing;
@@ -246,14 +246,7 @@ impl Blob for LocalFs {
     /// On the disk when it returns: an object that came back would be nobody's.
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let named = key.clone();
-        let delete = move |place: &Place| {
-            let (above, name) = split(&named);
-            match place.root()?.below(above)? {
-                Some(folder) => folder.remove(name, &named),
-                None => Ok(()),
-            }
-        };
-        self.at(deadline, delete).await
+        self.at(deadline, move |place| place.delete(&named)).await
     }
 
     async fn list(

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use ankusa_actors::model::backup::BackupId;
 use ankusa_actors::ports::{BlobError, BlobKey};
+use rustix::fs::{AtFlags, unlinkat};
 
 use super::folder::{Folder, Found, is_a_folder};
 use super::object::Object;
@@ -56,6 +58,21 @@ impl Place {
         Unfinished::new(folder, name, key)
     }
 
+    pub(super) fn delete(&self, key: &BlobKey) -> Result<(), BlobError> {
+        let (above, name) = split(key);
+        let Some(folder) = self.root()?.below(above)? else { return Ok(()) };
+        folder.remove(name, key)?;
+        // Every backup adds a directory, which would slow each later listing. Its name is never used again, so unlike other
+        // directories it can be removed without racing a write. This fails while it has files.
+        let (parent, directory) = above.rsplit_once('/').unwrap_or(("", above));
+        if directory.parse::<BackupId>().is_ok()
+            && let Some(parent) = self.root()?.below(parent)?
+        {
+            let _ = unlinkat(parent.fd(), directory, AtFlags::REMOVEDIR);
+        }
+        Ok(())
+    }
+
     pub(super) fn settle(&self, key: &BlobKey, object: &Object) -> Result<(), BlobError> {
         object.sync(key)?;
         self.folder_for(key)?.0.sync(key.as_str())
@@ -97,6 +114,6 @@ impl Place {
 }
 
 /// The folders of a key, and the name in the last of them.
-pub(super) fn split(key: &BlobKey) -> (&str, &str) {
+fn split(key: &BlobKey) -> (&str, &str) {
     key.as_str().rsplit_once('/').unwrap_or(("", key.as_str()))
 }
