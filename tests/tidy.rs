@@ -14,6 +14,8 @@ use source::{Failure, Source};
 
 #[path = "tidy/actors.rs"]
 mod actors;
+#[path = "tidy/docs.rs"]
+mod docs;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/manifests.rs"]
@@ -29,7 +31,7 @@ mod words;
 
 type Rule = fn(&[Source]) -> Vec<Failure>;
 
-const RULES: [Rule; 12] = [
+const RULES: [Rule; 14] = [
     imports::model_is_pure,
     imports::rooms_of_actors_keep_to_their_imports,
     imports::supervision_uses_ractor_and_tokio_alone,
@@ -42,6 +44,8 @@ const RULES: [Rule; 12] = [
     actors::every_select_is_biased,
     manifests::panics_unwind_and_canaries_stay_behind_features,
     words::forbidden_words_and_options_are_absent,
+    docs::links_resolve,
+    docs::metrics_page_matches_the_golden_file,
 ];
 
 #[test]

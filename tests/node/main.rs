@@ -11,6 +11,7 @@ mod crash_children;
 mod damaged_store;
 mod dedupe_http;
 mod dlq_limits;
+mod docs;
 mod hostile;
 mod http2;
 mod http_sink;
