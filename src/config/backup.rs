@@ -10,7 +10,7 @@ use ankusa_actors::ports::BlobScope;
 use serde::{Deserialize, Serialize};
 
 use super::key::element;
-use super::{Config, ConfigError, ObjectStore, Secret};
+use super::{Config, ConfigError, NamedStore, ObjectStore, Role, Secret};
 
 /// The keys are described at [`BackupSettings`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,14 +134,18 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
         path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev())
     };
     let store_device = device(&config.instance_dir().join("store"));
-    let stores =
-        config.object_stores().into_iter().filter(|named| named.scope == BlobScope::Backup);
-    let roots = stores.filter_map(|named| named.store.local_root(&config.local_root()));
-    let warning = |root: std::path::PathBuf| {
-        format!(
-            "backups in {} are on the same disk as the store and do not survive its loss; use a bucket or another volume",
+    let warning = |named: NamedStore<'_>| {
+        let what = match named.scope {
+            BlobScope::Backup => "backups",
+            BlobScope::Segments if config.has_role(Role::Storage) => "archived hooks",
+            BlobScope::Segments | BlobScope::Claims => return None,
+        };
+        let root = named.store.local_root(&config.local_root());
+        let root = root.filter(|root| device(root) == store_device)?;
+        Some(format!(
+            "{what} in {} are on the same disk as the store and do not survive its loss; use a bucket or another volume",
             root.display()
-        )
+        ))
     };
-    roots.filter(|root| device(root) == store_device).map(warning).collect()
+    config.object_stores().into_iter().filter_map(warning).collect()
 }

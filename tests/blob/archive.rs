@@ -1,4 +1,4 @@
-//! One archive round trip through a whole node for each remote object store.
+//! One round trip of the archive and of a backup through a whole node for each remote object store.
 
 use ankusa_actors::ports::Clock;
 use ankusa_node::blob::azure::AzureSpec;
@@ -16,7 +16,7 @@ use crate::support::s3_servers::seaweedfs;
 use crate::{gcs, oci};
 
 /// Archives three hooks to the store `spec` of type `kind`. Fetches them through the catalogue, and again on an empty
-/// volume, where only the bucket's listings can locate them.
+/// volume, where only the bucket's listings can locate them. Then replaces the volume once more, with backups enabled.
 async fn round_trip(kind: &str, spec: Value) {
     let worker = Worker::start(Answer::status(200)).await;
     let storage = json!({"type": kind, kind: spec});
@@ -39,6 +39,22 @@ async fn round_trip(kind: &str, spec: Value) {
     assert_eq!(node.stop().await, Some(0));
     std::fs::remove_dir_all(node.path("data")).unwrap();
     node.boot().await;
+    assert_fetched(&node, &hooks).await;
+
+    assert_eq!(node.stop().await, Some(0));
+    std::fs::remove_dir_all(node.path("data")).unwrap();
+    node.configure(
+        json!({"node": {"roles": ["edge", "storage"]}, "backup": {"enabled": true, "keep": 1}}),
+    );
+    node.boot().await;
+    let pending = node.accepted(b"only in the backup").await;
+    assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
+    assert_eq!(node.stop().await, Some(0));
+    std::fs::remove_dir_all(node.path("data")).unwrap();
+    node.boot().await;
+    assert_eq!(node.hooks().await[0]["id"], pending);
+    let listed = node.ctl(&["--json", "backup", "list"]).await.value();
+    assert_eq!(listed["backups"].as_array().unwrap().len(), 1, "{listed}");
     assert_fetched(&node, &hooks).await;
 }
 

@@ -97,7 +97,10 @@ async fn a_lost_host_is_replaced_by_booting_on_an_empty_disk() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node =
         start(&worker, json!({"backup": {"signing_key": KEY, "max_age_ms": 3_600_000}})).await;
-    assert!(node.log().contains("on the same disk as the store"));
+    assert_eq!(
+        node.log().matches("on the same disk as the store").count(),
+        ["backups", "archive"].len()
+    );
     assert_eq!((node.restarts("backup").await, incarnation(&node).await), (0, None));
     let backed_up = send(&node, "backed up").await;
     back_up(&node).await;

@@ -133,6 +133,7 @@ async fn backups_of_another_store_survive_the_loss_of_latest() {
     let rig = with_one_backup(BackupSettings::default()).await;
     rig.primary.lose(LATEST);
     let (before, neighbour) = (rig.primary.objects(), rig.neighbour().await);
+    neighbour.bench.clock.step_ms(3_600_000);
     for _ in 0..5 {
         assert_eq!(neighbour.run().await, "ok");
     }
