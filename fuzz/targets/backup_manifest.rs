@@ -9,7 +9,8 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(parsed) = Manifest::decode(bytes, None) else { return };
-    let (manifest, keys) = (&parsed.manifest, SigningKeys::new(["a key that no seed was signed with"]));
+    let (manifest, keys) =
+        (&parsed.manifest, SigningKeys::new(["a key that no seed was signed with"]));
     assert!(parsed.check_signature(&keys).is_err());
     let mut names = BTreeSet::new();
     for file in &manifest.files {
