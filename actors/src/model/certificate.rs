@@ -1,7 +1,7 @@
-//! What this node reads of an X.509 certificate: whom it names, for how long, and with which key.
+//! Parses the names, validity period and public key of an X.509 certificate.
 //!
-//! Whether it can be trusted is decided elsewhere, before anything here is believed. This reads the few fields that are
-//! compared and shown, from DER alone, and refuses what is not a certificate.
+//! Trust is established elsewhere, before these fields are relied on. This module reads only the few fields that are
+//! compared or displayed, accepts only DER, and rejects anything that is not a certificate.
 
 mod der;
 mod name;
@@ -15,10 +15,10 @@ use der::{Der, Element, Tag};
 /// The object identifier of subjectAltName, 2.5.29.17, as its content bytes.
 const SUBJECT_ALT_NAME: [u8; 3] = [0x55, 0x1d, 0x11];
 
-/// The most names one certificate may have; one with more is refused.
+/// The maximum number of names per certificate. A certificate with more is rejected.
 const MAX_NAMES: usize = 1_000;
 
-/// Bytes that are no certificate, or one that cannot be read.
+/// The reason that a certificate cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadCertificate {
     #[error("the certificate ends early")]
@@ -38,19 +38,19 @@ pub enum BadCertificate {
 pub struct Certificate {
     /// The distinguished name as text, the most specific part first: `CN=billing,O=Acme`.
     pub subject: String,
-    /// The common names of the subject, in their order.
+    /// The subject's common names, in certificate order.
     pub common_names: Vec<String>,
-    /// The names of the extension subjectAltName, in their order.
+    /// The names in the subjectAltName extension, in certificate order.
     pub alt_names: AltNames,
     /// SHA-256 of the SubjectPublicKeyInfo: the same for every certificate of one key.
     pub public_key_sha256: [u8; 32],
-    /// The first moment it counts, in Unix seconds.
+    /// The start of the validity period, in Unix seconds.
     pub not_before_s: i64,
-    /// The last, in Unix seconds.
+    /// The inclusive end of the validity period, in Unix seconds.
     pub not_after_s: i64,
 }
 
-/// The names of the extension subjectAltName. Of other kinds than these there may be more.
+/// The names in the subjectAltName extension. Names of other kinds are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AltNames {
     pub dns: Vec<String>,
@@ -63,7 +63,7 @@ impl Certificate {
     /// Reads a certificate in DER.
     ///
     /// # Errors
-    /// What is wrong with it first.
+    /// The first problem found.
     pub fn from_der(bytes: &[u8]) -> Result<Self, BadCertificate> {
         let mut outer = Der::new(bytes);
         let certificate = outer.expect(Tag::SEQUENCE)?;
@@ -102,7 +102,7 @@ impl Certificate {
     }
 }
 
-/// Of the wrapped list of extensions.
+/// Extracts the alternative names from the wrapped list of extensions.
 fn alt_names(extensions: Element<'_>) -> Result<AltNames, BadCertificate> {
     let mut wrapped = Der::new(extensions.content);
     let mut list = Der::new(wrapped.expect(Tag::SEQUENCE)?.content);
@@ -122,7 +122,7 @@ fn alt_names(extensions: Element<'_>) -> Result<AltNames, BadCertificate> {
 }
 
 impl AltNames {
-    /// How many there are, of all kinds.
+    /// Returns the total number of names.
     pub fn len(&self) -> usize {
         self.dns.len() + self.uris.len() + self.emails.len() + self.ips.len()
     }
@@ -154,7 +154,7 @@ impl AltNames {
     }
 }
 
-/// ASCII, and nothing that could not be printed.
+/// Decodes printable ASCII.
 fn ia5(content: &[u8]) -> Result<String, BadCertificate> {
     let printable = content.iter().all(|byte| (0x20..=0x7e).contains(byte));
     let text = std::str::from_utf8(content).ok().filter(|_| printable);
@@ -169,13 +169,13 @@ fn ip(content: &[u8]) -> Result<IpAddr, BadCertificate> {
     Ok(IpAddr::V6(Ipv6Addr::from(sixteen)))
 }
 
-/// `YYMMDDHHMMSSZ`, or with four digits of year.
+/// Parses `YYMMDDHHMMSSZ`, or the same with a four-digit year.
 fn time(fields: &mut Der<'_>) -> Result<i64, BadCertificate> {
     let Element { tag, content, whole: _ } = fields.next()?;
     let digits = content.strip_suffix(b"Z").ok_or(BadCertificate::Date)?;
     let (year, rest) = if tag == Tag::UTC_TIME {
         let (year, rest) = number(digits, 2)?;
-        // What two digits can say ends with 2049.
+        // Two-digit years range from 1950 to 2049.
         (if year < 50 { 2_000 + year } else { 1_900 + year }, rest)
     } else if tag == Tag::GENERALIZED_TIME {
         number(digits, 4)?
@@ -204,7 +204,7 @@ fn number(digits: &[u8], count: usize) -> Result<(i64, &[u8]), BadCertificate> {
     all.then_some((value, rest)).ok_or(BadCertificate::Date)
 }
 
-/// Days from 1970-01-01 in the Gregorian calendar. Years are counted from March, so that the odd day comes last.
+/// Returns the days from 1970-01-01 to a Gregorian date. Years are counted from March, so that the leap day comes last.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let leap = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);

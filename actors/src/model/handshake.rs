@@ -1,9 +1,9 @@
-//! What a provider asks of an URL before it sends hooks there, and what it wants to hear when one was taken.
+//! Handshakes, with which a provider validates a URL before sending hooks to it, and custom responses to accepted hooks.
 //!
-//! A handshake stores nothing. Where the provider signs it, it is answered only if it verifies; where the provider gives a
-//! token, only for the token. What a request says is repeated to it only if it is short and of plain characters, as text
-//! that no browser takes for anything else: whoever can make somebody open an URL of this node must not choose what it
-//! shows.
+//! A handshake stores nothing. If the provider signs it, the node responds only if it verifies; if the provider sends a
+//! token, only if the token matches. A value from the request is echoed only if it is short and has only safe characters,
+//! and only as plain text that no browser interprets. An attacker who can make a user open a URL of this node must not
+//! control what the page displays.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -13,13 +13,13 @@ use super::verify::{
     VerifySpecError, VerifyType, fields, refuse,
 };
 
-/// The longest value of a request that is repeated to it, in bytes.
+/// The maximum length of an echoed request value, in bytes.
 pub const MAX_CHALLENGE_BYTES: usize = 1_024;
 
-/// A verified body longer than this is no handshake: it is not even looked into.
+/// A verified body longer than this is not a handshake, and is not inspected.
 const MAX_HANDSHAKE_BODY_BYTES: usize = 4_096;
 
-/// The longest body of a fixed answer, in bytes.
+/// The maximum body size of a custom response, in bytes.
 pub const MAX_RESPONSE_BYTES: usize = 4_096;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -31,12 +31,12 @@ const JSON: &str = "application/json";
 pub struct HandshakeSpec {
     #[serde(rename = "type")]
     pub kind: HandshakeType,
-    /// With `meta`, and required there: the token the provider was told, or a list of them.
+    /// Required with `meta`: the token registered with the provider, or a list of tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_token: Option<SecretSpec>,
 }
 
-/// The handshakes there are.
+/// The supported handshakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HandshakeType {
@@ -48,7 +48,7 @@ pub enum HandshakeType {
     ///
     /// <https://developers.facebook.com/docs/graph-api/webhooks/getting-started#verification-requests>
     Meta,
-    /// `POST ?validationToken=...`, which nobody signs.
+    /// `POST ?validationToken=...`, which is unsigned.
     ///
     /// <https://learn.microsoft.com/en-us/graph/change-notifications-delivery-webhooks#notificationurl-validation>
     MicrosoftGraph,
@@ -56,14 +56,14 @@ pub enum HandshakeType {
     ///
     /// <https://docs.slack.dev/reference/events/url_verification>
     Slack,
-    /// `GET ?crc_token=...`, to be answered with an HMAC of it under the secret of `verify`.
+    /// `GET ?crc_token=...`. The response is an HMAC of the token, keyed with the secret of `verify`.
     ///
     /// <https://docs.x.com/x-api/webhooks/quickstart>
     TwitterCrc,
 }
 
 impl HandshakeType {
-    /// As configured.
+    /// Returns the name used in the config.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Discord => "discord",
@@ -85,7 +85,7 @@ pub enum Handshake {
     TwitterCrc(Secrets),
 }
 
-/// What a handshake is answered with.
+/// The response to a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     pub status: u16,
@@ -93,21 +93,21 @@ pub struct Reply {
     pub body: String,
 }
 
-/// Why a handshake is not answered.
+/// The reason that a handshake is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeRefusal {
-    /// The request is none, or what it says cannot be repeated.
+    /// The request is not a valid handshake, or its challenge is unsafe to echo.
     Malformed,
-    /// It does not know the token.
+    /// The token does not match.
     Forbidden,
 }
 
 impl HandshakeSpec {
-    /// Builds the handshake of a source that verifies by `verify`.
+    /// Builds the handshake of a source with the given `verify` block.
     ///
     /// # Errors
     ///
-    /// A key that is missing, unusable or without effect, and a `verify` that cannot check what the handshake answers.
+    /// A key is missing, unusable or has no effect, or `verify` is not the type that this handshake requires.
     pub fn build(&self, verify: &VerifySpec) -> Result<Handshake, VerifySpecError> {
         let name = self.kind.as_str();
         if self.verify_token.is_some() && self.kind != HandshakeType::Meta {
@@ -147,7 +147,7 @@ impl HandshakeSpec {
 }
 
 impl Handshake {
-    /// Whether a GET is one.
+    /// Returns whether this handshake uses GET.
     pub const fn answers_get(&self) -> bool {
         match self {
             Self::Meta(_) | Self::TwitterCrc(_) => true,
@@ -155,11 +155,11 @@ impl Handshake {
         }
     }
 
-    /// Answers a GET.
+    /// Responds to a GET.
     ///
     /// # Errors
     ///
-    /// Why it is not answered.
+    /// The reason that the request is rejected.
     pub fn on_get(&self, query: Option<&str>) -> Result<Reply, HandshakeRefusal> {
         match self {
             Self::Meta(tokens) => {
@@ -176,8 +176,9 @@ impl Handshake {
             }
             Self::TwitterCrc(secrets) => {
                 let token = field(query, "crc_token").ok_or(HandshakeRefusal::Malformed)?;
-                // The answer is also the signature of a hook with this body. Of such characters no JSON object can be
-                // made, so none can be had signed here; what else can is taken for no hook.
+                // The response is also a valid signature for a hook whose body is the token. The allowed characters cannot
+                // form a JSON object, so a client cannot get one signed here. Any body that could be signed here is not
+                // accepted as a hook.
                 let is_safe = self.may_have_signed(&token);
                 let signed = if is_safe { secrets.sign_newest(&token) } else { None };
                 let signed = signed.ok_or(HandshakeRefusal::Malformed)?;
@@ -188,7 +189,7 @@ impl Handshake {
         }
     }
 
-    /// Answers a POST that is known for a handshake by its query; none if it is a hook.
+    /// Responds to a POST whose query identifies it as a handshake. Returns `None` if it is a hook.
     pub fn on_post(&self, query: Option<&str>) -> Option<Result<Reply, HandshakeRefusal>> {
         match self {
             Self::MicrosoftGraph => {
@@ -199,7 +200,8 @@ impl Handshake {
         }
     }
 
-    /// Whether anybody can have had this body signed by a handshake: its signature then proves nothing.
+    /// Returns whether any client could have had this body signed by a handshake, in which case its signature proves
+    /// nothing.
     pub fn may_have_signed(&self, body: &[u8]) -> bool {
         match self {
             Self::TwitterCrc(_) => is_short(body) && body.iter().all(|byte| is_token(*byte)),
@@ -207,9 +209,9 @@ impl Handshake {
         }
     }
 
-    /// Answers a hook that has verified; none if it is no handshake.
+    /// Responds to a verified request if it is a handshake. Returns `None` if it is a hook.
     pub fn on_verified(&self, body: &[u8]) -> Option<Reply> {
-        // Most hooks are none, and told by a glance.
+        // Most requests are not handshakes, and a substring search rules them out without parsing.
         let mentions = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
         let is_short = body.len() <= MAX_HANDSHAKE_BODY_BYTES;
         let read = || serde_json::from_slice(body).ok();
@@ -232,7 +234,7 @@ fn slack(body: &Value) -> Option<Reply> {
     echo(body.get("challenge")?.as_str()?.as_bytes(), is_printable)
 }
 
-/// An event's ping is of type 0 and an interaction's of type 1, which is also the type of an event that is none.
+/// An event ping has type 0 and an interaction ping has type 1. A real event also has type 1, but has an `event` field.
 fn discord(body: &Value) -> Option<Reply> {
     match (body.get("type")?.as_u64()?, body.get("event")) {
         (0, None) => Some(Reply { status: 204, content_type: TEXT, body: String::new() }),
@@ -243,7 +245,7 @@ fn discord(body: &Value) -> Option<Reply> {
     }
 }
 
-/// What the request says, repeated.
+/// Echoes a request value, if that is safe.
 fn echo(text: &[u8], is_plain: fn(u8) -> bool) -> Option<Reply> {
     let is_safe = is_short(text) && text.iter().all(|byte| is_plain(*byte));
     let body = std::str::from_utf8(text).ok().filter(|_| is_safe)?.to_owned();
@@ -262,23 +264,23 @@ const fn is_printable(byte: u8) -> bool {
     matches!(byte, 0x20..=0x7e)
 }
 
-/// The first field of that name in a query, decoded.
+/// Returns the decoded value of the first query field with this name.
 fn field(query: Option<&str>, name: &str) -> Option<Vec<u8>> {
     let mut found = fields(query?.as_bytes()).filter(|(key, _)| key.as_ref() == name.as_bytes());
     found.next().map(|(_, value)| value.into_owned())
 }
 
-/// The mapping under `response`: what the provider hears when a hook was taken.
+/// The mapping under `response`: the response that the provider receives when a hook is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResponseSpec {
-    /// 200 to 299; 200 unless given.
+    /// 200 to 299. Default: 200.
     #[serde(default = "default_status")]
     pub status: u16,
-    /// Nothing unless given; at most [`MAX_RESPONSE_BYTES`].
+    /// At most [`MAX_RESPONSE_BYTES`]. Default: empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub body: String,
-    /// `text/plain; charset=utf-8` unless given.
+    /// Default: `text/plain; charset=utf-8`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
 }
@@ -287,10 +289,10 @@ fn default_status() -> u16 {
     200
 }
 
-/// A fixed answer.
+/// A custom response to accepted hooks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// A success: it is a promise like any other.
+    /// A 2xx status. It is an ack, with the same guarantee as any other.
     pub status: u16,
     pub content_type: bytes::Bytes,
     pub body: bytes::Bytes,
@@ -299,7 +301,8 @@ pub struct Response {
 impl ResponseSpec {
     /// # Errors
     ///
-    /// A status that is no success, a body that is too long or where there may be none, a type that no header can carry.
+    /// The status is not 2xx, the body is too long or not allowed with the status, or the content type is not a valid
+    /// header value.
     pub fn build(&self) -> Result<Response, VerifySpecError> {
         if !(200..=299).contains(&self.status) {
             let sentence = format!("must be 200 to 299, got {}: the hook was taken", self.status);

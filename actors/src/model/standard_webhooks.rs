@@ -1,17 +1,17 @@
-//! Signing what is sent, as Standard Webhooks asks: `webhook-signature` over `id.timestamp.body`.
+//! Signs outgoing deliveries per Standard Webhooks: `webhook-signature` over `id.timestamp.body`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-/// A secret that begins so is base64 after it; any other is its own bytes.
+/// The rest of a secret with this prefix is base64. Any other secret is used as raw bytes.
 const ENCODED_PREFIX: &str = "whsec_";
 
-/// Characters of one entry: `v1,` and 32 bytes in base64.
+/// The length of one entry: `v1,` and 32 bytes in base64.
 const ENTRY_CHARS: usize = 3 + 44;
 
-/// Why one of the secrets cannot sign.
+/// The reason that a secret is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSecret {
     #[error("must not be empty")]
@@ -20,24 +20,24 @@ pub enum BadSecret {
     NotBase64,
 }
 
-/// The keys of one sink, each with the state of an HMAC that has taken it and nothing else: a signature costs the body.
+/// The keys of one sink, each as an already keyed HMAC state, so that signing only hashes the message.
 #[derive(Clone)]
 pub struct Signer {
     keyed: Vec<Hmac<Sha256>>,
 }
 
 impl Signer {
-    /// Takes the secrets in the order their signatures will be sent.
+    /// Creates a signer. Signatures are sent in the order of `secrets`.
     ///
     /// # Errors
     ///
-    /// The index of the first secret that cannot sign, and why.
+    /// The index of the first unusable secret, and the reason.
     pub fn new<S: AsRef<str>>(secrets: &[S]) -> Result<Self, (usize, BadSecret)> {
         let key = |(index, secret): (usize, &S)| key(secret.as_ref()).map_err(|why| (index, why));
         Ok(Self { keyed: secrets.iter().enumerate().map(key).collect::<Result<_, _>>()? })
     }
 
-    /// The value of `webhook-signature`: one `v1,` entry a secret, a space between them.
+    /// Returns the value of `webhook-signature`: one `v1,` entry per secret, separated by spaces.
     pub fn sign(&self, id: &str, unix_s: u64, body: &[u8]) -> String {
         let timestamp = unix_s.to_string();
         let mut signature = String::with_capacity(self.keyed.len() * (ENTRY_CHARS + 1));
@@ -71,7 +71,7 @@ fn key(secret: &str) -> Result<Hmac<Sha256>, BadSecret> {
     if bytes.is_empty() {
         return Err(BadSecret::Empty);
     }
-    // An HMAC takes a key of any length: this error has no way to happen.
+    // HMAC accepts a key of any length, so this error cannot occur.
     Hmac::new_from_slice(bytes).map_err(|_| BadSecret::Empty)
 }
 

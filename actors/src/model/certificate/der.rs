@@ -1,4 +1,4 @@
-//! Reads the distinguished encoding of ASN.1: tags of one byte, definite lengths in their shortest form.
+//! A reader for ASN.1 DER: single-byte tags, and definite lengths in their shortest form.
 
 use super::BadCertificate;
 
@@ -34,11 +34,11 @@ impl Tag {
 pub(super) struct Element<'a> {
     pub(super) tag: Tag,
     pub(super) content: &'a [u8],
-    /// With its tag and length.
+    /// The complete element, including its tag and length.
     pub(super) whole: &'a [u8],
 }
 
-/// A cursor over elements, one after the other.
+/// A cursor over consecutive elements.
 #[derive(Clone, Debug)]
 pub(super) struct Der<'a>(&'a [u8]);
 
@@ -52,16 +52,16 @@ impl<'a> Der<'a> {
     }
 
     /// # Errors
-    /// [`BadCertificate::Structure`] if something is left.
+    /// [`BadCertificate::Structure`] if unread bytes remain.
     pub(super) fn end(&self) -> Result<(), BadCertificate> {
         if self.is_empty() { Ok(()) } else { Err(BadCertificate::Structure) }
     }
 
     /// # Errors
-    /// The end, or what is no element.
+    /// The input has ended, or the element is malformed.
     pub(super) fn next(&mut self) -> Result<Element<'a>, BadCertificate> {
         let (&tag, rest) = self.0.split_first().ok_or(BadCertificate::Short)?;
-        // A tag of several bytes: no certificate has any.
+        // A multi-byte tag, which certificates never use.
         if tag & 0x1f == 0x1f {
             return Err(BadCertificate::Encoding);
         }
@@ -74,7 +74,7 @@ impl<'a> Der<'a> {
     }
 
     /// # Errors
-    /// [`BadCertificate::Structure`] if the next element is another, and as [`Der::next`].
+    /// [`BadCertificate::Structure`] if the next element has a different tag; otherwise as [`Der::next`].
     pub(super) fn expect(&mut self, tag: Tag) -> Result<Element<'a>, BadCertificate> {
         let element = self.next()?;
         if element.tag == tag { Ok(element) } else { Err(BadCertificate::Structure) }
@@ -89,7 +89,7 @@ impl<'a> Der<'a> {
     }
 }
 
-/// One byte below 128, or how many bytes of length follow: as few as can be, and four at most.
+/// Reads a length: one byte below 128, or a count of the length bytes that follow, which must be minimal and at most four.
 fn length(bytes: &[u8]) -> Result<(usize, &[u8]), BadCertificate> {
     let (&first, rest) = bytes.split_first().ok_or(BadCertificate::Short)?;
     if first < 0x80 {

@@ -1,4 +1,4 @@
-//! A distinguished name as the text of RFC 4514: what `openssl x509 -noout -subject -nameopt RFC2253` prints.
+//! Formats a distinguished name per RFC 4514, as `openssl x509 -noout -subject -nameopt RFC2253` prints it.
 
 use super::BadCertificate;
 use super::der::{Der, Element, Tag};
@@ -20,10 +20,10 @@ const SHORT_NAMES: [(&[u8], &str); 11] = [
 
 const COMMON_NAME: &str = "CN";
 
-/// The whole name, the most specific part first, and its common names in their order.
+/// Returns the full name, most specific part first, and its common names in certificate order.
 ///
 /// # Errors
-/// What is no name.
+/// The content is not a valid distinguished name.
 pub(super) fn texts(content: &[u8]) -> Result<(String, Vec<String>), BadCertificate> {
     let (mut parts, mut common_names) = (Vec::new(), Vec::new());
     let mut sets = Der::new(content);
@@ -45,7 +45,7 @@ pub(super) fn texts(content: &[u8]) -> Result<(String, Vec<String>), BadCertific
                 common_names.extend(text);
             }
         }
-        // Backwards as well: what prints names elsewhere does so, and both are compared as texts.
+        // Also reverse the attributes within a set: other tools print them that way, and names are compared as text.
         of_set.reverse();
         parts.push(of_set.join("+"));
     }
@@ -53,14 +53,14 @@ pub(super) fn texts(content: &[u8]) -> Result<(String, Vec<String>), BadCertific
     Ok((parts.join(","), common_names))
 }
 
-/// The text of the string types that are in use; of others nothing.
+/// Returns the text of a commonly used string type, or `None` for any other type.
 fn string(value: Element<'_>) -> Option<String> {
     let is_text = [Tag::UTF8_STRING, Tag::PRINTABLE_STRING, Tag::IA5_STRING].contains(&value.tag);
     let text = std::str::from_utf8(value.content).ok().filter(|_| is_text)?;
     (value.tag == Tag::UTF8_STRING || text.is_ascii()).then(|| text.to_owned())
 }
 
-/// What would be read as something else has a backslash before it; what cannot be printed is in hex.
+/// Escapes special characters with a backslash, and control characters as hex.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
@@ -85,12 +85,12 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
-/// An object identifier as numbers with dots.
+/// Formats an object identifier in dotted notation.
 fn dotted(content: &[u8]) -> Result<String, BadCertificate> {
     let (mut numbers, mut number) = (Vec::new(), 0_u64);
     let mut is_between = true;
     for byte in content {
-        // Seven bits a byte, and no leading zeros.
+        // Seven bits per byte, without leading zeros.
         if (is_between && *byte == 0x80) || number >> 57 != 0 {
             return Err(BadCertificate::Encoding);
         }
@@ -104,7 +104,7 @@ fn dotted(content: &[u8]) -> Result<String, BadCertificate> {
     if !is_between {
         return Err(BadCertificate::Short);
     }
-    // The first two share a byte.
+    // The first two components are encoded as one number.
     let (root, second) = match first {
         0..=39 => (0, *first),
         40..=79 => (1, first - 40),

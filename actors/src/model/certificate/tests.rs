@@ -1,4 +1,4 @@
-//! One certificate with everything in it, and what another reader of certificates says of it.
+//! Parses a certificate that uses every supported field, and compares the result with OpenSSL's.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::super::peer_identity::PeerIdentity;
 use super::*;
 
-/// Made with OpenSSL, whose words of it are below.
+/// Generated with OpenSSL. The expected values below are OpenSSL's output.
 const WHOLE: &str = "\
     MIIC7DCCApKgAwIBAgIBAjAKBggqhkjOPQQDAjCBtTEXMBUGCgmSJomT8ixkARkWB2V4YW1wbGUxFDASBgoJkiaJk/IsZAEZFgRh\
     Y21lMQswCQYDVQQGEwJERTEXMBUGA1UECgwOQWNtZSwgSW5jLiAieCIxGTAIBgNVBAsMAWEwDQYDVQQJDAYgT25lIDsxCzAJBgNV\
@@ -118,7 +118,7 @@ fn lengths_have_one_form_and_bounds() {
     }
 }
 
-/// A name of one attribute, with these content bytes of its identifier and this value element.
+/// Builds a name with one attribute, from the content bytes of its identifier and its value element.
 fn name_of(id: &[u8], value: &[u8]) -> Vec<u8> {
     let element =
         |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();

@@ -1,4 +1,4 @@
-//! Which clients may: ordered lists of networks, of which the first that has the client counts.
+//! IP rules: ordered lists of networks, in which the first rule that contains the client's address applies.
 
 use std::net::IpAddr;
 
@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 use super::spec::Invalid;
 use crate::model::network::Network;
 
-/// Rules of one route.
+/// The maximum number of rules per route.
 pub const MAX_RULES: usize = 256;
-/// Rules of the global list.
+/// The maximum number of global rules.
 pub const MAX_GLOBAL_RULES: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ impl Access {
     }
 }
 
-/// A rule as it is written.
+/// An unvalidated rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IpRuleFields {
@@ -47,7 +47,7 @@ pub struct IpRuleFields {
     pub cidr: String,
 }
 
-/// One rule, ready to be held against a client.
+/// A parsed rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "IpRuleFields")]
 pub struct IpRule {
@@ -71,12 +71,12 @@ impl IpRule {
         Ok(Self { action, cidr, network })
     }
 
-    /// As it was written.
+    /// Returns the network as it was written.
     pub fn cidr(&self) -> &str {
         &self.cidr
     }
 
-    /// All of a list, called `name`, of at most `most`.
+    /// Parses a list of at most `most` rules. Errors refer to the list as `name`.
     pub(super) fn all(
         list: Vec<IpRuleFields>,
         name: &str,
@@ -94,7 +94,7 @@ impl IpRule {
     }
 }
 
-/// Reads a list of `{action, cidr}`, called `name`.
+/// Reads a list of `{action, cidr}`. Errors refer to the list as `name`.
 pub(super) fn read_rules(value: &Value, name: &str) -> Result<Vec<IpRuleFields>, Invalid> {
     let list = value.as_array().ok_or_else(|| Invalid::new(name, "must be a list"))?;
     let rule = |(at, value): (usize, &Value)| {
@@ -117,25 +117,25 @@ pub(super) fn read_rules(value: &Value, name: &str) -> Result<Vec<IpRuleFields>,
     list.iter().enumerate().map(rule).collect()
 }
 
-/// The global list: what counts for every route.
+/// The global rules, which apply to every route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct IpRules {
-    /// For clients that no rule has.
+    /// The access of clients that match no rule.
     pub default: Access,
     pub rules: Vec<IpRule>,
 }
 
 impl IpRules {
     /// # Errors
-    /// The rule that is none.
+    /// The first invalid rule, or too many rules.
     pub fn new(default: Access, rules: Vec<IpRuleFields>) -> Result<Self, Invalid> {
         Ok(Self { default, rules: IpRule::all(rules, "rules", MAX_GLOBAL_RULES)? })
     }
 
-    /// Reads `{default, rules}`, both of which must be there.
+    /// Reads `{default, rules}`. Both fields are required.
     ///
     /// # Errors
-    /// The field that is wrong.
+    /// The first invalid field.
     pub fn read(fields: Map<String, Value>) -> Result<Self, Invalid> {
         if let Some(unknown) =
             fields.keys().find(|key| !["default", "rules"].contains(&key.as_str()))

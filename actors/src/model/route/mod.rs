@@ -1,7 +1,8 @@
-//! The route guard's rules: which requests may reach ingest at all. Everything that no route takes is denied.
+//! The route guard's rules, which decide whether a request may reach ingest. A request that matches no route is denied.
 //!
-//! A [`Route`] takes methods of paths, from clients that the IP rules let through. [`RouteSet`] is all of them at one
-//! moment, indexed by segment, so that a request costs its own length whatever the number of routes.
+//! A [`Route`] allows a set of methods on a path pattern, from clients that the IP rules allow. A [`RouteSet`] is a
+//! snapshot of all routes, indexed by path segment, so the cost of a lookup depends on the path's length, not on the number
+//! of routes.
 
 mod ip_rules;
 mod path;
@@ -20,22 +21,22 @@ pub use set::{Decision, MatchedRule, Reason, RouteSet, Scope};
 pub use spec::{Invalid, MAX_METADATA_BYTES, RouteFields, RoutePatch, RouteSpec, is_route_id};
 pub use stored::{StoredRouteError, decode, decode_rules, encode, encode_rules};
 
-/// No route has this id: its address is that of the dry run.
+/// A reserved route id: its URL is the dry-run endpoint.
 pub const DRY_RUN_ID: &str = "test";
 
-/// One route, as it is kept.
+/// A stored route.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Route {
     pub id: String,
     pub spec: RouteSpec,
     pub inserted_at_ms: u64,
     pub updated_at_ms: u64,
-    /// Counts its changes, from 1. A route that was deleted begins anew.
+    /// Counts the route's changes, starting at 1. It restarts at 1 if the route is deleted and recreated.
     pub revision: u64,
 }
 
 impl Route {
-    /// As the API shows it.
+    /// Returns the route's representation in the API.
     pub fn to_json(&self) -> Value {
         let RouteSpec { path, methods, enabled, ip_rules, metadata } = &self.spec;
         json!({
@@ -52,7 +53,7 @@ impl Route {
     }
 }
 
-/// The id of a route that was given none: 26 characters that sort by the time they were made, from 80 bits of chance.
+/// Generates an id for a route created without one: 26 characters that sort by creation time and include 80 random bits.
 pub fn new_id(now_ms: u64, bits: u128) -> String {
     const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let value = (u128::from(now_ms) << 80) | (bits & ((1 << 80) - 1));
@@ -63,10 +64,11 @@ pub fn new_id(now_ms: u64, bits: u128) -> String {
     (0..26).rev().map(digit).collect()
 }
 
-/// Reads routes and a request out of any JSON and decides: no input may do more than be refused. For a fuzzer.
+/// The fuzzer's entry point: reads routes and a request from arbitrary JSON, and decides. Bad input may only cause an
+/// error.
 ///
 /// # Errors
-/// What of it makes no route, or no question.
+/// The input contains an invalid route, rule or request.
 pub fn decide_on(input: &Value) -> Result<Value, Invalid> {
     let list = |key: &str| input.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let mut set = RouteSet::default();
@@ -92,7 +94,7 @@ pub fn decide_on(input: &Value) -> Result<Value, Invalid> {
 /// Reads `{method, path, ip}`.
 ///
 /// # Errors
-/// The field that is missing, or is none.
+/// The first missing or invalid field.
 pub fn question(fields: &Map<String, Value>) -> Result<(String, String, IpAddr), Invalid> {
     let text = |name: &str| {
         let value = fields.get(name).and_then(Value::as_str).map(str::to_owned);

@@ -1,24 +1,24 @@
-//! Paths: those of requests, and the patterns that routes are for.
+//! Request paths and route patterns.
 //!
-//! Both are cut at slashes and their segments decoded by one function, so a pattern means what a request says however
-//! either is escaped. What could mean another path to somebody else (an escaped slash, `.` and `..`, an empty segment) is
-//! no path.
+//! Both are split at slashes, and one function decodes their segments, so a pattern matches a request however either is
+//! escaped. A path that other software could interpret differently (an escaped slash, `.`, `..` or an empty segment) is
+//! invalid.
 
 use std::borrow::Cow;
 
-/// Segments of the longest pattern.
+/// The maximum number of segments in a pattern.
 pub const MAX_SEGMENTS: usize = 32;
-/// Bytes of the longest pattern.
+/// The maximum length of a pattern, in bytes.
 pub const MAX_PATH_BYTES: usize = 1_024;
 
-/// What a segment of a pattern stands for.
+/// One segment of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Segment {
-    /// Itself.
+    /// Matches exactly this text.
     Literal(String),
-    /// Any one segment.
+    /// Matches any one segment.
     Param,
-    /// All that is left, at least one segment. Always the last.
+    /// Matches all remaining segments, at least one. Always last in a pattern.
     Rest,
 }
 
@@ -31,7 +31,7 @@ pub struct PathPattern {
 
 impl PathPattern {
     /// # Errors
-    /// What is wrong with it, as it goes on after its name in a sentence.
+    /// The problem, phrased to follow the field's name in a sentence.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_PATH_BYTES {
             return Err(format!("must have at most {MAX_PATH_BYTES} bytes"));
@@ -70,7 +70,7 @@ impl PathPattern {
         Ok(Self { text: text.to_owned(), segments })
     }
 
-    /// As it was written.
+    /// Returns the pattern as it was written.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -99,7 +99,7 @@ fn is_param(name: &str) -> bool {
         && name.bytes().all(|byte| is_letter(byte) || byte.is_ascii_digit())
 }
 
-/// The decoded segments of a request's path, which has no query; `None` where they could mean another path, or none.
+/// Returns the decoded segments of a request path without its query; `None` if the path is invalid or ambiguous.
 pub fn segments(path: &str) -> Option<Vec<Cow<'_, str>>> {
     path.strip_prefix('/')?.split('/').map(segment).collect()
 }

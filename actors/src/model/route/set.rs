@@ -1,4 +1,4 @@
-//! Every route at one moment, and what it decides.
+//! A snapshot of all routes, and its decision on a request.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,15 +11,15 @@ use super::ip_rules::{Access, IpRule, IpRules};
 use super::path::{PathPattern, Segment, segments};
 use super::{Route, RouteSpec};
 
-/// Why a request is allowed or denied.
+/// The reason that a request is allowed or denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     Matched,
-    /// No route takes the path.
+    /// No route matches the path.
     NoRoute,
-    /// Some take the path, none the method.
+    /// A route matches the path, but none of those allows the method.
     Method,
-    /// A route takes it, but not from this client.
+    /// A route matches, but the client's address is denied.
     IpDenied,
 }
 
@@ -34,26 +34,26 @@ impl Reason {
     }
 }
 
-/// Whose list a rule is of.
+/// The list that a rule belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Global,
     Route,
 }
 
-/// The rule that decided about the client.
+/// The IP rule that matched the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MatchedRule<'a> {
     pub rule: &'a IpRule,
     pub scope: Scope,
 }
 
-/// What the guard says of a request.
+/// The route guard's decision on a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Decision<'a> {
     pub reason: Reason,
     pub route: Option<&'a Arc<Route>>,
-    /// None where a default decided, or nothing had to.
+    /// `None` if a default applied, or no IP rule was evaluated.
     pub ip_rule: Option<MatchedRule<'a>>,
 }
 
@@ -62,7 +62,7 @@ impl Decision<'_> {
         self.reason == Reason::Matched
     }
 
-    /// As a dry run shows it.
+    /// Returns the decision as a dry run reports it.
     pub fn to_json(&self) -> Value {
         let access = if self.is_allowed() { Access::Allow } else { Access::Deny };
         let rule = self.ip_rule.map(|MatchedRule { rule, scope }| {
@@ -86,20 +86,20 @@ impl Decision<'_> {
 pub struct RouteSet {
     routes: BTreeMap<String, Arc<Route>>,
     rules: Arc<IpRules>,
-    /// Of enabled routes.
+    /// Contains only enabled routes.
     index: Node,
 }
 
 type Methods = BTreeMap<String, Arc<Route>>;
 
-/// What can follow after the segments that lead here. No deeper than the longest pattern.
+/// A node of the trie of path segments. The trie is no deeper than the longest pattern.
 #[derive(Debug, Default)]
 struct Node {
     literals: BTreeMap<String, Node>,
     param: Option<Box<Node>>,
     /// Patterns that end here.
     here: Methods,
-    /// Patterns that end here with a star.
+    /// Patterns that end here with `*`.
     rest: Methods,
 }
 
@@ -112,7 +112,7 @@ impl RouteSet {
         Self { routes, rules, index }
     }
 
-    /// Adds a route whose id no other has.
+    /// Adds a route whose id is not yet in the set.
     pub fn insert_new(&mut self, route: Route) {
         let route = Arc::new(route);
         if route.spec.enabled {
@@ -121,21 +121,21 @@ impl RouteSet {
         self.routes.insert(route.id.clone(), route);
     }
 
-    /// With `route` instead of whatever had its id.
+    /// Returns a copy with `route`, which replaces any route with the same id.
     pub fn with(&self, route: Route) -> Self {
         let mut routes = self.routes.clone();
         routes.insert(route.id.clone(), Arc::new(route));
         Self::new(routes, Arc::clone(&self.rules))
     }
 
-    /// Without the route of this id.
+    /// Returns a copy without the route `id`.
     pub fn without(&self, id: &str) -> Self {
         let mut routes = self.routes.clone();
         routes.remove(id);
         Self::new(routes, Arc::clone(&self.rules))
     }
 
-    /// With other global rules.
+    /// Returns a copy with different global rules.
     pub fn with_rules(&self, rules: IpRules) -> Self {
         Self::new(self.routes.clone(), Arc::new(rules))
     }
@@ -148,7 +148,7 @@ impl RouteSet {
         &self.rules
     }
 
-    /// An enabled route, other than `id`, that takes a method of the same path as `spec` would.
+    /// Returns an enabled route, other than `id`, that has the same path pattern as `spec` and shares a method with it.
     pub fn conflicting(&self, spec: &RouteSpec, id: &str) -> Option<&Arc<Route>> {
         if !spec.enabled {
             return None;
@@ -158,7 +158,7 @@ impl RouteSet {
         taken.into_iter().find(|route| route.id != id)
     }
 
-    /// What becomes of a request. `path` is without its query; `client` is nothing where nobody knows whose it is.
+    /// Decides on a request. `path` excludes the query; `client` is `None` if the client's address is unknown.
     pub fn decide(&self, method: &str, path: &str, client: Option<IpAddr>) -> Decision<'_> {
         let denied = |reason| Decision { reason, route: None, ip_rule: None };
         let Some(segments) = segments(path) else { return denied(Reason::NoRoute) };
@@ -183,7 +183,7 @@ impl RouteSet {
         let by = |rule: &'a IpRule, scope| decided(rule.action, Some(MatchedRule { rule, scope }));
         let (global, own) = (&self.rules.rules, &route.spec.ip_rules);
         match IpRule::first(global, client) {
-            // Whatever the route says.
+            // A global deny overrides the route's own rules.
             Some(rule) if rule.action == Access::Deny || own.is_empty() => by(rule, Scope::Global),
             None if own.is_empty() => decided(self.rules.default, None),
             Some(_) | None => match IpRule::first(own, client) {
@@ -207,12 +207,12 @@ impl Node {
         }
         let methods = if is_rest { &mut node.rest } else { &mut node.here };
         for method in &route.spec.methods {
-            // Of two that may not both be there, rows of another hand's, the first by id counts.
+            // Rows from another writer may contain conflicting routes. The first by id wins.
             methods.entry(method.clone()).or_insert_with(|| Arc::clone(route));
         }
     }
 
-    /// Who takes which methods of this very pattern, whatever its parameters are called.
+    /// Returns the routes with exactly this pattern, by method. Parameter names are ignored.
     fn methods_of(&self, path: &PathPattern) -> Option<&Methods> {
         let mut node = self;
         for segment in path.segments() {
@@ -225,8 +225,8 @@ impl Node {
         Some(&node.here)
     }
 
-    /// The route that says the most of the path, of those that take the method: at each segment a literal before a
-    /// parameter before a star. `knows_path` is raised where some route takes the path.
+    /// Finds the most specific route that allows `method`: at each segment, a literal is preferred to a parameter, and a
+    /// parameter to `*`. Sets `knows_path` if any route matches the path.
     fn find<'a>(
         &'a self,
         segments: &[Cow<'_, str>],

@@ -1,4 +1,4 @@
-//! What is to be a route: how it is written, and when it is one.
+//! Route specs: their input format and validation.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -6,19 +6,19 @@ use serde_json::{Map, Value};
 use super::ip_rules::{IpRule, IpRuleFields, MAX_RULES, read_rules};
 use super::path::PathPattern;
 
-/// Bytes of the largest metadata, as compact JSON.
+/// The maximum size of the metadata as compact JSON, in bytes.
 pub const MAX_METADATA_BYTES: usize = 16 << 10;
-/// Methods of one route, and bytes of the longest.
+/// The maximum number of methods per route, and the maximum length of a method in bytes.
 const MAX_METHODS: usize = 16;
 const MAX_METHOD_BYTES: usize = 16;
-/// Bytes of the longest id.
+/// The maximum length of an id, in bytes.
 const MAX_ID_BYTES: usize = 64;
 
-/// What the API alone says of a route. Sent back, it is passed over.
+/// Read-only fields of a route in the API. They are ignored if a client sends them back in a complete route.
 const SHOWN_ONLY: [&str; 3] = ["inserted_at", "updated_at", "revision"];
 const KNOWN: &str = "is not known here: id, path, methods, enabled, ip_rules, metadata are";
 
-/// What is wrong, and with which field.
+/// A validation error and the field that caused it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {message}")]
 pub struct Invalid {
@@ -32,7 +32,7 @@ impl Invalid {
     }
 }
 
-/// A route as it is written.
+/// An unvalidated route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteFields {
@@ -58,10 +58,10 @@ const fn yes() -> bool {
 }
 
 impl RouteFields {
-    /// Reads the JSON of the API.
+    /// Reads a route from the API's JSON.
     ///
     /// # Errors
-    /// The first field that is not what it must be.
+    /// The first invalid field.
     pub fn read(mut fields: Map<String, Value>) -> Result<Self, Invalid> {
         for name in SHOWN_ONLY {
             fields.shift_remove(name);
@@ -91,7 +91,7 @@ impl RouteFields {
     }
 }
 
-/// What of a route can be changed without writing it anew.
+/// The fields of a route that can be changed without replacing it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RoutePatch {
     pub enabled: Option<bool>,
@@ -101,10 +101,10 @@ pub struct RoutePatch {
 }
 
 impl RoutePatch {
-    /// Reads the JSON of the API.
+    /// Reads a patch from the API's JSON.
     ///
     /// # Errors
-    /// The first field that is not what it must be, or cannot be changed.
+    /// The first field that is invalid or immutable.
     pub fn read(mut fields: Map<String, Value>) -> Result<Self, Invalid> {
         let patch = optional(&mut fields)?;
         match fields.keys().next() {
@@ -123,7 +123,7 @@ impl RoutePatch {
     }
 }
 
-/// Takes the fields that need not be there.
+/// Removes and parses the optional fields.
 fn optional(fields: &mut Map<String, Value>) -> Result<RoutePatch, Invalid> {
     let enabled = match fields.shift_remove("enabled") {
         None => None,
@@ -150,23 +150,23 @@ fn read_methods(value: &Value) -> Result<Vec<String>, Invalid> {
     list.iter().enumerate().map(method).collect()
 }
 
-/// What a route says, checked.
+/// A validated route.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteSpec {
     pub path: PathPattern,
-    /// At least one, none twice.
+    /// At least one, without duplicates.
     pub methods: Vec<String>,
-    /// One that is not takes nothing.
+    /// A disabled route matches no request.
     pub enabled: bool,
-    /// Instead of the global list where there are any.
+    /// If not empty, these rules replace the global list, except that a matching global deny rule still applies.
     pub ip_rules: Vec<IpRule>,
-    /// The operator's own.
+    /// Arbitrary data for the operator's use.
     pub metadata: Map<String, Value>,
 }
 
 impl RouteSpec {
     /// # Errors
-    /// The first field that makes it no route.
+    /// The first invalid field.
     pub fn new(fields: RouteFields) -> Result<Self, Invalid> {
         let RouteFields { id, path, methods, enabled, ip_rules, metadata } = fields;
         if id.as_deref().is_some_and(|id| !is_route_id(id)) {
@@ -180,10 +180,10 @@ impl RouteSpec {
         Ok(Self { path, methods, enabled, ip_rules, metadata })
     }
 
-    /// What it says after a change.
+    /// Returns the spec with `patch` applied.
     ///
     /// # Errors
-    /// The first field that cannot be so.
+    /// The first invalid field.
     pub fn patched(&self, patch: RoutePatch) -> Result<Self, Invalid> {
         let RoutePatch { enabled, methods, ip_rules, metadata } = patch;
         let mut spec = self.clone();
@@ -202,7 +202,7 @@ impl RouteSpec {
         Ok(spec)
     }
 
-    /// The same, as it is written.
+    /// Converts the spec back to its input format.
     pub fn to_fields(&self) -> RouteFields {
         RouteFields {
             id: None,

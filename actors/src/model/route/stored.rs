@@ -1,5 +1,5 @@
-//! A route as it is kept: the row under `R:`, and the one of the global IP rules. Compact JSON, as it is written in the
-//! API, with what the node adds.
+//! The stored format of a route (a row under `R:`) and of the global IP rules. Both are compact JSON in the API's input
+//! format, plus the fields that the node adds.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::model::keys::RouteKey;
 /// The largest value that is read, in bytes.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// Why a row is no route, or no rules.
+/// The reason that a row is not a valid route or rule list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoredRouteError {
     #[error("a key that names no route")]
@@ -38,7 +38,7 @@ struct RulesRow {
     rules: Vec<IpRuleFields>,
 }
 
-/// The value of a route's row.
+/// Encodes the value of a route's row.
 pub fn encode(route: &Route) -> Vec<u8> {
     let Route { id: _, spec, inserted_at_ms, updated_at_ms, revision } = route;
     let row = Row {
@@ -47,12 +47,12 @@ pub fn encode(route: &Route) -> Vec<u8> {
         updated_at_ms: *updated_at_ms,
         revision: *revision,
     };
-    // It has text keys and no floats of ours: it always is JSON.
+    // Serialization cannot fail: all keys are strings, and the node adds no floats.
     serde_json::to_vec(&row).unwrap_or_default()
 }
 
 /// # Errors
-/// Why it is none.
+/// The row is not a valid route.
 pub fn decode(key: &[u8], value: &[u8]) -> Result<Route, StoredRouteError> {
     let id = RouteKey::decode(key).filter(|RouteKey(id)| is_route_id(id));
     let RouteKey(id) = id.ok_or(StoredRouteError::Key)?;
@@ -61,7 +61,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<Route, StoredRouteError> {
     Ok(Route { id: id.to_owned(), spec, inserted_at_ms, updated_at_ms, revision })
 }
 
-/// The value of the row of the global rules.
+/// Encodes the value of the global rules' row.
 pub fn encode_rules(rules: &IpRules) -> Vec<u8> {
     let IpRules { default, rules } = rules.clone();
     let rules = rules.into_iter().map(IpRuleFields::from).collect();
@@ -69,7 +69,7 @@ pub fn encode_rules(rules: &IpRules) -> Vec<u8> {
 }
 
 /// # Errors
-/// Why they are none.
+/// The value is not a valid rule list.
 pub fn decode_rules(value: &[u8]) -> Result<IpRules, StoredRouteError> {
     let RulesRow { default, rules } = read(value)?;
     IpRules::new(default, rules).map_err(|error| StoredRouteError::Value(error.to_string()))

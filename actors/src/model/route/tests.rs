@@ -31,7 +31,7 @@ fn open(routes: &[(&str, Value)]) -> RouteSet {
     set(routes, json!({"default": "allow", "rules": []}))
 }
 
-/// Decision, reason and route, as `reason:id`.
+/// Returns the decision as `reason:id`.
 fn asked(set: &RouteSet, method: &str, path: &str, ip: &str) -> String {
     let decision = set.decide(method, path, Some(ip.parse().unwrap()));
     let id = decision.route.map_or("-", |route| route.id.as_str());
@@ -358,10 +358,10 @@ fn ten_thousand_routes_are_found_by_their_segments() {
     }
 }
 
-/// The same question, answered by looking at every route in turn.
+/// The reference implementation: a linear search of all routes.
 fn slowly(routes: &BTreeMap<String, Route>, method: &str, path: &str) -> (Option<String>, bool) {
     let Some(given) = segments(path) else { return (None, false) };
-    // Of a segment: how well it fits, if it does. The first difference decides.
+    // Ranks how specifically each segment matches, if the pattern matches. The first difference decides.
     let fit = |pattern: &str| -> Option<Vec<u8>> {
         let parts: Vec<&str> = pattern[1..].split('/').collect();
         let is_rest = parts.last() == Some(&"*");
@@ -425,7 +425,7 @@ proptest! {
         prop_assert_eq!((found, knows_path), slowly(&routes, method, &path));
     }
 
-    /// However a path is escaped, it is the same path, and one that could leave its folder is none.
+    /// Escaping does not change a path, and a path with `.` or `..` is invalid however it is escaped.
     #[test]
     fn escapes_change_nothing(path in "(/[a-c.]{1,3}){1,4}", escape in any::<u64>()) {
         let escaped: String = path.bytes().enumerate().map(|(at, byte)| {

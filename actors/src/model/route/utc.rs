@@ -1,8 +1,8 @@
-//! Points in time as the API writes them: `2026-11-30T08:00:00.000Z`.
+//! Formats timestamps for the API: `2026-11-30T08:00:00.000Z`.
 
 const MS_A_DAY: u64 = 86_400_000;
 
-/// `ms` since the Unix epoch, in UTC.
+/// Formats `ms` since the Unix epoch, in UTC.
 pub(super) fn text(ms: u64) -> String {
     let (days, of_day) = (ms / MS_A_DAY, ms % MS_A_DAY);
     let (year, month, day) = date(days);
@@ -11,7 +11,7 @@ pub(super) fn text(ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
 }
 
-/// Year, month and day of a day since 1970-01-01, in years that begin in March: a leap day is then the last of its year.
+/// Converts days since 1970-01-01 to year, month and day. Internally, years begin in March so that a leap day comes last.
 fn date(days: u64) -> (u64, u64, u64) {
     // Days between 0000-03-01 and the epoch; an era is 400 years.
     let days = days + 719_468;

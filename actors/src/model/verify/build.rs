@@ -1,6 +1,6 @@
-//! From a `verify` block to a verifier, and everything that is refused about the block.
+//! Validates a `verify` block and builds a verifier from it.
 //!
-//! A key that would have no effect is refused too: whoever wrote it expects a check that would not be made.
+//! A key that would have no effect is also rejected, because its author expects a check that would not happen.
 
 use super::credential::{BearerVerifier, MtlsVerifier, Peer, Tokens};
 use super::descriptor::{
@@ -13,10 +13,10 @@ use super::spec::{ParseName, SecretSpec, VerifySpec, VerifySpecError, VerifyType
 use super::template::{Piece, Template, is_header_name};
 use super::{CUSTOM_SCHEME, DEFAULT_TOLERANCE_SECONDS, Keys, SignatureVerifier, Verifier};
 
-/// How many clients a source may list.
+/// The maximum number of clients that a source may list.
 const MAX_PEERS: usize = 64;
 
-/// The longest URL a provider is given, in bytes.
+/// The maximum length of the URL registered with a provider, in bytes.
 const MAX_URL_BYTES: usize = 2_048;
 
 pub(in super::super) fn refuse<T>(
@@ -67,7 +67,7 @@ impl VerifySpec {
         })))
     }
 
-    /// Whether the block can say how a signature stands in a request.
+    /// Returns whether this is a generic type, whose block describes the signature scheme.
     fn is_spelled_out(&self) -> bool {
         matches!(
             self.kind,
@@ -193,7 +193,7 @@ impl VerifySpec {
         Ok(MtlsVerifier { peers: parsed.collect::<Result<_, _>>()? })
     }
 
-    /// The URL the provider was given, which is there if and only if it is signed.
+    /// Returns the URL registered with the provider, which must be configured if and only if the scheme signs it.
     fn url_of(&self, descriptor: &Descriptor) -> Result<Option<String>, VerifySpecError> {
         match (&self.url, descriptor.signed.covers_url()) {
             (None, false) => Ok(None),
@@ -212,7 +212,7 @@ impl VerifySpec {
         }
     }
 
-    /// The scheme spelled out by the generic types.
+    /// Builds the scheme that a block of a generic type describes.
     fn spelled_out(&self) -> Result<Preset, VerifySpecError> {
         let kind = self.kind.as_str();
         let Some(signature_header) = &self.signature_header else {
@@ -295,7 +295,7 @@ impl VerifySpec {
             (None, None, None) => return Ok(None),
             (Some(name), None, None) => self.timestamp_in_header(name, signed)?,
             (None, Some(key), None) => {
-                // `parse` has refused it with any other.
+                // `parse` has already rejected `timestamp_pair` with any other parse mode.
                 if !matches!(parse, Parse::Pairs { .. }) || !signed.covers_timestamp("") {
                     let sentence =
                         "must be covered by `signed`, as {ts}: else anyone can change it";
@@ -336,7 +336,7 @@ impl VerifySpec {
     }
 }
 
-/// As it goes into the signed text: nothing is added to it and nothing taken away.
+/// Validates the URL exactly as it enters the signed text, without normalization.
 fn is_url(text: &str) -> bool {
     let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
     let host = rest.map(|rest| rest.split('/').next().unwrap_or_default());

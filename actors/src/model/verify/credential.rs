@@ -1,4 +1,4 @@
-//! Schemes that sign nothing: whoever has the credential is believed, whatever the body says.
+//! Schemes without a signature: any client with the credential is trusted, regardless of the body.
 
 use std::fmt;
 
@@ -9,17 +9,17 @@ use super::Reason;
 use super::request::Request;
 use super::secrets::{SecretError, from_base64, from_hex};
 
-/// What stands before a token in the header `Authorization`, in any case.
+/// The case-insensitive prefix of a token in the `Authorization` header.
 const BEARER: &[u8] = b"bearer ";
 
-/// The tokens any of which lets a hook in. Never printed.
+/// The accepted tokens. Never printed.
 #[derive(Clone)]
 pub struct Tokens(Vec<String>);
 
 impl Tokens {
     /// # Errors
     ///
-    /// The index of the first that is empty.
+    /// The index of the first empty token.
     pub fn new<S: AsRef<str>>(tokens: &[S]) -> Result<Self, (usize, SecretError)> {
         if let Some(index) = tokens.iter().position(|token| token.as_ref().trim().is_empty()) {
             return Err((index, SecretError::Empty));
@@ -27,7 +27,7 @@ impl Tokens {
         Ok(Self(tokens.iter().map(|token| token.as_ref().to_owned()).collect()))
     }
 
-    /// Compares with every token, in a time that tells nothing of how much of one was right.
+    /// Compares `token` with every accepted token in constant time.
     pub fn contains(&self, token: &[u8]) -> bool {
         let found = |found, it: &String| found | it.as_bytes().ct_eq(token);
         self.0.iter().fold(Choice::from(0), found).into()
@@ -43,7 +43,7 @@ impl fmt::Debug for Tokens {
 /// A token in a header.
 #[derive(Clone, Debug)]
 pub struct BearerVerifier {
-    /// The header whose whole value is the token; `Authorization: Bearer <token>` if none is named.
+    /// The header whose entire value is the token. `None` means `Authorization: Bearer <token>`.
     pub header: Option<String>,
     pub tokens: Tokens,
 }
@@ -72,10 +72,10 @@ impl BearerVerifier {
     }
 }
 
-/// Client certificates: who of those that the listener lets in may send to this source.
+/// Verifies client certificates: selects which of the clients that the listener accepts may send to this source.
 #[derive(Clone, Debug)]
 pub struct MtlsVerifier {
-    /// Any of them lets a client in.
+    /// A client is accepted if it matches any entry.
     pub peers: Vec<Peer>,
 }
 
@@ -87,26 +87,26 @@ impl MtlsVerifier {
     }
 }
 
-/// One client, by one thing that its certificate says.
+/// A client, identified by one attribute of its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// `subject:`, the whole subject to the letter, the most specific part first, as in `CN=billing,O=Acme`.
+    /// `subject:`, an exact match of the full subject, most specific part first, as in `CN=billing,O=Acme`.
     Subject(String),
-    /// `cn:`, a common name of the subject, to the letter.
+    /// `cn:`, an exact match of one of the subject's common names.
     CommonName(String),
-    /// `dns:`, to the letter but for its case.
+    /// `dns:`, a case-insensitive match.
     Dns(String),
-    /// `email:`, to the letter.
+    /// `email:`, an exact match.
     Email(String),
-    /// `uri:`, to the letter, as in `spiffe://example.org/sender`.
+    /// `uri:`, an exact match, as in `spiffe://example.org/sender`.
     Uri(String),
-    /// `cert_sha256:`, hex or base64 of the SHA-256 of the certificate.
+    /// `cert_sha256:`, the SHA-256 of the certificate, in hex or base64.
     Certificate([u8; 32]),
-    /// `spki_sha256:`, likewise of its public key.
+    /// `spki_sha256:`, the SHA-256 of its public key, in hex or base64.
     PublicKey([u8; 32]),
 }
 
-/// What is wrong with an entry that names a client.
+/// The reason that a `peers` entry is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     #[error("must begin with subject:, cn:, dns:, email:, uri:, cert_sha256: or spki_sha256:")]
@@ -120,7 +120,7 @@ pub enum PeerError {
 impl Peer {
     /// # Errors
     ///
-    /// An unknown kind, and what is no value of a known one.
+    /// The kind is unknown, or the value is invalid for its kind.
     pub fn parse(text: &str) -> Result<Self, PeerError> {
         let (kind, value) = text.split_once(':').ok_or(PeerError::UnknownKind)?;
         let owned = value.to_owned();
@@ -150,7 +150,7 @@ impl Peer {
     }
 }
 
-/// Also with colons between the bytes, as tools print it.
+/// Parses a SHA-256 in hex or base64. Hex may have colons between the bytes, as tools print it.
 fn digest(text: &str) -> Result<[u8; 32], PeerError> {
     let bytes = from_hex(&text.replace(':', "")).or_else(|| from_base64(text));
     bytes.and_then(|bytes| bytes.try_into().ok()).ok_or(PeerError::NotADigest)

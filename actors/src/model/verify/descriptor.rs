@@ -1,27 +1,27 @@
-//! How a provider signs: where the signature stands, what it covers, and how it is written down.
+//! Describes a provider's signature: its location, the text that it covers, and its encoding.
 
 use serde::{Deserialize, Serialize};
 
 use super::template::{Piece, Template};
 
-/// One scheme of signing, whatever makes the signature. The presets are values of this type, and the generic types spell
-/// one out.
+/// A signature scheme, independent of the algorithm. Each preset is a value of this type, and a generic type builds one
+/// from the config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Descriptor {
-    /// The header that carries the signatures, in any case.
+    /// The case-insensitive name of the header that carries the signatures.
     pub signature_header: String,
     pub parse: Parse,
     /// The text that is signed.
     pub signed: Template,
     pub encoding: Encoding,
-    /// When it was signed; none where nothing is dated: a captured request can then be sent again at any time.
+    /// The signed timestamp. With `None`, a captured request can be replayed at any time.
     pub timestamp: Option<Timestamp>,
     pub body: BodyForm,
 }
 
 impl Descriptor {
-    /// Whether a request can be checked against it at all. False only for a descriptor put together by hand:
-    /// [`super::VerifySpec::build`] refuses to make one.
+    /// Returns whether a request can be checked against this scheme. False only for a hand-built descriptor:
+    /// [`super::VerifySpec::build`] rejects inconsistent ones.
     pub fn is_consistent(&self) -> bool {
         let is_filled_in = self.signed.pieces.contains(&Piece::Timestamp);
         let is_dated = match (self.timestamp.as_ref().map(|it| &it.source), &self.parse) {
@@ -39,19 +39,19 @@ impl Descriptor {
     }
 }
 
-/// How the signature header is read.
+/// The format of the signature header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parse {
-    /// The whole value is one signature, after `prefix`. A value without the prefix is malformed.
+    /// The entire value after `prefix` is one signature. A value without the prefix is malformed.
     Whole { prefix: Option<String> },
     /// `k=v,k=v`: every value of `key` is a signature. Pairs are split at the first `=` and not trimmed.
     Pairs { key: String, separator: Separator },
-    /// Tokens between spaces: what follows `version` (delimiter included, as in `v1,`) is a signature, and tokens of
-    /// other versions are skipped. Without a version every token is one.
+    /// Space-separated tokens. The text after `version` (which includes its delimiter, as in `v1,`) is a signature, and
+    /// tokens of other versions are skipped. Without a version, every token is a signature.
     SpaceVersions { version: Option<String> },
 }
 
-/// What stands between the pairs of a signature header.
+/// The separator between the pairs of a signature header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Separator {
     #[default]
@@ -70,26 +70,26 @@ impl Separator {
     }
 }
 
-/// When a hook was signed, as the hook says.
+/// The location and format of a hook's signing time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timestamp {
     pub source: TimestampSource,
     pub format: TimestampFormat,
 }
 
-/// Where the signed timestamp stands.
+/// The location of the signed timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimestampSource {
-    /// A header of its own; the first of that name.
+    /// The first header with this name.
     Header(String),
-    /// The first pair of this key in the signature header, which must be read as [`Parse::Pairs`].
+    /// The first pair with this key in the signature header, which must be parsed as [`Parse::Pairs`].
     Pair(String),
-    /// This key of the JSON object that the body is. Looked for only in a body whose signature is right: nothing that
-    /// anybody can send is parsed.
+    /// This key of the body's JSON object. It is read only after the signature has verified, so an unauthenticated body is
+    /// never parsed.
     Json(String),
 }
 
-/// How it is written.
+/// The format of the signed timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimestampFormat {
@@ -102,7 +102,7 @@ pub enum TimestampFormat {
     Rfc3339,
 }
 
-/// The hash under an HMAC.
+/// The hash function of an HMAC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HashFunction {
@@ -112,7 +112,7 @@ pub enum HashFunction {
     Sha1,
 }
 
-/// How a signature is written in the header. An HMAC is compared as text, so the case of its hex counts.
+/// The encoding of a signature in the header. An HMAC is compared as text, so its hex is case-sensitive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Encoding {
@@ -123,28 +123,28 @@ pub enum Encoding {
     Base64,
 }
 
-/// How a configured secret becomes the key.
+/// The decoding that turns a configured secret into a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretDecode {
-    /// Its bytes are the key, a `whsec_` at its head included.
+    /// The secret's bytes are the key, including any `whsec_` prefix.
     #[default]
     Raw,
-    /// A `whsec_` at its head is taken off, and the rest is base64.
+    /// Base64, after removing any `whsec_` prefix.
     WhsecBase64,
-    /// Base64 with nothing before it.
+    /// Base64 without a prefix.
     Base64,
     /// Hex in either case.
     Hex,
 }
 
-/// Which bytes of the body are signed. The stored body is the received one either way.
+/// The form of the body that is signed. The body is always stored as received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BodyForm {
-    /// Those received.
+    /// The bytes as received.
     #[default]
     Received,
-    /// Those that were compressed, where `Content-Encoding` says that they were.
+    /// The decompressed bytes, if `Content-Encoding` specifies compression.
     Inflated,
 }

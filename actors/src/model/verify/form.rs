@@ -1,4 +1,4 @@
-//! URL encoding, as far as signatures are made over what it encodes.
+//! URL decoding, for signatures that cover decoded form fields or queries.
 
 use std::borrow::Cow;
 
@@ -9,20 +9,20 @@ use super::Reason;
 use super::request::Request;
 use super::secrets::write_hex;
 
-/// How many fields a form may have whose fields are signed. The list of them is the one thing that a request can make
-/// larger than itself.
+/// The maximum number of fields in a signed form. The field list is the only allocation that can be larger than the request
+/// itself.
 pub const MAX_FORM_FIELDS: usize = 1_000;
 
 const FORM_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 
-/// The query field with the digest of a body that is no form.
+/// The query field that carries the digest of a non-form body.
 const BODY_DIGEST: &[u8] = b"bodySHA256";
 
-/// What `{form}` stands for: see [`super::Piece::Form`].
+/// Returns the text of `{form}`: see [`super::Piece::Form`].
 ///
 /// # Errors
 ///
-/// A body that nothing proves, one that is not the proven one, and a form of too many fields.
+/// A non-form body has no digest, the digest does not match, or the form has too many fields.
 pub(super) fn signed_fields<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     request: &Request<'_, N, V>,
     body: &[u8],
@@ -58,7 +58,7 @@ fn is_form<N: AsRef<[u8]>, V: AsRef<[u8]>>(request: &Request<'_, N, V>) -> bool 
 
 type Field<'a> = (Cow<'a, [u8]>, Cow<'a, [u8]>);
 
-/// The fields of a form or a query, decoded, in their order.
+/// Returns the decoded fields of a form or a query, in their original order.
 pub(in super::super) fn fields(text: &[u8]) -> impl Iterator<Item = Field<'_>> {
     let pairs = text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| {
@@ -68,7 +68,7 @@ pub(in super::super) fn fields(text: &[u8]) -> impl Iterator<Item = Field<'_>> {
     })
 }
 
-/// `+` is a space and `%41` a byte; what is no escape stands for itself.
+/// Decodes `+` as a space and `%41` as a byte. An invalid escape is kept unchanged.
 fn decoded(text: &[u8]) -> Cow<'_, [u8]> {
     if !text.iter().any(|byte| matches!(byte, b'+' | b'%')) {
         return Cow::Borrowed(text);
@@ -77,7 +77,7 @@ fn decoded(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(unescaped(text, spaced, |_| true))
 }
 
-/// The query with the escapes of a few characters undone, as one provider signs it.
+/// Decodes the escapes of a few characters only, which is how HubSpot signs the query.
 pub(super) fn partly_unescaped(query: &str) -> Cow<'_, [u8]> {
     if !query.contains('%') {
         return Cow::Borrowed(query.as_bytes());

@@ -1,7 +1,7 @@
-//! The body as it was before it was compressed, for providers that sign it then.
+//! Decompresses a body, for providers that sign it before compression.
 //!
-//! A few bytes can stand for gigabytes, and nothing has proven yet whose bytes they are: the output is cut off at a cap
-//! while it comes, and no more is reserved than that.
+//! A few bytes can expand to gigabytes, and the sender is not yet authenticated. The output is therefore capped during
+//! decompression, and no more memory than the cap is reserved.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -10,15 +10,15 @@ use flate2::read::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 
 use super::Reason;
 
-/// How much of the output is asked for at a time.
+/// The size of each read from the decoder.
 const CHUNK_BYTES: usize = 16 * 1024;
 
-/// Undoes the one coding that `encoding`, the value of `Content-Encoding`, names: gzip, or deflate with or without the
-/// zlib wrapping.
+/// Decodes the single coding that `encoding`, the value of `Content-Encoding`, names: gzip, or deflate with or without the
+/// zlib wrapper.
 ///
 /// # Errors
 ///
-/// More than `max_bytes`, another coding, or a body that is not what it is said to be.
+/// The output exceeds `max_bytes`, the coding is unsupported, or the body is not valid in that coding.
 pub(super) fn inflated<'a>(
     encoding: Option<&[u8]>,
     body: &'a [u8],
@@ -28,7 +28,7 @@ pub(super) fn inflated<'a>(
     let inflated = match encoding.as_slice() {
         b"" | b"identity" => return Ok(Cow::Borrowed(body)),
         b"gzip" | b"x-gzip" => read_capped(MultiGzDecoder::new(body), max_bytes),
-        // The name means zlib, and some senders leave its wrapping off.
+        // `deflate` means zlib, but some senders omit the zlib wrapper.
         b"deflate" if is_zlib(body) => read_capped(ZlibDecoder::new(body), max_bytes),
         b"deflate" => read_capped(DeflateDecoder::new(body), max_bytes),
         _other => Err(Reason::MalformedBody),
@@ -36,7 +36,7 @@ pub(super) fn inflated<'a>(
     inflated.map(Cow::Owned)
 }
 
-/// Whether the two bytes that zlib begins with are there: its method, and a check sum over both.
+/// Returns whether `body` starts with the two-byte zlib header: the method, and a checksum over both bytes.
 fn is_zlib(body: &[u8]) -> bool {
     let [method, flags, ..] = body else { return false };
     method & 0x0f == 8 && (u16::from(*method) << 8 | u16::from(*flags)).is_multiple_of(31)
@@ -53,7 +53,7 @@ fn read_capped(mut from: impl Read, max_bytes: usize) -> Result<Vec<u8>, Reason>
         if whole.len() + bytes.len() > max_bytes {
             return Err(Reason::InflatedBodyTooLarge);
         }
-        // Doubled, as a list on its own would be, but not past the cap.
+        // Double the capacity, as a `Vec` would, but not beyond the cap.
         if whole.capacity() - whole.len() < bytes.len() {
             let wanted = (whole.len() * 2).max(whole.len() + bytes.len()).min(max_bytes);
             whole.reserve_exact(wanted - whole.len());

@@ -1,12 +1,12 @@
-//! Whether a hook was signed by who it says it is from.
+//! Verifies that a hook was signed by its provider.
 //!
-//! Nearly every scheme here is a signature over the exact bytes received, before anything has parsed them: a body that was
-//! decoded and encoded again no longer matches. What differs between providers is data ([`Descriptor`]), never code.
+//! Nearly every scheme is a signature over the exact bytes received, before any parsing: a body that was decoded and
+//! re-encoded no longer matches. Differences between providers are data ([`Descriptor`]), never code.
 //!
-//! * [`VerifySpec`] is the `verify` block of a source. It is refused when the source is loaded, not at the first hook.
-//! * [`Verifier`] is what it builds: keyed once, then asked for every hook.
-//! * [`VerificationTerm`] is the answer that travels with the hook.
-//! * [`verdict`] is all of it in one step.
+//! * [`VerifySpec`] is the `verify` block of a source. It is validated when the source is loaded, not at the first hook.
+//! * [`Verifier`] is built from it: keyed once, then called for every hook.
+//! * [`VerificationTerm`] is the result that is stored and delivered with the hook.
+//! * [`verdict`] builds and checks in one step.
 
 mod build;
 mod credential;
@@ -46,46 +46,46 @@ pub use timestamp::rfc3339_unix_s;
 
 use super::envelope::{VerificationStatus, VerificationTerm};
 
-/// Names the HMAC verifier in stored hooks: the text of the documented system's module atom.
+/// The HMAC verifier's name in stored hooks. It is the module atom of Ankusa's Elixir implementation, for compatibility.
 pub const HMAC_PROVIDER: &str = "Elixir.Ankusa.Verifier.Hmac";
 
-/// The names of the others, made likewise.
+/// The names of the other verifiers follow the same pattern.
 const ED25519_PROVIDER: &str = "Elixir.Ankusa.Verifier.Ed25519";
 const ECDSA_PROVIDER: &str = "Elixir.Ankusa.Verifier.Ecdsa";
 const RSA_PROVIDER: &str = "Elixir.Ankusa.Verifier.Rsa";
 const BEARER_PROVIDER: &str = "Elixir.Ankusa.Verifier.Bearer";
 const MTLS_PROVIDER: &str = "Elixir.Ankusa.Verifier.Mtls";
 
-/// The scheme name of a descriptor that is no preset.
+/// The scheme name of a descriptor that is not a preset.
 pub const CUSTOM_SCHEME: &str = "custom";
 
-/// The replay window when a source names none, in seconds to either side.
+/// The default replay window, in seconds in either direction.
 pub const DEFAULT_TOLERANCE_SECONDS: u64 = 300;
 
-/// Why a hook was not verified. The text is an atom in stored hooks and a label in metrics.
+/// The reason that a hook failed verification. Its text is an atom in stored hooks and a label in metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// What the scheme needs is not there: the signature, its timestamp, a header the signed text names, the token, the
-    /// client's certificate.
+    /// A required input is missing: the signature, its timestamp, a header in the signed text, the token or the client
+    /// certificate.
     MissingSignature,
-    /// The header is there, but nothing in it can be read as a signature, or its timestamp as a number.
+    /// The header is present, but contains no parsable signature, or the timestamp cannot be parsed.
     MalformedSignature,
-    /// The scheme contradicts itself. A spec that does is refused by [`VerifySpec::build`], so no hook meets this.
+    /// The scheme is inconsistent. [`VerifySpec::build`] rejects such a spec, so no hook fails for this reason.
     BadScheme,
-    /// There is no key to check with: see [`Secrets::unusable`].
+    /// The source has no usable key: see [`Secrets::unusable`].
     BadSecret,
     /// Signed too long ago, or too far in the future.
     TimestampOutOfTolerance,
-    /// No signature of the request is one that any configured secret or key makes, and no token or certificate is listed.
+    /// No signature matches a configured secret or key, or the token or certificate is not listed.
     NoMatch,
-    /// The signature is over the body before it was compressed, and the body is not what its headers say.
+    /// The body cannot be decoded as its headers specify, for a scheme that signs the decompressed body or a form's fields.
     MalformedBody,
-    /// The same, and that body is larger than a body may be.
+    /// The scheme signs the decompressed body, which exceeds the body size limit.
     InflatedBodyTooLarge,
 }
 
 impl Reason {
-    /// Every reason there is, for whoever registers a series for each.
+    /// All reasons, for registering a metric series for each.
     pub const ALL: [Self; 8] = [
         Self::MissingSignature,
         Self::MalformedSignature,
@@ -111,7 +111,7 @@ impl Reason {
         }
     }
 
-    /// The atom as a printed term, as in `:no_match`: what the answers 401 and 202 show.
+    /// The atom as a printed term, as in `:no_match`. The 401 and 202 responses contain it.
     pub const fn as_term_text(self) -> &'static str {
         match self {
             Self::MissingSignature => ":missing_signature",
@@ -132,16 +132,16 @@ impl fmt::Display for Reason {
     }
 }
 
-/// What a check is made by, besides the request.
+/// The inputs of a check other than the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Judge {
-    /// The time to judge the replay window by, in Unix seconds; for a quarantined hook that is when it was received.
+    /// The reference time of the replay window, in Unix seconds. For a quarantined hook, the time it was received.
     pub now_unix_s: i64,
-    /// How large a body may be that was compressed, in bytes: `http.max_body_bytes`.
+    /// The maximum size of a decompressed body, in bytes: `http.max_body_bytes`.
     pub max_inflated_bytes: usize,
 }
 
-/// What a source asks of its hooks. Cheap to share, not to build.
+/// The check that a source applies to its hooks. Cheap to share, expensive to build.
 #[derive(Clone, Debug)]
 pub enum Verifier {
     /// Every hook passes, and is marked as skipped.
@@ -158,13 +158,13 @@ pub struct SignatureVerifier {
     pub scheme: String,
     pub descriptor: Descriptor,
     pub keys: Keys,
-    /// How far the signed timestamp may be from now, to either side and inclusive. Unused by schemes that sign none.
+    /// The maximum difference between the signed timestamp and now, inclusive. Unused by schemes without a timestamp.
     pub tolerance_seconds: u64,
-    /// The URL the provider was given, for schemes that sign it.
+    /// The URL registered with the provider, for schemes that sign it.
     pub url: Option<String>,
 }
 
-/// What a signature is checked with.
+/// The keys that verify a signature.
 #[derive(Clone, Debug)]
 pub enum Keys {
     Hmac(Secrets),
@@ -196,8 +196,8 @@ impl Verifier {
     ///
     /// # Errors
     ///
-    /// The first [`Reason`] found, in the documented order: scheme, signature header, timestamp, headers of the signed
-    /// text, secrets, body, match.
+    /// The first [`Reason`] found, checking in this order: scheme, signature header, timestamp, headers of the signed text,
+    /// secrets, body, match.
     pub fn check<N: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
         request: &Request<'_, N, V>,
@@ -211,7 +211,8 @@ impl Verifier {
         }
     }
 
-    /// The preset's name, `custom`, what else it is, or none where nothing is verified: the `scheme` label of metrics.
+    /// Returns the `scheme` label of metrics: the preset's name, `custom`, `bearer` or `mtls`; `None` if nothing is
+    /// verified.
     pub fn scheme_name(&self) -> Option<&str> {
         match self {
             Self::None => None,
@@ -221,7 +222,7 @@ impl Verifier {
         }
     }
 
-    /// What makes the check: the `provider` label of metrics.
+    /// Returns the verifier's name: the `provider` label of metrics.
     pub fn provider(&self) -> Option<&'static str> {
         match self {
             Self::None => None,
@@ -244,17 +245,17 @@ impl Verifier {
         VerificationTerm { status, provider, scheme, reason_text, flagged: false }
     }
 
-    /// What a hook that verified is stored and delivered with: the same for each of them.
+    /// Returns the encoded result that is stored and delivered with every verified hook. It is the same for all of them.
     pub fn passed(&self) -> Bytes {
         self.verification(Ok(())).encode().into()
     }
 }
 
-/// From a `verify` block and a request to what becomes of it: all of verification, for whoever asks once.
+/// Builds a verifier from a `verify` block and checks one request, for one-off callers.
 ///
 /// # Errors
 ///
-/// What is wrong with the block. Within, why the request does not verify.
+/// The outer error means that the block is invalid. The inner error is the reason that the request failed verification.
 pub fn verdict<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     spec: &VerifySpec,
     request: &Request<'_, N, V>,

@@ -1,7 +1,7 @@
 //! The schemes of well-known providers, as data.
 //!
-//! Each cites the page it was checked against. The encoding of the secret is part of it: several of these providers hand
-//! out secrets that begin with `whsec_`, and not all of them mean base64 by it.
+//! Each preset links to the provider documentation that it was checked against. The secret's encoding is part of a preset:
+//! several providers issue secrets that start with `whsec_`, and not all of those are base64.
 
 use super::descriptor::{
     BodyForm, Descriptor, Encoding, HashFunction, Parse, SecretDecode, Separator, Timestamp,
@@ -17,17 +17,17 @@ pub struct Preset {
     pub signer: Signer,
 }
 
-/// What makes the signatures.
+/// The signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signer {
     Hmac(HashFunction, SecretDecode),
     Key(Algorithm),
 }
 
-/// What most of them use.
+/// The algorithm of most providers.
 const HMAC_SHA256: Signer = Signer::Hmac(HashFunction::Sha256, SecretDecode::Raw);
 
-/// One signature over the body in a header, dated by nothing.
+/// Describes a single signature over the body, in a header, without a timestamp.
 fn over_body(header: &str, prefix: &str, encoding: Encoding) -> Descriptor {
     Descriptor {
         signature_header: header.to_owned(),
@@ -57,9 +57,9 @@ fn dated_by(header: &str) -> Option<Timestamp> {
     Some(Timestamp { source, format: TimestampFormat::Seconds })
 }
 
-/// Adyen's webhooks for platforms, management and banking: `HmacSignature: <base64>` over the body, keyed with the bytes
-/// that the HMAC key is the hex of. Nothing is dated. Its standard payment webhooks sign fields of each item within the
-/// body instead, which no header scheme can check.
+/// Adyen's platform, management and banking webhooks: `HmacSignature: <base64>` over the body, keyed with the hex-decoded
+/// HMAC key. No timestamp. Adyen's standard payment webhooks instead sign fields of each item in the body, which no header
+/// scheme can verify.
 ///
 /// <https://docs.adyen.com/development-resources/webhooks/secure-webhooks/verify-hmac-signatures>
 pub fn adyen() -> Preset {
@@ -69,8 +69,8 @@ pub fn adyen() -> Preset {
     }
 }
 
-/// Discord: `X-Signature-Ed25519: <hex>` over `<timestamp><body>`, dated by `X-Signature-Timestamp`, under the public key
-/// of the application.
+/// Discord: `X-Signature-Ed25519: <hex>` over `<timestamp><body>`, verified with the application's public key. The
+/// timestamp is in `X-Signature-Timestamp`.
 ///
 /// <https://docs.discord.com/developers/interactions/overview#setting-up-an-endpoint-validating-security-request-headers>
 pub fn discord() -> Preset {
@@ -84,7 +84,7 @@ pub fn discord() -> Preset {
     }
 }
 
-/// GitHub: `X-Hub-Signature-256: sha256=<hex>` over the body. Nothing is dated.
+/// GitHub: `X-Hub-Signature-256: sha256=<hex>` over the body. No timestamp.
 ///
 /// <https://docs.github.com/en/webhooks/using-webhooks/validating-webhook-deliveries>
 pub fn github() -> Preset {
@@ -92,9 +92,9 @@ pub fn github() -> Preset {
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
-/// HubSpot, version 3: `X-HubSpot-Signature-v3: <base64>` over `<method><url><body><timestamp>`, dated by
-/// `X-HubSpot-Request-Timestamp` in milliseconds, keyed with the app's client secret. Some escapes in the query are undone
-/// before it is signed.
+/// HubSpot, version 3: `X-HubSpot-Signature-v3: <base64>` over `<method><url><body><timestamp>`, keyed with the app's
+/// client secret. The timestamp is in `X-HubSpot-Request-Timestamp`, in milliseconds. Some escapes in the query are decoded
+/// before signing.
 ///
 /// <https://developers.hubspot.com/docs/apps/developer-platform/build-apps/authentication/request-validation>
 pub fn hubspot() -> Preset {
@@ -109,8 +109,7 @@ pub fn hubspot() -> Preset {
     }
 }
 
-/// Intercom: `X-Hub-Signature: sha1=<hex>`, an HMAC-SHA1 over the body, keyed with the app's client secret. Nothing is
-/// dated.
+/// Intercom: `X-Hub-Signature: sha1=<hex>`, an HMAC-SHA1 over the body, keyed with the app's client secret. No timestamp.
 ///
 /// <https://developers.intercom.com/docs/references/webhooks/webhook-models>
 pub fn intercom() -> Preset {
@@ -120,7 +119,7 @@ pub fn intercom() -> Preset {
     }
 }
 
-/// Linear: `Linear-Signature: <hex>` over the body, dated by `webhookTimestamp` in it, in milliseconds.
+/// Linear: `Linear-Signature: <hex>` over the body. The timestamp is the body's `webhookTimestamp`, in milliseconds.
 ///
 /// <https://linear.app/developers/webhooks>
 pub fn linear() -> Preset {
@@ -135,7 +134,7 @@ pub fn linear() -> Preset {
 }
 
 /// Meta (Facebook, Instagram, WhatsApp): `X-Hub-Signature-256: sha256=<hex>` over the body, keyed with the app secret.
-/// Nothing is dated.
+/// No timestamp.
 ///
 /// <https://developers.facebook.com/docs/graph-api/webhooks/getting-started#validate-payloads>
 pub fn meta() -> Preset {
@@ -144,7 +143,7 @@ pub fn meta() -> Preset {
 }
 
 /// Paddle Billing: `Paddle-Signature: ts=<timestamp>;h1=<hex>[;h1=<hex>]` over `<timestamp>:<body>`, keyed with the secret
-/// as it is shown.
+/// exactly as Paddle displays it.
 ///
 /// <https://developer.paddle.com/webhooks/about/signature-verification>
 pub fn paddle() -> Preset {
@@ -160,8 +159,8 @@ pub fn paddle() -> Preset {
     }
 }
 
-/// SendGrid's event webhook: `X-Twilio-Email-Event-Webhook-Signature: <base64>`, ECDSA over P-256 of `<timestamp><body>`,
-/// dated by `X-Twilio-Email-Event-Webhook-Timestamp`, under the verification key it shows.
+/// SendGrid's event webhook: `X-Twilio-Email-Event-Webhook-Signature: <base64>`, ECDSA P-256 over `<timestamp><body>`,
+/// checked with SendGrid's verification key. The timestamp is in `X-Twilio-Email-Event-Webhook-Timestamp`.
 ///
 /// <https://www.twilio.com/docs/sendgrid/for-developers/tracking-events/getting-started-event-webhook-security-features>
 pub fn sendgrid() -> Preset {
@@ -175,7 +174,7 @@ pub fn sendgrid() -> Preset {
     }
 }
 
-/// Shopify: `X-Shopify-Hmac-SHA256: <base64>` over the body, keyed with the app's client secret. Nothing is dated.
+/// Shopify: `X-Shopify-Hmac-SHA256: <base64>` over the body, keyed with the app's client secret. No timestamp.
 ///
 /// <https://shopify.dev/docs/apps/build/webhooks/verify-deliveries>
 pub fn shopify() -> Preset {
@@ -183,7 +182,7 @@ pub fn shopify() -> Preset {
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
-/// Slack: `X-Slack-Signature: v0=<hex>` over `v0:<timestamp>:<body>`, dated by `X-Slack-Request-Timestamp`.
+/// Slack: `X-Slack-Signature: v0=<hex>` over `v0:<timestamp>:<body>`. The timestamp is in `X-Slack-Request-Timestamp`.
 ///
 /// <https://docs.slack.dev/authentication/verifying-requests-from-slack>
 pub fn slack() -> Preset {
@@ -198,7 +197,7 @@ pub fn slack() -> Preset {
 }
 
 /// Square: `x-square-hmacsha256-signature: <base64>` over `<url><body>`, keyed with the signature key of the subscription.
-/// Nothing is dated.
+/// No timestamp.
 ///
 /// <https://developer.squareup.com/docs/webhooks/step3validate>
 pub fn square() -> Preset {
@@ -219,7 +218,7 @@ pub fn standard_webhooks() -> Preset {
     named_standard("webhook")
 }
 
-/// Stream: `X-Signature: <hex>` over the body, and over what it was before where it comes compressed. Nothing is dated.
+/// Stream: `X-Signature: <hex>` over the body, after decompression if it is compressed. No timestamp.
 ///
 /// <https://getstream.io/chat/docs/node/webhooks_overview/>
 pub fn stream() -> Preset {
@@ -228,8 +227,8 @@ pub fn stream() -> Preset {
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
-/// Stripe: `Stripe-Signature: t=<timestamp>,v1=<hex>[,v1=<hex>]` over `<timestamp>.<body>`; pairs of other schemes, such
-/// as `v0`, are to be ignored. The endpoint's secret is the key as it is shown, `whsec_` included.
+/// Stripe: `Stripe-Signature: t=<timestamp>,v1=<hex>[,v1=<hex>]` over `<timestamp>.<body>`. Pairs of other schemes, such as
+/// `v0`, are ignored. The key is the endpoint's secret exactly as displayed, including `whsec_`.
 ///
 /// <https://docs.stripe.com/webhooks#verify-manually>
 pub fn stripe() -> Preset {
@@ -245,7 +244,7 @@ pub fn stripe() -> Preset {
     }
 }
 
-/// Svix: Standard Webhooks under other names of its headers. A sender that has paid for headers of its own is a
+/// Svix: Standard Webhooks with different header names. For a sender that pays for white-labelled headers, use
 /// [`standard_webhooks`].
 ///
 /// <https://docs.svix.com/receiving/verifying-payloads/how-manual>
@@ -253,8 +252,8 @@ pub fn svix() -> Preset {
     named_standard("svix")
 }
 
-/// Twilio: `X-Twilio-Signature: <base64>`, an HMAC-SHA1 over the URL with its query and the fields of the form, keyed with
-/// the account's auth token. Of a body that is no form the SHA-256 stands in the query. Nothing is dated.
+/// Twilio: `X-Twilio-Signature: <base64>`, an HMAC-SHA1 over the URL with its query and the form's fields, keyed with the
+/// account's auth token. For a non-form body, the query contains the body's SHA-256. No timestamp.
 ///
 /// <https://www.twilio.com/docs/usage/security#validating-requests>
 pub fn twilio() -> Preset {
@@ -267,7 +266,7 @@ pub fn twilio() -> Preset {
     }
 }
 
-/// X: `x-twitter-webhooks-signature: sha256=<base64>` over the body, keyed with the consumer secret. Nothing is dated.
+/// X: `x-twitter-webhooks-signature: sha256=<base64>` over the body, keyed with the consumer secret. No timestamp.
 ///
 /// <https://docs.x.com/x-api/webhooks/quickstart>
 pub fn twitter() -> Preset {
@@ -275,8 +274,8 @@ pub fn twitter() -> Preset {
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
-/// Zendesk: `X-Zendesk-Webhook-Signature: <base64>` over `<timestamp><body>`, dated by
-/// `X-Zendesk-Webhook-Signature-Timestamp` as in RFC 3339. The signing secret is the key as it is shown.
+/// Zendesk: `X-Zendesk-Webhook-Signature: <base64>` over `<timestamp><body>`, keyed with the signing secret exactly as
+/// displayed. The timestamp is in `X-Zendesk-Webhook-Signature-Timestamp`, in RFC 3339 format.
 ///
 /// <https://developer.zendesk.com/documentation/webhooks/verifying/>
 pub fn zendesk() -> Preset {

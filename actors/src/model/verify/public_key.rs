@@ -1,6 +1,6 @@
-//! Signatures that a public key checks: Ed25519, ECDSA over P-256, RSA.
+//! Public-key signatures: Ed25519, ECDSA P-256 and RSA.
 //!
-//! The keys are read when the source is loaded. They are no secrets, but they come in as many writings as secrets do.
+//! The keys are parsed when the source is loaded. They are not secret, but like secrets they come in several encodings.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,10 +21,10 @@ use serde::{Deserialize, Serialize};
 use super::descriptor::Encoding;
 use super::secrets::from_hex;
 
-/// How many public keys a source may have.
+/// The maximum number of public keys per source.
 pub const MAX_PUBLIC_KEYS: usize = 8;
 
-/// How many signatures of one request are held against each key: a check is dear, and nobody sends more.
+/// The maximum number of a request's signatures checked against each key. A check is expensive, and no provider sends more.
 pub const MAX_SIGNATURES: usize = 4;
 
 const RSA_BITS: RangeInclusive<usize> = 2_048..=8_192;
@@ -37,16 +37,16 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// What makes a signature. The hash is SHA-256 where there is one.
+/// The signature algorithm. ECDSA and RSA use SHA-256.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     Ed25519,
-    /// As ASN.1, or as two numbers of 32 bytes.
+    /// The signature is ASN.1, or two 32-byte integers.
     EcdsaP256,
     Rsa(RsaPadding),
 }
 
-/// How RSA pads.
+/// The RSA padding scheme.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RsaPadding {
@@ -56,7 +56,7 @@ pub enum RsaPadding {
 }
 
 impl Algorithm {
-    /// The schemes under which a signature may be written; the key is the same.
+    /// Returns one verification scheme for each accepted signature format. All use the same key.
     fn schemes(self) -> &'static [&'static dyn VerificationAlgorithm] {
         match self {
             Self::Ed25519 => &[&ED25519],
@@ -75,7 +75,7 @@ impl Algorithm {
     }
 }
 
-/// Why one of the public keys cannot be used.
+/// The reason that a public key is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublicKeyError {
     #[error("must not be empty")]
@@ -91,17 +91,17 @@ pub enum PublicKeyError {
 /// The keys to try, newest first.
 #[derive(Clone)]
 pub struct PublicKeys {
-    /// For each key what each scheme of its algorithm makes of it.
+    /// Each key, parsed once for each scheme of the algorithm.
     keys: Arc<[ParsedPublicKey]>,
     algorithm: Algorithm,
 }
 
 impl PublicKeys {
-    /// Reads every key. One that cannot be used spoils the list.
+    /// Parses every key. One unusable key invalidates the list.
     ///
     /// # Errors
     ///
-    /// The index of the first such key, and why.
+    /// The index of the first unusable key, and the reason.
     pub fn new<S: AsRef<str>>(
         keys: &[S],
         algorithm: Algorithm,
@@ -129,13 +129,13 @@ impl PublicKeys {
         self.keys.is_empty()
     }
 
-    /// Whether any key made any of the signatures of the parts, one after the other.
+    /// Returns whether any of the signatures is valid, under any key, for the concatenation of `parts`.
     pub(super) fn verify(&self, parts: &[&[u8]], signatures: &[Vec<u8>]) -> bool {
         let any = |is_by: &dyn Fn(&ParsedPublicKey, &[u8]) -> bool| {
             self.keys.iter().any(|key| signatures.iter().any(|signature| is_by(key, signature)))
         };
         match self.algorithm {
-            // Hashes the text twice, each time with something before it.
+            // Ed25519 hashes the text together with a prefix, so it needs the text itself rather than a digest.
             Algorithm::Ed25519 => {
                 let text = match parts {
                     [whole] => Cow::Borrowed(*whole),
@@ -143,7 +143,7 @@ impl PublicKeys {
                 };
                 any(&|key, signature| key.verify_sig(&text, signature).is_ok())
             }
-            // Hashed once, however many there are to check.
+            // Hash the text once for all keys and signatures.
             Algorithm::EcdsaP256 | Algorithm::Rsa(_) => {
                 let mut context = Context::new(&SHA256);
                 parts.iter().for_each(|part| context.update(part));
@@ -160,7 +160,7 @@ impl fmt::Debug for PublicKeys {
     }
 }
 
-/// The signatures among `candidates`, up to [`MAX_SIGNATURES`]: what is not written as one is passed over.
+/// Decodes up to [`MAX_SIGNATURES`] signatures from `candidates`, skipping those that cannot be decoded.
 pub(super) fn signatures(candidates: &[&[u8]], encoding: Encoding) -> Vec<Vec<u8>> {
     let short = candidates.iter().filter(|text| text.len() <= MAX_SIGNATURE_TEXT_BYTES);
     let decoded = short.filter_map(|text| match encoding {
@@ -170,7 +170,7 @@ pub(super) fn signatures(candidates: &[&[u8]], encoding: Encoding) -> Vec<Vec<u8
     decoded.filter(|signature| !signature.is_empty()).take(MAX_SIGNATURES).collect()
 }
 
-/// The key in any of its writings: PEM, hex, base64.
+/// Decodes a key from PEM, hex or base64.
 fn key_bytes(text: &str) -> Result<Vec<u8>, PublicKeyError> {
     let text = text.trim();
     if text.is_empty() {
@@ -183,7 +183,8 @@ fn key_bytes(text: &str) -> Result<Vec<u8>, PublicKeyError> {
     bytes.ok_or(PublicKeyError::NotEncoded)
 }
 
-/// Whether a key can sign anything at all under the schemes here, which no check of a signature would ever tell.
+/// Returns whether the key has a size that these schemes support. A failed signature check would not reveal that it does
+/// not.
 fn is_rsa_of_good_size(bytes: &[u8]) -> bool {
     let key = PublicEncryptingKey::from_der(bytes).or_else(|_not_spki| {
         PublicEncryptingKey::from_der(&rsa_public_key_info(bytes).unwrap_or_default())
@@ -191,7 +192,7 @@ fn is_rsa_of_good_size(bytes: &[u8]) -> bool {
     key.is_ok_and(|key| RSA_BITS.contains(&key.key_size_bits()))
 }
 
-/// A bare RSAPublicKey in the SubjectPublicKeyInfo it is otherwise found in: the algorithm, then the key as bits.
+/// Wraps a bare RSAPublicKey in a SubjectPublicKeyInfo: the algorithm, then the key as a bit string.
 fn rsa_public_key_info(key: &[u8]) -> Option<Vec<u8>> {
     const RSA_ENCRYPTION: [u8; 15] =
         [0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];

@@ -1,4 +1,4 @@
-//! What a check sees of a request, and how it finds its way in it without copies.
+//! A borrowed view of a request, with header lookups that avoid copying.
 
 use std::borrow::Cow;
 
@@ -7,17 +7,17 @@ use super::super::peer_identity::PeerIdentity;
 /// A request as it arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a, N, V> {
-    /// In capitals.
+    /// In upper case.
     pub method: &'a str,
     /// Without the query, as received.
     pub path: &'a str,
     /// Without the question mark, as received.
     pub query: Option<&'a str>,
-    /// Names in any case, repeats kept, in the order they came.
+    /// In received order, including repeats. Names may be in any case.
     pub headers: &'a [(N, V)],
     /// The bytes received.
     pub body: &'a [u8],
-    /// Who the client is by its certificate, which the listener has checked.
+    /// The client's identity from its certificate, which the listener has verified.
     pub peer: Option<&'a PeerIdentity>,
 }
 
@@ -33,8 +33,8 @@ impl<'a, N: AsRef<[u8]>, V: AsRef<[u8]>> Request<'a, N, V> {
         self.values(name).next()
     }
 
-    /// All of a header. One that is repeated means the same as one with commas between (RFC 9110, section 5.3): it may
-    /// have been taken apart on its way here. `separator` is what the scheme has where others have commas.
+    /// Returns all values of a header, joined. A repeated header is equivalent to a comma-separated one (RFC 9110, section
+    /// 5.3), and may have been split in transit. `separator` is the scheme's equivalent of the comma.
     pub(super) fn joined(&self, name: &'a str, separator: u8) -> Option<Cow<'a, [u8]>> {
         let mut values = self.values(name);
         let first = Cow::Borrowed(values.next()?);
@@ -47,7 +47,7 @@ impl<'a, N: AsRef<[u8]>, V: AsRef<[u8]>> Request<'a, N, V> {
     }
 }
 
-/// Up to `N` slices without a list on the heap.
+/// A list of up to `N` slices that needs no heap allocation.
 pub(super) struct Slices<'a, const N: usize> {
     slices: [&'a [u8]; N],
     len: usize,
@@ -58,7 +58,7 @@ impl<'a, const N: usize> Slices<'a, N> {
         Self { slices: [&[]; N], len: 0 }
     }
 
-    /// Whether there was room.
+    /// Appends a slice. Returns false if the list is full.
     pub(super) fn push(&mut self, slice: &'a [u8]) -> bool {
         let place = self.slices.get_mut(self.len);
         let has_room = place.is_some();
@@ -75,7 +75,7 @@ impl<'a, const N: usize> Slices<'a, N> {
 }
 
 impl<'a, const N: usize> FromIterator<&'a [u8]> for Slices<'a, N> {
-    /// The first `N`.
+    /// Keeps the first `N` slices.
     fn from_iter<I: IntoIterator<Item = &'a [u8]>>(slices: I) -> Self {
         let mut few = Self::new();
         for slice in slices {

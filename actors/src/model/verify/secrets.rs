@@ -1,4 +1,4 @@
-//! The keys of a source. Keyed once, when the source is loaded, so that a check starts with the body.
+//! The HMAC keys of a source. Each HMAC is keyed once, when the source is loaded, so a check only hashes the signed text.
 
 use std::fmt;
 
@@ -12,16 +12,16 @@ use sha2::{Sha256, Sha512};
 use super::descriptor::{Encoding, HashFunction, SecretDecode};
 use super::form::nibble;
 
-/// How many secrets a source may have: each is tried for every hook that the ones before it do not match.
+/// The maximum number of secrets per source. Each secret is tried for every hook that the earlier ones do not match.
 pub const MAX_SECRETS: usize = 8;
 
-/// Bits after the last whole byte are let go, as the other libraries do: a hand-made test secret rarely has them zero.
+/// Ignores the bits after the last full byte, as other libraries do: in a hand-written test secret they are rarely zero.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
 );
 
-/// Why one of the secrets cannot be used.
+/// The reason that a secret is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     #[error("must not be empty")]
@@ -41,14 +41,14 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// No key at all: every hook is refused with `bad_secret`, which keeps a source with a damaged secret in its place
-    /// instead of opening it.
+    /// Returns an empty key list, which rejects every hook with `bad_secret`. A source with a corrupt secret then still
+    /// exists, but fails closed.
     pub const fn unusable() -> Self {
         Self { keys: Vec::new() }
     }
 
-    /// Keys every secret. One that cannot be used spoils the list, and its place in it is told: during a rotation
-    /// nobody would notice that only half of it is in force.
+    /// Keys an HMAC with each secret. One unusable secret invalidates the list, and its index is reported: otherwise, a
+    /// rotation with only one working secret would go unnoticed.
     ///
     /// # Errors
     ///
@@ -64,7 +64,7 @@ impl Secrets {
         Ok(Self { keys: secrets.iter().enumerate().map(keyed).collect::<Result<_, _>>()? })
     }
 
-    /// What the newest of them makes of a message, in base64; none if there is no secret.
+    /// Signs `message` with the newest secret, in base64. Returns `None` if there is no secret.
     pub(in super::super) fn sign_newest(&self, message: &[u8]) -> Option<String> {
         let written = self.keys.first()?.sign(&[message], Encoding::Base64);
         String::from_utf8(written.as_bytes().to_vec()).ok()
@@ -81,7 +81,7 @@ impl fmt::Debug for Secrets {
     }
 }
 
-/// The state of an HMAC that has taken its key and nothing else.
+/// An HMAC state that has processed only its key.
 #[derive(Clone)]
 pub(super) enum Key {
     Sha256(Hmac<Sha256>),
@@ -114,7 +114,7 @@ impl Key {
         if bytes.is_empty() {
             return Err(SecretError::Empty);
         }
-        // An HMAC takes a key of any length: the error below has no way to happen.
+        // HMAC accepts a key of any length, so the error below cannot occur.
         let keyed = match hash {
             HashFunction::Sha256 => Hmac::new_from_slice(bytes).map(Self::Sha256),
             HashFunction::Sha512 => Hmac::new_from_slice(bytes).map(Self::Sha512),
@@ -123,7 +123,7 @@ impl Key {
         keyed.map_err(|_| SecretError::Empty)
     }
 
-    /// The signature of the parts, one after the other, as the header would write it.
+    /// Returns the signature of the concatenated parts, encoded as in the header.
     pub(super) fn sign(&self, parts: &[&[u8]], encoding: Encoding) -> Written {
         match self {
             Self::Sha256(keyed) => sign(keyed.clone(), parts, encoding),
@@ -144,10 +144,10 @@ fn sign(mut mac: impl Mac, parts: &[&[u8]], encoding: Encoding) -> Written {
     }
 }
 
-/// The longest signature an HMAC makes is 64 bytes, twice that in hex.
+/// The longest HMAC is 64 bytes, or twice that in hex.
 const MAX_WRITTEN_BYTES: usize = 128;
 
-/// A signature as text, without a string on the heap.
+/// An encoded signature that needs no heap allocation.
 #[derive(Debug)]
 pub(super) struct Written {
     text: [u8; MAX_WRITTEN_BYTES],
@@ -166,7 +166,7 @@ impl Written {
 
     fn base64(digest: &[u8]) -> Self {
         let mut text = [0; MAX_WRITTEN_BYTES];
-        // There is room for every digest: see above.
+        // The buffer fits every digest: see `MAX_WRITTEN_BYTES`.
         let len = BASE64.encode_slice(digest, &mut text).unwrap_or_default();
         Self { text, len }
     }
@@ -181,12 +181,12 @@ pub(super) fn write_hex(digest: &[u8]) -> Written {
     Written::hex(digest)
 }
 
-/// Standard alphabet; padding, where there is any, must be right.
+/// Decodes base64 with the standard alphabet and canonical padding.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// In either case.
+/// Decodes upper- or lower-case hex.
 pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = text.as_bytes().as_chunks();
     let byte = |[high, low]: &[u8; 2]| Some(nibble(*high)? << 4 | nibble(*low)?);

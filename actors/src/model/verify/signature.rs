@@ -1,5 +1,5 @@
-//! The check itself. Its order is documented, and seen from outside in the reason: scheme, signature header, timestamp,
-//! headers of the signed text, secrets, body, match.
+//! The signature check. The order of its steps determines the reported reason, so it is externally visible: scheme,
+//! signature header, timestamp, headers of the signed text, secrets, body, match.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use super::secrets::Key;
 use super::template::{MAX_PARTS, Piece};
 use super::{Judge, Keys, Reason, SignatureVerifier, form, inflate, public_key, timestamp};
 
-/// How many signatures of one request are looked at; the rest are ignored. Providers send one for each secret in force.
+/// The maximum number of signatures read from one request; the rest are ignored. Providers send one per active secret.
 pub const MAX_CANDIDATES: usize = 32;
 
 pub(super) fn check<N: AsRef<[u8]>, V: AsRef<[u8]>>(
@@ -104,13 +104,13 @@ fn is_signed(
     }
 }
 
-/// Compares with every candidate, in a time that tells nothing of how much of one was right. A candidate of another
-/// length is no match; lengths are no secret.
+/// Compares `expected` with every candidate in constant time. A candidate of a different length does not match; lengths are
+/// not secret.
 fn is_among(expected: &[u8], candidates: &[&[u8]]) -> bool {
     candidates.iter().fold(Choice::from(0), |found, it| found | it.ct_eq(expected)).into()
 }
 
-/// What may be a signature in the header; none if it is malformed.
+/// Returns the candidate signatures in the header, or an empty list if it is malformed.
 fn candidates<'a>(parse: &Parse, value: &'a [u8]) -> Slices<'a, MAX_CANDIDATES> {
     match parse {
         Parse::Whole { prefix } => {
@@ -133,8 +133,8 @@ fn pairs<'a>(value: &'a [u8], key: &str, separator: u8) -> impl Iterator<Item = 
         .filter_map(|pair| pair.strip_prefix(key.as_bytes())?.strip_prefix(b"="))
 }
 
-/// The signatures in one token. It holds more than one only where a repeated header was joined (`v1,a,v1,b`), which no
-/// signature can be mistaken for: none has a comma in it.
+/// Returns the signatures in one token. A token has several only if a repeated header was joined (`v1,a,v1,b`). This is
+/// unambiguous, because a signature never contains a comma.
 fn versioned<'a>(token: &'a [u8], version: &[u8]) -> impl Iterator<Item = &'a [u8]> {
     let mut rest = Some(token);
     std::iter::from_fn(move || {
@@ -151,7 +151,7 @@ fn versioned<'a>(token: &'a [u8], version: &[u8]) -> impl Iterator<Item = &'a [u
     })
 }
 
-/// The timestamp as it was sent, if the scheme has one outside of the body.
+/// Returns the timestamp as sent, if the scheme has one outside the body.
 fn dated<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
     descriptor: &'a Descriptor,
     request: &Request<'a, N, V>,
@@ -169,7 +169,7 @@ fn dated<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
     found.map(|text| Some((text, timestamp))).ok_or(Reason::MissingSignature)
 }
 
-/// Every header of the signed text must be there.
+/// Checks that every header in the signed text is present.
 fn find_headers<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     descriptor: &Descriptor,
     request: &Request<'_, N, V>,
@@ -196,7 +196,7 @@ fn find_headers<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     }
 }
 
-/// Parts of the signed text that do not stand in the request as they are signed.
+/// Parts of the signed text that must be derived from the request.
 struct Computed<'a> {
     form: Vec<u8>,
     query: Cow<'a, [u8]>,
@@ -229,7 +229,7 @@ impl<'a> Computed<'a> {
     }
 }
 
-/// What the signed text is put together from, besides the request.
+/// The inputs of the signed text other than the request.
 struct SignedText<'a> {
     body: &'a [u8],
     timestamp: Option<&'a [u8]>,
@@ -263,13 +263,13 @@ impl<'a> SignedText<'a> {
                 }
                 Piece::Form => Some(self.computed.form.as_slice()),
             };
-            // There is room: the template was counted.
+            // The push cannot overflow: the template's part count was validated.
             parts.push(part.ok_or(Reason::MissingSignature)?);
         }
         Ok(parts)
     }
 
-    /// The URL as the provider was given it, and the mark if a query follows.
+    /// Appends the URL registered with the provider, and `?` if a query follows.
     fn url_before<N, V>(&self, request: &Request<'a, N, V>, parts: &mut Slices<'a, MAX_PARTS>) {
         parts.push(self.url.unwrap_or_default().as_bytes());
         if request.query.is_some() {

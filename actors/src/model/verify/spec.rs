@@ -1,4 +1,4 @@
-//! The `verify` block of a source, as YAML and JSON say it.
+//! The `verify` block of a source, in YAML or JSON.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,89 +8,91 @@ use super::descriptor::{
 use super::presets::{self, Preset};
 use super::public_key::RsaPadding;
 
-/// What a source says under `verify`. The default verifies nothing.
+/// A source's `verify` block. The default verifies nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VerifySpec {
     #[serde(rename = "type")]
     pub kind: VerifyType,
-    /// One secret, or 1 to [`super::MAX_SECRETS`] of them, newest first: a rotation lists both until the provider has
-    /// switched. Required by every type that uses secrets. With `bearer` the tokens.
+    /// One secret, or a list of 1 to [`super::MAX_SECRETS`], newest first. During a rotation, list both until the provider
+    /// has switched. Required by every type that uses secrets. For `bearer`, these are the tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<SecretSpec>,
-    /// Likewise with types that use public keys: PEM, base64 or hex, up to
-    /// [`super::MAX_PUBLIC_KEYS`].
+    /// The equivalent of `secret` for public-key types: up to [`super::MAX_PUBLIC_KEYS`] keys in PEM, base64 or hex.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<TextsSpec>,
-    /// How far the signed timestamp may be from now, to either side, in seconds; [`super::DEFAULT_TOLERANCE_SECONDS`]
-    /// unless given. Too small and a slow network or a drifting clock refuses honest hooks; too large and a captured hook
-    /// can be sent again for as long. Without effect where the scheme signs no timestamp.
+    /// The maximum difference between the signed timestamp and now, in seconds. Default:
+    /// [`super::DEFAULT_TOLERANCE_SECONDS`]. If it is too small, a slow network or clock drift causes valid hooks to be
+    /// rejected; a larger value lets a captured hook be replayed for longer. Has no effect if the scheme signs no
+    /// timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance_seconds: Option<u64>,
-    /// The URL the provider was given, without its query. Required where the URL is signed.
+    /// The URL registered with the provider, without its query. Required if the scheme signs the URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// Whether the signature is over the body as it was `received` or, where it came compressed, as it was before
-    /// (`inflated`); what the provider does unless given. Stored is the received one.
+    /// Whether the signature covers the body as `received`, or after decompression (`inflated`). Defaults to the provider's
+    /// behaviour. The body is always stored as received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_body: Option<BodyForm>,
 
-    // What describes a scheme belongs to the types that are no preset.
+    // The keys that describe a scheme apply only to the generic types, not to presets.
     /// The header that carries the signature. Required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature_header: Option<String>,
-    /// The text that is signed: see [`super::Piece`] for what it may be made of; `{body}` unless given.
+    /// The template of the signed text; [`super::Piece`] lists the placeholders. Default: `{body}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<String>,
-    /// How the header is read; `whole` unless given.
+    /// The format of the header. Default: `whole`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parse: Option<ParseName>,
-    /// With `parse: whole`: what precedes the signature, as in `sha256=`.
+    /// With `parse: whole`: the prefix of the signature, as in `sha256=`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sig_prefix: Option<String>,
     /// With `parse: csv_pairs`, and required there: the key of the pairs that are signatures, as in `v1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sig_key: Option<String>,
-    /// With `parse: csv_pairs`: what stands between the pairs; a comma unless given.
+    /// With `parse: csv_pairs`: the separator between pairs. Default: a comma.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub separator: Option<Separator>,
-    /// With `parse: space_versions`: what precedes each signature, delimiter included, as in `v1,`.
+    /// With `parse: space_versions`: the prefix of each signature, including the delimiter, as in `v1,`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// With `hmac`; `sha256` unless given.
+    /// With `hmac`. Default: `sha256`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash: Option<HashFunction>,
-    /// `hex` unless given.
+    /// Default: `hex`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
-    /// With `hmac`; `raw` unless given.
+    /// With `hmac`. Default: `raw`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_decode: Option<SecretDecode>,
-    /// With `rsa`; `pkcs1v15` unless given.
+    /// With `rsa`. Default: `pkcs1v15`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub padding: Option<RsaPadding>,
-    /// The header with the time of signing, which `signed` must cover. Unless one of the three is given, nothing is dated.
+    /// The header with the signing time, which `signed` must cover. Without this key or one of the next two, the scheme has
+    /// no timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp_header: Option<String>,
-    /// The same, as a pair of the signature header; with `parse: csv_pairs`.
+    /// With `parse: csv_pairs`: the key of the pair in the signature header that has the signing time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp_pair: Option<String>,
-    /// The same, as a key of the JSON object that the body is.
+    /// The key in the body's JSON object that has the signing time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp_json: Option<String>,
-    /// How that time is written; `seconds` unless given.
+    /// The format of the signing time. Default: `seconds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp_format: Option<TimestampFormat>,
 
-    /// With `bearer`: the header whose value is the token; `Authorization: Bearer <token>` unless given.
+    /// With `bearer`: the header whose value is the token. Default: `Authorization: Bearer <token>`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_header: Option<String>,
-    /// With `mtls`, and required there: who may send, each by one thing that its certificate says (see [`super::Peer`]).
+    /// Required with `mtls`: the allowed clients, each identified by one attribute of its certificate (see
+    /// [`super::Peer`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers: Option<TextsSpec>,
 }
 
-/// The documented types of verification.
+/// The verification types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerifyType {
@@ -115,9 +117,9 @@ pub enum VerifyType {
     Twilio,
     Twitter,
     Zendesk,
-    /// A scheme spelled out by the source.
+    /// A generic type: the source's config describes the scheme.
     Hmac,
-    /// Likewise, and the next two.
+    /// This type and the next two are also generic.
     Ed25519,
     EcdsaP256,
     Rsa,
@@ -128,7 +130,7 @@ pub enum VerifyType {
 }
 
 impl VerifyType {
-    /// Every type there is: none, the presets, the generic ones.
+    /// All types: `none`, the presets, then the rest.
     pub const ALL: [Self; 26] = [
         Self::None,
         Self::Adyen,
@@ -158,7 +160,7 @@ impl VerifyType {
         Self::Mtls,
     ];
 
-    /// As configured.
+    /// Returns the name used in the config.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -190,7 +192,7 @@ impl VerifyType {
         }
     }
 
-    /// The scheme of a provider, if it is one.
+    /// Returns the provider's scheme, if this type is a preset.
     pub fn preset(self) -> Option<Preset> {
         Some(match self {
             Self::None
@@ -223,7 +225,7 @@ impl VerifyType {
     }
 }
 
-/// The documented ways to read a signature header: see [`super::Parse`].
+/// The config names of the signature header formats: see [`super::Parse`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ParseName {
@@ -235,7 +237,7 @@ pub enum ParseName {
 
 /// A secret or a list of them. Serialized in full, as the source store needs it; never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-// `expecting` is the whole error message: serde's own would quote a secret that is, say, a number.
+// `expecting` replaces the entire error message, because serde's own would quote a secret that is, for example, a number.
 #[serde(untagged, expecting = "`secret` must be a string or a list of strings")]
 pub enum SecretSpec {
     One(String),
@@ -250,7 +252,7 @@ impl SecretSpec {
         }
     }
 
-    /// Names the secret at `index` of the key `name`.
+    /// Returns the config path of the secret at `index` under the key `name`.
     pub(in super::super) fn key(&self, name: &str, index: usize) -> String {
         match self {
             Self::One(_) => name.to_owned(),
@@ -271,7 +273,7 @@ impl From<&str> for SecretSpec {
     }
 }
 
-/// A text that is no secret, or a list of them.
+/// A non-secret string, or a list of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "must be a string or a list of strings")]
 pub enum TextsSpec {
@@ -287,7 +289,7 @@ impl TextsSpec {
         }
     }
 
-    /// Names the text at `index` of the key `name`.
+    /// Returns the config path of the string at `index` under the key `name`.
     pub(super) fn key(&self, name: &str, index: usize) -> String {
         match self {
             Self::One(_) => name.to_owned(),
@@ -296,7 +298,7 @@ impl TextsSpec {
     }
 }
 
-/// What is wrong with a [`VerifySpec`], to be printed after the key of the block: `secret[1]: must not be empty`.
+/// An error in a [`VerifySpec`], printed after the path of the block: `secret[1]: must not be empty`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {sentence}")]
 pub struct VerifySpecError {

@@ -1,10 +1,10 @@
 //! The signed text, as a template that each request fills in.
 
-/// How many parts the longest text is put together from: they are gathered without a list on the heap.
+/// The maximum number of parts in a signed text. The bound lets them be collected without a heap allocation.
 pub(super) const MAX_PARTS: usize = 32;
 
-/// The signed text, with what each request fills in. Filled in one pass: what a request sends is never read as a
-/// placeholder.
+/// The signed text, with placeholders for values from the request. They are expanded in one pass, so request data is never
+/// interpreted as a placeholder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     pub pieces: Vec<Piece>,
@@ -14,28 +14,28 @@ pub struct Template {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     Literal(String),
-    /// `{body}`: the bytes received, or those that were compressed.
+    /// `{body}`: the bytes as received, or after decompression.
     Body,
-    /// `{ts}`: the timestamp as it was sent, not the number read from it.
+    /// `{ts}`: the timestamp text as sent, not its parsed value.
     Timestamp,
     /// `{header:NAME}`: the first value of that header.
     Header(String),
-    /// `{method}`: in capitals, as received.
+    /// `{method}`: in upper case, as received.
     Method,
     /// `{path}`: as received, without the query.
     Path,
-    /// `{query}`: as received, without the question mark; nothing if there is none.
+    /// `{query}`: as received, without the question mark; empty if there is no query.
     Query,
-    /// `{url}`: the URL the provider was given, and the query as received.
+    /// `{url}`: the URL registered with the provider, followed by the query as received.
     Url,
-    /// `{url:unescaped}`: the same with the escapes of `:/?@!$'()*,;` in the query undone and no others.
+    /// `{url:unescaped}`: like `{url}`, but with the escapes of `:/?@!$'()*,;`, and no others, decoded in the query.
     UrlUnescaped,
-    /// `{form}`: the fields of a form as names and values with nothing between, decoded, in order, none twice. A body
-    /// that is no form adds nothing, and is proven by its SHA-256 in the query, as `bodySHA256`.
+    /// `{form}`: the names and values of a form's fields, decoded, sorted, deduplicated and concatenated without
+    /// separators. A non-form body adds nothing, and is authenticated by its SHA-256 in the query field `bodySHA256`.
     Form,
 }
 
-/// Why a template is refused, as a sentence.
+/// The reason that a template is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     #[error(
@@ -52,11 +52,11 @@ pub enum TemplateError {
 }
 
 impl Template {
-    /// Reads `v0:{ts}:{body}` and the like.
+    /// Parses a template such as `v0:{ts}:{body}`.
     ///
     /// # Errors
     ///
-    /// Anything in braces that is no placeholder, and more parts than are gathered.
+    /// A placeholder is invalid or unclosed, or the template has too many parts.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
         let mut pieces = Vec::new();
         let mut rest = text;
@@ -75,7 +75,7 @@ impl Template {
         if template.is_bounded() { Ok(template) } else { Err(TemplateError::TooManyParts) }
     }
 
-    /// Whether its parts can be gathered.
+    /// Returns whether the template expands to at most `MAX_PARTS` parts.
     pub(super) fn is_bounded(&self) -> bool {
         self.pieces.iter().map(Piece::parts).sum::<usize>() <= MAX_PARTS
     }
@@ -85,12 +85,12 @@ impl Template {
         self.pieces.iter().any(|piece| matches!(piece, Piece::Body | Piece::Form))
     }
 
-    /// Whether the signature covers the URL that the provider was given.
+    /// Whether the signature covers the URL registered with the provider.
     pub fn covers_url(&self) -> bool {
         self.pieces.iter().any(|piece| matches!(piece, Piece::Url | Piece::UrlUnescaped))
     }
 
-    /// Whether the signature covers the timestamp found in the header `name`, by either way of naming it.
+    /// Whether the signature covers the timestamp in the header `name`, as either `{ts}` or `{header:NAME}`.
     pub fn covers_timestamp(&self, name: &str) -> bool {
         self.pieces.iter().any(|piece| match piece {
             Piece::Timestamp => true,
@@ -124,7 +124,7 @@ impl Piece {
         }
     }
 
-    /// How many parts it fills in at most: an URL is two and the mark between.
+    /// Returns the maximum number of parts that this piece expands to. A URL has three: the base, `?` and the query.
     const fn parts(&self) -> usize {
         match self {
             Self::Url | Self::UrlUnescaped => 3,

@@ -1,12 +1,12 @@
-//! Reading the time at which a hook says it was signed.
+//! Parses the signed timestamp of a hook.
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, Visitor};
 
 use super::descriptor::TimestampFormat;
 
-/// Unix seconds of a timestamp as it was sent; none if it cannot be read. One too far off to be a number is the farthest
-/// there is, which no window reaches.
+/// Parses a timestamp into Unix seconds; `None` if it is invalid. A value that overflows saturates, which puts it outside
+/// the replay window.
 pub(super) fn unix_s(text: &[u8], format: TimestampFormat) -> Option<i64> {
     match format {
         TimestampFormat::Seconds => leading_integer(text),
@@ -15,7 +15,7 @@ pub(super) fn unix_s(text: &[u8], format: TimestampFormat) -> Option<i64> {
     }
 }
 
-/// The integer at the head of a text; what follows it is left alone, as documented: it is signed with the rest.
+/// Parses the integer at the start of `text`. Trailing text is deliberately ignored; the signature still covers it.
 fn leading_integer(text: &[u8]) -> Option<i64> {
     let (sign, digits) = match text {
         [b'-', digits @ ..] => (-1, digits),
@@ -30,7 +30,7 @@ fn leading_integer(text: &[u8]) -> Option<i64> {
     }))
 }
 
-/// Unix seconds of `2021-03-25T05:09:27.123+01:00`. The fraction counts for nothing.
+/// Parses `2021-03-25T05:09:27.123+01:00` into Unix seconds, ignoring the fraction.
 pub fn rfc3339_unix_s(text: &[u8]) -> Option<i64> {
     let mut text = Cursor(text);
     let (year, month, day) = (text.number(4, b"")?, text.number(2, b"-")?, text.number(2, b"-")?);
@@ -67,7 +67,7 @@ pub fn rfc3339_unix_s(text: &[u8]) -> Option<i64> {
 struct Cursor<'a>(&'a [u8]);
 
 impl Cursor<'_> {
-    /// A number of so many digits, after one of `before` unless that is empty.
+    /// Reads a number of exactly `digits` digits, preceded by one of the bytes in `before` unless that is empty.
     fn number(&mut self, digits: usize, before: &[u8]) -> Option<i64> {
         if !before.is_empty() {
             let (first, rest) = self.0.split_first()?;
@@ -80,7 +80,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar, counted in years that begin in March.
+/// Returns the days from 1970-01-01 to a Gregorian date. The calculation uses years that begin in March.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
@@ -88,8 +88,8 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     year * 365 + leap_days + days_of_months + day - 1 - 719_468
 }
 
-/// The value of `key` in the JSON object `body`, as text: a whole number in decimal, or a string without escapes. None if
-/// there is no such value, or if the body is no JSON; of several of that name the first counts.
+/// Returns the value of `key` in the JSON object `body` as text: an integer in decimal, or an unescaped string. Returns
+/// `None` if there is no such value or the body is not JSON. If the key is repeated, the first value is used.
 pub(super) fn in_json(body: &[u8], key: &str) -> Option<String> {
     serde_json::Deserializer::from_slice(body).deserialize_map(FindKey(key)).ok()?
 }
@@ -116,7 +116,7 @@ impl<'de> Visitor<'de> for FindKey<'_> {
     }
 }
 
-/// Whether a key is the wanted one, without a copy of it.
+/// Compares a key with the wanted one without copying it.
 struct IsKey<'a>(&'a str);
 
 impl<'de> DeserializeSeed<'de> for IsKey<'_> {
@@ -139,7 +139,7 @@ impl Visitor<'_> for IsKey<'_> {
     }
 }
 
-/// A number or a string as text; of anything else there is none.
+/// Deserializes an integer or a string as text, and any other value as `None`.
 struct AsText;
 
 impl<'de> DeserializeSeed<'de> for AsText {
