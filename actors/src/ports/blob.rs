@@ -1,8 +1,8 @@
-//! Object storage: whole objects under keys, kept somewhere that survives this host ("Ankusa.BlobStore").
+//! The object storage port: complete objects, stored by key in a location that survives the loss of this host.
 //!
-//! One contract for every adapter, held by `contract::blob`: a missing object is [`BlobError::NotFound`]; a listing that
-//! fails midway is an error, never a shorter list; a create that finds its own bytes there has succeeded. Every call is
-//! idempotent, so whoever is in doubt calls again.
+//! Every adapter follows one contract, which `contract::blob` tests: a missing object is [`BlobError::NotFound`]; a listing
+//! that fails midway is an error, never a shorter list; a create that finds its own bytes already stored succeeds. Every
+//! call is idempotent, so a caller can retry when the outcome is unknown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ pub use super::blob_body::{BlobBody, BlobSource};
 pub use super::blob_key::{BlobKey, BlobKeyError};
 use super::blob_listing::{BlobListing, BlobPage};
 
-/// Which of the configured stores something is in.
+/// Selects one of the configured object stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BlobScope {
-    /// Segments of the archive, their indexes and the manifests of the days.
+    /// Archive segments, their indexes and the daily manifests.
     Segments,
     Backup,
     /// Claim packs.
@@ -28,7 +28,7 @@ pub enum BlobScope {
 impl BlobScope {
     pub const ALL: [Self; 3] = [Self::Segments, Self::Backup, Self::Claims];
 
-    /// The `store` label of every metric, and the word of `--store`.
+    /// Returns the `store` label of every metric, which is also the value of `--store`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Segments => "segments",
@@ -69,7 +69,7 @@ impl BlobVerb {
 /// One object of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobEntry {
-    /// The full key, as the store has it: other writers' may be none that [`BlobKey`] takes.
+    /// The full key as the store returns it. Keys from other writers may not be valid as a [`BlobKey`].
     pub key: String,
     pub bytes: u64,
 }
@@ -93,13 +93,13 @@ pub enum MultipartConditions {
     NotEnforced,
 }
 
-/// A store of objects. A deadline of `None` is the store's own (`op_deadline_ms`); one that is given is kept to if it is
-/// earlier. Nothing is sent past it.
+/// An object store. A deadline of `None` means the store's own (`op_deadline_ms`); an explicit deadline applies if it is
+/// earlier. No request is sent after the deadline.
 ///
 /// The default methods are correct but slow: they are built on `list`. Adapters and wrappers override all of them.
 #[async_trait]
 pub trait Blob: Send + Sync + 'static {
-    /// Writes the whole object, over what is there. Durable when it returns.
+    /// Writes the complete object, replacing any existing one. The object is durable when this returns.
     async fn put(
         &self,
         key: &BlobKey,
@@ -119,11 +119,11 @@ pub trait Blob: Send + Sync + 'static {
         self.put(key, body, Instant::now().checked_add(step_limit)).await
     }
 
-    /// Writes the whole object unless there is one. An object that holds exactly `body` is this one: an answer may have
-    /// been lost after its write had landed.
+    /// Writes the complete object unless one exists. An existing object that equals `body` counts as success, because the
+    /// response to an earlier successful write may have been lost.
     ///
     /// # Errors
-    /// [`BlobError::AlreadyExists`]: the object is another's and untouched.
+    /// [`BlobError::AlreadyExists`] if the object has other content. It is left unchanged.
     async fn put_if_absent(
         &self,
         key: &BlobKey,
@@ -151,17 +151,17 @@ pub trait Blob: Send + Sync + 'static {
         Ok(MultipartConditions::NotUsed)
     }
 
-    /// The whole object, checked against the digest the store keeps of it, if it keeps one.
+    /// Reads the complete object, and verifies it against the store's digest if there is one.
     ///
     /// # Errors
-    /// [`BlobError::Misconfigured`] beyond [`GET_MAX_BYTES`]: read it in ranges.
+    /// [`BlobError::Misconfigured`] if the object exceeds [`GET_MAX_BYTES`]; read it in ranges instead.
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError>;
 
-    /// `length` bytes from `offset` on; fewer where the object ends, none from its end on. A `length` of 0 is answered
-    /// without asking. Not checked against any digest: whoever reads a part has a checksum of it.
+    /// Reads `length` bytes from `offset`: fewer if the object ends first, and none at or past its end. A `length` of 0
+    /// sends no request. No digest is verified: a caller that reads a range has its own checksum for it.
     ///
     /// # Errors
-    /// [`BlobError::Misconfigured`] for a `length` beyond [`GET_MAX_BYTES`].
+    /// [`BlobError::Misconfigured`] if `length` exceeds [`GET_MAX_BYTES`].
     async fn get_range(
         &self,
         key: &BlobKey,
@@ -170,10 +170,10 @@ pub trait Blob: Send + Sync + 'static {
         deadline: Option<Instant>,
     ) -> Result<Bytes, BlobError>;
 
-    /// Removes the object. One that is not there has been removed.
+    /// Deletes the object. Succeeds if it does not exist.
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError>;
 
-    /// Every object whose key begins with `prefix`, which is any text, in the order of the keys' bytes. Each page gets
+    /// Lists every object whose key starts with `prefix`, which may be any text, in byte order of the keys. Each page gets
     /// the store's own deadline; `deadline` limits the complete listing.
     async fn list(
         &self,
@@ -222,64 +222,63 @@ pub trait Blob: Send + Sync + 'static {
 /// The largest object a `get` or a `get_range` holds in memory, in bytes.
 pub const GET_MAX_BYTES: u64 = 256 << 20;
 
-/// Whether a store is asked at all for a range of `length` bytes.
+/// Returns whether reading a range of `length` bytes needs a request.
 ///
 /// # Errors
-/// [`BlobError::Misconfigured`]: it is more than [`GET_MAX_BYTES`].
+/// [`BlobError::Misconfigured`] if `length` exceeds [`GET_MAX_BYTES`].
 pub fn is_range_asked(length: u64) -> Result<bool, BlobError> {
     if length > GET_MAX_BYTES { Err(BlobError::too_much()) } else { Ok(length > 0) }
 }
 
-/// What a store answers that did not do what it was asked. Each says what the caller should do, see
-/// [`BlobError::advice`].
+/// A failed object store operation. [`BlobError::advice`] returns how the caller should handle it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
     #[error("not_found")]
     NotFound,
     #[error("already_exists")]
     AlreadyExists,
-    /// What arrived is not what was sent, on the way there or back.
+    /// The data was corrupted in transit, in either direction.
     #[error("integrity: {0}")]
     Integrity(String),
-    /// The store is there and wants to be left alone for so long.
+    /// The store is reachable, but requires a pause of this many seconds.
     #[error("throttled: not before {seconds} s")]
     Throttled { seconds: u64 },
     #[error("deadline")]
     Deadline,
-    /// Nothing was sent: the store failed too often a moment ago.
+    /// No request was sent: the circuit breaker is open after recent failures.
     #[error("breaker_open")]
     BreakerOpen,
-    /// The credentials are wrong, have expired or allow less than was asked.
+    /// The credentials are wrong, expired or lack a permission.
     #[error("forbidden: {0}")]
     Forbidden(String),
-    /// The store refuses our signature for the date on it: one of the two clocks is wrong.
+    /// The store rejected the timestamp of the request's signature: this host's clock or the store's is wrong.
     #[error("clock_skew: this host's clock is {ahead_s} s ahead of the store's")]
     ClockSkew { ahead_s: i64 },
     #[error("wrong_region: the bucket is in {region}")]
     WrongRegion { region: String },
-    /// The store understood and will never do it: no such bucket, a request it does not know.
+    /// The store permanently rejected the request, for example for a missing bucket or an unsupported operation.
     #[error("misconfigured: {0}")]
     Misconfigured(String),
-    /// It could not be reached, or failed; for a local store, the disk did.
+    /// The store was unreachable or failed. For a local store, the disk failed.
     #[error("transport: {0}")]
     Transport(String),
 }
 
-/// What to do about a [`BlobError`].
+/// The way to handle a [`BlobError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlobAdvice {
-    /// It is an answer: there is no such object, or there is one.
+    /// A definite result: the object does not exist, or already exists.
     Answer,
-    /// The same again may succeed, after a wait of the caller's own, and not before this long.
+    /// A retry may succeed. The caller applies its own backoff, and waits at least `after`.
     Retry { after: Duration },
-    /// Somebody has to change something: the same again fails again.
+    /// A retry fails again until an operator changes something.
     Operator,
-    /// The bytes are not to be trusted. A write may be made again; what was read is to be told.
+    /// The data cannot be trusted. A write may be retried; a corrupt read must be reported.
     Distrust,
 }
 
 impl BlobError {
-    /// More than [`GET_MAX_BYTES`] at once.
+    /// The error for a single read of more than [`GET_MAX_BYTES`].
     pub fn too_much() -> Self {
         Self::Misconfigured(format!("{GET_MAX_BYTES} bytes are the most that is read at once"))
     }
@@ -289,7 +288,7 @@ impl BlobError {
         Self::Transport(format!("{key} was replaced while it was being read"))
     }
 
-    /// The word of it in metrics, logs and answers.
+    /// Returns the error's name in metrics, logs and responses.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::NotFound => "not_found",
@@ -324,11 +323,11 @@ impl BlobError {
     }
 }
 
-/// The stores of a node, by what is in them. Two scopes may share one.
+/// The object stores of a node, by scope. Two scopes may share a store.
 #[derive(Clone)]
 pub struct BlobStores {
     pub segments: Arc<dyn Blob>,
     pub backup: Arc<dyn Blob>,
-    /// In the order they are written to; the next one is for when one fails.
+    /// In failover order: a write goes to the next store when one fails.
     pub claims: Vec<Arc<dyn Blob>>,
 }

@@ -1,5 +1,5 @@
-//! What an object is made of, read in pieces and as often as a write is tried: never joined, and never whole in memory
-//! unless it was.
+//! The body of an object to upload. It is read in pieces, again for each attempt, and is never concatenated or loaded into
+//! memory as a whole.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use bytes::Bytes;
 
 use super::BlobError;
 
-/// Bytes that lie elsewhere, such as in a file: read when they are sent, and again when they are sent again.
+/// Bytes stored outside memory, such as in a file. They are read for each attempt to send them.
 #[async_trait]
 pub trait BlobSource: Send + Sync + 'static {
-    /// How many there are. They do not change.
+    /// Returns the size in bytes, which never changes.
     fn bytes(&self) -> u64;
 
-    /// Exactly those of `range`, which lies within them.
+    /// Reads exactly the bytes of `range`, which must be in bounds.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// The read failed.
     async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError>;
 }
 
@@ -33,7 +33,7 @@ enum Inner {
 }
 
 impl BlobBody {
-    /// Of what is in memory, piece by piece: a segment's header, frames and trailer.
+    /// Creates a body from pieces in memory, such as a segment's header, frames and trailer.
     pub fn of_pieces(pieces: impl IntoIterator<Item = Bytes>) -> Self {
         let pieces: Arc<[Bytes]> = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
         let bytes = pieces.iter().map(len).sum();
@@ -44,7 +44,7 @@ impl BlobBody {
         Self(Inner::Source(source))
     }
 
-    /// How many bytes.
+    /// Returns the size in bytes.
     pub fn bytes(&self) -> u64 {
         match &self.0 {
             Inner::Pieces { bytes, .. } => *bytes,
@@ -52,10 +52,10 @@ impl BlobBody {
         }
     }
 
-    /// Those of `range`, cut to what there is, in the pieces they are in. What is in memory is not copied.
+    /// Reads `range`, clamped to the body's size, keeping the piece boundaries. Bytes in memory are not copied.
     ///
     /// # Errors
-    /// The source cannot be read.
+    /// The source cannot be read, or returned the wrong number of bytes.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>, BlobError> {
         let range = range.start.min(self.bytes())..range.end.min(self.bytes());
         if range.is_empty() {

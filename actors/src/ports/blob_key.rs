@@ -1,22 +1,21 @@
-//! The name of an object, held to what every store and every file system takes.
+//! Object keys, restricted to names that every object store and file system accepts.
 
 use std::fmt;
 
-/// The longest key, in bytes: S3's, GCS's and OCI's bound.
+/// The longest key, in bytes: the limit of S3, GCS and OCI.
 pub const BLOB_KEY_MAX_BYTES: usize = 1_024;
 
-/// The longest part between two slashes, in bytes: what a file name may be, with room for the suffix of an unfinished
-/// write.
+/// The longest part between two slashes, in bytes: the file name limit, less space for the suffix of an unfinished write.
 pub const BLOB_KEY_PART_MAX_BYTES: usize = 230;
 
-/// What the file of a write that is not finished ends with, before a number: no key does.
+/// The suffix of an unfinished write's file, followed by a number. No key may end that way.
 const UNFINISHED: &str = ".tmp.";
 
-/// A full key: parts joined by `/`, each of them a name a file could have.
+/// A full key: parts joined by `/`, each a valid file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobKey(String);
 
-/// Why a text is no key.
+/// The reason that a key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobKeyError {
     #[error("a key is 1 to {BLOB_KEY_MAX_BYTES} bytes long")]
@@ -33,7 +32,7 @@ pub enum BlobKeyError {
 
 impl BlobKey {
     /// # Errors
-    /// The text is none.
+    /// The text is not a valid key.
     pub fn new(key: impl Into<String>) -> Result<Self, BlobKeyError> {
         let key = key.into();
         if key.is_empty() || key.len() > BLOB_KEY_MAX_BYTES {
@@ -50,7 +49,7 @@ impl BlobKey {
                 return Err(BlobKeyError::PartLength);
             }
         }
-        // A part of it, too: it would be a folder that is swept.
+        // Check every part: a directory with such a name would be swept as an unfinished write.
         if key.split('/').any(is_unfinished) {
             return Err(BlobKeyError::Unfinished);
         }
@@ -61,7 +60,7 @@ impl BlobKey {
         &self.0
     }
 
-    /// What stands between the slashes.
+    /// Returns the parts between the slashes.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
         self.0.split('/')
     }
@@ -73,7 +72,7 @@ impl fmt::Display for BlobKey {
     }
 }
 
-/// Whether a file of this name is what a write left behind that did not end.
+/// Returns whether `name` is the name of a temporary file from an unfinished write.
 pub fn is_unfinished(name: &str) -> bool {
     name.rsplit_once(UNFINISHED)
         .is_some_and(|(_, n)| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit()))

@@ -1,7 +1,7 @@
-//! What every adapter of the store's ports must do, as functions: the simulated store is trusted because it passes what
-//! RocksDB passes.
+//! Contract tests for every adapter of the store's ports. The simulated store is trusted because it passes the same tests
+//! as RocksDB.
 //!
-//! Each function is given an engine over an empty store. They are called from tests and panic like tests.
+//! Each function receives an engine over an empty store. Tests call these functions, which panic on failure.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use super::{Direction, Engine, Kv, Lane, Page, Pair, Scan};
@@ -17,7 +17,7 @@ pub use opens::*;
 pub use rows::*;
 pub use scans::*;
 
-/// Runs the whole contract, each part over an empty store of its own.
+/// Runs every contract test, each on its own empty store.
 pub async fn holds_for<E: Engine>(new_engine: impl Fn() -> E) {
     a_new_store_is_empty(&new_engine()).await;
     a_batch_lands_in_the_order_it_was_written(&new_engine()).await;

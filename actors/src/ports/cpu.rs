@@ -1,4 +1,4 @@
-//! What runs the node, and how much it has to do.
+//! The CPU port: the node's worker threads and their load.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use tokio::sync::oneshot;
 
 /// The threads that run the node's tasks.
 pub trait Cpu: Send + Sync + 'static {
-    /// For how long one of them has had work so far, on average. The wait for a core counts, so it tells the truth under a
-    /// quota or beside other programs too. Never goes back.
+    /// Returns the average time that a worker thread has been busy so far. It includes time spent waiting for a core, so it
+    /// is also accurate under a CPU quota or on a shared host. Never decreases.
     fn busy(&self) -> Duration;
 
-    /// Those that run dispatch and nothing else, if there are such.
+    /// Returns the runtime dedicated to dispatch, if there is one.
     fn dispatch_workers(&self) -> Option<Handle>;
 
     /// Runs `work` on a thread where it cannot delay an ack. The default runs it inline, which keeps a simulation

@@ -1,4 +1,4 @@
-//! What happened, for the metrics. An adapter counts; nothing in the node depends on it.
+//! Events for the metrics. An adapter counts them; no behaviour of the node depends on them.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use crate::model::failure::FailureClass;
 
 use super::{BlobScope, BlobVerb};
 
-/// How an ingest request of a known source ended: the `outcome` label of `ankusa_ingest_requests_total`.
+/// The outcome of an ingest request for a known source: the `outcome` label of `ankusa_ingest_requests_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum IngestOutcome {
     Committed,
-    /// It repeats a hook that is stored, or was.
+    /// The request repeats a hook that is or was stored.
     Duplicate,
     Rejected,
     Overload,
     StoreUnavailable,
-    /// The connection was closed unanswered: the fence could not be made durable.
+    /// The connection was closed without a response, because the fence could not be made durable.
     Unknown,
     TenantLimit,
     RateLimited,
@@ -23,7 +23,7 @@ pub enum IngestOutcome {
     Quarantined,
     QuarantineRateLimited,
     QuarantineFull,
-    /// Nothing was stored: the provider asked something, and was answered.
+    /// The node responded to a provider's handshake and stored nothing.
     Handshake,
     DedupeQuota,
     DlqFull,
@@ -51,7 +51,7 @@ impl IngestOutcome {
     }
 }
 
-/// Why a request was refused before its source was known: never a per-source series.
+/// The reason that a request was rejected before its source was known. Never a per-source series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RefusedReason {
     UnknownSource,
@@ -59,11 +59,11 @@ pub enum RefusedReason {
     BodyReadFailed,
     InvalidHeader,
     StoreUnavailable,
-    /// The route guard let nobody have this path.
+    /// The route guard has no route for this path.
     NoRoute,
-    /// Nor this method of it.
+    /// The route guard does not allow this method on the path.
     RouteMethod,
-    /// Nor this client.
+    /// The route guard does not allow this client address.
     IpDenied,
 }
 
@@ -82,7 +82,7 @@ impl RefusedReason {
     }
 }
 
-/// How a reopen of the store ended: the `result` label of `ankusa_store_reopen_total`.
+/// The result of reopening the store: the `result` label of `ankusa_store_reopen_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReopenResult {
     Ok,
@@ -90,7 +90,7 @@ pub enum ReopenResult {
     Deferred,
 }
 
-/// How one attempt ended.
+/// The result of one delivery attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DeliveryResult {
     Ok,
@@ -98,7 +98,7 @@ pub enum DeliveryResult {
     Timeout,
 }
 
-/// Why held hooks were deleted: the `reason` label of `ankusa_quarantine_deleted_total`.
+/// The reason that quarantined hooks were deleted: the `reason` label of `ankusa_quarantine_deleted_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuarantineDeletion {
     Retention,
@@ -116,7 +116,7 @@ impl QuarantineDeletion {
     }
 }
 
-/// Why dead letters were evicted: the `reason` label of `ankusa_dlq_evicted_total`.
+/// The reason that dead letters were evicted: the `reason` label of `ankusa_dlq_evicted_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DlqEviction {
     Retention,
@@ -138,14 +138,14 @@ impl DlqEviction {
     }
 }
 
-/// What happened to an object store.
+/// An event of an object store.
 #[derive(Clone, Copy, Debug)]
 pub enum BlobEvent<'a> {
-    /// An operation has ended: `ok`, or the word of its error. Bytes that went there or came back.
+    /// An operation ended. `outcome` is `ok` or the error's name; `bytes` were sent or received.
     Done { scope: BlobScope, verb: BlobVerb, outcome: &'static str, bytes: u64, took: Duration },
-    /// A request is sent again.
+    /// A request is retried.
     Retried { scope: BlobScope },
-    /// The breaker before a bucket is `closed`, `open` or `half_open` from now on.
+    /// A bucket's circuit breaker changed to `closed`, `open` or `half_open`.
     Breaker { endpoint: &'a str, bucket: &'a str, state: &'static str },
 }
 
@@ -184,7 +184,7 @@ pub enum BackupEvent {
     },
 }
 
-/// One thing that happened.
+/// An event of the node.
 #[derive(Clone, Debug)]
 pub enum Event<'a> {
     IngestAnswered {
@@ -201,15 +201,15 @@ pub enum Event<'a> {
         scheme: &'a str,
     },
     LoadShed,
-    /// A hook that had verified was over one of its limits.
+    /// A verified hook exceeded one of its rate limits.
     RateLimited {
         tenant_id: &'a str,
     },
-    /// An operator's limit of this tenant is in force.
+    /// An operator's rate limit is active for this tenant.
     TenantLimited {
         tenant_id: &'a str,
     },
-    /// Held hooks were deleted, by `purge` or for their age.
+    /// Quarantined hooks were deleted, by a purge or by retention.
     QuarantineDeleted {
         reason: QuarantineDeletion,
         entries: u64,
@@ -230,23 +230,23 @@ pub enum Event<'a> {
         result: ReopenResult,
         took: Duration,
     },
-    /// How long the store has been closed; zero once it is open.
+    /// The time that the store has been closed; zero once it is open.
     StoreUnavailable {
         for_: Duration,
     },
-    /// Counters that were not what their rows say, after a stop that was not clean.
+    /// Counters that did not match their rows after an unclean stop were repaired.
     CountersRepaired {
         counters: u64,
     },
-    /// The scrub has read so many bytes of keys and values.
+    /// The scrub read this many bytes of keys and values.
     ScrubRead {
         bytes: u64,
     },
-    /// The scrub has met a damaged file.
+    /// The scrub found a corrupt file.
     ScrubFound,
-    /// The scrub has read the whole store.
+    /// The scrub finished reading the entire store.
     ScrubFinished,
-    /// New hooks are refused for want of room, or taken again.
+    /// The store began rejecting new hooks for lack of disk space, or accepts them again.
     StoreAccepting {
         accepting: bool,
     },
@@ -255,7 +255,7 @@ pub enum Event<'a> {
         result: DeliveryResult,
         took: Duration,
     },
-    /// The breaker before a sink is `closed`, `open` or `half_open` from now on.
+    /// A sink's circuit breaker changed to `closed`, `open` or `half_open`.
     BreakerMoved {
         sink: &'static str,
         state: &'static str,
@@ -264,12 +264,12 @@ pub enum Event<'a> {
         source_id: &'a str,
         sink: &'static str,
     },
-    /// Rows that an operator had removed, by the state they were in.
+    /// An operator purged delivery rows that were in this state.
     Purged {
         state: &'static str,
         rows: u64,
     },
-    /// Dead letters that an operator had made pending again.
+    /// An operator replayed dead letters, which are pending again.
     Replayed {
         rows: u64,
     },
@@ -279,17 +279,17 @@ pub enum Event<'a> {
         reason: DlqEviction,
         rows: u64,
     },
-    /// The sources of the API as they are now; some rows cannot be used.
+    /// The current API-managed sources, and the number of unreadable source rows.
     Sources {
         ids: &'a [String],
         unreadable: usize,
     },
-    /// A source of the API was `created`, `updated` or `deleted`.
+    /// An API-managed source was `created`, `updated` or `deleted`.
     SourceChanged {
         source_id: &'a str,
         what: &'static str,
     },
-    /// So many dedupe keys had expired and are gone.
+    /// Expired dedupe keys were deleted.
     DedupePruned {
         keys: u64,
     },

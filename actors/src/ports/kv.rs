@@ -1,4 +1,4 @@
-//! The local store, as seen from inside: ordered bytes, atomic batches, and an explicit line between applied and durable.
+//! The local store's port: ordered byte keys, atomic batches, and an explicit distinction between applied and durable.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,12 +15,12 @@ use crate::model::failure::FailureClass;
 #[error("store {op} failed ({class}): {detail}", class = class.as_str())]
 pub struct KvError {
     pub class: FailureClass,
-    /// What was being done: `apply`, `sync`, `get`, `scan` ...
+    /// The operation, such as `apply`, `sync`, `get` or `scan`.
     pub op: &'static str,
     pub detail: String,
 }
 
-/// Who is asking: the commit path has a thread of its own, everybody else shares the blocking pool.
+/// The kind of caller: the commit path has a dedicated thread, and all other callers share the blocking pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Commit,
@@ -33,45 +33,45 @@ pub enum Direction {
     Reverse,
 }
 
-/// A bounded look at one family. A range that ends before it starts is empty.
+/// A bounded scan of one column family. A range that ends before it starts is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     pub cf: Cf,
-    /// Start inclusive, end exclusive, whatever the direction.
+    /// Start inclusive, end exclusive, in either direction.
     pub range: Range<Vec<u8>>,
     pub direction: Direction,
-    /// At most this many rows; with 0 none, and `more` says whether there are any.
+    /// The row limit. With 0, the page is empty and `more` reports whether the range has any rows.
     pub max_rows: usize,
-    /// Stops after the row whose key and value bytes, added to those before it, reach this. The first row is answered
-    /// whatever its size.
+    /// The scan stops after the row that brings the total of key and value bytes to this limit. The first row is returned
+    /// regardless of its size.
     pub max_bytes: usize,
 }
 
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// What a scan saw. An error on the way is an error, never a shorter page.
+/// The result of a scan. A failure midway is an error, never a shorter page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     pub pairs: Vec<Pair>,
-    /// Whether the range holds rows past the last one answered: a bound stopped the scan, not the end of the range.
+    /// Whether the range has rows after the last one returned, meaning that a limit stopped the scan.
     pub more: bool,
 }
 
-/// Damage that a scrub met.
+/// Corruption that a scrub found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damaged {
-    /// The file, where the database says which.
+    /// The corrupt file, if the database names it.
     pub file: Option<String>,
     pub detail: String,
 }
 
-/// What a scrub read.
+/// The result of one scrub step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     pub rows: u64,
-    /// Of keys and values.
+    /// Bytes of keys and values.
     pub bytes: u64,
-    /// Where to go on, behind what was read and behind the damage; `None` at the end of the family.
+    /// The key to resume from, after the rows read and any corruption; `None` at the end of the column family.
     pub next: Option<Vec<u8>>,
     pub damage: Option<Damaged>,
 }
@@ -79,44 +79,44 @@ pub struct Verified {
 /// Sizes for the gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Estimated rows of the hooks family.
+    /// Estimated rows in the hooks column family.
     pub hooks: u64,
-    /// Estimated rows of the deliveries family.
+    /// Estimated rows in the deliveries column family.
     pub deliveries: u64,
-    /// Everything the database keeps on the disk: tables, blobs and the write-ahead log.
+    /// The database's total size on disk: tables, blobs and the WAL.
     pub disk_bytes: u64,
-    /// The write-ahead log's part of it.
+    /// The WAL's share of `disk_bytes`.
     pub wal_bytes: u64,
-    /// Whether the database is holding every write back until it has caught up.
+    /// Whether the database has stalled all writes until it catches up.
     pub write_stopped: bool,
-    /// The rate it slows writes down to, in bytes a second; 0 while it does not.
+    /// The rate that the database throttles writes to, in bytes per second; 0 if it is not throttling.
     pub delayed_write_bytes_per_s: u64,
     /// Failed flushes and compactions since the open.
     pub background_errors: u64,
-    /// How long ago the oldest write-ahead log still kept was begun, in milliseconds; 0 when there is none. One cold
-    /// family can pin it.
+    /// The age of the oldest retained WAL file, in milliseconds; 0 if there is none. One cold column family can pin that
+    /// file.
     pub wal_oldest_age_ms: u64,
-    /// What compaction has to rewrite to catch up, estimated, in bytes.
+    /// Estimated bytes that compaction must rewrite to catch up.
     pub pending_compaction_bytes: u64,
     pub running_compactions: u64,
     pub running_flushes: u64,
 }
 
-/// How much room the disk of the database has, and what a recovery would have to write.
+/// The free space on the database's disk, and the amount that a recovery would have to write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskRoom {
-    /// What this process may still write, the reserve not counted.
+    /// Bytes that this process can still write, excluding the reserve.
     pub free_bytes: u64,
     pub total_bytes: u64,
     /// The size of the reserve file; 0 when there is none.
     pub reserve_bytes: u64,
-    /// The write-ahead log on the disk: the next open may have to write all of it again, into tables.
+    /// The WAL's size on disk. The next open may have to rewrite all of it into tables.
     pub wal_bytes: u64,
-    /// One memtable of the largest family, full.
+    /// The size of one full memtable of the largest column family.
     pub memtable_bytes: u64,
 }
 
-/// The store as it was at one moment, whatever has been written since. Its reads wait for the disk where they are made.
+/// A snapshot of the store, unaffected by later writes. Its reads block the calling thread on disk I/O.
 pub trait Moment {
     /// As [`Kv::scan`].
     fn scan(&self, scan: Scan) -> Result<Page, KvError>;
@@ -130,40 +130,40 @@ pub trait Moment {
     }
 }
 
-/// What is done with a [`Moment`].
+/// A closure that reads from a [`Moment`].
 pub type Look = Box<dyn FnOnce(&dyn Moment) -> Result<(), KvError> + Send>;
 
-/// An open database. Dropping it closes it, sooner or later; [`Engine::close`] says when it is done.
+/// An open database. Dropping it closes it eventually; [`Engine::close`] waits until it is closed.
 #[async_trait]
 pub trait Kv: Send + Sync + 'static {
-    /// Applies `batch` whole: readers see it, a power cut may still lose it. Batches of [`Lane::Commit`] land
-    /// in the order they were handed over, and a batch that was handed over lands although its caller is gone.
+    /// Applies `batch` atomically. Readers see it, but a power loss may still lose it. Batches of [`Lane::Commit`] are
+    /// applied in submission order, and a submitted batch is applied even if its caller is cancelled.
     ///
     /// # Errors
-    /// The batch may or may not have reached the log, and may show up after the next open: whoever cares must fence.
+    /// The batch may have reached the WAL and may appear after the next open. A caller that cannot allow this must fence.
     async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError>;
 
-    /// Makes everything applied before this call survive a power cut: one fsync of the write-ahead log.
+    /// Makes every batch applied before this call survive a power loss, with one fsync of the WAL.
     ///
     /// # Errors
-    /// Nothing can be said of any batch since the last sync that returned, not even after a later one returns: only an
-    /// open settles it.
+    /// The durability of every batch since the last successful sync is unknown, even if a later sync succeeds. Only a
+    /// reopen resolves it.
     async fn sync(&self) -> Result<(), KvError>;
 
     /// A point read. Cheap enough to run inline.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// Point reads of one family, answered in the order asked.
+    /// Point reads in one column family. Returns the values in the order of `keys`.
     async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, KvError>;
 
     async fn scan(&self, scan: Scan) -> Result<Page, KvError>;
 
-    /// Runs `look`, where it may wait for the disk, over all families as they are at one moment: of each batch all or
-    /// nothing. Rows that are deleted meanwhile keep their room until it is done, and a close waits for its next read,
-    /// which fails.
+    /// Runs `look` on a thread that may block, with a snapshot of all column families in which each batch is fully visible
+    /// or not at all. Rows deleted meanwhile occupy disk space until it returns. A close waits for its next read, which
+    /// fails.
     ///
     /// # Errors
-    /// Those of `look`; or it was not run to its end.
+    /// The error of `look`, or `look` did not run to completion.
     async fn at_one_moment(&self, look: Look) -> Result<(), KvError>;
 
     /// [`at_one_moment`](Kv::at_one_moment) for a caller that needs no isolation from concurrent writes. It may skip
@@ -187,15 +187,15 @@ pub trait Kv: Send + Sync + 'static {
         Err(KvError { class: FailureClass::Other, op: "checkpoint", detail })
     }
 
-    /// Reads the rows of `cf` from `from` on and drops them again, each block checked and none kept in memory; stops
-    /// after the row that makes it `max_bytes`, or at damage.
+    /// Reads and discards the rows of `cf` starting at `from`, verifying each block's checksum and caching none. Stops
+    /// after the row that reaches `max_bytes`, or at corruption.
     ///
     /// # Errors
-    /// It cannot be read at all. Damage is none of these.
+    /// The column family cannot be read at all. Corruption is reported in the result, not as an error.
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError>;
 }
 
-/// A database that did not open. The directory is left as it was.
+/// A failure to open the database. The directory is left unchanged.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot open the store at {path}: {detail}", path = path.display())]
 pub struct OpenError {
@@ -204,31 +204,31 @@ pub struct OpenError {
     pub detail: String,
 }
 
-/// What an open took off the end of the write-ahead log: a power cut had left it in pieces.
+/// The tail that an open truncated from the WAL, because a power loss had torn it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreCut {
-    /// The file whose end it was; later files are gone with it.
+    /// The truncated file. Later WAL files were removed.
     pub file: String,
-    /// What the file ends at now.
+    /// The file's new length.
     pub at_byte: u64,
-    /// What was cut off, later files included.
+    /// Bytes removed, including later files.
     pub bytes: u64,
-    /// Whole records among it. None was known to be on the disk.
+    /// Intact records in the removed part. None of them was known to be durable.
     pub records: u64,
     pub why: String,
-    /// A folder with everything as it was.
+    /// A directory that preserves the files as they were before the truncation.
     pub kept_in: PathBuf,
 }
 
-/// What was seen of a store when it was opened.
+/// The state in which an open found the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenReport {
-    /// It had been closed with all of it on the disk, and nobody has touched it since.
+    /// The store was closed with all data on disk, and has not been modified since.
     pub closed_cleanly: bool,
     pub cut: Option<StoreCut>,
 }
 
-/// Opens and closes the database. There is one open at a time.
+/// Opens and closes the database. Only one instance can be open at a time.
 #[async_trait]
 pub trait Engine: Send + Sync + 'static {
     async fn open(&self) -> Result<Box<dyn Kv>, OpenError>;
@@ -236,21 +236,21 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns once the files are closed and another open can succeed.
     async fn close(&self, kv: Box<dyn Kv>);
 
-    /// What was seen of the store by the last open that succeeded. An engine that does not look has seen nothing.
+    /// Returns the report of the last successful open. An engine that performs no checks returns the default.
     fn last_open(&self) -> OpenReport {
         OpenReport::default()
     }
 
-    /// A synced write of a small file beside the database: whether the disk takes writes at all.
+    /// Tests whether the disk accepts writes, by writing and syncing a small file next to the database.
     async fn probe_disk(&self) -> Result<(), KvError>;
 
-    /// How much room there is. Works whether the database is open or closed.
+    /// Returns the disk's free space. Works whether the database is open or closed.
     async fn room(&self) -> Result<DiskRoom, KvError>;
 
-    /// Makes the reserve file beside the database, `bytes` long and on the disk; 0 takes it away. One of another size is
-    /// made anew.
+    /// Creates the reserve file next to the database, with `bytes` allocated on disk; 0 deletes it. A reserve file of
+    /// another size is replaced.
     ///
     /// # Errors
-    /// There is no reserve then.
+    /// After an error, no reserve file exists.
     async fn set_reserve(&self, bytes: u64) -> Result<(), KvError>;
 }

@@ -1,4 +1,4 @@
-//! What the node needs from the world. `src/` implements these for real, `sim` in memory.
+//! The node's interfaces to the outside world. `src/` has the real adapters, and `sim` the in-memory ones.
 
 mod backup;
 mod blob;

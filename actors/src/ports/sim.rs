@@ -1,7 +1,7 @@
-//! The ports in memory: a disk with a power cord, a clock that stands still, chance from a seed.
+//! In-memory adapters for the ports: a disk that can lose power, a test-controlled clock and seeded randomness.
 //!
-//! The adapters of the real node and these pass the same [`super::contract`]; what a test shows on the one therefore
-//! holds on the other. Nothing here knows why it is asked: faults are switched on from outside, by the test.
+//! These adapters and the real ones pass the same [`super::contract`], so a test result on one also holds for the other.
+//! The adapters know nothing about their callers: the test injects faults from outside.
 
 mod blob;
 mod disk;

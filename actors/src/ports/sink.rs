@@ -1,4 +1,4 @@
-//! Where a hook is delivered to.
+//! The sink port: the destination of a delivery.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ pub struct Delivery {
     pub forwarded: Vec<(Bytes, Bytes)>,
 }
 
-/// What a sink said. The text is what a person reads in the dead letters.
+/// The result of a delivery attempt. The text is the reason that an operator sees on a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Durably handled downstream.
     Ok,
-    /// Will never succeed: dead at once.
+    /// The delivery can never succeed: dead-letter it immediately.
     Permanent(String),
-    /// Not before this many milliseconds.
+    /// Retry after at least this many milliseconds.
     RetryAfter { ms: u64, reason: String },
-    /// Try again by the retry policy.
+    /// Retry according to the retry policy.
     Retry(String),
 }
 

@@ -1,8 +1,8 @@
-//! What every object store must do ("Ankusa.BlobStore"): the simulated one, the local file system's, and each adapter
-//! before a server that speaks its protocol.
+//! Contract tests for every object store: the simulated one, the local file system, and each adapter against a server that
+//! implements its protocol.
 //!
-//! One function a property, all of them in [`BLOB_CONTRACT`]. Each is given a [`BlobTrial`] whose prefix nobody else
-//! writes under, so that one bucket will do for all.
+//! Each function tests one property, and [`BLOB_CONTRACT`] lists them. Each receives a [`BlobTrial`] with an exclusive
+//! prefix, so all can share one bucket.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -27,24 +27,24 @@ pub use pages::*;
 pub use sources::*;
 pub use versions::*;
 
-/// A store, and how much is asked of it.
+/// A store under test, and the test parameters.
 #[derive(Clone)]
 pub struct BlobTrial {
     pub store: Arc<dyn Blob>,
-    /// What every key of this trial begins with: empty for a store of its own, else it ends with `/`.
+    /// The prefix of every key in this trial: empty for a dedicated store, otherwise ending in `/`.
     pub prefix: String,
-    /// Objects of the long listing: more than a page of the store's has, where that can be had in a test.
+    /// The number of objects in the long listing. It should exceed the store's page size, where a test can afford that.
     pub many_objects: usize,
-    /// The size of a large object, in bytes: it should be cut into parts, and the last of them a short one.
+    /// The size of a large object, in bytes. It should need several parts, the last of them short.
     pub large_bytes: usize,
-    /// Whether of several creates at once exactly one wins. Some emulators look first and write later.
+    /// Whether exactly one of several concurrent creates wins. Some emulators do not check and write atomically.
     pub creates_are_atomic: bool,
-    /// Those of [`ODD_KEYS`] which the server of this test, not the adapter, cannot keep.
+    /// The [`ODD_KEYS`] that cannot be stored because of the test's server, not the adapter.
     pub keys_not_kept: &'static [&'static str],
 }
 
 impl BlobTrial {
-    /// Of a store that nobody else uses, with all there is to ask of it.
+    /// Creates a trial for a dedicated store, with every check enabled.
     pub fn of(store: Arc<dyn Blob>) -> Self {
         Self {
             store,
@@ -56,7 +56,7 @@ impl BlobTrial {
         }
     }
 
-    /// The same in a corner of its own.
+    /// Returns the same trial under the sub-prefix `name`.
     #[must_use]
     pub fn below(&self, name: &str) -> Self {
         Self { prefix: format!("{}{name}/", self.prefix), ..self.clone() }
@@ -93,7 +93,7 @@ impl BlobTrial {
         listed.unwrap_or_else(|error| panic!("list {prefix:?}: {error}"))
     }
 
-    /// What is listed under a prefix of this trial, as keys without the trial's own and sizes.
+    /// Lists a prefix within this trial. Returns each key, without the trial's prefix, and its size.
     async fn list(&self, prefix: &str) -> Vec<(String, u64)> {
         let listed = self.whole_list(&format!("{}{prefix}", self.prefix)).await;
         listed.into_iter().map(|entry| self.own(entry)).collect()
@@ -104,7 +104,7 @@ impl BlobTrial {
         (own.expect("what is listed begins with the prefix").to_owned(), entry.bytes)
     }
 
-    /// All of them, some at a time.
+    /// Writes all objects, with bounded concurrency.
     async fn put_all(&self, objects: BTreeMap<String, Bytes>) {
         let mut puts = JoinSet::new();
         for (key, body) in objects {
@@ -120,13 +120,13 @@ impl BlobTrial {
     }
 }
 
-/// Requests on their way at once, in the long listing.
+/// The number of concurrent requests that write the long listing.
 const AT_ONCE: usize = 16;
 
-/// One property.
+/// The test of one property.
 pub type BlobProperty = for<'a> fn(&'a BlobTrial) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// All of them, by name.
+/// All properties, by name.
 pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
     ("a_put_object_comes_back", |t| Box::pin(a_put_object_comes_back(t))),
     ("a_put_replaces_what_is_there", |t| Box::pin(a_put_replaces_what_is_there(t))),
@@ -164,7 +164,7 @@ pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
     ("a_reader_never_mixes_versions", |t| Box::pin(a_reader_never_mixes_versions(t))),
 ];
 
-/// Runs the whole contract, each property over the trial it is given: with a store of its own, or below its name.
+/// Runs every property on the trial from `new_trial`, which has a dedicated store or a prefix of the property's name.
 pub async fn holds_for(new_trial: impl AsyncFn(&'static str) -> BlobTrial) {
     for (name, property) in BLOB_CONTRACT {
         let trial = new_trial(name).await;
@@ -173,13 +173,13 @@ pub async fn holds_for(new_trial: impl AsyncFn(&'static str) -> BlobTrial) {
     }
 }
 
-/// Where it is: the test runner shows it of a test that failed.
+/// Prints the current property, which the test runner shows if the test fails.
 #[allow(clippy::print_stdout)]
 fn say(name: &str) {
     println!("contract: {name}");
 }
 
-/// So many bytes that repeat nowhere near the size of a part.
+/// Generates pseudorandom bytes whose period is far longer than a part.
 fn noise(bytes: usize) -> Vec<u8> {
     let mut state: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut noise = Vec::with_capacity(bytes + 8);

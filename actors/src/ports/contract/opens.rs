@@ -1,4 +1,4 @@
-//! The order of writes, and what opens, closes and probes do.
+//! The order of writes, and the behaviour of opens, closes and probes.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub async fn commits_land_in_the_order_they_were_handed_over(engine: &dyn Engine
 pub async fn a_batch_lands_although_its_caller_gave_up(engine: &dyn Engine) {
     let kv = open(engine).await;
     let asked = kv.apply(puts(Cf::Default, &[(b"a", b"1")]), Lane::Commit);
-    // Handed over, and perhaps answered; the next of its lane lands behind it.
+    // The batch is submitted and may have completed. The next batch of its lane is applied after it.
     let _ = tokio::time::timeout(Duration::ZERO, asked).await;
     apply(&*kv, puts(Cf::Default, &[(b"b", b"2")])).await;
     assert_eq!(rows(&*kv, Cf::Default).await, pairs(&[(b"a", b"1"), (b"b", b"2")]));
@@ -62,7 +62,7 @@ pub async fn there_is_one_open_at_a_time(engine: &dyn Engine) {
         Ok(_second) => panic!("the store was opened twice"),
         Err(OpenError { class, .. }) => assert_eq!(class, FailureClass::Busy),
     }
-    // The refused open left the first one alone.
+    // The failed open did not affect the first one.
     assert_eq!(rows(&*kv, Cf::Hooks).await, pairs(&ABCDE));
     engine.close(kv).await;
     for _ in 0..3 {

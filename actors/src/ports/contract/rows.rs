@@ -1,4 +1,4 @@
-//! What a batch does to rows, and what reads of single keys see.
+//! The effect of a batch on rows, and the results of point reads.
 
 use bytes::Bytes;
 
@@ -67,7 +67,7 @@ pub async fn any_bytes_are_a_key_or_a_value(engine: &dyn Engine) {
         (b"\x80", b"b"),
     ];
     apply(&*kv, puts(Cf::Default, &written)).await;
-    // Keys sort as unsigned bytes, a prefix before what it is a prefix of.
+    // Keys sort as unsigned bytes, and a prefix sorts before its extensions.
     let sorted = [written[1], written[2], written[3], written[4], written[5], written[0]];
     assert_eq!(rows(&*kv, Cf::Default).await, pairs(&sorted));
     assert_eq!(kv.get(Cf::Default, b"\x00").unwrap(), Some(Vec::new()));
@@ -94,7 +94,7 @@ pub async fn big_values_come_back_whole(engine: &dyn Engine) {
     }
 }
 
-/// A batch whose only merges take one from what waits of `tenant`, and so of the node.
+/// Returns a batch whose only merges decrement the pending counters of `tenant` and of the node.
 fn one_less(tenant: u32) -> Batch {
     let mut ops = Ops::default();
     let due = DueKey { tenant: TenantOrd(tenant), at_ms: 1, seq: Seq::FIRST, sink: 0 };
@@ -118,7 +118,7 @@ pub async fn counters_add_up_what_was_merged(engine: &dyn Engine) {
     kv.apply(one_less(1), Lane::Background).await.unwrap();
     assert_eq!(rows(&*kv, Cf::Counters).await, counts(&[(0, -302), (1, -2), (2, -300)]));
 
-    // Operands are folded among themselves, into values and over reopens; the sum is the same.
+    // The sum is the same whether operands are folded with each other, into a value, or across reopens.
     engine.close(kv).await;
     for _ in 0..3 {
         let kv = open(engine).await;
@@ -132,7 +132,7 @@ pub async fn counters_add_up_what_was_merged(engine: &dyn Engine) {
     let of = |count| Some(counters::value(count));
     assert_eq!(found.unwrap(), [of(-300), None, of(-305), None, of(-5)]);
 
-    // A put starts from what it says, a delete from nothing, damage from 0: a merge never fails.
+    // A merge never fails: it starts from the value of a put, and from 0 after a delete or on a corrupt value.
     let mut batch = puts(
         Cf::Counters,
         &[(&key(0), &counters::value(7_000_000_000)), (&key(2), b"no number"), (&key(3), b"12")],
@@ -158,7 +158,7 @@ pub async fn keys_are_answered_in_the_order_asked(engine: &dyn Engine) {
     assert_eq!(found, [of(b"3"), None, of(b"1"), of(b"3"), of(b"")]);
     assert_eq!(kv.multi_get(Cf::Index, vec![]).await.unwrap(), Vec::<Option<Vec<u8>>>::new());
 
-    // As many as a full batch asks for.
+    // As many keys as a full batch reads.
     let many = |n: u16| (0..n).map(|i| i.to_be_bytes().to_vec()).collect::<Vec<_>>();
     let mut batch = Batch::default();
     for key in many(600).iter().step_by(3) {

@@ -1,4 +1,4 @@
-//! What a scan sees, and what it says of what it did not look at.
+//! Scans: the rows that they return, and how they report remaining rows.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ pub async fn a_scan_goes_on_where_the_last_one_stopped(engine: &dyn Engine) {
     for key in &keys {
         batch.put(Cf::Hooks, key, b"v");
     }
-    // Deleted rows are not rows, neither before nor after a bound.
+    // A scan ignores deleted rows, both before and after its limit.
     for key in [40_u16, 41, 42, 99] {
         batch.delete(Cf::Hooks, &key.to_be_bytes());
     }
@@ -151,7 +151,7 @@ pub async fn a_moment_stays_as_it_was(engine: &dyn Engine) {
     let look = move |moment: &dyn Moment| {
         let before = moment.scan(everything(Cf::Archive))?;
         let _ = began.send(());
-        // The real store gives the look a thread of its own; while the simulated one looks, nobody can send anything.
+        // The real store runs the closure on its own thread. The simulated one runs it inline, so this wait times out.
         let _ = now.recv_timeout(Duration::from_millis(300));
         let keys = [b"a".to_vec(), b"new".to_vec()];
         let after = (moment.scan(everything(Cf::Archive))?, moment.multi_get(Cf::Audit, &keys)?);

@@ -1,4 +1,4 @@
-//! Object storage in memory, with faults on demand. It outlives the node that writes to it, as a bucket does.
+//! An in-memory object store with fault injection. Like a bucket, it outlives the node that writes to it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ mod tests;
 pub use fault::BlobFault;
 use fault::{Effect, Faults};
 
-/// How much of a body is read at a time, in bytes: a source is asked more than once.
+/// The size of each read from a body, in bytes, so that a large source is read in several calls.
 const READ_AT_ONCE_BYTES: u64 = 1 << 20;
 
 /// The default number of names on a page of a listing.
@@ -29,7 +29,7 @@ const PAGE_NAMES: usize = 1_000;
 #[derive(Debug)]
 struct Object {
     bytes: Bytes,
-    /// They are no longer what was written.
+    /// The bytes were corrupted after the write.
     damaged: bool,
     /// The number of the write that stored it.
     version: u64,
@@ -57,7 +57,7 @@ struct State {
     scripted_pages: VecDeque<BlobPage>,
 }
 
-/// A store of objects.
+/// A simulated object store.
 #[derive(Debug, Default)]
 pub struct SimBlob {
     state: Mutex<State>,
@@ -72,12 +72,12 @@ impl SimBlob {
         self.state().faults.add(fault);
     }
 
-    /// Switches every fault off.
+    /// Clears every fault.
     pub fn heal(&self) {
         self.state().faults.heal();
     }
 
-    /// Every call from now on takes this long. One whose deadline is earlier ends then, and has done nothing.
+    /// Delays every later call by `delay`. A call with an earlier deadline fails at that deadline, without effect.
     pub fn slow(&self, delay: Duration) {
         self.state().delay = delay;
     }
@@ -92,7 +92,7 @@ impl SimBlob {
         self.state().scripted_pages = pages.into();
     }
 
-    /// Everything that is stored.
+    /// Returns every stored object.
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         let state = self.state();
         state.objects.iter().map(|(key, object)| (key.clone(), object.bytes.clone())).collect()
@@ -102,18 +102,18 @@ impl SimBlob {
         self.state().objects.keys().cloned().collect()
     }
 
-    /// Another writer puts an object there, under any name.
+    /// Stores an object under any name, as another writer would.
     pub fn plant(&self, key: &str, bytes: impl Into<Bytes>) {
         self.state().land(key, bytes.into());
     }
 
-    /// Somebody removes an object behind the node's back. Answers whether there was one.
+    /// Deletes an object without the node's knowledge. Returns whether it existed.
     pub fn lose(&self, key: &str) -> bool {
         self.state().objects.remove(key).is_some()
     }
 
-    /// The byte at `offset` of an object rots: a whole `get` finds out, by the digest, and a part of it does not. Answers
-    /// whether there is such a byte.
+    /// Corrupts the byte at `offset` of an object. A `get` detects this by the digest, but a range read does not. Returns
+    /// whether the byte exists.
     pub fn damage(&self, key: &str, offset: usize) -> bool {
         let mut state = self.state();
         let Some(object) = state.objects.get_mut(key) else { return false };
@@ -124,13 +124,13 @@ impl SimBlob {
         true
     }
 
-    /// Every call, as it was made: `put a/b 12`, `put_if_absent a/b 12`, `get a/b`, `get_range a/b 0+4`, `delete a/b`,
+    /// Returns every call so far: `put a/b 12`, `put_if_absent a/b 12`, `get a/b`, `get_range a/b 0+4`, `delete a/b`,
     /// `list a/`, `head a/b`, `list_page a/`. A `get_range_of` appears as `get_range`.
     pub fn journal(&self) -> Vec<String> {
         self.state().journal.clone()
     }
 
-    /// The same, and forgets it.
+    /// Returns the journal and clears it.
     pub fn take_journal(&self) -> Vec<String> {
         std::mem::take(&mut self.state().journal)
     }
@@ -139,7 +139,7 @@ impl SimBlob {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Journals a call and lets its time pass.
+    /// Records a call in the journal and waits for the configured delay.
     ///
     /// # Errors
     /// `deadline`.
@@ -165,7 +165,7 @@ impl SimBlob {
         Ok(())
     }
 
-    /// What happens to a change that has reached the store.
+    /// Applies a change that has reached the store, subject to the active faults.
     fn change<T>(
         &self,
         (verb, key): (BlobVerb, &BlobKey),
@@ -223,7 +223,7 @@ impl State {
     }
 }
 
-/// Reads a body, as it is sent.
+/// Reads a body in chunks, as an upload does.
 async fn read(body: &BlobBody) -> Result<Bytes, BlobError> {
     let mut read = Vec::new();
     let mut at = 0;

@@ -1,8 +1,8 @@
-//! A disk that outlives every database on it and can lose power.
+//! A simulated disk that outlives the databases opened on it and can lose power.
 //!
-//! The database on it is one log over one durable image, as RocksDB's is: an apply appends to the log, a sync moves the
-//! log it covers into the image, an open recovers the image and whatever is left of the log. A process that dies keeps
-//! the log (the kernel has it); a power cut does not.
+//! Like RocksDB, its database is a WAL on top of a durable image. An apply appends to the WAL, a sync moves the batches
+//! that it covers into the image, and an open recovers the image and the remaining WAL. A process crash preserves the
+//! unsynced WAL, which is in the page cache; a power loss does not.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use crate::ports::{DiskRoom, KvError, Lane, Pair};
 
 pub(super) type Family = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Every family's rows.
+/// The rows of every column family.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     families: [Family; Cf::ALL.len()],
@@ -49,7 +49,7 @@ impl Image {
     }
 }
 
-/// Calls that reached the disk, those that failed included.
+/// Counts the calls that reached the disk, including failed ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SimCounts {
     pub opens: u64,
@@ -61,17 +61,17 @@ pub struct SimCounts {
 
 #[derive(Debug, Default)]
 struct State {
-    /// What readers of the open database see.
+    /// The rows that readers of the open database see.
     seen: Image,
-    /// What a power cut leaves.
+    /// The rows that survive a power loss.
     durable: Image,
-    /// The log past the durable image, oldest first.
+    /// The batches not yet in the durable image, oldest first.
     log: Vec<Batch>,
-    /// Batches that were moved from the log into the durable image, ever.
+    /// The total number of batches moved from the log into the durable image.
     absorbed: u64,
-    /// The log's oldest pages were dropped after a failed sync: nothing of it can become durable before a reopen.
+    /// A failed sync dropped the log's oldest pages, so nothing in the log can become durable before a reopen.
     log_is_holed: bool,
-    /// Who holds `LOCK`.
+    /// The number of the open that holds `LOCK`.
     open: Option<u64>,
     opened: u64,
     faults: Faults,
@@ -105,7 +105,7 @@ impl State {
     }
 }
 
-/// The disk. Share it, and hand it to the next incarnation of whatever ran on it.
+/// The simulated disk. Share it, and pass it to the next node or database to simulate a restart.
 #[derive(Debug, Default)]
 pub struct SimDisk {
     state: Mutex<State>,
@@ -116,27 +116,27 @@ impl SimDisk {
         Arc::default()
     }
 
-    /// Switches a fault on. Faults are met in the order they were switched on.
+    /// Injects a fault. Faults trigger in the order they were injected.
     pub fn fail(&self, fault: Fault) {
         self.state().faults.add(fault);
     }
 
-    /// Nothing can be written until [`SimDisk::heal`]: applies, syncs, opens and probes fail, reads work.
+    /// Fails all writes until [`SimDisk::heal`]: applies, syncs, opens and probes fail, but reads work.
     pub fn fail_writes(&self, class: FailureClass) {
         for op in [SimOp::Open, SimOp::Probe, SimOp::Apply, SimOp::Sync] {
             self.fail(Fault::refuse(op, class).until_healed());
         }
     }
 
-    /// Switches every fault and delay off.
+    /// Clears every fault and delay.
     pub fn heal(&self) {
         let mut state = self.state();
         state.faults.heal();
         state.slow.clear();
     }
 
-    /// The disk has this much room from now on, the reserve not counted. A write that finds no room fails as on a full
-    /// disk, and does nothing.
+    /// Sets the disk's free space, excluding the reserve, and its total size. A write that does not fit fails as on a full
+    /// disk, and has no effect.
     pub fn resize(&self, free_bytes: u64, total_bytes: u64) {
         self.state().room.resize(free_bytes, total_bytes);
     }
@@ -145,22 +145,22 @@ impl SimDisk {
         self.state().room.look()
     }
 
-    /// Every `op` from now on takes this long; zero makes it quick again. Point reads never wait.
+    /// Delays every later `op` by `delay`; zero removes the delay. Point reads are never delayed.
     pub fn slow(&self, op: SimOp, delay: Duration) {
         self.state().slow.insert(op, delay);
     }
 
-    /// Everything not synced is gone and the database is no longer open: its handles answer `not_running`.
+    /// Simulates a power loss: unsynced batches are lost and the database is closed, so its handles return `not_running`.
     pub fn cut_power(&self) {
         self.cut_power_keeping(0);
     }
 
-    /// The same, but the kernel had written the oldest `batches` unsynced batches by itself.
+    /// Like `cut_power`, but the kernel had already written back the oldest `batches` unsynced batches.
     pub fn cut_power_keeping(&self, batches: u64) {
         self.state().lose_power(batches);
     }
 
-    /// The process dies, the machine does not: the database is no longer open and nothing applied is lost.
+    /// Simulates a process crash: the database is closed, and no applied batch is lost.
     pub fn kill(&self) {
         self.state().open = None;
     }
@@ -173,17 +173,17 @@ impl SimDisk {
         self.state().counts
     }
 
-    /// Batches a power cut would lose now.
+    /// Returns the number of batches that a power loss would lose now.
     pub fn unsynced_batches(&self) -> usize {
         self.state().log.len()
     }
 
-    /// What readers see, one family, in key order.
+    /// Returns the visible rows of one column family, in key order.
     pub fn rows(&self, cf: Cf) -> Vec<Pair> {
         pairs(self.state().seen.family(cf))
     }
 
-    /// What a power cut would leave, one family, in key order.
+    /// Returns the rows of one column family that would survive a power loss, in key order.
     pub fn durable_rows(&self, cf: Cf) -> Vec<Pair> {
         pairs(self.state().durable.family(cf))
     }
@@ -192,7 +192,7 @@ impl SimDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets other tasks run, as every call that leaves the runtime does, and then some if this call is slow.
+    /// Yields to other tasks, as every call that leaves the runtime does, or sleeps if `op` has a delay.
     async fn pass(&self, op: SimOp) {
         let delay = self.state().slow.get(&op).copied().unwrap_or_default();
         if delay.is_zero() {
@@ -202,7 +202,7 @@ impl SimDisk {
         }
     }
 
-    /// Recovers the database and takes `LOCK`. Answers the number of this open.
+    /// Recovers the database and acquires `LOCK`. Returns the number of this open.
     pub(super) async fn open(&self) -> Result<u64, KvError> {
         self.pass(SimOp::Open).await;
         let mut state = self.state();
@@ -214,7 +214,7 @@ impl SimDisk {
             return Err(injected(class, "open"));
         }
         state.room.recover().map_err(|class| full(class, "open"))?;
-        // Recovery writes what it found in the log into files of its own and syncs them.
+        // Recovery writes the log's contents to new files and syncs them.
         let end = state.log_end();
         state.absorb(end);
         state.log_is_holed = false;
@@ -248,7 +248,7 @@ impl SimDisk {
         self.state().room.set_reserve(bytes).map_err(|class| full(class, "reserve"))
     }
 
-    /// Takes effect at once and answers later, so a caller that is gone by then has still written.
+    /// Takes effect immediately and returns later, so the write happens even if the caller is cancelled in between.
     pub(super) async fn apply(&self, open: u64, batch: Batch, lane: Lane) -> Result<(), KvError> {
         let hit = {
             let mut state = self.state();
@@ -277,7 +277,7 @@ impl SimDisk {
         hit.map_or(Ok(()), |(class, _effect)| Err(injected(class, "apply")))
     }
 
-    /// Covers what was applied before it began, not what was applied while it ran.
+    /// Covers the batches applied before the sync began, not those applied while it ran.
     pub(super) async fn sync(&self, open: u64) -> Result<(), KvError> {
         let (covers, hit) = {
             let mut state = self.state();
@@ -304,7 +304,7 @@ impl SimDisk {
         hit.map_or(Ok(()), |(class, _effect)| Err(injected(class, "sync")))
     }
 
-    /// Waits as a slow read does. Point reads skip it.
+    /// Waits for the read delay. Point reads skip it.
     pub(super) async fn pass_read(&self) {
         self.pass(SimOp::Read).await;
     }

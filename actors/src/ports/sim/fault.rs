@@ -1,13 +1,13 @@
-//! What can go wrong with a simulated disk, and for how long.
+//! Faults of the simulated disk, and their duration.
 
 use crate::model::failure::FailureClass;
 use crate::ports::Lane;
 
-/// What a fault or a delay hits.
+/// The operation that a fault or a delay applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SimOp {
     Open,
-    /// The synced write of a small file beside the database.
+    /// The synced write of a small file next to the database.
     Probe,
     Apply,
     Sync,
@@ -15,19 +15,19 @@ pub enum SimOp {
     Read,
 }
 
-/// How far the failing call got before it failed. All of these happen on real disks.
+/// The effect that a failing call has. All of these occur on real disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// It did nothing.
+    /// The call had no effect.
     Nothing,
-    /// An apply reached the log and not the readers: the change shows up after a reopen.
+    /// An apply reached the log but is not visible to readers. The change appears after a reopen.
     Logged,
-    /// All of it was done, and the caller is told otherwise.
+    /// The call took full effect, but returned an error.
     Landed,
-    /// The kernel marked the unwritten pages clean: a later sync answers ok and covers nothing until a reopen.
+    /// The kernel marked the unwritten pages clean. Until a reopen, later syncs succeed but make nothing durable.
     PagesDropped,
-    /// What the sync covers is on the disk; of the page behind it the kernel forgot that it owes it. Nothing appended
-    /// later comes back after a power cut until a reopen.
+    /// The data that the sync covers is durable, but the kernel marked the following unwritten page clean. Until a reopen,
+    /// nothing appended later survives a power loss.
     LandedThenDropped,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Lasts {
     UntilHealed,
 }
 
-/// One way to fail. Once, at the next call, unless told otherwise.
+/// A fault to inject. By default it triggers once, at the next call.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
     pub(super) op: SimOp,
@@ -50,70 +50,70 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// `op` fails and does nothing.
+    /// `op` fails without effect.
     pub fn refuse(op: SimOp, class: FailureClass) -> Self {
         Self { op, class, effect: Effect::Nothing, lane: None, skip: 0, lasts: Lasts::Times(1) }
     }
 
-    /// The batch reaches the log and not the readers: it shows up after a reopen, and a power cut may lose it.
+    /// The batch reaches the log but is not visible to readers. It appears after a reopen, and a power loss may lose it.
     pub fn apply_logged_unseen(class: FailureClass) -> Self {
         Self { effect: Effect::Logged, ..Self::refuse(SimOp::Apply, class) }
     }
 
-    /// The batch takes effect whole; the caller is told it failed.
+    /// The batch takes full effect, but the call returns an error.
     pub fn apply_landed(class: FailureClass) -> Self {
         Self { effect: Effect::Landed, ..Self::refuse(SimOp::Apply, class) }
     }
 
-    /// The log is on the disk; the caller is told it is not.
+    /// The log becomes durable, but the sync returns an error.
     pub fn sync_landed(class: FailureClass) -> Self {
         Self { effect: Effect::Landed, ..Self::refuse(SimOp::Sync, class) }
     }
 
-    /// The log is not on the disk and the kernel forgets that it owes it: every later sync answers ok and makes nothing
-    /// durable, until a reopen writes what was recovered into files of its own.
+    /// The log is not written, and the kernel marks its pages clean. Every later sync succeeds but makes nothing durable,
+    /// until a reopen writes the recovered data to new files.
     pub fn sync_drops_pages(class: FailureClass) -> Self {
         Self { effect: Effect::PagesDropped, ..Self::refuse(SimOp::Sync, class) }
     }
 
-    /// What the sync covers is on the disk, and the log has a hole behind it: later syncs answer ok, and nothing of what
-    /// they cover comes back after a power cut, until a reopen writes what was recovered into files of its own.
+    /// The data that the sync covers is durable, but the log has a hole after it. Later syncs succeed, but nothing that
+    /// they cover survives a power loss, until a reopen writes the recovered data to new files.
     pub fn sync_lands_and_drops_what_follows(class: FailureClass) -> Self {
         Self { effect: Effect::LandedThenDropped, ..Self::refuse(SimOp::Sync, class) }
     }
 
-    /// Lets `calls` pass first: `after(2)` hits the third.
+    /// Skips `calls` calls first: `after(2)` fails the third.
     #[must_use]
     pub fn after(self, calls: u32) -> Self {
         Self { skip: calls, ..self }
     }
 
-    /// Hits `calls` calls in a row.
+    /// Fails `calls` consecutive calls.
     #[must_use]
     pub fn times(self, calls: u32) -> Self {
         Self { lasts: Lasts::Times(calls), ..self }
     }
 
-    /// Hits every call until the database is opened again: a latched write error.
+    /// Fails every call until the database is reopened: a latched write error.
     #[must_use]
     pub fn until_reopened(self) -> Self {
         Self { lasts: Lasts::UntilReopened, ..self }
     }
 
-    /// Hits every call until `SimDisk::heal`.
+    /// Fails every call until `SimDisk::heal`.
     #[must_use]
     pub fn until_healed(self) -> Self {
         Self { lasts: Lasts::UntilHealed, ..self }
     }
 
-    /// Hits applies of one lane only.
+    /// Restricts the fault to the applies of one lane.
     #[must_use]
     pub fn on(self, lane: Lane) -> Self {
         Self { lane: Some(lane), ..self }
     }
 }
 
-/// The faults that are switched on.
+/// The active faults.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     active: Vec<Fault>,
@@ -132,7 +132,7 @@ impl Faults {
         self.active.retain(|fault| fault.lasts != Lasts::UntilReopened);
     }
 
-    /// What this call meets, if anything: the first fault that was switched on and is due.
+    /// Returns the fault that this call triggers, if any: the earliest injected one that is due.
     pub(super) fn hit(&mut self, op: SimOp, lane: Option<Lane>) -> Option<(FailureClass, Effect)> {
         let mut hit = None;
         for fault in &mut self.active {

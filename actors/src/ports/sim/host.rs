@@ -1,4 +1,4 @@
-//! The date, chance and load, all under the test's control.
+//! A wall clock, randomness and CPU load that a test controls.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::ports::{Clock, Cpu, Entropy};
 
-/// A date that moves with tokio's clock, so `tokio::time::pause` pauses it too.
+/// A wall clock that advances with tokio's clock, so `tokio::time::pause` also pauses it.
 #[derive(Debug)]
 pub struct SimClock {
     epoch_ms: u64,
@@ -17,12 +17,12 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// It is `epoch_ms` now.
+    /// Creates a clock that currently reads `epoch_ms`.
     pub fn at(epoch_ms: u64) -> Self {
         Self { epoch_ms, since: Instant::now(), offset_ms: AtomicI64::new(0) }
     }
 
-    /// Somebody sets the wall clock: the date jumps by `by_ms`, and no timer notices.
+    /// Steps the wall clock by `by_ms`, without affecting timers.
     pub fn step_ms(&self, by_ms: i64) {
         self.offset_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
@@ -36,7 +36,7 @@ impl Clock for SimClock {
     }
 }
 
-/// Workers that are always as busy.
+/// Worker threads with a constant load.
 #[derive(Debug)]
 pub struct SimCpu {
     percent: u32,
@@ -45,12 +45,12 @@ pub struct SimCpu {
 }
 
 impl SimCpu {
-    /// Of the time, 0 to 100.
+    /// Creates workers that are busy `percent` of the time, 0 to 100.
     pub fn busy_percent(percent: u32) -> Self {
         Self { percent, since: Instant::now(), dispatch_workers: None }
     }
 
-    /// With workers for dispatch alone.
+    /// Sets the runtime dedicated to dispatch.
     #[must_use]
     pub fn dispatch_on(self, dispatch_workers: Option<Handle>) -> Self {
         Self { dispatch_workers, ..self }
@@ -67,7 +67,7 @@ impl Cpu for SimCpu {
     }
 }
 
-/// The same bits for the same seed, in the order they are asked for (SplitMix64).
+/// A deterministic RNG (SplitMix64): the same seed yields the same sequence.
 #[derive(Debug)]
 pub struct SimEntropy {
     state: AtomicU64,

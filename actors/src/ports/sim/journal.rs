@@ -1,10 +1,10 @@
-//! What happened, as lines a test can compare.
+//! Records events as lines that a test can compare.
 
 use std::sync::{Mutex, PoisonError};
 
 use crate::ports::{Event, Events};
 
-/// Keeps every event as the text of its value.
+/// Stores every event in its `Debug` format.
 #[derive(Debug, Default)]
 pub struct JournalEvents {
     lines: Mutex<Vec<String>>,
@@ -16,7 +16,7 @@ impl JournalEvents {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The lines so far, and an empty journal from here on.
+    /// Returns the lines so far, and clears the journal.
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut *self.lines.lock().unwrap_or_else(PoisonError::into_inner))
     }

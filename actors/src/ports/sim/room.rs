@@ -1,10 +1,10 @@
-//! How much room a simulated disk has. As much as nobody uses up, until a test says otherwise.
+//! The free space of a simulated disk. It is effectively unlimited until a test sets it.
 
 use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::ports::DiskRoom;
 
-/// What the probe's small file takes while it is there.
+/// The space that the probe's temporary file needs.
 const PROBE_BYTES: u64 = 4_096;
 
 /// Free and total bytes, and the reserve file.
@@ -40,7 +40,7 @@ impl Room {
         }
     }
 
-    /// The log is this much longer, and it is there for good until a recovery has rewritten it.
+    /// Appends a batch to the log. Its space stays in use; a recovery moves it into tables.
     pub(super) fn log(&mut self, batch: &Batch) -> Taken {
         let bytes = u64::try_from(batch.bytes()).unwrap_or(u64::MAX);
         self.take(bytes)?;
@@ -52,7 +52,7 @@ impl Room {
         if self.free < PROBE_BYTES { Err(FailureClass::NoSpace) } else { Ok(()) }
     }
 
-    /// The log is written again, into tables, and then dropped.
+    /// Recovery rewrites the log into tables and then deletes it, so it needs as much free space as the log.
     pub(super) fn recover(&mut self) -> Taken {
         if self.free < self.log {
             return Err(FailureClass::NoSpace);

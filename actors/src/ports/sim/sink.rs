@@ -1,4 +1,4 @@
-//! A sink that says what it was told to say and remembers what it was sent.
+//! A sink that returns scripted outcomes and records its deliveries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,11 @@ use crate::ports::{Delivery, Outcome, Sink};
 
 #[derive(Debug, Default)]
 struct State {
-    /// What the next attempts of one hook are answered.
+    /// The outcomes of the next attempts, per hook.
     of_hook: BTreeMap<HookId, VecDeque<Outcome>>,
-    /// What the next attempts of any hook without a script of its own are answered.
+    /// The outcomes of the next attempts of hooks that have no script of their own.
     of_any: VecDeque<Outcome>,
-    /// Everything after that.
+    /// The outcome once a script is exhausted.
     otherwise: Option<Outcome>,
     delay: Duration,
     deliveries: Vec<Delivery>,
@@ -23,7 +23,7 @@ struct State {
     in_flight_max: usize,
 }
 
-/// A sink with a script. Without one it answers `Ok` at once.
+/// A scripted sink. Without a script, it returns `Ok` immediately.
 #[derive(Debug)]
 pub struct SimSink {
     module: &'static str,
@@ -36,38 +36,38 @@ impl SimSink {
         Self { module, kind, state: Mutex::default() }
     }
 
-    /// The next attempts of this hook are answered so, in order.
+    /// Queues the outcomes of this hook's next attempts, in order.
     pub fn answer_hook(&self, id: HookId, outcomes: impl IntoIterator<Item = Outcome>) {
         self.state().of_hook.entry(id).or_default().extend(outcomes);
     }
 
-    /// The next attempts of hooks without a script of their own are answered so, in order.
+    /// Queues the outcomes of the next attempts of hooks without their own script, in order.
     pub fn answer(&self, outcomes: impl IntoIterator<Item = Outcome>) {
         self.state().of_any.extend(outcomes);
     }
 
-    /// Every attempt no script speaks of is answered so.
+    /// Sets the outcome of every attempt that no script covers.
     pub fn answer_otherwise(&self, outcome: Outcome) {
         self.state().otherwise = Some(outcome);
     }
 
-    /// Every attempt from now on takes this long.
+    /// Delays every later attempt by `delay`.
     pub fn slow(&self, delay: Duration) {
         self.state().delay = delay;
     }
 
-    /// Every attempt that reached the sink, in the order they came, answered or not.
+    /// Returns every attempt that reached the sink, finished or not, in arrival order.
     pub fn deliveries(&self) -> Vec<Delivery> {
         self.state().deliveries.clone()
     }
 
-    /// The same as `<hook id> #<attempt>` lines.
+    /// Returns the attempts as `<hook id> #<attempt>` lines.
     pub fn journal(&self) -> Vec<String> {
         let line = |delivery: &Delivery| format!("{} #{}", delivery.envelope.id, delivery.attempt);
         self.state().deliveries.iter().map(line).collect()
     }
 
-    /// The most attempts that were ever under way at once.
+    /// Returns the highest number of concurrent attempts so far.
     pub fn in_flight_max(&self) -> usize {
         self.state().in_flight_max
     }
@@ -76,7 +76,7 @@ impl SimSink {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Journals an attempt and draws its answer.
+    /// Records an attempt and selects its outcome.
     fn begin(&self, delivery: &Delivery) -> (Outcome, Duration) {
         let mut state = self.state();
         state.deliveries.push(delivery.clone());
@@ -91,7 +91,7 @@ impl SimSink {
     }
 }
 
-/// An attempt under way; one that is given up on ends too.
+/// Counts an attempt as in flight until it finishes or is cancelled.
 struct InFlight<'a>(&'a SimSink);
 
 impl Drop for InFlight<'_> {

@@ -111,7 +111,7 @@ impl Kv for SimKv {
                 let next = last.map(|(key, _)| [key.as_slice(), &[0]].concat());
                 Ok(Verified { rows: len(pairs.len()), bytes, next, damage: None })
             }
-            // The rest of the family is in the damaged file.
+            // Treat the rest of the column family as part of the corrupt file.
             Err(error) if error.class == FailureClass::Corruption => {
                 let file = Some(format!("{}.sst", cf.name()));
                 let damage = Some(Damaged { file, detail: error.detail });
@@ -121,14 +121,15 @@ impl Kv for SimKv {
         }
     }
 
-    /// Others get to write between the moment and the look at it.
+    /// Yields between taking the snapshot and reading it, so that other tasks can write.
     async fn at_one_moment(&self, look: Look) -> Result<(), KvError> {
         let image = self.disk.read(self.open, "snapshot", Image::clone)?;
         self.disk.pass_read().await;
         look(&SimMoment { disk: &self.disk, open: self.open, image })
     }
 
-    /// One shared file per column family that has rows, named after its content. Others write before the call returns.
+    /// Returns one shared file per non-empty column family, named after its content. Other tasks can write before it
+    /// returns.
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
         let image = self.disk.read(self.open, "checkpoint", Image::clone)?;
         self.disk.pass_read().await;
@@ -178,7 +179,7 @@ impl BlobSource for SimFile {
     }
 }
 
-/// A copy. Its reads fail as any read of the database does.
+/// A copy of the rows. Its reads are subject to the same faults as any other read.
 struct SimMoment<'a> {
     disk: &'a SimDisk,
     open: u64,

@@ -1,4 +1,4 @@
-//! What a simulated disk does when it loses power or fails. What it does when it works is in the contract.
+//! Tests the simulated disk under power loss and faults. The contract tests cover its normal operation.
 
 use std::sync::Arc;
 use std::time::Duration;

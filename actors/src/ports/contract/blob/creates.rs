@@ -1,4 +1,4 @@
-//! `put_if_absent`: the first one wins, and whoever wrote the same has won too.
+//! `put_if_absent`: the first write wins, and a later write of the same bytes also succeeds.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub async fn a_create_writes_where_nothing_is(trial: &BlobTrial) {
     assert_eq!(trial.list("claims/").await, both);
 }
 
-/// An answer was lost, and the same is written again: perhaps from elsewhere, and cut in another way.
+/// After a lost response, the same bytes are written again, possibly from another source or in different pieces.
 pub async fn a_create_of_the_same_bytes_has_succeeded(trial: &BlobTrial) {
     trial.create("k", &b"the bytes"[..]).await.unwrap();
     trial.create("k", &b"the bytes"[..]).await.unwrap();

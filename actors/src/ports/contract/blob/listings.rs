@@ -1,4 +1,4 @@
-//! `list`: everything, once, in order.
+//! `list` returns every object once, in order.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::{BlobTrial, len};
 
-/// In order: the bytes of the keys, in which `.` is before `/` and U+FFFD before U+10000. UTF-16, a walk through folders
-/// and a sort that knows languages would each put them otherwise.
+/// Keys in byte order, in which `.` precedes `/` and U+FFFD precedes U+10000. UTF-16 order, a directory walk and a
+/// locale-aware sort would each order them differently.
 const IN_ORDER: [&str; 14] = [
     "B",
     "Z/z",
@@ -53,7 +53,7 @@ pub async fn a_prefix_is_any_text(trial: &BlobTrial) {
         ("ab", &keys[5..6]),
         ("nothing", &[]),
         ("no/thing", &[]),
-        // No key is like these.
+        // No valid key starts with these.
         ("/", &[]),
         ("./", &[]),
         ("../", &[]),
@@ -65,7 +65,7 @@ pub async fn a_prefix_is_any_text(trial: &BlobTrial) {
         let keys: Vec<_> = keys.iter().map(|key| ((*key).to_owned(), 2)).collect();
         assert_eq!(trial.list(prefix).await, keys, "{prefix:?}");
     }
-    // The empty prefix is everybody's: ours are among them, and nothing twice.
+    // The empty prefix also lists other trials' keys. This trial's must be among them, and no key may appear twice.
     let all = trial.whole_list("").await;
     assert!(all.is_sorted_by(|one, two| one.key < two.key));
     let ours = all.into_iter().filter(|entry| entry.key.starts_with(&trial.prefix));

@@ -1,4 +1,4 @@
-//! Whole objects and parts of them: written, read, removed.
+//! Writing, reading and deleting complete objects, and reading ranges.
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -42,7 +42,7 @@ pub async fn a_range_is_what_lies_within(trial: &BlobTrial) {
     trial.put("k", &whole[..]).await;
     trial.put("empty", &b""[..]).await;
     let expected: [(u64, u64, &[u8]); 15] = [
-        // Within it.
+        // Within the object.
         (0, 1, b"0"),
         (0, 12, whole),
         (3, 4, b"3456"),
@@ -51,13 +51,13 @@ pub async fn a_range_is_what_lies_within(trial: &BlobTrial) {
         (0, 13, whole),
         (3, GET_MAX_BYTES, b"3456789ab"),
         (11, 2, b"b"),
-        // From its end on.
+        // At or past its end.
         (12, 1, b""),
         (13, 5, b""),
         (1 << 40, 5, b""),
         (u64::MAX - 1, GET_MAX_BYTES, b""),
         (u64::MAX, 1, b""),
-        // Of nothing.
+        // Zero length.
         (0, 0, b""),
         (5, 0, b""),
         (12, 0, b""),
@@ -68,7 +68,7 @@ pub async fn a_range_is_what_lies_within(trial: &BlobTrial) {
         let found = trial.range("empty", offset, length).await;
         assert_eq!(found.as_deref(), Ok(&[][..]), "{length} bytes from {offset} on of none");
     }
-    // Nothing is asked of the store, so it cannot say that there is no such object.
+    // No request is sent, so a missing object is not detected.
     assert_eq!(trial.range("missing", 0, 0).await, Ok(Bytes::new()));
 }
 
@@ -105,7 +105,7 @@ pub async fn an_empty_object_is_an_object(trial: &BlobTrial) {
     assert_eq!(trial.list("").await, [("created".to_owned(), 0), ("put".to_owned(), 0)]);
 }
 
-/// Where keys are paths of files, too.
+/// This also holds for a store in which keys are file paths.
 pub async fn what_keys_begin_with_is_no_object(trial: &BlobTrial) {
     trial.put("folder/k", &b"1"[..]).await;
     assert_eq!(trial.get("folder").await, Err(BlobError::NotFound));
@@ -161,8 +161,7 @@ pub async fn nothing_is_done_past_the_deadline(trial: &BlobTrial) {
     assert_eq!(trial.get("k").await.unwrap(), &b"kept"[..]);
 }
 
-/// Keys with characters that mean something to a URL, a query, an XML or JSON document, a signature, a shell or a file
-/// system, and are legal all the same.
+/// Valid keys with characters that are special in a URL, a query, XML, JSON, a signature, a shell or a file system.
 pub const ODD_KEYS: [&str; 32] = [
     "space in it",
     " before",
@@ -201,7 +200,7 @@ pub const ODD_KEYS: [&str; 32] = [
 pub async fn every_character_of_a_key_is_kept(trial: &BlobTrial) {
     let kept = || ODD_KEYS.iter().filter(|key| !trial.keys_not_kept.contains(key));
     for key in kept() {
-        // As a name and as a folder.
+        // Use the key as an object name and as a directory.
         trial.put(key, key.as_bytes()).await;
         let below = format!("in/{key}/object");
         trial.create(&below, &b"below"[..]).await.unwrap_or_else(|e| panic!("{below:?}: {e}"));

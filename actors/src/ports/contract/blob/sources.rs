@@ -1,4 +1,4 @@
-//! Bodies: of one piece, of many, from elsewhere, larger than a part, and such as cannot be read.
+//! Upload bodies: single-piece, multi-piece, read from a source, larger than a part, and unreadable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use bytes::Bytes;
 use super::{BlobTrial, len, noise};
 use crate::ports::{BlobBody, BlobError, BlobSource};
 
-/// Bytes that are read when they are sent, up to where they cannot be.
+/// A body source whose reads can be made to fail after an offset.
 pub struct Elsewhere {
     bytes: Bytes,
     fails_from: u64,
 }
 
-/// What reading behind that answers.
+/// The error text of a failed read.
 const UNREADABLE: &str = "the source is gone";
 
 impl Elsewhere {
@@ -85,7 +85,7 @@ pub async fn a_large_object_comes_back(trial: &BlobTrial) {
             let part = trial.range(key, offset, len(range.len())).await.unwrap();
             assert!(part == large.slice(range.clone()), "{range:?} of {key}");
         }
-        // Over itself, with something small.
+        // Overwrite it with a small object.
         trial.put(key, &b"small"[..]).await;
         assert_eq!(trial.get(key).await.unwrap(), &b"small"[..], "{key}");
     }
@@ -111,7 +111,7 @@ pub async fn a_stepwise_write_is_a_write(trial: &BlobTrial) {
     }
 }
 
-/// Not at all, not half, and not over what is there.
+/// A failed upload leaves no object, complete or partial, and does not change an existing one.
 pub async fn a_body_that_cannot_be_read_is_not_written(trial: &BlobTrial) {
     trial.put("kept", &b"kept"[..]).await;
     let gone = || Err(BlobError::Transport(UNREADABLE.to_owned()));

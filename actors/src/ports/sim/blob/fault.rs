@@ -1,15 +1,15 @@
-//! What can go wrong with a simulated object store, and for how long.
+//! Faults of the simulated object store, and their duration.
 
 use crate::ports::{BlobError, BlobVerb};
 
-/// How far the failing call got.
+/// The effect that a failing call has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// It did nothing.
+    /// The call had no effect.
     Nothing,
-    /// All of it was done, and the answer was lost.
+    /// The call took full effect, but its response was lost.
     Landed,
-    /// A listing was answered in part: its caller may use none of it.
+    /// A listing was only partly returned, and its caller must not use any of it.
     Half,
 }
 
@@ -19,62 +19,62 @@ enum Lasts {
     UntilHealed,
 }
 
-/// One way to fail. Once, at the next call of its verb, unless told otherwise.
+/// A fault to inject. By default it triggers once, at the next call of its verb.
 #[derive(Clone, Debug)]
 pub struct BlobFault {
     verb: BlobVerb,
     error: BlobError,
     effect: Effect,
-    /// What the key, or the prefix of a listing, begins with.
+    /// The fault applies only to keys and listing prefixes that start with this text.
     below: String,
     skip: u32,
     lasts: Lasts,
 }
 
 impl BlobFault {
-    /// `verb` fails and does nothing.
+    /// `verb` fails without effect.
     pub const fn refuse(verb: BlobVerb, error: BlobError) -> Self {
         let (effect, lasts) = (Effect::Nothing, Lasts::Times(1));
         Self { verb, error, effect, below: String::new(), skip: 0, lasts }
     }
 
-    /// A `put`, a `put_if_absent` or a `delete` takes effect whole; the caller is told otherwise.
+    /// A `put`, `put_if_absent` or `delete` takes full effect, but returns an error.
     pub fn answer_lost(verb: BlobVerb, error: BlobError) -> Self {
         Self { effect: Effect::Landed, ..Self::refuse(verb, error) }
     }
 
-    /// A listing breaks off midway.
+    /// A listing fails midway.
     pub fn listing_breaks_off() -> Self {
         let error = BlobError::Transport("the listing broke off".to_owned());
         Self { effect: Effect::Half, ..Self::refuse(BlobVerb::List, error) }
     }
 
-    /// Lets `calls` pass first: `after(2)` hits the third.
+    /// Skips `calls` calls first: `after(2)` fails the third.
     #[must_use]
     pub fn after(self, calls: u32) -> Self {
         Self { skip: calls, ..self }
     }
 
-    /// Hits `calls` calls in a row.
+    /// Fails `calls` consecutive calls.
     #[must_use]
     pub fn times(self, calls: u32) -> Self {
         Self { lasts: Lasts::Times(calls), ..self }
     }
 
-    /// Hits every call until `SimBlob::heal`.
+    /// Fails every call until `SimBlob::heal`.
     #[must_use]
     pub fn until_healed(self) -> Self {
         Self { lasts: Lasts::UntilHealed, ..self }
     }
 
-    /// Hits only keys, or prefixes of listings, that begin with `prefix`.
+    /// Applies only to keys and listing prefixes that start with `prefix`.
     #[must_use]
     pub fn below(self, prefix: &str) -> Self {
         Self { below: prefix.to_owned(), ..self }
     }
 }
 
-/// The faults that are switched on.
+/// The active faults.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     active: Vec<BlobFault>,
@@ -89,7 +89,7 @@ impl Faults {
         self.active.clear();
     }
 
-    /// What this call meets, if anything: the first fault that was switched on and is due.
+    /// Returns the fault that this call triggers, if any: the earliest injected one that is due.
     pub(super) fn hit(&mut self, verb: BlobVerb, key: &str) -> Option<(BlobError, Effect)> {
         let mut hit = None;
         for fault in &mut self.active {

@@ -1,4 +1,4 @@
-//! What a simulated object store does when it fails. What it does when it works is in the contract.
+//! Tests the simulated object store under faults. The contract tests cover its normal operation.
 
 use std::sync::Arc;
 use std::time::Duration;
