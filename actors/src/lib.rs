@@ -1,7 +1,7 @@
-//! What the node decides: a pure model, ports to the outside, and one actor per process.
+//! The node's logic: a pure model, ports to the outside world, and the actors.
 //!
-//! Nothing in this package reads a clock, draws a random number, opens a file or a socket: those come in through
-//! [`ports`]. That is what lets the whole tree run on virtual time against an in-memory disk that can lose power.
+//! Nothing in this package reads a clock, draws a random number, or opens a file or a socket except through [`ports`]. The
+//! entire supervision tree can therefore run on virtual time against an in-memory disk that can lose power.
 
 pub mod admin;
 pub mod archive;
@@ -20,5 +20,5 @@ mod sync;
 pub mod tree;
 pub mod upkeep;
 
-/// Whether this build carries the in-memory ports.
+/// Whether this build includes the in-memory ports.
 pub const SIM: bool = cfg!(feature = "sim");

@@ -1,4 +1,4 @@
-//! One running node: the tree, and the handles everything outside it holds.
+//! A running node: the supervision tree, and the handles that code outside the tree uses.
 
 #[cfg(feature = "sim")]
 mod builder;
@@ -40,26 +40,26 @@ use crate::upkeep::{DlqConfig, DlqHandle, Evictor, RecountHandle, ScrubHandle};
 pub use builder::NodeBuilder;
 pub use restored::{PrepareError, StoreOrigin, prepare_store};
 
-/// What the node does ("Roles"). Every role shares the one database, so they run in one process.
+/// The enabled roles. All roles share one database, so they run in one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// Takes hooks in.
+    /// Ingests hooks.
     pub edge: bool,
-    /// Delivers them.
+    /// Delivers hooks.
     pub dispatch: bool,
-    /// Archives them.
+    /// Archives hooks.
     pub storage: bool,
 }
 
 impl Roles {
-    /// In alphabetical order.
+    /// Returns the names of the enabled roles, in alphabetical order.
     pub fn names(self) -> Vec<&'static str> {
         let roles = [("dispatch", self.dispatch), ("edge", self.edge), ("storage", self.storage)];
         roles.into_iter().filter(|(_, runs)| *runs).map(|(name, _)| name).collect()
     }
 }
 
-/// The outside world.
+/// The node's adapters to the outside world.
 #[derive(Clone)]
 pub struct Ports {
     pub engine: Arc<dyn Engine>,
@@ -69,17 +69,17 @@ pub struct Ports {
     pub events: Arc<dyn Events>,
 }
 
-/// Everything that is decided before the start.
+/// Settings that are fixed before the node starts.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
-    /// Names the node in logs, metrics and answers.
+    /// The node's name in logs, metrics and responses.
     pub instance: String,
     pub roles: Roles,
     pub value_version: ValueVersion,
     pub ingest: IngestConfig,
     pub rate_limits: RateLimitsConfig,
     pub quarantine: QuarantineConfig,
-    /// Nothing where the route guard is off.
+    /// `None` if the route guard is off.
     pub routes: Option<RoutesSettings>,
     pub batcher: BatcherConfig,
     pub tenants: TenantsConfig,
@@ -98,7 +98,7 @@ pub struct NodeOptions {
     pub dlq: DlqConfig,
 }
 
-/// The addresses of every process, and what they share. They survive restarts.
+/// The addresses of all actors, and their shared state. Handles survive restarts.
 #[derive(Clone)]
 pub struct Handles {
     pub board: Board,
@@ -121,7 +121,7 @@ pub struct Handles {
     pub sources: SourceStoreHandle,
     pub routes: RouteStoreHandle,
     pub readiness: Readiness,
-    /// Raised before the tree is stopped, so that a stop can be told from a restart.
+    /// Set before the tree is stopped, so that an actor can distinguish a stop from a restart.
     pub stopping: watch::Receiver<bool>,
 }
 
@@ -135,7 +135,7 @@ impl Handles {
     }
 }
 
-/// A running node. Stop it with [`Node::stop`]; dropped, it goes on until the runtime ends.
+/// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.
 pub struct Node {
     root: ActorRef<SupervisorMsg>,
     task: JoinHandle<()>,
@@ -145,8 +145,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts the whole tree. The first boot has no retries: a store that cannot be opened or read, or a port that is
-    /// taken, refuses it with the reason.
+    /// Starts the supervision tree. The first boot is not retried: it fails with the reason if the store cannot be opened
+    /// or read, or a port is in use.
     pub async fn start(
         ports: Ports,
         settings: NodeSettings,
@@ -203,18 +203,18 @@ impl Node {
         &self.handles
     }
 
-    /// The limit for [`Node::stop`] that lets every child use its own.
+    /// Returns a limit for [`Node::stop`] that allows every child its full stop timeout.
     pub const fn stop_limit(&self) -> Duration {
         self.stop_limit
     }
 
-    /// Says that a stop has begun, without beginning it: `/ready` answers draining from here on.
+    /// Announces a stop without stopping any actor: `/ready` reports draining from now on.
     pub fn announce_stop(&self) {
         self.stopping.send_replace(true);
     }
 
-    /// Stops the tree, last started first, and answers whether it was gone within `limit`. Whoever still waits for an
-    /// answer then has its connection closed unanswered.
+    /// Stops the tree in reverse start order, and returns whether it stopped within `limit`. Clients that are still waiting
+    /// then have their connections closed without a response.
     pub async fn stop(mut self, limit: Duration) -> bool {
         self.announce_stop();
         let stopped =
@@ -226,7 +226,7 @@ impl Node {
         stopped
     }
 
-    /// Returns when the tree has given up by itself: the process should exit and be started again.
+    /// Returns when the root supervisor has failed. The process should then exit and be restarted.
     pub async fn gave_up(&mut self) {
         self.ended().await;
     }

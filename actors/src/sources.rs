@@ -1,8 +1,8 @@
-//! The sources of this node: what ingest checks a hook against and where dispatch delivers it to.
+//! The node's sources, which define how ingest verifies a hook and where dispatch delivers it.
 //!
-//! Those of the config are built once. Those of the API come and go while the node runs: the source store puts a new
-//! [`SourceSet`] into the [`SourceTable`] for every change, and whoever looks next sees all of it. A look takes no lock
-//! and waits for nobody, and what it saw stays as it was for as long as it is held.
+//! Sources from the config are built once. API-managed sources change while the node runs: for every change, the source
+//! store atomically publishes a new [`SourceSet`] in the [`SourceTable`]. A lookup takes no lock and never waits, and the
+//! set that it returns is immutable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,48 +24,48 @@ use crate::model::stored_source::SourceName;
 use crate::model::verify::Verifier;
 use crate::ports::Sink;
 
-/// One source, ready to work.
+/// A source, with its verifier and sinks built.
 pub struct Source {
-    /// Its name, which catch URLs and stored hooks carry.
+    /// The source's name in ingest URLs and stored hooks.
     pub id: String,
     /// The tenant its hooks belong to unless the URL names one.
     pub tenant: String,
     pub verifier: Verifier,
-    /// What its hooks say that verified: [`Verifier::passed`].
+    /// The verification result that is stored with each verified hook: [`Verifier::passed`].
     pub passed: Bytes,
     pub on_verify_failure: OnVerifyFailure,
-    /// What its provider hears that is not the same for all.
+    /// The responses to the provider that are specific to this source.
     pub answers: Answers,
-    /// In the order of the config: a row names its sink by this order and by its module.
+    /// In config order: a delivery row identifies its sink by this index and by its module.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The modules of `sinks`, in the same order: see [`Source::modules_of`].
     pub modules: Arc<[&'static str]>,
-    /// What `sinks` take their hooks in order by, in the same order; the default orders none.
+    /// The ordering rule of each of `sinks`, in the same order. By default, no sink is ordered.
     pub lanes: LaneRules,
-    /// By which key retries are told from new hooks; `None` where each is a hook of its own.
+    /// The rule for the key that distinguishes retries from new hooks; `None` if every request is a new hook.
     pub dedupe: Option<DedupeRule>,
-    /// Which of the provider's headers its sinks are told.
+    /// Selects the provider's headers that the sinks receive.
     pub forward: ForwardPolicy,
     /// The headers and query parameters that are stored with its hooks.
     pub stored_headers: StoredHeaders,
-    /// Whether the tenant of a catch URL counts although nothing proves that its sender belongs to it.
+    /// Whether to accept the tenant in an ingest URL without proof that the sender belongs to that tenant.
     pub trust_url_tenant: bool,
-    /// How many of its verified hooks are taken.
+    /// The rate limits on its verified hooks.
     pub rate_limit: Limits,
     pub switches: Switches,
 }
 
-/// What of a source is switched off (`enabled: false`).
+/// The disabled parts of a source (`enabled: false`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Switches {
-    /// It takes no hooks, and what it still owes ends in the dead letters.
+    /// The source accepts no hooks, and its pending deliveries are dead-lettered.
     pub is_off: bool,
-    /// The places of sinks whose rows end in the dead letters.
+    /// The indexes of the disabled sinks, whose deliveries are dead-lettered.
     pub sinks_off: BTreeSet<usize>,
 }
 
 impl Switches {
-    /// As a spec says.
+    /// Reads the switches from a spec.
     pub fn of(spec: &SourceSpec) -> Self {
         let off = spec.sinks.iter().enumerate().filter(|(_, sink)| !sink.is_enabled());
         Self { is_off: !spec.enabled, sinks_off: off.map(|(at, _)| at).collect() }
@@ -73,8 +73,8 @@ impl Switches {
 }
 
 impl Source {
-    /// The tenant a hook is stored under when its URL names `url_tenant`; `None` when that URL does not reach the source.
-    /// A source of `default` is shared by the URLs of every tenant, any other answers its own tenant's alone.
+    /// Returns the tenant of a hook whose URL names `url_tenant`, or `None` if that URL does not reach this source. A
+    /// source of the tenant `default` serves every tenant's URL; any other source serves only its own tenant's.
     pub fn tenant_of<'a>(&'a self, url_tenant: Option<&'a str>) -> Option<&'a str> {
         let tenant = url_tenant.unwrap_or(&self.tenant);
         (self.tenant == DEFAULT_TENANT || self.tenant == tenant).then_some(tenant)
@@ -87,14 +87,14 @@ impl Source {
         headers
     }
 
-    /// What `modules` must say for these sinks.
+    /// Returns the value of `modules` for these sinks.
     pub fn modules_of(sinks: &[Arc<dyn Sink>]) -> Arc<[&'static str]> {
         sinks.iter().map(|sink| sink.module()).collect()
     }
 }
 
 impl fmt::Debug for Source {
-    /// Without the verifier, which holds secrets.
+    /// Omits the verifier, which contains secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Source")
             .field("id", &self.id)
@@ -121,7 +121,7 @@ impl Sources {
         self.0.get(id)
     }
 
-    /// In the order of their ids.
+    /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.0.values()
     }
@@ -136,7 +136,7 @@ impl Sources {
 }
 
 impl FromIterator<Source> for Sources {
-    /// Of two sources with one id the later one counts.
+    /// If two sources have the same id, the later one wins.
     fn from_iter<I: IntoIterator<Item = Source>>(sources: I) -> Self {
         let by_id = |source: Source| (source.id.clone(), Arc::new(source));
         Self(sources.into_iter().map(by_id).collect())
@@ -149,37 +149,37 @@ impl FromIterator<Arc<Source>> for Sources {
     }
 }
 
-/// A source of the API, as it is stored and as it works.
+/// An API-managed source: its stored spec and the source built from it.
 #[derive(Debug)]
 pub struct StoredSource {
     pub name: SourceName,
-    /// Counts the changes of everything that ever had this name, from 1.
+    /// Counts the changes to every source that ever had this name, starting at 1.
     pub revision: u64,
     pub spec: SourceSpec,
     pub source: Arc<Source>,
 }
 
-/// Every source there is at one moment.
+/// A snapshot of all sources.
 #[derive(Debug, Default)]
 pub struct SourceSet {
-    /// Of the config and of the API, by id.
+    /// Configured and API-managed sources, by id.
     pub sources: Sources,
-    /// Those of the API.
+    /// The API-managed sources.
     pub stored: BTreeMap<SourceName, Arc<StoredSource>>,
-    /// Names whose rows cannot be read, and why: their sources exist, and nobody knows what they say.
+    /// Sources whose rows cannot be read, with the reason. They exist, but their settings are unknown.
     pub unreadable: BTreeMap<SourceName, String>,
-    /// The same, by id.
+    /// The ids of the sources in `unreadable`.
     unreadable_ids: BTreeSet<String>,
-    /// The rows have not been read yet: any id could be that of a source.
+    /// The rows have not been read yet, so an unknown id may belong to an API-managed source.
     pub is_loading: bool,
 }
 
-/// What an id stands for.
+/// The result of looking up a source id.
 #[derive(Debug)]
 pub enum Found<'a> {
     Source(&'a Arc<Source>),
     Unknown,
-    /// There may be such a source, but nobody can tell now.
+    /// The source may exist, but cannot be read now.
     Unreadable,
 }
 
@@ -199,7 +199,7 @@ impl SourceSet {
         }
     }
 
-    /// The sources of the config, while those of the API have not been read.
+    /// Returns a set of only the configured sources, for use until the API-managed ones are loaded.
     pub fn loading(configured: &Sources) -> Self {
         let none = Self::new(configured, BTreeMap::new(), BTreeMap::new());
         Self { is_loading: true, ..none }
@@ -208,7 +208,7 @@ impl SourceSet {
     pub fn find(&self, id: &str) -> Found<'_> {
         match self.sources.get(id) {
             Some(source) => Found::Source(source),
-            // No id without a dot is one of the API.
+            // The id of an API-managed source always contains a dot.
             None if self.unreadable_ids.contains(id) || (self.is_loading && id.contains('.')) => {
                 Found::Unreadable
             }
@@ -217,7 +217,7 @@ impl SourceSet {
     }
 }
 
-/// The set as it is now. Made with the tree, so it survives whoever writes it. Cheap to clone.
+/// The current source set. Created with the tree, so it survives restarts of the source store. Cheap to clone.
 #[derive(Clone)]
 pub struct SourceTable(Arc<ArcSwap<SourceSet>>);
 
@@ -230,7 +230,7 @@ impl SourceTable {
         self.0.load_full()
     }
 
-    /// Looks something up without keeping the set.
+    /// Runs a lookup without retaining the set.
     pub fn look<T>(&self, look: impl FnOnce(&SourceSet) -> T) -> T {
         look(&self.0.load())
     }
@@ -246,18 +246,18 @@ impl From<Arc<Sources>> for SourceTable {
     }
 }
 
-/// Makes a source of its spec: builds its verifier and its sinks. An adapter does.
+/// Builds a source, with its verifier and sinks, from a spec. Implemented by an adapter.
 pub trait BuildSource: Send + Sync + 'static {
     /// # Errors
-    /// What is wrong with the spec, in sentences for a person. Repeats no secret.
+    /// A human-readable description of the problems in the spec. It never contains a secret.
     fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String>;
 }
 
-/// How the sources of the API are kept.
+/// The settings for storing API-managed sources.
 #[derive(Clone)]
 pub struct StoreSetup {
     pub builder: Arc<dyn BuildSource>,
-    /// `source_store.max_sources`: one more is refused.
+    /// `source_store.max_sources`: creating a source beyond this limit fails.
     pub max_sources: usize,
 }
 
@@ -265,7 +265,7 @@ pub struct StoreSetup {
 #[derive(Clone)]
 pub struct SourceSetup {
     pub configured: Arc<Sources>,
-    /// `None` where there are no others (`source_store.type: static`).
+    /// `None` if there are no API-managed sources (`source_store.type: static`).
     pub store: Option<StoreSetup>,
 }
 

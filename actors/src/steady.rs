@@ -1,8 +1,8 @@
-//! A date that does not go back while the process runs: what rows are stamped and claimed by.
+//! A wall clock that never goes backwards while the process runs, used to timestamp and claim rows.
 //!
-//! Were they to follow a wall clock that is set back by an hour, every retry already scheduled would wait an hour longer,
-//! and rows stamped before would not be found. So this one goes on at the pace of the monotonic clock until the wall
-//! clock has caught up. Whatever tells a person or a provider the time uses the wall clock itself.
+//! If rows followed a wall clock that is set back by an hour, every scheduled retry would wait an hour longer, and rows
+//! timestamped before the change would not be found. This clock instead advances at the rate of the monotonic clock until
+//! the wall clock catches up. Times that are reported to an operator or a provider come from the wall clock itself.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use crate::ports::Clock;
 
-/// Made with the tree, so that a restarted process goes on from the same date.
+/// Created with the tree, so that a restarted actor continues from the same time.
 pub struct SteadyClock {
     wall: Arc<dyn Clock>,
-    /// The latest date the wall clock has shown, and when.
+    /// The latest wall-clock time adopted, and the instant at which it was read.
     latest: Mutex<(u64, Instant)>,
 }
 

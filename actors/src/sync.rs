@@ -1,6 +1,6 @@
-//! What threads share by hand is made of these: the standard library's, or those of a scheduler that tries one
-//! interleaving after the other. Neither sees into tokio or ractor, so few places are worth it: the door of the store, the
-//! ledger with the replies and permits in it, and the slots.
+//! Synchronization primitives for state shared between threads: the standard library's, or those of shuttle, a scheduler
+//! that explores interleavings. Shuttle cannot see into tokio or ractor, so only a few places use this module: the store's
+//! gate, the ledger with its replies and permits, and the slots.
 
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use std::sync::{Arc, Mutex, MutexGuard, atomic};
@@ -8,7 +8,7 @@ pub(crate) use std::sync::{Arc, Mutex, MutexGuard, atomic};
 #[cfg(feature = "shuttle")]
 pub(crate) use shuttle::sync::{Arc, Mutex, MutexGuard, atomic};
 
-/// Somebody else may run here, as on any line; that scheduler only looks where it is shown.
+/// Marks a preemption point. A real thread can be preempted anywhere, but shuttle only switches at points it knows.
 #[cfg(not(feature = "shuttle"))]
 pub(crate) const fn others_may_run() {}
 

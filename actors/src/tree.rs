@@ -1,4 +1,4 @@
-//! The table of processes: every child, its order, its strategy, how it is stopped. Nothing else starts a process.
+//! The supervision tree: every child with its start order, restart strategy and shutdown. No other code starts an actor.
 //!
 //! ```text
 //! node                 one_for_one    3 in 60 s; then the process exits 70 and its manager restarts it
@@ -28,9 +28,10 @@
 //!     `-- ingest                      role edge, given by the adapters
 //! ```
 //!
-//! Stop is start reversed: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper, dispatch,
-//! catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store, backup_verifier,
-//! backup (which takes the final backup), writer, syncer, store. A supervisor's stop limit is derived from its children's.
+//! Children stop in reverse start order: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper,
+//! dispatch, catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store,
+//! backup_verifier, backup (which takes the final backup), writer, syncer, store. A supervisor's stop limit is derived from
+//! its children's.
 
 mod archive;
 mod backup;
@@ -60,53 +61,54 @@ use crate::upkeep::quarantine_reaper::{QuarantineReaper, QuarantineReaperArgs};
 use crate::upkeep::recounter::{Recounter, RecounterArgs};
 use crate::upkeep::scrubber::{Scrubber, ScrubberArgs};
 
-/// Wait before a child that failed to start again is tried once more.
+/// The delay before retrying a child whose restart failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long the pair of the queue may take to work through its mailbox.
+/// The time limit for the Writer and for the Syncer to drain its mailbox.
 const DRAIN_QUEUE: Duration = Duration::from_secs(10);
 
-/// How long a batcher may take to hand over what it holds.
+/// The time limit for a batcher to hand over its buffered hooks.
 const DRAIN_BATCHER: Duration = Duration::from_secs(5);
 
-/// How long the sweep of dedupe keys may take for the chunk it is at. One that has to be killed is found again.
+/// The time limit for the dedupe sweeper to finish its current chunk. If it is killed, a later sweep finds the chunk again.
 const STOP_DEDUPE_SWEEPER: Duration = Duration::from_secs(1);
 
-/// How long the scrubber may take to read the page it is at.
+/// The time limit for the scrubber to read its current page.
 const STOP_SCRUBBER: Duration = Duration::from_secs(5);
 
-/// How long the recounter may take to read the page it is at. One that has to be killed has changed nothing, or all it
-/// was to.
+/// The time limit for the recounter to read its current page. If it is killed, it has made either all of its corrections or
+/// none.
 const STOP_RECOUNTER: Duration = Duration::from_secs(1);
 
-/// How long the limits may take to write what they were told last.
+/// The time limit for the rate limiter to write its latest changes.
 const STOP_LIMITS: Duration = Duration::from_secs(5);
 
-/// How long the quarantine may take to write what it holds. Hooks whose fate is not settled by then are closed unanswered.
+/// The time limit for the quarantine to write its buffered hooks. If a hook's outcome is still unknown then, its connection
+/// is closed without a response.
 const DRAIN_QUARANTINE: Duration = Duration::from_secs(5);
 
-/// How long the reaper may take for the chunk it is at.
+/// The time limit for the quarantine reaper to finish its current chunk.
 const STOP_REAPER: Duration = Duration::from_secs(5);
 
-/// How long the store may take to close.
+/// The time limit for the store to close.
 const STOP_STORE: Duration = Duration::from_secs(30);
 
-/// The children of `front` that the adapters bring, in start order.
+/// The children of `front` that the adapters provide, in start order.
 pub struct Front {
     /// Started before the batchers, stopped after them: the control socket and the admin port.
     pub before: Vec<ChildSpec>,
-    /// Started last, stopped first: whatever takes hooks in.
+    /// Started last, stopped first: the ingest listeners.
     pub after: Vec<ChildSpec>,
 }
 
-/// Lists the adapters' children afresh at every start of `front`.
+/// Builds the adapters' children. Called at every start of `front`.
 pub type MakeFront = Arc<dyn Fn(&Handles) -> Front + Send + Sync>;
 
-/// What every row of the table is made from.
+/// The inputs from which every child is built.
 #[derive(Clone)]
 pub(crate) struct Tree {
     pub(crate) ports: Ports,
-    /// What the Writer and dispatch stamp rows by.
+    /// The clock that the Writer and dispatch use to timestamp rows.
     pub(crate) steady: Arc<dyn Clock>,
     pub(crate) settings: NodeSettings,
     pub(crate) dlq: DlqConfig,
@@ -181,11 +183,11 @@ impl Tree {
 
     fn services_of_roles(&self) -> Vec<ChildSpec> {
         let roles = self.settings.roles;
-        // First, so that it has read the rows before dispatch looks for their sources.
+        // The source store starts first, so that it has loaded the sources before dispatch looks them up.
         let mut children: Vec<_> =
             self.sources.store.iter().map(|setup| self.source_store(setup)).collect();
         if roles.edge {
-            // Before anything that takes hooks in.
+            // The route store starts before any actor that accepts hooks.
             children.extend(self.settings.routes.iter().map(|routes| self.route_store(routes)));
             children.extend([self.rate_limiter(), self.quarantine(), self.quarantine_reaper()]);
         }

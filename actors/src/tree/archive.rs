@@ -13,7 +13,7 @@ use crate::supervision::{ChildSpec, Shutdown, Slot};
 const STOP: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
 impl Tree {
-    /// The archive, if this node writes to it.
+    /// Returns the archive, if this node writes to it.
     pub(super) fn writable_archive(&self) -> Option<Archive> {
         self.handles.archive.archive().filter(|_| self.settings.roles.storage).cloned()
     }

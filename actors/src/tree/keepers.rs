@@ -1,4 +1,4 @@
-//! The rows of the table for what the APIs keep: sources and routes.
+//! The children that store what the APIs manage: sources and routes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::edge::source_store::{SourceStore, SourceStoreArgs};
 use crate::sources::StoreSetup;
 use crate::supervision::{ChildSpec, Shutdown};
 
-/// How long the source store may take for the changes that wait for it.
+/// The time limit for the source store to apply its queued changes at a stop.
 const STOP_SOURCE_STORE: Duration = Duration::from_secs(5);
 
-/// The same of the route store.
+/// The same limit for the route store.
 const STOP_ROUTE_STORE: Duration = Duration::from_secs(5);
 
 impl Tree {
