@@ -1,8 +1,8 @@
-//! Runs attempts, and keeps what came of them until the actor takes it.
+//! Runs delivery attempts and buffers their results until the actor collects them.
 //!
-//! Each task here runs row after row, so a slot is filled again the moment it is free, whatever the actor is doing. The
-//! tasks belong to the actor: when it goes, however it goes, they are cut off. What they report waits in a list; the
-//! mailbox carries a wake-up for the first of a batch and for a full one, never a message a row.
+//! Each task runs one row after another, so a free slot is refilled immediately, even while the actor is busy. The actor
+//! owns the tasks, so they are aborted when it stops or crashes. Results go into a list, and the mailbox carries a wake-up
+//! for the first result of a batch and for a full batch, not a message per row.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -26,15 +26,15 @@ use crate::model::keys::{ClaimedKey, LaneKey};
 use crate::model::ops::Claimed;
 use crate::ports::{Clock, Delivery, DeliveryResult, Event, Events, Outcome};
 
-/// An attempt that takes longer leaves its slot to others.
+/// An attempt that runs longer is stalled: it releases its slot and keeps running.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// A claimed row, ready to be attempted.
 pub(super) struct Job {
     pub(super) claimed: Claimed,
-    /// Whose head it is, if it is one.
+    /// The lane that this row heads, if any.
     pub(super) lane: Option<LaneKey>,
-    /// Of its claim: [`super::held::Held::insert`].
+    /// Identifies the claim; see [`super::held::Held::insert`].
     pub(super) ticket: u64,
     pub(super) row: DeliveryRow,
     pub(super) envelope: Arc<Envelope>,
@@ -52,13 +52,13 @@ impl Job {
     }
 }
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum End {
     Answered(Outcome),
     TimedOut,
     Panicked,
-    /// Not attempted: its sink is left alone until then, in Unix milliseconds.
+    /// Not attempted: the sink's circuit breaker is open until this time, in Unix milliseconds.
     Parked {
         until_ms: u64,
     },
@@ -88,13 +88,13 @@ impl End {
 pub(super) struct Done {
     pub(super) job: Job,
     pub(super) end: End,
-    /// When, in Unix milliseconds.
+    /// The end time, in Unix milliseconds.
     pub(super) at_ms: u64,
-    /// How much of the time up to then was its sink's, in milliseconds.
+    /// The duration of the attempt, in milliseconds.
     pub(super) took_ms: u64,
 }
 
-/// What the gauges show.
+/// Values for the gauges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) running: usize,
@@ -107,18 +107,18 @@ pub(super) struct AttemptsArgs {
     pub(super) attempt_timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) events: Arc<dyn Events>,
-    /// Whom to wake.
+    /// The actor to wake.
     pub(super) owner: ActorRef<DispatchMsg>,
 }
 
 struct Inner {
     queues: Queues<usize, Job>,
     done: Vec<Done>,
-    /// A lane waits for one of them.
+    /// A lane is waiting for one of the results in `done`.
     urgent: bool,
-    /// More is due than fits: finish a batch early when nothing is left to run.
+    /// More rows are due than could be claimed: write a batch early when nothing is left to run.
     hungry: bool,
-    /// Nothing new is begun.
+    /// No new attempt starts.
     stopping: bool,
 }
 
@@ -130,7 +130,7 @@ struct Shared {
     owner: ActorRef<DispatchMsg>,
 }
 
-/// Held by the actor. Dropping it cuts every attempt off.
+/// Owned by the actor. Dropping it aborts every attempt.
 pub(super) struct Attempts {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
@@ -146,13 +146,13 @@ impl Attempts {
         Self { shared, tasks: JoinSet::new() }
     }
 
-    /// Until when a sink is left alone, in Unix milliseconds, if it is.
+    /// The time until which a sink's circuit breaker is open, in Unix milliseconds, if it is open.
     pub(super) fn parked_until(&self, target: &Target) -> Option<u64> {
         let until = self.shared.inner().queues.parked_until(&target.key, Instant::now())?;
         Some(self.shared.wall_ms(until))
     }
 
-    /// Until when all of these are, if they are.
+    /// The earliest such time among these sinks, if all their circuit breakers are open.
     pub(super) fn all_parked_until<'a>(
         &self,
         mut targets: impl Iterator<Item = &'a Target>,
@@ -161,14 +161,14 @@ impl Attempts {
         targets.try_fold(first, |until_ms, target| Some(until_ms.min(self.parked_until(target)?)))
     }
 
-    /// Whether one of these sinks is being probed, and none can be tried.
+    /// Whether one of these sinks is being probed, and none can be attempted.
     pub(super) fn wait_for_probe(&self, keys: &[usize]) -> bool {
         let (inner, now) = (self.shared.inner(), Instant::now());
         let any = |gate| keys.iter().any(|key| inner.queues.gate(key, now) == gate);
         !any(Gate::Run) && any(Gate::Wait)
     }
 
-    /// Takes a job on, with the weight of its tenant.
+    /// Queues a job, with the weight of its tenant.
     pub(super) fn push(&self, job: Job, weight: u32) {
         let (key, tenant) = (job.target.key, job.claimed.tenant);
         let mut inner = self.shared.inner();
@@ -178,26 +178,26 @@ impl Attempts {
         }
     }
 
-    /// These are not to be attempted any more. What runs already runs on.
+    /// Drops the queued jobs of these claims. Running attempts continue.
     pub(super) fn forget(&self, claims: &BTreeSet<ClaimedKey>) {
         self.shared.inner().queues.forget(|job| claims.contains(&job.claimed.key()));
     }
 
-    /// Takes back what waits for sinks that are not among `keys` any more. What runs already runs on.
+    /// Removes and returns the queued jobs of sinks that are not in `keys`. Running attempts continue.
     pub(super) fn take_all_but(&self, keys: &BTreeSet<usize>) -> Vec<Job> {
         self.shared.inner().queues.take_all_but(|key| keys.contains(key))
     }
 
-    /// Begins as many attempts as may run at once.
+    /// Starts as many attempts as the concurrency limits allow.
     pub(super) fn fill(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         while let Some(first) = self.shared.start() {
-            // Bound to this set, and so to the actor that owns it.
+            // The `JoinSet` aborts the task when the actor drops it.
             self.tasks.spawn(run(Arc::clone(&self.shared), first));
         }
     }
 
-    /// Everything that has ended since the last call.
+    /// Takes the results produced since the last call.
     pub(super) fn take(&self) -> Vec<Done> {
         let mut inner = self.shared.inner();
         inner.urgent = false;
@@ -205,27 +205,27 @@ impl Attempts {
         std::mem::replace(&mut inner.done, next)
     }
 
-    /// Ended and not taken yet.
+    /// The number of results not yet taken.
     pub(super) fn done(&self) -> usize {
         self.shared.inner().done.len()
     }
 
-    /// Whether a lane waits for what has ended: it is not to wait for others to share a batch.
+    /// Whether a lane is waiting for a result, which must then be written without waiting for a full batch.
     pub(super) fn is_urgent(&self) -> bool {
         self.shared.inner().urgent
     }
 
-    /// Whether more is due than there was room for.
+    /// Records whether more rows are due than could be claimed.
     pub(super) fn set_hungry(&self, hungry: bool) {
         self.shared.inner().hungry = hungry;
     }
 
-    /// Nothing waits and nothing runs that will end soon, although there is more to do.
+    /// Whether more rows are due while no job is queued and no attempt holds a slot.
     pub(super) fn is_starving(&self) -> bool {
         self.shared.inner().is_starving()
     }
 
-    /// Rows that hang: beside the slots, or waiting for a sink that leaves them there.
+    /// The number of stalled attempts and of jobs queued behind them; 0 while any attempt holds a slot.
     pub(super) fn hanging(&self) -> usize {
         let inner = self.shared.inner();
         if inner.queues.running() > 0 { 0 } else { inner.queues.stalled() + inner.queues.waiting() }
@@ -240,12 +240,12 @@ impl Attempts {
         }
     }
 
-    /// Begins nothing more.
+    /// Prevents new attempts from starting.
     pub(super) fn stop(&self) {
         self.shared.inner().stopping = true;
     }
 
-    /// Waits until nothing runs any more, but no longer than `limit`. True if nothing does.
+    /// Waits up to `limit` for all attempts to end. Returns whether they did.
     pub(super) async fn ended(&mut self, limit: Duration) -> bool {
         let all = async { while self.tasks.join_next().await.is_some() {} };
         timeout(limit, all).await.is_ok()
@@ -268,12 +268,12 @@ impl Shared {
         if inner.stopping { None } else { inner.queues.start(Instant::now()) }
     }
 
-    /// An attempt takes long. True if it goes on without its slot, which then is somebody else's.
+    /// Tries to release the slot of a slow attempt. Returns whether the attempt now runs without one.
     fn stall(&self, key: usize, place: &mut Place) -> bool {
         let stalled =
             !canary::keeps_slots() && self.inner().queues.stall(&key, place, Instant::now());
         if stalled {
-            // Others start in the slots that end; the actor fills this one.
+            // A task refills its slot only when its attempt ends, so the actor has to fill this one.
             let _ = self.owner.cast(DispatchMsg::Finished);
         }
         stalled
@@ -305,7 +305,7 @@ impl Shared {
             self.breaker_is(&target, "closed");
         }
         if wake {
-            // The actor may be on its way out: what has ended is then picked up there.
+            // The cast fails if the actor is stopping; its drain then collects the results.
             let _ = self.owner.cast(DispatchMsg::Finished);
         }
     }
@@ -320,7 +320,7 @@ impl Shared {
         inner.done.extend(parked.items.into_iter().map(done));
     }
 
-    /// The date at `at`, rounded up.
+    /// The wall-clock time of `at`, in Unix milliseconds, rounded up.
     fn wall_ms(&self, at: Instant) -> u64 {
         let wait = at.saturating_duration_since(Instant::now());
         let wait_ms = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
@@ -328,7 +328,7 @@ impl Shared {
     }
 }
 
-/// One slot: a job, and then whichever is next.
+/// The task of one slot: runs jobs until none can start.
 async fn run(shared: Arc<Shared>, first: Started<Job>) {
     let mut next = Some(first);
     while let Some(started) = next {
@@ -353,7 +353,7 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
             Ok(outcome) => break End::Answered(outcome),
             Err(_elapsed) if Instant::now() >= deadline => break End::TimedOut,
             Err(_elapsed) => {
-                // Without room beside the slots it keeps its own, and asks again.
+                // At the limit of stalled attempts, keep the slot and try again later.
                 until = if under_way.stall() { deadline } else { until + STALLED_AFTER };
             }
         }
@@ -361,7 +361,7 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
     under_way.ended(end);
 }
 
-/// An attempt under way. A sink that panics takes its task down; its row is reported all the same.
+/// An attempt in progress. If the sink panics, the task unwinds and `Drop` still reports the row.
 struct Attempt {
     shared: Arc<Shared>,
     job: Option<(Job, Place)>,
@@ -389,7 +389,7 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        // Without a panic it was cut off with the actor, and nobody is there to be told.
+        // Without a panic, the task was aborted with the actor, so there is no receiver for a result.
         if std::thread::panicking() {
             self.report(End::Panicked);
         }

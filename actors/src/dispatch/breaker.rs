@@ -1,4 +1,4 @@
-//! Whether a sink is left alone for a while. Pure; in memory only, so a restart closes every breaker ("Breakers").
+//! The circuit breaker of a sink. No I/O: its state is in memory only, so a restart closes every breaker.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use super::DispatchConfig;
 
-/// When a breaker opens and for how long.
+/// The failure threshold and open periods of a breaker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BreakerPolicy {
-    /// 0 never opens.
+    /// Consecutive failures that open the breaker; 0 disables it.
     failures: u32,
     open: Duration,
     max_open: Duration,
@@ -24,7 +24,7 @@ impl BreakerPolicy {
         }
     }
 
-    /// How long it stays open the `times`th time in a row, the first being 1.
+    /// The open period for the `times`th consecutive opening, counted from 1.
     fn open_for(&self, times: u32) -> Duration {
         let doubled = 1_u32.checked_shl(times.saturating_sub(1)).unwrap_or(u32::MAX);
         self.open.checked_mul(doubled).unwrap_or(self.max_open).min(self.max_open)
@@ -34,40 +34,40 @@ impl BreakerPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Closed {
-        /// In a row, permanent answers aside.
+        /// Consecutive failures, not counting permanent ones.
         failures: u32,
     },
     Open {
         until: Instant,
         times: u32,
     },
-    /// The period is over: one attempt decides.
+    /// Half-open: the open period is over, and one attempt (the probe) decides the next state.
     Probing {
         times: u32,
         running: bool,
     },
 }
 
-/// What may be done with a row for this sink now.
+/// The breaker's decision for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
     Run,
-    /// A probe is under way: keep it until that has ended.
+    /// A probe is in progress: keep the row queued until it ends.
     Wait,
-    /// Write it back, due then.
+    /// Write the row back to the store, due at this time.
     Park(Instant),
 }
 
-/// How an attempt ended, as far as its breaker is concerned.
+/// The result of an attempt, as the breaker classifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Ok,
-    /// It refused this hook for good, so it works.
+    /// The sink rejected this hook permanently, which shows that the sink is up.
     Permanent,
     Failed,
 }
 
-/// One sink's.
+/// The circuit breaker of one sink.
 #[derive(Debug)]
 pub(super) struct Breaker {
     state: State,
@@ -89,7 +89,7 @@ impl Breaker {
         }
     }
 
-    /// An attempt begins, let through by [`Breaker::gate`]. True if it is the probe.
+    /// Records the start of an attempt that [`Breaker::gate`] allowed. Returns whether it is the probe.
     pub(super) fn begin(&mut self) -> bool {
         match self.state {
             State::Closed { .. } => false,
@@ -100,8 +100,8 @@ impl Breaker {
         }
     }
 
-    /// An attempt has ended. Attempts from before it opened decide nothing: only the probe does. Answers until when
-    /// the breaker is open, if this opened it.
+    /// Records the end of an attempt. Once the breaker has opened, only the probe's result counts. If this call opens the
+    /// breaker, returns the end of the open period.
     pub(super) fn end(
         &mut self,
         probe: bool,
@@ -135,7 +135,7 @@ impl Breaker {
         Some(until)
     }
 
-    /// Until a probe has succeeded, also while one runs.
+    /// True from the opening until a probe succeeds, including while a probe runs.
     pub(super) fn is_open(&self) -> bool {
         match self.state {
             State::Closed { .. } => false,

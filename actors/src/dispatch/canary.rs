@@ -1,4 +1,4 @@
-//! Builds that break a rule of dispatch on purpose, for a drill to catch. Features, never in a release.
+//! Canaries: features that deliberately break a rule of dispatch, for a drill to detect. Never enabled in a release.
 
 use super::load::Claimable;
 use super::page::Percents;
@@ -6,23 +6,23 @@ use crate::model::ops::Ops;
 use crate::ports::KvError;
 use crate::store::RowWriter;
 
-/// Whether hooks are deleted before they are sent, and outcomes change nothing any more.
+/// Whether hooks are deleted before they are sent, and outcomes are not written.
 pub(super) fn deletes_before_send() -> bool {
     cfg!(feature = "canary-delete-before-send")
 }
 
-/// The shares of a tenant; or, broken, everything.
+/// The configured shares of a tenant; in the canary, 100%.
 pub(super) fn percents(configured: Percents) -> Percents {
     let everything = Percents { share: 100, start: 100 };
     if cfg!(feature = "canary-no-shares") { everything } else { configured }
 }
 
-/// Whether an attempt that takes long keeps its slot.
+/// Whether a slow attempt keeps its slot.
 pub(super) fn keeps_slots() -> bool {
     cfg!(feature = "canary-no-shares")
 }
 
-/// Deletes what is about to be sent.
+/// In the canary, deletes the rows and hooks that are about to be sent.
 pub(super) async fn before_send(
     writer: &mut RowWriter,
     claimable: &Claimable,
@@ -38,12 +38,12 @@ pub(super) async fn before_send(
     writer.apply(ops.finish()).await
 }
 
-/// Whether a lane hands on to its next member although its head is not done.
+/// Whether a lane promotes its next member before its head has finished.
 pub(super) const fn skips_heads() -> bool {
     cfg!(feature = "canary-lane-skips-head")
 }
 
-/// What was read; or, broken, that `count` hooks are not there when they cannot be read.
+/// Returns `read` unchanged; the canary turns a read error into `count` missing hooks.
 pub(super) fn misses(
     read: Result<Vec<Option<Vec<u8>>>, KvError>,
     count: usize,

@@ -1,4 +1,4 @@
-//! Claims rows that are due: which, how many, and from whom ("Claiming").
+//! Claims due rows: decides which rows, how many, and from which tenants.
 
 mod arrived;
 
@@ -27,23 +27,23 @@ use crate::model::ops::Ops;
 use crate::ports::KvError;
 use crate::store::RowWriter;
 
-/// After so long every tenant is looked at from its oldest marker again.
+/// The floors are reset at this interval, so that every tenant is scanned from its oldest marker again.
 const FLOORS_LAST: Duration = Duration::from_secs(300);
 
 /// The longest sleep with nothing due.
 const MAX_SLEEP_MS: u64 = 30_000;
 
-/// Wait before the next page of markers, or before rows are claimed that came to light late.
+/// The delay before the next page of markers, or before claiming rows that were discovered late.
 const WALK_MS: u64 = 10;
 
-/// Wait before it is asked when the next row is due, after a claim that found some: others are likely to follow.
+/// The delay after a claim that found rows. More are likely to follow, so the next due time is not looked up yet.
 const BUSY_MS: u64 = 50;
 
-/// Wait before rows are looked at again that were left to tenants with all they may hold, if none of theirs has finished:
-/// what others finish gives them a little room too.
+/// The delay before rescanning rows of tenants at their in-flight limit, if none of their own rows has finished. Rows that
+/// other tenants finish also raise that limit a little.
 const LEFT_MS: u64 = 1_000;
 
-/// Everything a claim is made with.
+/// The inputs of a claim.
 pub(super) struct ClaimContext<'a> {
     pub(super) config: &'a DispatchConfig,
     pub(super) targets: &'a Targets,
@@ -53,38 +53,38 @@ pub(super) struct ClaimContext<'a> {
     pub(super) mark: Seq,
 }
 
-/// What a claim did.
+/// The result of a claim.
 #[derive(Debug, Default)]
 pub(super) struct ClaimReport {
     pub(super) claimed: usize,
     pub(super) dead: Vec<DeadLetter>,
-    /// Heads of lanes that ended at once.
+    /// Lane heads that were settled without an attempt.
     pub(super) settled: Vec<Settled>,
     pub(super) cleared: Vec<ClearedKey>,
-    /// What it left of the rows that are due.
+    /// The due rows that were not claimed.
     pub(super) left: Left,
-    /// The page was full: some of them can be claimed at once. Else their tenants hold all they may.
+    /// The page was full, so some of those rows can be claimed immediately. Otherwise their tenants are at their limits.
     pub(super) is_full: bool,
-    /// When the oldest of them is due, in Unix milliseconds.
+    /// The due time of the oldest such row, in Unix milliseconds.
     pub(super) oldest_due_ms: Option<u64>,
-    /// When to look again if nothing happens before, in Unix milliseconds; `None` where it failed before it knew.
+    /// The latest time for the next claim, in Unix milliseconds; `None` if the claim failed before computing it.
     pub(super) next_ms: Option<u64>,
 }
 
-/// A page, as it was split.
+/// A page, split among tenants.
 struct Taken {
     scans: Vec<TenantScan>,
-    /// The first that found it full.
+    /// The first tenant that got no turn because the page was full.
     unserved: Option<TenantOrd>,
     is_full: bool,
 }
 
-/// What is remembered between claims. All of it can be lost.
+/// State kept between claims. All of it is safe to lose.
 pub(super) struct Claims {
     markers: Markers,
     floors: Floors,
     floors_since: Instant,
-    /// The latest of the Writer's stamps seen, in Unix milliseconds.
+    /// The latest commit timestamp seen from the Writer, in Unix milliseconds.
     stamp_ms: u64,
     weights: Weights,
     backlogs: Backlogs,
@@ -105,13 +105,13 @@ impl Claims {
         }
     }
 
-    /// This process wrote a row that is due then.
+    /// Records that dispatch wrote a row due at `due_ms`.
     pub(super) fn put(&mut self, tenant: TenantOrd, due_ms: u64) {
         self.markers.put(due_ms);
         self.floors.lower(tenant, due_ms);
     }
 
-    /// Of a tenant, by now.
+    /// The weight of a tenant, as currently known.
     pub(super) fn weight(&self, tenant: TenantOrd) -> u32 {
         self.weights.of(tenant)
     }
@@ -119,7 +119,7 @@ impl Claims {
     /// Claims one page.
     ///
     /// # Errors
-    /// The report says what was claimed before it failed.
+    /// On a store error, `report` still contains what was claimed before it.
     pub(super) async fn claim(
         &mut self,
         context: &ClaimContext<'_>,
@@ -170,25 +170,25 @@ impl Claims {
         Ok(())
     }
 
-    /// What was known of tenants' sinks or rows may be wrong now.
+    /// Ends every rest, because the cached sinks or rows of tenants may be stale.
     pub(super) fn end_all_rests(&mut self) {
         self.end_rests(u64::MAX);
         self.backlogs.forget_sinks();
     }
 
-    /// Ends the rests that are over by then.
+    /// Ends the rests that have expired by `now_ms`.
     fn end_rests(&mut self, now_ms: u64) {
         for tenant in self.backlogs.end_rests(now_ms) {
             self.floors.forget(tenant);
         }
     }
 
-    /// Tenants whose backlog rests.
+    /// The number of resting backlogs.
     pub(super) fn resting(&self) -> usize {
         self.backlogs.rests().len()
     }
 
-    /// Remembers who has more, and lets the backlog rest of those whose sinks are all left alone.
+    /// Records the tenants that have more rows due, and rests the backlogs whose sinks all have open circuit breakers.
     fn note_backlogs(
         &mut self,
         context: &ClaimContext<'_>,
@@ -198,7 +198,7 @@ impl Claims {
         self.backlogs.forget_moving();
         for scan in scans.iter().filter(|scan| scan.has_more()) {
             let Some(oldest_ms) = scan.left_ms() else { continue };
-            // Where one row met another fate, more of its kind may follow.
+            // Rest only if every row was parked: if one was not, more like it may follow.
             let parked =
                 claimed.parked.get(&scan.tenant).filter(|parked| parked.rows == scan.taken.len());
             let left_alone = parked.and_then(|Parked { hook, target, rows: _ }| {
@@ -266,8 +266,8 @@ impl Claims {
         Ok(Taken { scans: finished, unserved, is_full })
     }
 
-    /// Removes markers whose second is over and whose tenant was seen to have nothing left in it. True if that has
-    /// brought something to light for the next claim.
+    /// Removes the markers of past seconds in which the tenant has no rows left. Returns whether that revealed rows for the
+    /// next claim.
     async fn remove_markers(
         &mut self,
         writer: &mut RowWriter,
@@ -287,7 +287,7 @@ impl Claims {
                 empty.push(*marker);
                 continue;
             }
-            // Its floor was above: a row may have shown up below it.
+            // The scan started above this second, so a row may have appeared below the tenant's floor.
             match first_due(writer.store(), *marker).await? {
                 None => empty.push(*marker),
                 Some(at_ms) => {
@@ -296,7 +296,7 @@ impl Claims {
                 }
             }
         }
-        // The Writer's stamps never go back; the clock may.
+        // The Writer's timestamps never decrease, but the clock may.
         let open_second = second.min(self.stamp_ms / 1_000);
         self.markers.raise_floor(seen, &empty, &self.backlogs, open_second);
         found_more |= self.markers.revisit(&self.backlogs);
@@ -305,7 +305,7 @@ impl Claims {
     }
 }
 
-/// What one tenant may take in its turn, where the page has `taken` so far, `of_tenant` of it.
+/// The allowance of one tenant for its turn. The page already contains `taken`, of which `of_tenant` is this tenant's.
 fn share(
     config: &DispatchConfig,
     held: &Held,
@@ -329,12 +329,12 @@ fn share(
     let is_first = total.rows + taken.rows == 0;
     Share {
         rows: rows.min(window(config.max_inflight, others.rows, mine.rows, percent)).min(own_rows),
-        // A hook larger than the whole bound goes alone.
+        // A hook larger than the byte limit can still be claimed, alone.
         bytes: if is_first { bytes.max(1) } else { bytes },
     }
 }
 
-/// One batch: due to claimed, or to what a row that cannot be attempted becomes.
+/// Writes one batch that moves rows from due to claimed, and parks or settles those that cannot be attempted.
 async fn claim_rows(
     context: &ClaimContext<'_>,
     weights: &Weights,

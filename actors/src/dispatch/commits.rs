@@ -23,7 +23,7 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Hooks up to `mark` are found by the scans at the start.
+    /// Hooks up to `mark` are found by the scans at startup.
     pub(super) fn new(messages: Receiver<Arc<Synced>>, mark: Seq) -> Self {
         Self {
             messages,

@@ -1,4 +1,4 @@
-//! How much is delivered at once and how a failing sink is treated: the config section `dispatch`.
+//! The config section `dispatch`: concurrency limits, retries and circuit breakers.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::page::Percents;
 use crate::model::retry::{RETRY_AFTER_MAX_MS, RetryPolicy};
 
-/// How many attempts may have left a place and still run, for each place. They cost a connection and a hook in memory.
+/// The default limit of stalled attempts, per slot. Each costs a connection and a hook in memory.
 const STALLED_A_SLOT: usize = 8;
 
 /// Section `dispatch`.
@@ -16,27 +16,28 @@ const STALLED_A_SLOT: usize = 8;
 pub struct DispatchConfig {
     /// Delivery rows claimed by one scan, > 0.
     pub batch: usize,
-    /// Attempts running at once on this node, > 0. One that takes longer than a second leaves its place to another.
+    /// Concurrent attempts (slots) on this node, > 0. An attempt that runs longer than a second is stalled: it releases its
+    /// slot and keeps running.
     pub concurrency: usize,
-    /// Attempts that have left their places and still run, `null` for eight times `concurrency`, else > 0. Where those of
-    /// others have, a sink may have `tenants.start_percent` of what they leave, else `tenants.share_percent`. Past it they
-    /// keep their places.
+    /// The limit of stalled attempts, > 0, or `null` for eight times `concurrency`. A sink may use `tenants.share_percent`
+    /// of it, or, while other sinks have stalled attempts, `tenants.start_percent` of the remainder. Beyond that, slow
+    /// attempts keep their slots.
     pub max_stalled: Option<usize>,
-    /// Claimed rows not finished yet, > 0. Claiming stops there until something finishes.
+    /// The limit of claimed, unfinished rows, > 0. At the limit, claiming pauses until a row finishes.
     pub max_inflight: usize,
-    /// The same bound in bytes of hook, > 0. It is memory.
+    /// The same limit in hook bytes, > 0. These bytes are in memory.
     pub max_inflight_bytes: usize,
-    /// An attempt that takes longer is cut off and counted as failed, in milliseconds, > 0. The sink may still finish
-    /// it. A stop waits this long for what runs.
+    /// The timeout of an attempt, in milliseconds, > 0. A timed-out attempt is aborted and counts as failed, although the
+    /// sink may still process it. A shutdown waits this long for running attempts.
     pub attempt_timeout_ms: u64,
-    /// Attempts at once to one sink of one source, `null` for as many as `concurrency`, else 1 to `concurrency`. A sink
-    /// never has more than its tenant's share of what others leave.
+    /// Concurrent attempts to one sink of one source, 1 to `concurrency`, or `null` for `concurrency`. A sink never gets
+    /// more than its tenant's share of the slots that others are not using.
     pub sink_concurrency: Option<usize>,
-    /// Failures in a row, permanent ones aside, after which a sink is left alone for a while, >= 0; 0 never does.
+    /// Consecutive failures, not counting permanent ones, that open a sink's circuit breaker; 0 disables the breaker.
     pub breaker_failures: u32,
-    /// How long, the first time, in milliseconds, > 0. It doubles each time the next probe fails.
+    /// The first open period, in milliseconds, > 0. It doubles after each failed probe.
     pub breaker_open_ms: u64,
-    /// The longest, in milliseconds, >= `breaker_open_ms`. A sink that is well again is noticed this late.
+    /// The longest open period, in milliseconds, >= `breaker_open_ms`. Detecting a sink's recovery can take this long.
     pub breaker_max_open_ms: u64,
     pub retry: RetryConfig,
     pub tenants: ShareConfig,
@@ -62,19 +63,19 @@ impl Default for DispatchConfig {
 }
 
 impl DispatchConfig {
-    /// Attempts that may go on beside `concurrency` of them.
+    /// The limit of stalled attempts, which run in addition to `concurrency`.
     pub(super) fn stalled(&self) -> usize {
         self.max_stalled.unwrap_or_else(|| self.concurrency.saturating_mul(STALLED_A_SLOT)).max(1)
     }
 
-    /// The longest a row can be made to wait, in milliseconds: by its backoff, its receiver, or the breaker of its sink.
+    /// The longest delay that backoff, `Retry-After` or a circuit breaker can give a row, in milliseconds.
     pub(super) fn longest_wait_ms(&self) -> u64 {
         self.retry.max_ms.max(self.breaker_max_open_ms).max(RETRY_AFTER_MAX_MS)
     }
 }
 
-/// Section `dispatch.retry`: the wait before attempt n + 1 is `min(base_ms * 2^(n - 1), max_ms)`, and with `jitter` a
-/// random half to whole of that.
+/// Section `dispatch.retry`: the wait before attempt n + 1 is `min(base_ms * 2^(n - 1), max_ms)`, or with `jitter` a random
+/// 50% to 100% of that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetryConfig {
@@ -82,7 +83,7 @@ pub struct RetryConfig {
     pub base_ms: u64,
     /// The longest wait, in milliseconds, >= `base_ms`.
     pub max_ms: u64,
-    /// Attempts before the row is dead, > 0. The defaults spread them over three to six hours.
+    /// Attempts before the row becomes a dead letter, > 0. The defaults spread them over three to six hours.
     pub max_attempts: u32,
     /// Spreads retries of hooks that failed together.
     pub jitter: bool,
@@ -101,23 +102,23 @@ impl From<RetryConfig> for RetryPolicy {
     }
 }
 
-/// Section `dispatch.tenants`: how tenants share what dispatch has.
+/// Section `dispatch.tenants`: the division of dispatch capacity among tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ShareConfig {
-    /// Of the claimed rows, their bytes and the attempts at once that others leave, what one tenant may have, in percent, 1
-    /// to 100. The rest is there for the next one at once; at 100 a tenant whose sink hangs can have everything.
+    /// The percentage, 1 to 100, that one tenant may use of the in-flight rows, bytes and slots that others are not using.
+    /// The rest stays free for the next tenant; at 100, a tenant whose sink hangs can use everything.
     pub share_percent: u32,
-    /// The same for a tenant, or a sink, that has finished nothing lately while others hold something, in percent, 1 to
-    /// 100, but never more than `share_percent`. It has the whole share as soon as it gets on. Many that hang at once
-    /// leave the more the smaller it is.
+    /// The same for a tenant or sink that has finished nothing recently while others have work in flight, 1 to 100, capped
+    /// at `share_percent`. It gets the full share as soon as it makes progress. A smaller value leaves more capacity free
+    /// when many sinks hang together.
     pub start_percent: u32,
-    /// Claimed rows of one tenant not finished, `null` for its share alone, else > 0.
+    /// The limit of one tenant's claimed, unfinished rows, > 0, or `null` to apply only its share.
     pub max_inflight: Option<usize>,
-    /// By what a claim is split among tenants with rows due, 1 to 100: twice the weight, twice the rows. The same
-    /// way tenants take turns at a sink they share.
+    /// The weight by which a claim is split among tenants with due rows, 1 to 100: twice the weight gets twice the rows.
+    /// Weights also apply when tenants take turns at a shared sink.
     pub default_weight: u32,
-    /// The weights of tenants that have another one, by their ids, 1 to 100 each.
+    /// Weight overrides by tenant id, 1 to 100 each.
     pub weights: BTreeMap<String, u32>,
 }
 

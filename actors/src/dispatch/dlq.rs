@@ -1,9 +1,9 @@
-//! Dead letters, as a person reads them. Reads only: whoever asks runs it, dispatch is not involved.
+//! Lists dead letters for operators. Read-only: it runs in the caller's task, without the Dispatch actor.
 //!
-//! A page is read newest first, from the node's order of dying or from a tenant's, and its cursor is the last row it has
-//! looked at: rows that die later are before it and rows that go leave no gap, so whoever follows the cursors meets
-//! every row that stays once. A page looks at so many rows and no more. With a filter that few pass it can come back
-//! short, or empty, and still say where to go on.
+//! A page is read newest first from the node's or a tenant's dead-letter index, and its cursor is the last row examined.
+//! Newer dead letters sort before the cursor and deletions do not shift it, so a client that follows the cursors sees every
+//! remaining row exactly once. A page examines a bounded number of rows, so with a selective filter it can be short or
+//! empty and still have a next cursor.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -30,25 +30,25 @@ use crate::store::{StoreHandle, after, scan};
 /// Dead rows read at a time.
 const CHUNK: usize = 512;
 
-/// Dead rows looked at for one page.
+/// The most dead rows examined for one page.
 const MAX_LOOKED: usize = 8_192;
 
 /// Entries whose hooks are in memory at a time.
 const CHUNK_ENTRIES: usize = 16;
 
-/// Which dead letters are asked for: those that are all of it.
+/// Selects the dead letters that match all of the given fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadFilter {
     pub source_id: Option<String>,
     pub tenant_id: Option<String>,
-    /// Given up then or later, in Unix milliseconds.
+    /// Dead-lettered at or after this time, in Unix milliseconds.
     pub since_ms: Option<u64>,
-    /// Given up then or before, in Unix milliseconds.
+    /// Dead-lettered at or before this time, in Unix milliseconds.
     pub until_ms: Option<u64>,
     pub class: Option<ReasonClass>,
 }
 
-/// Behind which row a page goes on.
+/// The row after which the next page starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadCursor(DeadKey);
 
@@ -59,7 +59,7 @@ impl fmt::Display for DeadCursor {
     }
 }
 
-/// It is not one that a page answered.
+/// The text is not a valid dead-letter cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no cursor of the dead letters")]
 pub struct NoDeadCursor;
@@ -74,7 +74,7 @@ impl FromStr for DeadCursor {
             let (at_ms, seq, sink) = (number()?, Seq(number()?), number()?);
             Some(Self(DeadKey { at_ms, seq, sink: u16::try_from(sink).ok()? }))
         })();
-        // One cursor has one form.
+        // Accept only the canonical form.
         cursor.filter(|cursor| cursor.to_string() == text).ok_or(NoDeadCursor)
     }
 }
@@ -82,37 +82,37 @@ impl FromStr for DeadCursor {
 /// A page of dead letters, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// All there are on this node, or of the tenant that was asked for, whatever else was.
+    /// The number of dead letters on the node, or of the filter's tenant. Other filter fields do not affect it.
     pub total: u64,
     pub entries: Vec<DeadEntry>,
-    /// Where the next page begins; `None` after the last.
+    /// The cursor of the next page; `None` on the last page.
     pub next: Option<DeadCursor>,
 }
 
 /// One dead letter, without its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadEntry {
-    /// Empty where the hook cannot be read.
+    /// Empty if the hook cannot be read.
     pub id: String,
-    /// Empty where neither hook nor row says it.
+    /// Empty if neither the hook nor the row provides it.
     pub source_id: String,
     pub tenant_id: String,
     pub seq: Seq,
-    /// Unix milliseconds; `None` where the hook cannot be read.
+    /// Unix milliseconds; `None` if the hook cannot be read.
     pub received_at_ms: Option<u64>,
-    /// When it was given up, in Unix milliseconds.
+    /// Unix milliseconds.
     pub dead_lettered_at_ms: u64,
-    /// Bytes of the body, or of the stored hook where that cannot be read.
+    /// The size of the body in bytes, or of the stored hook if it cannot be decoded.
     pub size: u64,
     pub content_type: Option<Bytes>,
-    /// Why.
+    /// The error that caused the dead-lettering.
     pub reason: String,
 }
 
 /// Up to `limit` of the dead letters that match the filter, after `after`. The total and the entries come from one snapshot.
 ///
 /// # Errors
-/// The store's.
+/// The store cannot be read.
 pub async fn dead(
     store: &StoreHandle,
     filter: &DeadFilter,
@@ -159,12 +159,12 @@ pub(crate) async fn find(
     store.read_live(page).await
 }
 
-/// What the index says of one.
+/// The index entry of a dead letter.
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) key: DeadKey,
     source_id: String,
-    /// Empty where the hook could not be read.
+    /// Empty if the hook could not be read.
     pub(crate) hook_id: String,
     pub(crate) tenant: Option<TenantOrd>,
 }
@@ -175,7 +175,7 @@ impl Found {
         DeadCursor(self.key)
     }
 
-    /// A value that cannot be read, or is missing, is a dead letter all the same.
+    /// An entry whose value is missing or undecodable still counts as a dead letter.
     fn new(key: DeadKey, value: Option<&[u8]>, tenant: Option<TenantOrd>) -> Self {
         let value = value.and_then(DeadValue::decode);
         let text = |text: Option<&str>| text.unwrap_or_default().to_owned();
@@ -188,18 +188,18 @@ impl Found {
     }
 }
 
-/// A walk over the dead letters that a filter takes.
+/// A scan of the dead letters that match a filter.
 struct Search<'a> {
     store: &'a dyn Moment,
     filter: &'a DeadFilter,
-    /// Whose order is read; `None` for the node's.
+    /// The tenant whose index is read; `None` for the node's index.
     tenant: Option<TenantOrd>,
     /// Forward is oldest first.
     direction: Direction,
 }
 
 impl<'a> Search<'a> {
-    /// `None` for a tenant without an ordinal: nothing has come for it.
+    /// Returns `None` for a tenant without an ordinal, which has never had a hook.
     fn new(
         store: &'a dyn Moment,
         filter: &'a DeadFilter,
@@ -211,7 +211,7 @@ impl<'a> Search<'a> {
         Ok(stored.as_deref().and_then(TenantNameKey::read_value).map(|tenant| of(Some(tenant))))
     }
 
-    /// Up to `limit` rows, and where to go on if there are rows behind the last one looked at.
+    /// Returns up to `limit` rows, and a cursor if rows remain after the last one examined.
     fn page(
         &self,
         mut after: Option<DeadCursor>,
@@ -249,12 +249,12 @@ impl<'a> Search<'a> {
         Ok((found, after))
     }
 
-    /// Rows can be looked at that are not taken.
+    /// Whether the filter can reject rows within the key range.
     fn is_selective(&self) -> bool {
         self.filter.source_id.is_some() || self.filter.class.is_some()
     }
 
-    /// The rows behind `after` that died when they were to.
+    /// The key range of the rows after `after` that are within the filter's time range.
     fn range(&self, after: Option<DeadCursor>) -> Range<Vec<u8>> {
         let from_ms = self.filter.since_ms.unwrap_or(0);
         let until_ms = self.filter.until_ms.unwrap_or(u64::MAX);
@@ -272,7 +272,7 @@ impl<'a> Search<'a> {
         range
     }
 
-    /// Leaves of `range` what comes behind `key`.
+    /// Narrows `range` to the keys that follow `key` in scan order.
     fn pass(&self, range: &mut Range<Vec<u8>>, key: &[u8]) {
         match self.direction {
             Direction::Forward => range.start = after(key).max(take(&mut range.start)),
@@ -280,7 +280,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// In a tenant's order the keys say nothing but when.
+    /// A tenant's index has only keys, so the values are read from the node's index.
     fn decode(&self, pairs: &[Pair]) -> Result<Vec<Found>, KvError> {
         let Some(tenant) = self.tenant else {
             let real = pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));

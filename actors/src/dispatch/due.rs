@@ -1,4 +1,4 @@
-//! The rows one tenant has due.
+//! Scans the due rows of one tenant.
 
 use crate::model::cf::Cf;
 use crate::model::ids::{Seq, TenantOrd};
@@ -6,10 +6,10 @@ use crate::model::keys::{DueKey, DueValue};
 use crate::ports::KvError;
 use crate::store::{StoreHandle, after, scan};
 
-/// Scans for one turn of one tenant. More than one is needed only where rows are in the way that are not synced yet.
+/// The most scans in one turn of a tenant. More than one is needed only to skip rows that are not synced yet.
 const MAX_SCANS: usize = 8;
 
-/// Rows read at least: a tenant's share can be a single row.
+/// The minimum number of rows per scan; a tenant's share can be a single row.
 const MIN_ROWS: usize = 16;
 
 /// A due row.
@@ -20,26 +20,26 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// Of its hook.
+    /// The size of the row's hook.
     fn bytes(&self) -> usize {
         usize::try_from(self.value.size).unwrap_or(usize::MAX)
     }
 }
 
-/// Up to when rows are looked at.
+/// The upper bounds of a scan.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Until {
-    /// Rows due later are left.
+    /// Rows due later are not claimed.
     pub(super) now_ms: u64,
-    /// Nothing external looks past it: a row whose hook is not synced is left where it is.
+    /// The synced mark. Nothing above it may be visible outside the node, so rows of later hooks are skipped.
     pub(super) mark: Seq,
 }
 
-/// What a tenant may take in one turn.
+/// The allowance of a tenant for one turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     pub(super) rows: usize,
-    /// Bytes of the hooks. The row that goes beyond is the last one taken.
+    /// Hook bytes. The row that reaches this limit is the last one taken.
     pub(super) bytes: usize,
 }
 
@@ -49,30 +49,30 @@ impl Share {
     }
 }
 
-/// One tenant in one claim.
+/// The scan state of one tenant during one claim.
 #[derive(Debug)]
 pub(super) struct TenantScan {
     pub(super) tenant: TenantOrd,
-    /// Where its rows are looked for, and where to go on in the next turn.
+    /// The key at which the next turn starts.
     start: Vec<u8>,
     from_ms: u64,
-    /// Nothing due before it was left when it was looked at last.
+    /// The previous scan left no row due before this time.
     reached_ms: u64,
-    /// It has had a turn.
+    /// The tenant has had a turn.
     looked: bool,
     pub(super) taken: Vec<Due>,
-    /// Bytes of the hooks of what was taken.
+    /// The total size of the hooks in `taken`.
     pub(super) taken_bytes: usize,
-    /// When the first row is due that was not synced.
+    /// The due time of the first row that was skipped as unsynced.
     unsynced_ms: Option<u64>,
-    /// When the first row is due that was beyond its share.
+    /// The due time of the first row beyond the tenant's share.
     beyond_ms: Option<u64>,
-    /// When the next row is due, as far as that is this second.
+    /// The due time of the next future row, if it is within the current second.
     pub(super) next_ms: Option<u64>,
 }
 
 impl TenantScan {
-    /// Looks at rows due at `from_ms` or later; nothing due before `reached_ms` was left the last time.
+    /// Starts at rows due at `from_ms`. The previous scan left no row due before `reached_ms`.
     pub(super) fn new(tenant: TenantOrd, from_ms: u64, reached_ms: u64) -> Self {
         Self {
             tenant,
@@ -88,19 +88,19 @@ impl TenantScan {
         }
     }
 
-    /// It may take nothing: what else it has due, if anything, is left.
+    /// Skips the tenant's turn, and assumes that it has more rows due.
     pub(super) fn pass_over(&mut self) {
         self.beyond_ms.get_or_insert(self.reached_ms);
     }
 
-    /// Takes up to a share of what is due, oldest first. Answers how many rows.
+    /// Takes due rows up to `share`, oldest first, and returns their number.
     pub(super) async fn take(
         &mut self,
         store: &StoreHandle,
         until: Until,
         share: Share,
     ) -> Result<usize, KvError> {
-        // To the end of this second, so as to see when the next one is due.
+        // Scan to the end of this second, to learn when the next row is due.
         let end_ms = (until.now_ms / 1_000).saturating_mul(1_000).saturating_add(999);
         let end = DueKey::due_between(self.tenant, end_ms, end_ms).end;
         let (mut rows, mut bytes) = (0_usize, 0_usize);
@@ -109,7 +109,7 @@ impl TenantScan {
             let want = share.rows.saturating_add(1).max(MIN_ROWS);
             let page = store.scan(scan(Cf::Index, self.start.clone()..end.clone(), want)).await?;
             for (key, value) in &page.pairs {
-                // A key that cannot be read stays where it is: reading the whole store finds it.
+                // An undecodable key is left in place, for a full check of the store to find.
                 let Some(due) = due(key, value) else { continue };
                 if due.key.at_ms > until.now_ms {
                     self.next_ms = Some(due.key.at_ms);
@@ -136,34 +136,34 @@ impl TenantScan {
         Ok(rows)
     }
 
-    /// Whether it has more than its share.
+    /// Whether the tenant has more rows due than its share.
     pub(super) fn has_more(&self) -> bool {
         self.beyond_ms.is_some()
     }
 
-    /// When the first row is due that was left although it is due now.
+    /// The due time of the first row that is due but was not taken.
     pub(super) fn left_ms(&self) -> Option<u64> {
         self.unsynced_ms.into_iter().chain(self.beyond_ms).min()
     }
 
-    /// The due time from which the next claim has to look: nothing due before it is left. `applied_ms` is a time up to which
-    /// it has seen every commit.
+    /// The due time at which the next claim must start: no earlier row is left. The scan has seen every commit up to
+    /// `applied_ms`.
     pub(super) fn reached_ms(&self, applied_ms: u64) -> u64 {
         let last_ms = self.taken.last().map_or(self.reached_ms, |due| due.key.at_ms);
         self.left_ms().unwrap_or(last_ms.max(applied_ms))
     }
 
-    /// Whether it has had a turn: what it tells is known of now.
+    /// Whether the tenant has had a turn, so that the scan's results are current.
     pub(super) fn has_looked(&self) -> bool {
         self.looked
     }
 
-    /// Whether nothing it looked at in a second was left there.
+    /// Whether the scan left none of the rows that it saw up to the end of `second`.
     pub(super) fn emptied(&self, second: u64) -> bool {
         self.left_ms().is_none_or(|left_ms| left_ms / 1_000 > second)
     }
 
-    /// Whether it looked from the start of this second on.
+    /// Whether the scan started at or before the beginning of `second`.
     pub(super) fn covers(&self, second: u64) -> bool {
         self.looked && self.from_ms <= second.saturating_mul(1_000)
     }

@@ -28,7 +28,7 @@ impl DlqSize {
     /// The size of the node's dead-letter queue, from its counters.
     ///
     /// # Errors
-    /// The store's.
+    /// The store cannot be read.
     pub fn read(store: &StoreHandle) -> Result<Self, KvError> {
         let counter = |field| {
             let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();

@@ -1,24 +1,25 @@
-//! Where each tenant's due rows begin. Pure.
+//! Floors: the due time at which each tenant's scan starts. No I/O.
 //!
-//! The range below is full of deleted keys, which cost a scan as much as rows do.
+//! The range below a floor is full of tombstones, which cost a scan as much as live rows do.
 
 use std::collections::BTreeMap;
 
 use super::due::TenantScan;
 use crate::model::ids::TenantOrd;
 
-/// A retry can take a floor past the stamp of a commit that is under way, for about so long. So long is also the time
-/// between two looks for such rows: all that was due in it and is delivered is stepped over by each. One that was later
-/// still is found by its marker.
+/// A retry can raise a floor past the timestamp of a commit in progress, by about this much. It is also the interval
+/// between look-backs for such rows, because each look-back steps over the tombstones of every row delivered in that time.
+/// A row that appears even later is found through its marker.
 const LATE_MS: u64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Floor {
-    /// Nothing that was due before was left.
+    /// No row due before this time was left.
     reached_ms: u64,
-    /// When rows were last looked for that had shown up below.
+    /// The time of the last look-back for rows that appeared below the floor.
     looked_back_ms: u64,
-    /// Whether it has been above the Writer's stamps since. These never go back: else nothing can have shown up below.
+    /// Whether the floor has been above the Writer's timestamps since then. Those never decrease, so otherwise no row can
+    /// have appeared below it.
     was_ahead: bool,
 }
 
@@ -36,12 +37,12 @@ impl Floor {
     }
 }
 
-/// By tenant. All of it can be lost.
+/// The floors, by tenant. Safe to lose.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Floors(BTreeMap<TenantOrd, Floor>);
 
 impl Floors {
-    /// A look at a tenant's rows, the oldest of whose markers is of this second.
+    /// Starts a scan of a tenant whose oldest marker is for `second`.
     pub(super) fn scan(&self, tenant: TenantOrd, second: u64, now_ms: u64) -> TenantScan {
         match self.0.get(&tenant) {
             Some(floor) => TenantScan::new(tenant, floor.start_ms(now_ms), floor.reached_ms),
@@ -52,25 +53,25 @@ impl Floors {
         }
     }
 
-    /// After the scans of a claim made at `now_ms`, which saw the Writer's rows up to `stamp_ms`.
+    /// Raises the floors after a claim at `now_ms`, whose scans saw the Writer's rows up to `stamp_ms`.
     pub(super) fn raise(&mut self, scans: &[TenantScan], now_ms: u64, stamp_ms: u64) {
         for scan in scans.iter().filter(|scan| scan.has_looked()) {
             let known = self.0.get(&scan.tenant).copied();
             let owed = known.filter(|floor| floor.was_ahead && !floor.looks_back(now_ms));
             let looked_back_ms = owed.map_or(now_ms, |floor| floor.looked_back_ms);
-            // Past the rows that were claimed without a scan too.
+            // Also move past the rows that were claimed without a scan.
             let reached_ms = scan.reached_ms(stamp_ms.min(now_ms));
             let was_ahead = owed.is_some() || reached_ms > stamp_ms;
             self.0.insert(scan.tenant, Floor { reached_ms, looked_back_ms, was_ahead });
         }
     }
 
-    /// The next look at a tenant begins at its marker.
+    /// Drops a tenant's floor, so that its next scan starts at its marker.
     pub(super) fn forget(&mut self, tenant: TenantOrd) {
         self.0.remove(&tenant);
     }
 
-    /// A row of a tenant was written or found that is due then.
+    /// Records that a row due at `due_ms` was written or found.
     pub(super) fn lower(&mut self, tenant: TenantOrd, due_ms: u64) {
         if let Some(floor) = self.0.get_mut(&tenant) {
             floor.reached_ms = floor.reached_ms.min(due_ms);
@@ -101,7 +102,7 @@ mod tests {
         assert_eq!(scan.reached_ms(1_500), 1_000);
     }
 
-    /// Whatever claims are made in between, and however far they reach.
+    /// This holds regardless of the claims in between, and of how far they raise the floor.
     #[test]
     fn a_row_that_shows_up_late_is_looked_for_soon_after() {
         let mut floor = Floor { reached_ms: 1_000, looked_back_ms: 1_000, was_ahead: true };
@@ -120,7 +121,7 @@ mod tests {
             let (found_ms, _) = found.unwrap();
             assert!(found_ms - shown_ms <= LATE_MS + 3, "{shown_ms}: {found_ms}");
         }
-        // And few looks go back so far.
+        // Few scans look back that far.
         let back = looks.iter().filter(|(now_ms, from_ms)| now_ms - from_ms >= LATE_MS).count();
         assert!(back * 10 < looks.len(), "{back} of {}", looks.len());
     }

@@ -1,7 +1,7 @@
-//! Outcomes on their way to the store.
+//! Buffers outcomes and writes them to the store in batches.
 //!
-//! They stay here until their batch is known to be written: while the store is closed or failing they wait, their rows
-//! stay claimed, and claiming stops once there is no room for more.
+//! An outcome stays here until its batch is known to be written. While the store is closed or failing, outcomes wait and
+//! their rows stay claimed, so claiming stops at the in-flight limit.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::queue::SoleRows;
 use crate::queue::reclaim::Owed;
 use crate::store::{RowWriter, StoreHandle};
 
-/// How long an outcome waits for others to share its batch.
+/// The longest time that an outcome waits for others to share its batch.
 const MAX_WAIT: Duration = Duration::from_millis(10);
 
-/// What is settled and not yet written, oldest first.
+/// Outcomes that are not yet written, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
     settled: VecDeque<Settled>,
-    /// When the next batch is written at the latest.
+    /// The deadline for writing the next batch.
     deadline: Option<Instant>,
 }
 
@@ -35,17 +35,17 @@ impl Outcomes {
         self.settled.extend(settled);
     }
 
-    /// Outcomes that are not written yet.
+    /// The number of unwritten outcomes.
     pub(super) fn settled(&self) -> usize {
         self.settled.len()
     }
 
-    /// Whether a lane waits for one of them.
+    /// Whether a lane is waiting for one of the outcomes.
     pub(super) fn is_urgent(&self) -> bool {
         self.settled.iter().any(|settled| settled.lane.is_some())
     }
 
-    /// Whether to write now, with `done` more outcomes at hand. From the first on there is a deadline.
+    /// Whether to write now, given `done` more results ready to collect. The first outcome starts the deadline.
     pub(super) fn is_due(&mut self, done: usize, now: Instant) -> bool {
         if self.settled.is_empty() && done == 0 {
             self.deadline = None;
@@ -59,10 +59,11 @@ impl Outcomes {
         self.deadline
     }
 
-    /// Writes one batch, and with each head of a lane that ends in it the next. Answers what was written, and who is next.
+    /// Writes one batch, which also promotes the successor of each lane head that it ends. Returns the written outcomes and
+    /// the successors.
     ///
     /// # Errors
-    /// Nothing is forgotten: it is to be written again once the store has shown whether it was.
+    /// The outcomes are kept. They are written again unless the store later shows that the batch was applied.
     pub(super) async fn write(
         &mut self,
         writer: &mut RowWriter,
@@ -102,8 +103,7 @@ impl Outcomes {
         Ok((written, next))
     }
 
-    /// Forgets what a batch that was said to have failed has written after all: its rows are claimed no more. Answers
-    /// that.
+    /// Removes and returns the outcomes that a failed batch did write, recognized by their claims being gone.
     pub(super) async fn forget_written(
         &mut self,
         store: &StoreHandle,

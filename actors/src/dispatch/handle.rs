@@ -1,4 +1,4 @@
-//! How others reach dispatch.
+//! The handle through which other components call Dispatch.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::supervision::{Doorbell, Slot};
 /// [`Synced`] messages queued for a dispatch that is stuck. Beyond this the oldest are dropped, and it scans instead.
 const MAX_SYNCED: usize = 512;
 
-/// Where dispatch stands, as of a moment ago: for the gauges and the batchers.
+/// The recent state of dispatch, for the gauges and the batchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DispatchSnapshot {
-    /// Attempts under way.
+    /// Attempts in progress.
     pub running: usize,
     /// Rows claimed and not finished.
     pub claimed: usize,
@@ -29,23 +29,23 @@ pub struct DispatchSnapshot {
     pub claimed_bytes: u64,
     /// Claimed rows that wait for an attempt.
     pub runnable: usize,
-    /// Sinks that are left alone because they keep failing.
+    /// Sinks whose circuit breaker is open.
     pub breakers_open: usize,
-    /// Tenants whose backlog is left alone because all their sinks are.
+    /// Tenants whose backlog is not claimed, because the circuit breakers of all their sinks are open.
     pub resting: usize,
-    /// Since when the oldest row waits that is due and not claimed, in Unix milliseconds; `None` while dispatch keeps up.
+    /// The due time of the oldest row that is due but not claimed, in Unix milliseconds; `None` while dispatch keeps up.
     pub oldest_due_at_ms: Option<u64>,
-    /// What it asks of the batchers while it is behind for want of CPU.
+    /// The delay that dispatch requests from the batchers while it is behind for lack of CPU.
     pub linger: Option<Linger>,
 }
 
-/// Tenants and how many rows of each are claimed and not finished, those with the most first.
+/// Tenants with their numbers of claimed, unfinished rows, largest first.
 pub type TenantsInflight = Arc<[(TenantOrd, usize)]>;
 
-/// Why a chunk of work was not done, or that is not known.
+/// The reason that a chunk of work failed, or has an unknown result.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DispatchError {
-    /// It does not run, is between incarnations, or ended over it.
+    /// Dispatch is not running, is restarting, or stopped during the call.
     #[error("dispatch is not running")]
     NotRunning,
     #[error(transparent)]
@@ -80,7 +80,7 @@ impl DispatchHandle {
         &self.slot
     }
 
-    /// There may be rows to claim. Costs nothing while dispatch has not looked yet, or does not run.
+    /// Signals that there may be rows to claim. Sends nothing if a wake-up is already pending or dispatch is not running.
     pub fn wake(&self) {
         self.bell.ring();
     }
@@ -91,31 +91,31 @@ impl DispatchHandle {
         self.wake();
     }
 
-    /// As of a second ago, and of the 32 tenants that hold the most: there can be any number.
+    /// Updated every second, and limited to the 32 tenants with the most rows, because tenants are unbounded.
     pub fn tenants_inflight(&self) -> TenantsInflight {
         Arc::clone(&self.tenants.borrow())
     }
 
-    /// Removes a chunk of a tenant's rows: [`PurgeChunk`] says where to go on.
+    /// Removes a chunk of a tenant's rows. [`PurgeChunk`] contains the cursor of the next chunk.
     ///
     /// # Errors
-    /// The chunk may have been removed all the same; asked for again, it removes what is left of it.
+    /// The chunk may have been removed. Repeating the step removes whatever remains of it.
     pub async fn purge(&self, step: PurgeStep) -> Result<PurgeChunk, DispatchError> {
         self.ask(|reply| DispatchMsg::Purge(step, reply)).await
     }
 
-    /// Makes a chunk of a source's rows due now; answers where the next begins.
+    /// Makes a chunk of a source's rows due now, and returns the start of the next chunk.
     ///
     /// # Errors
-    /// They may be due now all the same.
+    /// The rows may have been made due.
     pub async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, DispatchError> {
         self.ask(|reply| DispatchMsg::Pull(step, reply)).await
     }
 
-    /// Makes a chunk of dead letters pending again: [`ReplayChunk`] says where to go on.
+    /// Makes a chunk of dead letters pending again. [`ReplayChunk`] contains the cursor of the next chunk.
     ///
     /// # Errors
-    /// They may be pending all the same.
+    /// The rows may have been made pending.
     pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
         self.ask(|reply| DispatchMsg::Replay(step, reply)).await
     }
@@ -141,7 +141,7 @@ impl DispatchHandle {
         }
     }
 
-    /// Never waits for dispatch. Without one running, as it was last.
+    /// Never waits for dispatch. If dispatch is not running, returns its last snapshot.
     pub fn snapshot(&self) -> DispatchSnapshot {
         *self.snapshot.borrow()
     }

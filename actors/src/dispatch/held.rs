@@ -1,4 +1,4 @@
-//! Rows claimed and not finished: what bounds the memory dispatch uses. Pure.
+//! Accounts for in-flight rows (claimed and not finished), to bound the memory that dispatch uses. No I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,11 +39,11 @@ struct Claim {
     ticket: u64,
 }
 
-/// What a tenant holds, or held a moment ago.
+/// The in-flight rows of a tenant. Kept briefly after its last row finishes.
 #[derive(Debug, Default)]
 struct OfTenant {
     amount: Amount,
-    /// When a row of it was last finished.
+    /// The time at which the tenant last finished a row.
     finished_at: Option<Instant>,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Answers the number of this claim. A row can be forgotten while its attempt runs, and claimed again.
+    /// Returns a ticket that identifies this claim: a row can be removed while its attempt runs, and then claimed again.
     pub(super) fn insert(&mut self, claimed: &Claimed) -> u64 {
         self.tickets += 1;
         let claim = Claim { size: claimed.size, ticket: self.tickets };
@@ -68,7 +68,7 @@ impl Held {
         self.tickets
     }
 
-    /// Whether a row is still held by this claim: what came of any other is nobody's.
+    /// Whether `ticket` is the row's current claim. The result of any other claim must be discarded.
     pub(super) fn is_held_by(&self, key: &ClaimedKey, ticket: u64) -> bool {
         self.rows.get(key).is_some_and(|claim| claim.ticket == ticket)
     }
@@ -81,20 +81,20 @@ impl Held {
         }
     }
 
-    /// One of a tenant's rows was attempted, and what came of it is written.
+    /// Records that one of a tenant's rows was attempted and its outcome written.
     pub(super) fn finished(&mut self, tenant: TenantOrd, now: Instant) {
         if let Some(of_tenant) = self.by_tenant.get_mut(&tenant) {
             of_tenant.finished_at = Some(now);
         }
     }
 
-    /// Whether a tenant gets anywhere: one whose sinks all hang does not.
+    /// Whether a tenant has made progress recently. A tenant whose sinks all hang has not.
     pub(super) fn is_getting_on(&self, tenant: TenantOrd, now: Instant) -> bool {
         let of_tenant = self.by_tenant.get(&tenant);
         is_lately(of_tenant.and_then(|of_tenant| of_tenant.finished_at), now)
     }
 
-    /// Forgets tenants that hold nothing and have finished nothing lately.
+    /// Drops the tenants that have no rows in flight and have finished none recently.
     pub(super) fn tidy(&mut self, now: Instant) {
         self.by_tenant.retain(|_, of_tenant| {
             of_tenant.amount.rows > 0 || is_lately(of_tenant.finished_at, now)
@@ -109,7 +109,7 @@ impl Held {
         self.total
     }
 
-    /// The tenants that hold the most rows, at most `count` of them, and how many each.
+    /// Up to `count` tenants with the most rows in flight, and their row counts.
     pub(super) fn most(&self, count: usize) -> Vec<(TenantOrd, usize)> {
         let by_tenant = self.by_tenant.iter().map(|(tenant, of)| (*tenant, of.amount.rows));
         let mut most: Vec<_> = by_tenant.filter(|(_, rows)| *rows > 0).collect();

@@ -1,4 +1,4 @@
-//! What the store says of ordering lanes. Reads only.
+//! Reads the state of ordering lanes from the store.
 
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
@@ -12,7 +12,7 @@ use crate::store::{StoreHandle, after, scan};
 /// Heads read at a time.
 const CHUNK: usize = 512;
 
-/// Members read to find the first: one more than that, should it be no member.
+/// Keys read to find the first member: one extra, in case the first key is not a member.
 const FIRST: usize = 2;
 
 /// The first member of a lane from `floor` on, synced or not.
@@ -25,13 +25,13 @@ pub(super) async fn first_member(
     Ok(page.pairs.iter().find_map(|(key, value)| Member::decode(key, value)))
 }
 
-/// Keys of rows that are no sentinels.
+/// The keys of the pairs that are not sentinels.
 pub(super) fn real(pairs: &[Pair]) -> impl Iterator<Item = &[u8]> {
     let real = pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
     real.map(|(key, _)| key.as_slice())
 }
 
-/// The row that is the head of each lane; `None` where it is idle.
+/// The head row of each lane; `None` for an idle lane.
 pub(super) async fn heads_of(
     store: &StoreHandle,
     lanes: &[LaneKey],
@@ -45,7 +45,7 @@ pub(super) async fn heads_of(
     Ok(heads.into_iter().map(row).collect())
 }
 
-/// Whether the marker of each lane stands.
+/// Whether each lane has a marker.
 pub(super) async fn are_marked(
     store: &StoreHandle,
     lanes: &[LaneKey],
@@ -54,7 +54,7 @@ pub(super) async fn are_marked(
     Ok(store.multi_get(Cf::Index, keys).await?.iter().map(Option::is_some).collect())
 }
 
-/// The lane whose head a row is, for a row that does not say it: it is missing, or cannot be read.
+/// Finds the lane that a row heads by scanning the tenant's heads. Used when the row is missing or undecodable.
 pub(super) async fn lane_of_head(
     store: &StoreHandle,
     row: ClaimedKey,

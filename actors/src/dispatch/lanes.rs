@@ -1,9 +1,11 @@
-//! Ordering lanes: which row of a lane is tried next ("Ordering lanes").
+//! Ordering lanes: chooses the next row to attempt in each lane.
 //!
-//! A lane is busy while it has a head: the one row of it that is due or claimed. When a head ends, the batch that ends it
-//! makes the next member the head, and that is attempted at once; a head that has to wait holds its lane up and no other.
-//! What joins an idle lane is found by the lane's marker, or told by the Writer. Nothing is promoted that is not synced,
-//! and only this process promotes, so a lane has one head at most whatever crashes.
+//! A lane is *busy* while it has a *head*: its one row that is due or claimed. The rows waiting behind the head are its
+//! *members*. The batch that ends a head also *promotes* the next member to head, which is attempted immediately. A head
+//! that has to wait blocks only its own lane.
+//!
+//! A row that joins an idle lane is found through the lane's marker, or is reported by the Writer. Only synced rows are
+//! promoted, and only this actor promotes, so a lane has at most one head after any crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,65 +24,65 @@ use crate::ports::KvError;
 use crate::queue::Joined;
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
-/// Markers looked at in one batch.
+/// Markers processed in one batch.
 const PAGE: usize = 256;
 
-/// Members read at a time when every lane is looked at.
+/// Members read at a time by the sweep of all lanes.
 const CHUNK: usize = 512;
 
-/// Lanes whose deleted members are remembered.
+/// The most lanes whose floors are remembered.
 const MAX_FLOORS: usize = 16_384;
 
-/// What is next in a lane.
+/// The next member of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Member(Member),
-    /// Its hook is not synced yet: its fsync wakes dispatch.
+    /// Its hook is not synced yet. The fsync will wake dispatch.
     Unsynced,
     Nothing,
 }
 
-/// What became of the markers.
+/// The result of processing a page of markers.
 #[derive(Debug, Default)]
 pub(super) struct Promoted {
-    /// Who has a row due now.
+    /// Tenants that now have a due row.
     pub(super) tenants: BTreeSet<TenantOrd>,
     /// There are more markers.
     pub(super) more: bool,
 }
 
-/// Who follows the heads that end in a batch.
+/// The successors of the heads that end in a batch.
 #[derive(Default)]
 pub(super) struct HandedOver {
-    /// Claimed in that batch.
+    /// Successors claimed in the same batch.
     pub(super) jobs: Vec<Job>,
-    /// Who has a row due now.
+    /// Tenants that now have a due row.
     pub(super) tenants: BTreeSet<TenantOrd>,
 }
 
-/// What lanes are handed over with.
+/// The inputs for promoting successors.
 pub(super) struct Handover<'a> {
     pub(super) claiming: Claiming<'a>,
     pub(super) mark: Seq,
     /// `dispatch.max_inflight_bytes`.
     pub(super) max_bytes: usize,
-    /// Whether the next row may be attempted at once.
+    /// Whether a successor may be claimed and attempted immediately.
     pub(super) claims: bool,
 }
 
-/// What is remembered of lanes. All of it can be lost.
+/// The in-memory state of lanes. All of it is safe to lose.
 pub(super) struct Lanes {
-    /// By lane, up to where it has no members: the range below is full of deleted keys. Hooks join at the end.
+    /// For each lane, the seq below which it has only tombstones and no members. New hooks join at the end.
     floors: BTreeMap<LaneKey, Seq>,
-    /// Lanes to look at.
+    /// Lanes to check.
     waiting: BTreeSet<LaneKey>,
-    /// Lanes whose first member was not synced when they were looked at.
+    /// Lanes whose first member was not synced at the last check.
     unsynced: BTreeSet<LaneKey>,
-    /// Where the walk over the markers goes on; `None` once it is through.
+    /// The next key of the walk over the markers; `None` once it is complete.
     walk: Option<Vec<u8>>,
-    /// Markers that were removed and not looked at again.
+    /// Lanes whose markers were removed and have not been rechecked.
     removed: Vec<LaneKey>,
-    /// Where the look at every lane goes on; `None` once it is through.
+    /// The next key of the sweep of all lanes; `None` once it is complete.
     sweep: Option<Vec<u8>>,
 }
 
@@ -96,23 +98,23 @@ impl Lanes {
         }
     }
 
-    /// Forgets everything, and begins to look at every lane.
+    /// Resets the state, and starts a sweep of all lanes.
     pub(super) fn begin(&mut self) {
         *self = Self { sweep: Some(LaneMemberKey::all().start), ..Self::new() };
         self.begin_walk();
     }
 
-    /// Reads every marker.
+    /// Starts a walk over all markers.
     fn begin_walk(&mut self) {
         self.walk = Some(LaneMarkerKey::all().start);
     }
 
-    /// These lanes may have members and no head.
+    /// Queues lanes that may have members and no head.
     pub(super) fn look_at(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
         self.waiting.extend(lanes);
     }
 
-    /// Rows that were dead are members of these again, below where members were looked for.
+    /// Records that replayed rows have rejoined these lanes, possibly below their floors.
     pub(super) fn rejoined(&mut self, lanes: Vec<LaneKey>) {
         for lane in &lanes {
             self.floors.remove(lane);
@@ -120,12 +122,12 @@ impl Lanes {
         self.look_at(lanes);
     }
 
-    /// Whether there are lanes to look at.
+    /// Whether there are lanes to check.
     pub(super) fn has_more(&self) -> bool {
         self.walk.is_some() || !self.waiting.is_empty()
     }
 
-    /// Hooks have joined these lanes. What was not synced may be by now.
+    /// Queues the lanes that hooks have joined, and the unsynced lanes, which may be synced by now.
     pub(super) fn joined(&mut self, joined: Joined) {
         self.waiting.extend(joined.lanes);
         self.waiting.append(&mut self.unsynced);
@@ -138,8 +140,8 @@ impl Lanes {
         self.sweep.is_some()
     }
 
-    /// A process that died between the removal of a marker and the look behind it may have left a lane to be found by
-    /// nobody. Gives markers back to lanes that have members and no head, and answers whether there were such.
+    /// Restores the markers of lanes that have members and no head, and returns whether it found any. A crash between
+    /// removing a marker and rechecking its lane could otherwise leave the lane undiscoverable.
     pub(super) async fn sweep(&mut self, writer: &mut RowWriter) -> Result<bool, KvError> {
         let Some(start) = self.sweep.clone() else { return Ok(false) };
         let range = start..LaneMemberKey::all().end;
@@ -159,7 +161,7 @@ impl Lanes {
         let found = !ops.is_empty();
         writer.apply(ops.finish()).await?;
         self.sweep = match (page.pairs.last(), lanes.as_slice()) {
-            // A long lane is passed over whole.
+            // Skip the rest of a lane that fills the page.
             (Some(_), [lane]) if page.more => {
                 Some(LaneMemberKey::of_lane(lane.tenant, lane.lane).end)
             }
@@ -190,7 +192,7 @@ impl Lanes {
         Ok(promoted)
     }
 
-    /// The next page of markers.
+    /// Reads the next page of markers.
     async fn step_walk(&mut self, store: &StoreHandle) -> Result<(), KvError> {
         let Some(start) = self.walk.clone() else { return Ok(()) };
         let range = start..LaneMarkerKey::all().end;
@@ -212,13 +214,13 @@ impl Lanes {
         let heads = heads_of(writer.store(), lanes).await?;
         let marked = are_marked(writer.store(), lanes).await?;
         let (mut ops, mut empty) = (Ops::default(), Vec::new());
-        // Without a marker, a head has taken on what joined. To remove the marker all the same would remove that of a hook
-        // which joins meanwhile.
+        // A lane without a marker already has a head that covers the rows that joined. Removing the marker anyway could
+        // remove that of a hook that joins concurrently.
         for ((lane, head), _) in lanes.iter().zip(heads).zip(marked).filter(|(_, marked)| *marked) {
             let was = match head {
                 Some(_) if canary::skips_heads() => LaneWas::Busy,
                 Some(_) => {
-                    // Its end looks at the lane.
+                    // The lane is checked again when its head ends.
                     ops.unmark_lane(*lane);
                     continue;
                 }
@@ -238,14 +240,14 @@ impl Lanes {
                 }
             }
         }
-        // Remembered first: a removal that fails may have landed.
+        // Record this before the write: a removal that fails may still have been applied.
         self.removed.extend(empty);
         writer.apply(ops.finish()).await?;
         self.verify(writer).await
     }
 
-    /// Looks again at lanes whose markers were removed although they had no head: a commit may have slipped a member in
-    /// meanwhile. If it landed before the removal, the member is seen here; if after, the marker stands.
+    /// Rechecks the headless lanes whose markers were removed, because a concurrent commit may have added a member. If the
+    /// commit came before the removal, the member is seen here; if after, its marker still exists.
     async fn verify(&mut self, writer: &mut RowWriter) -> Result<(), KvError> {
         if self.removed.is_empty() {
             return Ok(());
@@ -262,7 +264,7 @@ impl Lanes {
         Ok(())
     }
 
-    /// Who follows the heads that end in the batch `ops`: written into it.
+    /// Promotes the successors of the heads that end in the batch `ops`, within that batch.
     pub(super) async fn hand_over(
         &mut self,
         store: &StoreHandle,
@@ -292,11 +294,11 @@ impl Lanes {
         let dues = next.iter().map(|(member, _)| due(*member, now_ms)).collect();
         let mut bytes = held.total().bytes;
         for ((member, size), loaded) in next.into_iter().zip(load(store, dues).await?) {
-            // It takes the place of the one that ends.
+            // The successor replaces the ending head in the byte budget.
             let with = bytes.saturating_sub(in_bytes(size)).saturating_add(in_bytes(member.size));
             let fits = member.size <= size || with <= handover.max_bytes;
             let job = if handover.claims && fits { handover.claiming.ready(loaded) } else { None };
-            // Whatever stands in the way is told when it is claimed.
+            // A row that cannot be attempted now becomes due, and its claim handles the cause.
             if let Some(job) = job {
                 ops.promote_claimed(member, LaneWas::Busy);
                 handed.jobs.push(job);
@@ -309,7 +311,7 @@ impl Lanes {
         Ok(handed)
     }
 
-    /// What is next in a lane, from where it has members on.
+    /// Returns the next member of a lane, scanning from the lane's floor.
     async fn next(
         &mut self,
         store: &StoreHandle,
@@ -318,7 +320,7 @@ impl Lanes {
     ) -> Result<Next, KvError> {
         let floor = self.floors.get(&lane).copied().unwrap_or(Seq(0));
         let first = first_member(store, lane, floor).await?;
-        // What is not there yet has a seq above every synced one.
+        // Any future member has a seq above the synced mark.
         let floor = first.map_or(mark.plus(1), |member| member.key.seq);
         if self.floors.len() >= MAX_FLOORS {
             self.floors.clear();
@@ -331,7 +333,7 @@ impl Lanes {
         })
     }
 
-    /// Likewise; and before nothing is said to be there, the whole lane is looked at.
+    /// Like `next`, but scans the lane from its start before reporting it empty.
     async fn first(
         &mut self,
         store: &StoreHandle,
@@ -348,7 +350,7 @@ impl Lanes {
     }
 }
 
-/// The due row a member becomes.
+/// The due row that a member becomes.
 fn due(member: Member, at_ms: u64) -> Due {
     let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
     Due {
@@ -361,7 +363,7 @@ fn in_bytes(size: u32) -> usize {
     usize::try_from(size).unwrap_or(usize::MAX)
 }
 
-/// The lanes whose heads these rows are, each with the size of its head's hook.
+/// The lanes that these rows still head, each with the size of its head's hook.
 async fn still_heads(
     store: &StoreHandle,
     ending: &[&Settled],

@@ -1,4 +1,4 @@
-//! What a claim leaves behind. Pure.
+//! Describes the due rows that a claim did not take. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use super::due::TenantScan;
 use super::held::Held;
 use crate::model::ids::TenantOrd;
 
-/// Rows that are due and were not claimed, by what has to finish before they can be.
+/// Due rows that were not claimed, classified by which rows must finish before they can be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Left {
     #[default]
     Nothing,
-    /// Anything: there was no room for them.
+    /// Capacity ran out, so any finished row helps.
     ForWantOfRoom,
-    /// Rows of these tenants, who hold all they may. That others finish something is nothing to them, or next to nothing.
+    /// These tenants are at their own limits, so only their own finished rows help significantly.
     OfTenants(BTreeSet<TenantOrd>),
 }
 
@@ -33,7 +33,7 @@ impl Left {
         *self != Self::Nothing
     }
 
-    /// Whether some of it may be claimed once a row of this tenant is finished.
+    /// Whether finishing a row of this tenant may allow more rows to be claimed.
     pub(super) fn waits_for(&self, tenant: TenantOrd) -> bool {
         match self {
             Self::Nothing => false,
@@ -64,7 +64,7 @@ mod tests {
         let of_acme = Left::behind(&[left(acme), TenantScan::new(blue, 0, 0)], &held, true);
         assert_eq!(of_acme, Left::OfTenants(BTreeSet::from([acme])));
         assert_eq!((of_acme.waits_for(acme), of_acme.waits_for(blue)), (true, false));
-        // It holds nothing that could finish.
+        // `blue` has no row in flight that could finish.
         assert_eq!(Left::behind(&[left(acme), left(blue)], &held, true), Left::ForWantOfRoom);
         assert_eq!(Left::behind(&[left(acme)], &held, false), Left::ForWantOfRoom);
         assert!(Left::ForWantOfRoom.waits_for(blue));

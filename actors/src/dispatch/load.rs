@@ -1,4 +1,4 @@
-//! From a due key to something that can be attempted, or to the reason why it cannot.
+//! Turns a due key into a job, or into the reason that its row cannot be attempted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,23 +20,23 @@ use crate::model::ops::{Claimed, Ops};
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
-/// The sink of a row that has none, in metrics.
+/// The metrics label for a row without a sink.
 const NO_SINK: &str = "none";
 
-/// How long a row waits whose source cannot be read now before it is looked at again.
+/// The delay before a row whose source cannot be read is due again.
 const WAIT_MS: u64 = 30_000;
 
-/// A due key with what it stands for.
+/// A due key with its row and hook.
 pub(super) struct Loaded {
     due: Due,
     row: StoredRow,
-    /// Whose head it is, if it is one.
+    /// The lane that this row heads, if any.
     lane: Option<LaneKey>,
     /// Shared by the rows of one hook.
     hook: Option<Result<Arc<Envelope>, EnvelopeError>>,
 }
 
-/// A delivery row as it was found.
+/// A delivery row as read from the store.
 enum StoredRow {
     Missing,
     Read(DeliveryRow),
@@ -52,7 +52,7 @@ impl StoredRow {
         }
     }
 
-    /// The lane of a row that is due as the head of one.
+    /// The row's lane, if the row is due as a lane head.
     async fn lane(&self, store: &StoreHandle, due: &Due) -> Result<Option<LaneKey>, KvError> {
         let (key, is_head) = (due.key, due.value.kind.is_lane_head());
         match self {
@@ -68,7 +68,7 @@ impl StoredRow {
     }
 }
 
-/// Reads the rows and the hooks. All of them are synced, so what is missing is missing for good.
+/// Reads the rows and their hooks. All are synced, so anything missing is missing permanently.
 pub(super) async fn load(store: &StoreHandle, dues: Vec<Due>) -> Result<Vec<Loaded>, KvError> {
     let mut hooks: BTreeMap<Seq, Option<Result<Arc<Envelope>, EnvelopeError>>> =
         dues.iter().map(|due| (due.key.seq, None)).collect();
@@ -89,37 +89,37 @@ pub(super) async fn load(store: &StoreHandle, dues: Vec<Due>) -> Result<Vec<Load
     Ok(loaded)
 }
 
-/// What a claim comes to, once its batch is written.
+/// The results of a claim, valid once its batch is written.
 #[derive(Default)]
 pub(super) struct Claimable {
     pub(super) jobs: Vec<Job>,
     pub(super) dead: Vec<DeadLetter>,
-    /// Heads of lanes that cannot be attempted: claimed, and to be written with what follows in their lanes.
+    /// Lane heads that cannot be attempted. They stay claimed, and their outcomes are written with their successors.
     pub(super) settled: Vec<Settled>,
-    /// When rows are due again that were written back at once.
+    /// The new due times of the rows that were parked immediately.
     pub(super) parked_until_ms: Vec<u64>,
     pub(super) parked: BTreeMap<TenantOrd, Parked>,
     /// Markers of rows whose hook is missing.
     pub(super) cleared: Vec<ClearedKey>,
-    /// The last of the Writer's stamps among them, in Unix milliseconds.
+    /// The latest of the Writer's timestamps among the rows, in Unix milliseconds.
     pub(super) stamp_ms: u64,
 }
 
-/// The rows of a tenant that met an open breaker: how many, and the first of them.
+/// A tenant's rows that were parked by an open circuit breaker: their number, and the hook and target of the first.
 pub(super) struct Parked {
     pub(super) rows: usize,
     pub(super) hook: Arc<Envelope>,
     pub(super) target: Arc<Target>,
 }
 
-/// A row without a sink to be attempted at.
+/// A row that cannot be bound to a sink.
 struct NoTarget {
     row: DeliveryRow,
     envelope: Arc<Envelope>,
     why: Unbound,
 }
 
-/// Decides about due rows and writes what follows.
+/// Decides what happens to each due row, and adds the changes to the batch.
 pub(super) struct Claiming<'a> {
     pub(super) targets: &'a Targets,
     pub(super) rules: &'a Rules,
@@ -127,7 +127,7 @@ pub(super) struct Claiming<'a> {
     pub(super) now_ms: u64,
 }
 
-/// Whether its due time is the Writer's stamp.
+/// Whether the row's due time is still the Writer's commit timestamp.
 fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
     row.at_ms == due_ms && row.attempts == 0 && row.error.is_none() && row.replay.is_none()
 }
@@ -179,7 +179,7 @@ impl Claiming<'_> {
         }
     }
 
-    /// A row that can be attempted right now, as if it were claimed.
+    /// Returns the job for a row that can be attempted immediately. The caller writes the claim.
     pub(super) fn ready(&self, loaded: Loaded) -> Option<Job> {
         let Loaded { due, row, lane, hook } = loaded;
         let (StoredRow::Read(row), Some(Ok(envelope))) = (row, hook) else { return None };
@@ -205,7 +205,7 @@ impl Claiming<'_> {
         }
     }
 
-    /// What becomes of a row without a target.
+    /// The change for a row without a target: park it or dead-letter it.
     fn unbound(&self, no_target: NoTarget, is_head: bool) -> Change {
         let NoTarget { row, envelope, why } = no_target;
         match why {
@@ -220,10 +220,10 @@ impl Claiming<'_> {
         }
     }
 
-    /// A claimed row that waits for an attempt, after its source was changed.
+    /// Binds a queued job again, after its source has changed.
     ///
     /// # Errors
-    /// What becomes of it, if it has no sink to be attempted at any more.
+    /// The row's outcome, if it no longer has a sink.
     pub(super) fn rebind(&self, job: Job) -> Result<Job, Box<Settled>> {
         let Job { claimed, ticket, lane, row, envelope, target: _ } = job;
         match self.bind(claimed, lane, row, envelope) {
@@ -264,7 +264,7 @@ impl Claiming<'_> {
         DeadLetter { row, at_ms, source_id, hook_id, sink: NO_SINK, reason }
     }
 
-    /// The row stays as it is, for a release that can read it; the reason is told from it again.
+    /// Keeps the row's bytes unchanged, for a release that can decode them. Listings derive the reason from them again.
     fn unreadable_row(
         &self,
         row: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Active markers: which tenants have rows due ("Tenants, counters and the active index").
+//! Active markers: index keys that record that a tenant may have rows due in a given second.
 
 use std::collections::BTreeMap;
 
@@ -13,31 +13,31 @@ use crate::store::{RowWriter, StoreHandle, after, scan};
 /// Markers read at a time, oldest first.
 const PAGE: usize = 256;
 
-/// And newest first, where there are more: a tenant that has just got work does not wait for the walk past another's
-/// backlog.
+/// Markers also read from the newest end when there are more, so that a tenant with new work does not wait for the walk to
+/// pass another tenant's backlog.
 const NEWEST: usize = 64;
 
-/// A look at the markers of the seconds up to now.
+/// One page of the markers up to the current second.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// Oldest first.
     pub(super) markers: Vec<ActiveKey>,
-    /// Some of those behind them, newest first.
+    /// Some of the markers after `markers`, newest first.
     pub(super) newest: Vec<ActiveKey>,
-    /// Whether there are any behind `markers`.
+    /// Whether any markers follow `markers`.
     pub(super) more: bool,
-    /// Whether there are none before `markers`.
+    /// Whether this is the first page of the walk.
     pub(super) is_first: bool,
 }
 
 impl Seen {
-    /// Oldest first, newcomers last.
+    /// The page, oldest first, followed by `newest`.
     pub(super) fn all(&self) -> impl Iterator<Item = ActiveKey> {
         self.markers.iter().chain(&self.newest).copied()
     }
 }
 
-/// Each tenant once, in the order they come in, with the oldest second seen of it.
+/// Each tenant once, in order of first appearance, with its oldest second.
 pub(super) fn tenants_of(markers: impl Iterator<Item = ActiveKey>) -> Vec<(TenantOrd, u64)> {
     let mut order = Vec::new();
     let mut seconds = BTreeMap::<TenantOrd, u64>::new();
@@ -54,19 +54,19 @@ pub(super) fn tenants_of(markers: impl Iterator<Item = ActiveKey>) -> Vec<(Tenan
     order.into_iter().map(|tenant| (tenant, second(tenant))).collect()
 }
 
-/// How far below what is known the markers are read: a margin, which costs a deleted key a second and tenant.
+/// The safety margin by which the floor stays below the known bound. It costs one tombstone per second and tenant.
 const SLACK_SECONDS: u64 = 2;
 
-/// Where the walk over the markers stands, and what was removed and not looked at again.
+/// The position of the walk over the markers, and the removed markers that have not been rechecked.
 #[derive(Debug, Default)]
 pub(super) struct Markers {
-    /// Before this second there are only deleted keys, and the markers of backlogs.
+    /// Below this second there are only tombstones and the markers of backlogs.
     floor_second: u64,
-    /// How far the floor may rise, by what this walk has seen so far.
+    /// The highest second to which the floor may rise, given what this walk has seen.
     ceiling_second: u64,
-    /// Of each tenant with a backlog, the second of the first marker that the floor may have passed.
+    /// For each tenant with a backlog, the second of the first marker that the floor may have passed.
     passed: BTreeMap<TenantOrd, u64>,
-    /// The walk goes on behind this one; `None` begins it again.
+    /// The walk resumes after this marker; `None` restarts it.
     cursor: Option<ActiveKey>,
     removed: Vec<ActiveKey>,
 }
@@ -76,7 +76,7 @@ impl Markers {
         self.cursor.is_some()
     }
 
-    /// The walk goes on behind what was seen, or with the first tenant that found the page full.
+    /// Moves the cursor past the page, or to the first tenant that got no turn.
     pub(super) fn walk_on(&mut self, seen: &Seen, unserved: Option<TenantOrd>) {
         let first = seen.markers.iter().position(|marker| Some(marker.tenant) == unserved);
         self.cursor = match first {
@@ -87,12 +87,12 @@ impl Markers {
         };
     }
 
-    /// Forgets where there are none.
+    /// Resets the floor, so that the next walk reads from the start.
     pub(super) fn forget_floor(&mut self) {
         self.lower_floor(0);
     }
 
-    /// A row was written that is due then.
+    /// Records that a row due at `due_ms` was written.
     pub(super) fn put(&mut self, due_ms: u64) {
         self.lower_floor(due_ms / 1_000);
     }
@@ -102,8 +102,9 @@ impl Markers {
         self.ceiling_second = self.ceiling_second.min(second);
     }
 
-    /// After a page of the walk, of which `removed` go, oldest first. The floor rises to the first marker that stays and
-    /// is of no backlog, but not above `open_second`, from which on markers may show up unannounced.
+    /// Raises the floor after a page of the walk; `removed` lists its markers to delete, oldest first. The floor rises to
+    /// the first remaining marker outside a backlog, but not above `open_second`, from which commits can add markers
+    /// without notice.
     pub(super) fn raise_floor(
         &mut self,
         seen: &Seen,
@@ -126,7 +127,7 @@ impl Markers {
         self.floor_second = self.floor_second.max(floor_second);
     }
 
-    /// Takes the floor back to markers it has passed and that no backlog stands for any more. True if there are such.
+    /// Lowers the floor to the markers that it passed and that no backlog covers any more. Returns whether there are any.
     pub(super) fn revisit(&mut self, backlogs: &Backlogs) -> bool {
         let moved = self
             .passed
@@ -136,7 +137,7 @@ impl Markers {
         true
     }
 
-    /// The next page of the walk.
+    /// Reads the next page of the walk.
     pub(super) async fn read(&self, store: &StoreHandle, second: u64) -> Result<Seen, KvError> {
         let mut range = ActiveKey::up_to(second);
         if self.floor_second > 0 {
@@ -169,9 +170,9 @@ impl Markers {
         Ok(decoded(&page.pairs).first().map(|marker| marker.second.saturating_mul(1_000)))
     }
 
-    /// Removes markers whose tenants have nothing due in their seconds, and puts back those into whose second a commit
-    /// slipped a row meanwhile. The Writer puts a row and its marker in one batch: if that lands before the removal, the
-    /// row is seen here; if after, the marker stands.
+    /// Removes markers whose tenants have nothing due in their seconds, then restores those for which a concurrent commit
+    /// added a row. The Writer puts a row and its marker in one batch: if that batch came before the removal, the row is
+    /// seen here; if after, the marker still exists.
     pub(super) async fn remove(
         &mut self,
         writer: &mut RowWriter,
@@ -182,13 +183,13 @@ impl Markers {
         }
         let mut ops = Ops::default();
         markers.iter().for_each(|marker| ops.unmark_active(*marker));
-        // Remembered first: a removal that fails may have landed.
+        // Record this before the write: a removal that fails may still have been applied.
         self.removed.extend(markers);
         writer.apply(ops.finish()).await?;
         self.verify(writer).await
     }
 
-    /// Looks again at what was removed.
+    /// Rechecks the removed markers, and restores those that have a row.
     pub(super) async fn verify(&mut self, writer: &mut RowWriter) -> Result<(), KvError> {
         if self.removed.is_empty() {
             return Ok(());
@@ -206,7 +207,7 @@ impl Markers {
     }
 }
 
-/// When the first row is due in a marker's second, if there is one: not yet synced ones count too.
+/// The due time of the first row in a marker's second, if any, including unsynced rows.
 pub(super) async fn first_due(
     store: &StoreHandle,
     marker: ActiveKey,

@@ -1,13 +1,28 @@
-//! Delivers: claims rows that are due, attempts them, writes what came of them.
+//! Delivers hooks: claims due rows, attempts them, and settles the results.
 //!
-//! Attempts run in tasks of their own ([`attempts`]) and never wait for the store; everything the store is asked or told
-//! happens here, one call after the other, so nothing this process writes can overtake anything else it wrote. A row is
-//! claimed, attempted and settled once per life of this process: what it says of a row is kept until the store has it.
+//! A *row* is one delivery: one hook bound for one sink. It is *due* once the time of its first attempt or next retry has
+//! come. Each row goes through three steps:
 //!
-//! * **Owns:** the claimed rows, their attempts and outcomes. What is lost with it is due again at the next start.
-//! * **Talks to:** the store, the sinks; receives `Synced` from the Syncer. The batchers look whether it asks them to linger.
-//! * **Supervised by:** `services`, one_for_one; drained for as long as an attempt may take. It runs on workers of its
-//!   own, where the host has such ([`Cpu::dispatch_workers`]).
+//! * **Claim** (`claim`, `load`): one batch moves a *page* of due rows, split fairly among tenants, to the claimed index.
+//!   Only rows at or below the synced mark are claimed. A claimed row is *in flight* until its outcome is written, and is
+//!   due again after a crash, so delivery is at least once.
+//! * **Attempt** (`attempts`, `queues`): a task sends the hook to the sink while it holds one of `concurrency` *slots*. A
+//!   slow attempt is *stalled*: it releases its slot and keeps running.
+//! * **Settle** (`outcomes`, `flush`): the result becomes an *outcome*, and outcomes are written in batches. A delivered
+//!   row is deleted; a failed one is scheduled for a retry or dead-lettered. If the sink's circuit breaker is open, the row
+//!   is *parked*: rescheduled without using an attempt.
+//!
+//! Claims find rows through *active markers*, index keys that record that a tenant may have rows due in a given second. A
+//! *floor* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.
+//!
+//! Attempts run in their own tasks ([`attempts`]) and never wait for the store. The actor itself reads and writes the
+//! store, one step at a time, so its writes cannot overtake each other. It keeps each outcome until the store has it, so a
+//! failed write does not repeat the attempt.
+//!
+//! * **Owns:** the claimed rows, their attempts and outcomes. Rows whose state is lost with it are due at the next start.
+//! * **Talks to:** the store and the sinks; receives `Synced` from the Syncer. The batchers read its linger request.
+//! * **Supervised by:** `services`, one_for_one; drained for up to the attempt timeout. It runs on dedicated workers if the
+//!   host has them ([`Cpu::dispatch_workers`]).
 
 mod attempts;
 mod backlogs;
@@ -66,13 +81,13 @@ use crate::supervision::{Crash, told_to_crash};
 pub enum DispatchMsg {
     /// There may be rows to claim.
     Wake,
-    /// It is time to look, to write or to tidy up.
+    /// A claim, a write or housekeeping is due.
     Timer,
-    /// Attempts have ended. Which and how they ended waits outside the mailbox.
+    /// Attempts have ended. Their results are buffered outside the mailbox.
     Finished,
     /// Remove a chunk of a tenant's rows.
     Purge(PurgeStep, RpcReplyPort<Result<PurgeChunk, KvError>>),
-    /// Make rows of a source due now that wait for a retry.
+    /// Make a source's scheduled retries due now.
     Pull(PullStep, RpcReplyPort<Result<Option<Vec<u8>>, KvError>>),
     /// Make a chunk of dead letters pending again.
     Replay(ReplayStep, RpcReplyPort<Result<ReplayChunk, KvError>>),
@@ -93,21 +108,21 @@ pub struct DispatchArgs {
     pub config: DispatchConfig,
     /// `batcher.busy_delay_ms`.
     pub max_linger: Duration,
-    /// Which node this is, for the logs.
+    /// The node's name, for the logs.
     pub instance: String,
-    /// What rows are claimed and stamped by; must not go back.
+    /// The clock for due times and timestamps. It must never go backwards.
     pub clock: Arc<dyn Clock>,
     pub cpu: Arc<dyn Cpu>,
     pub entropy: Arc<dyn Entropy>,
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
-    /// How far rows may be claimed.
+    /// Only rows up to this mark may be claimed.
     pub mark: SyncedMark,
-    /// Delivered by what they are now, whatever they were when a hook came.
+    /// Rows are delivered with the current definition of their source, not the one at the time of ingest.
     pub sources: SourceTable,
-    /// Whether URLs name tenants: any of them can then have hooks of a shared source.
+    /// Whether ingest URLs name tenants. Any tenant can then have hooks of a shared source.
     pub url_tenants: bool,
-    /// How rows are written.
+    /// The format in which rows are written.
     pub version: ValueVersion,
     pub handle: DispatchHandle,
 }
@@ -125,7 +140,7 @@ impl Actor for Dispatch {
         args: DispatchArgs,
     ) -> Result<DispatchState, ActorProcessingErr> {
         args.handle.bell.answered();
-        // A store that is closed is no reason not to start: the first turn waits for it.
+        // Start even if the store is closed: the first turn waits for it.
         myself.cast(DispatchMsg::Timer)?;
         Ok(DispatchState::new(args, myself))
     }

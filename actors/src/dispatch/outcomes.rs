@@ -1,4 +1,4 @@
-//! What becomes of a row once it was attempted: decided here, written in batches.
+//! Decides the outcome of an attempted row. `flush` writes the outcomes in batches.
 
 use tracing::warn;
 
@@ -10,16 +10,16 @@ use crate::model::retry::{Next, RetryPolicy};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Event, Events, Outcome};
 
-/// Outcomes in one batch. A batch of the store costs little more than a row of it.
+/// Outcomes per batch. Writing a batch costs little more than writing one row.
 pub(super) const BATCH: usize = 256;
 
-/// Characters kept of what a sink said. A row is written again at every attempt.
+/// The most characters kept of a sink's error, because the row is rewritten at every attempt.
 const MAX_REASON_CHARS: usize = 1_000;
 
-/// Why a row waits whose sink keeps failing.
+/// The reason stored for a row that is parked by an open circuit breaker.
 pub(super) const BREAKER_OPEN: &str = "breaker open";
 
-/// By what rules rows are settled.
+/// The settings that determine outcomes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) retry: RetryPolicy,
@@ -27,11 +27,11 @@ pub(super) struct Rules {
     pub(super) version: ValueVersion,
 }
 
-/// A claimed row and what it becomes.
+/// A claimed row and its outcome.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Settled {
     pub(super) claimed: Claimed,
-    /// Whose head it is, if it is one.
+    /// The lane that this row heads, if any.
     pub(super) lane: Option<LaneKey>,
     pub(super) change: Change,
 }
@@ -45,7 +45,7 @@ pub(super) enum Change {
         at_ms: u64,
         kind: DueKind,
     },
-    /// Due again without an attempt used up.
+    /// Due again, without using an attempt.
     Park {
         row: Vec<u8>,
         at_ms: u64,
@@ -58,23 +58,23 @@ pub(super) enum Change {
     NoRow,
 }
 
-/// A row that is given up.
+/// A row that moves to the dead-letter queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DeadLetter {
-    /// The row as it is to be written.
+    /// The encoded row to write.
     pub(super) row: Vec<u8>,
     pub(super) at_ms: u64,
-    /// Empty where the hook cannot be read.
+    /// Empty if the hook cannot be read.
     pub(super) source_id: String,
-    /// Empty where the hook cannot be read.
+    /// Empty if the hook cannot be read.
     pub(super) hook_id: String,
-    /// What metrics call the sink.
+    /// The sink's label in metrics.
     pub(super) sink: &'static str,
     pub(super) reason: String,
 }
 
 impl Rules {
-    /// What follows from an attempt. `unit` is chance, uniform in `[0, 1)`.
+    /// Turns the result of an attempt into an outcome. `unit` is a random number for jitter, uniform in `[0, 1)`.
     pub(super) fn settle(&self, done: Done, unit: f64) -> Settled {
         let Done { job, end, at_ms, took_ms: _ } = done;
         let attempt = job.row.attempts.saturating_add(1);
@@ -112,7 +112,7 @@ impl Rules {
         Settled { claimed, lane, change }
     }
 
-    /// A row whose sink is left alone until then. What went wrong last is kept.
+    /// Reschedules a row for `until_ms` without using an attempt. Keeps its last error, if it has one.
     pub(super) fn park(
         &self,
         row: DeliveryRow,
@@ -141,7 +141,7 @@ impl Rules {
     }
 }
 
-/// As much of a reason as is kept.
+/// Truncates a reason to `MAX_REASON_CHARS`.
 pub(super) fn cut(mut reason: String) -> String {
     if let Some((end, _)) = reason.char_indices().nth(MAX_REASON_CHARS) {
         reason.truncate(end);
@@ -150,7 +150,8 @@ pub(super) fn cut(mut reason: String) -> String {
 }
 
 impl Settled {
-    /// Adds it to a batch. Answers the marker it puts where the row is gone, for who knows what else its hook owes.
+    /// Adds the outcome to a batch. If that deletes the row, returns its cleared marker, so that the caller can check the
+    /// hook's remaining obligations.
     pub(super) fn write(&self, ops: &mut Ops) -> Option<ClearedKey> {
         let claimed = &self.claimed;
         match &self.change {
@@ -165,7 +166,7 @@ impl Settled {
         None
     }
 
-    /// Whether it ends the row, and so hands its lane on.
+    /// Whether the outcome is final for the row, so that its lane advances.
     pub(super) const fn ends_the_row(&self) -> bool {
         match self.change {
             Change::Delivered | Change::Dead(_) | Change::NoHook | Change::NoRow => true,
@@ -173,7 +174,7 @@ impl Settled {
         }
     }
 
-    /// Whether an attempt has ended, however it did.
+    /// Whether the outcome counts as a finished attempt, successful or not.
     pub(super) const fn was_attempted(&self) -> bool {
         match self.change {
             Change::Delivered | Change::Retry { .. } | Change::Dead(_) => true,
@@ -181,7 +182,7 @@ impl Settled {
         }
     }
 
-    /// When the row is due again, if it is.
+    /// The row's next due time, if it has one.
     pub(super) fn due_ms(&self) -> Option<u64> {
         match self.change {
             Change::Retry { at_ms, .. } | Change::Park { at_ms, .. } => Some(at_ms),
@@ -195,7 +196,7 @@ impl DeadLetter {
         ops.dead(claimed, &self.row, self.at_ms, &self.source_id, &self.hook_id);
     }
 
-    /// Once it is written.
+    /// Logs and counts the dead letter. Call it after the write.
     pub(super) fn announce(&self, instance: &str, events: &dyn Events) {
         let Self { source_id, hook_id, sink, reason, row: _, at_ms: _ } = self;
         warn!(%instance, source = %source_id, hook = %hook_id, sink, %reason, "a delivery is given up");

@@ -1,22 +1,22 @@
-//! How a claim is split across the tenants with work due. Pure ("Tenants, counters and the active index").
+//! Splits a claim among the tenants that have rows due. No I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Who has finished nothing for so long does not get on.
+/// A tenant or sink that has finished nothing for this long is not making progress.
 pub(super) const LATELY: Duration = Duration::from_secs(2);
 
-/// Whether what last happened then shows that somebody gets on.
+/// Whether `last` is recent enough to count as progress.
 pub(super) fn is_lately(last: Option<Instant>, now: Instant) -> bool {
     last.is_some_and(|last| now.saturating_duration_since(last) < LATELY)
 }
 
-/// Of what others leave, what one may have, in percent.
+/// The percentages that a tenant or sink may use of the capacity that others are not using.
 ///
-/// One alone may have `share`. Where others are, so may who gets on, and anybody else `start` only: many whose sinks all
-/// hang then leave a part each of what the one before has left, and together they do not have everything.
+/// It gets `share` if it is alone or making progress, and otherwise only `start`. When many sinks hang, each therefore
+/// takes a small part of what the previous ones left, and together they do not exhaust the capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Percents {
     pub(super) share: u32,
@@ -30,18 +30,18 @@ impl Percents {
     }
 }
 
-/// What one tenant may still take of a bound, rows, bytes or slots, when it holds `held` of it and the others `others`:
-/// its share of what the others leave, and the last of that too where the rest of it would be less than one. So however
-/// much a tenant has waiting for a sink that hangs, there is room for the next tenant.
+/// The amount of a limit (rows, bytes or slots) that a tenant may still take, when it uses `held` and the others use
+/// `others`. The tenant gets its share of what the others leave, or all of that if the reserve would be less than one.
+/// Capacity therefore remains for the next tenant, however many rows wait for a sink that hangs.
 pub(super) fn window(max: usize, others: usize, held: usize, share_percent: u32) -> usize {
     let room = max.saturating_sub(others);
     let rest_percent = usize::try_from(100_u32.saturating_sub(share_percent)).unwrap_or(0);
-    // Of bytes there are many: divided first where the product would not fit.
+    // Byte limits are large: divide first if the product would overflow.
     let rest = room.checked_mul(rest_percent).map_or(room / 100 * rest_percent, |rest| rest / 100);
     (room - rest).saturating_sub(held)
 }
 
-/// One that takes part, and its weight.
+/// A tenant and its weight.
 #[derive(Debug)]
 pub(super) struct Weighted<T> {
     pub(super) tenant: T,
@@ -49,16 +49,16 @@ pub(super) struct Weighted<T> {
     pub(super) weight: u32,
 }
 
-/// A page of rows shared out among tenants in rounds: of what is left a part each by weight, at least one row, and what
-/// some leave goes to the others.
+/// A page of rows, divided among tenants in rounds. Each tenant gets a weighted part of the remainder, at least one row,
+/// and rows that it does not use go to the others.
 #[derive(Debug)]
 pub(super) struct Page<T> {
     left: usize,
-    /// Those whose turn in this round is still to come.
+    /// Tenants that have not had their turn in this round.
     round: VecDeque<Weighted<T>>,
-    /// Their weights together.
+    /// The sum of their weights.
     round_weight: u64,
-    /// Those that have more.
+    /// Tenants that have more rows due.
     next_round: VecDeque<Weighted<T>>,
     is_first_round: bool,
 }
@@ -71,7 +71,7 @@ impl<T> Page<T> {
         Self { left: rows, round, round_weight, next_round, is_first_round: true }
     }
 
-    /// Whose turn it is, and how many rows it may take.
+    /// Returns the next tenant, and the number of rows that it may take.
     pub(super) fn next(&mut self) -> Option<(Weighted<T>, usize)> {
         if self.left == 0 {
             return None;
@@ -88,22 +88,22 @@ impl<T> Page<T> {
         Some((next, usize::try_from(share).unwrap_or(usize::MAX).min(self.left)))
     }
 
-    /// It took so many rows.
+    /// Records the number of rows that a tenant took.
     pub(super) fn took(&mut self, rows: usize) {
         self.left = self.left.saturating_sub(rows);
     }
 
-    /// It has more, should the others leave something.
+    /// Queues a tenant that has more rows for the next round.
     pub(super) fn again(&mut self, tenant: Weighted<T>) {
         self.next_round.push_back(tenant);
     }
 
-    /// Whether there is no row left of it.
+    /// Whether all rows of the page are taken.
     pub(super) fn is_full(&self) -> bool {
         self.left == 0
     }
 
-    /// Once the page is full: those that had no turn at all, and those that have more.
+    /// Returns the tenants that had no turn, and those that have more rows, once the page is full.
     pub(super) fn rest(self) -> (Vec<T>, Vec<T>) {
         let Self { round, next_round, is_first_round, left: _, round_weight: _ } = self;
         let tenants = |weighted: VecDeque<Weighted<T>>| {
@@ -128,7 +128,7 @@ fn sum<T>(round: &VecDeque<Weighted<T>>) -> u64 {
 mod tests {
     use super::*;
 
-    /// What each tenant gets of a page, in the order of its turns, when it has so much due and that weight.
+    /// The rows taken in each turn of a page, in order, given each tenant's due rows and weight.
     fn split_by_weight(rows: usize, due: &[(usize, u32)]) -> Vec<(usize, usize)> {
         let mut left: Vec<usize> = due.iter().map(|(rows, _)| *rows).collect();
         let weighted =
@@ -168,7 +168,7 @@ mod tests {
             split_by_weight(120, &[(1_000, 3), (10, 2), (1_000, 1)]),
             [(0, 60), (1, 10), (2, 50)]
         );
-        // However light, it gets a row while there is one.
+        // Even the lowest weight gets a row, if one is left.
         assert_eq!(split_by_weight(4, &[(9, 1_000), (9, 1)]), [(0, 4)]);
         assert_eq!(split_by_weight(4, &[(9, 1), (9, 1_000)]), [(0, 1), (1, 3)]);
         // The second round is by weight too.

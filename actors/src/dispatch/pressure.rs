@@ -1,9 +1,10 @@
-//! Larger groups for a node whose deliveries fall behind for want of CPU. Pure.
+//! Requests larger commit groups when deliveries fall behind for lack of CPU. No I/O.
 //!
-//! Hooks that come at an even pace make small groups, and each costs wake-ups, a write and an fsync. That is the best use
-//! of a core that has nothing else to do. Once deliveries wait for it, it is the worst: their backlog outlives the
-//! memtables, is flushed, compacted and read back, and so makes itself grow. Then dispatch asks the batchers to linger, a
-//! millisecond more for as long as that lasts and a millisecond less from then on.
+//! Hooks that arrive at an even pace form small groups, and each group costs wake-ups, a write and an fsync. That is the
+//! best use of an idle core, but the worst once deliveries compete for it: their backlog outlives the memtables, is
+//! flushed, compacted and read back, and that work makes it grow further. Dispatch then requests that the batchers *linger*
+//! (delay their batches). The delay grows by a millisecond per period while the overload lasts, and shrinks at the same
+//! rate afterwards.
 
 use std::time::Duration;
 
@@ -11,46 +12,46 @@ use tokio::time::Instant;
 
 use crate::model::ids::Seq;
 
-/// Between two judgements, at least.
+/// The minimum time between two adjustments.
 const PERIOD: Duration = Duration::from_millis(25);
 
-/// By how much one changes the linger: the resolution of a timer.
+/// The size of one adjustment: the timer resolution.
 const STEP: Duration = Duration::from_millis(1);
 
-/// A linger that is not renewed ends: acks do not depend on a dispatch that has died or stalls.
+/// A linger expires unless it is renewed, so that acks do not depend on a dispatch that has crashed or is stuck.
 const LASTS: Duration = Duration::from_millis(200);
 
-/// A row whose attempt begins so long after it was due is late, in milliseconds.
+/// A row is late if its attempt starts at least this long after its due time, in milliseconds.
 const LATE_MS: u64 = 40;
 
-/// Fewer late deliveries in a period are not what a core is busy with.
+/// Fewer late deliveries per period cannot be what keeps a core busy.
 const LATE_ROWS_MIN: u64 = 64;
 
-/// Workers that are busy for less of the time wait for something else: a sink, or the linger itself.
+/// Below this utilization, the workers are waiting for something other than CPU: a sink, or the linger itself.
 const BUSY_PERCENT_MIN: u32 = 75;
 
-/// With so many deliveries for a hundred acks a backlog goes by itself.
+/// At this many deliveries per 100 acks, a backlog drains without help.
 const GAINING_PERCENT: u64 = 125;
 
-/// A larger group is no cheaper a hook, and only holds back senders that wait for each answer.
+/// A larger group is no cheaper per hook, and only slows senders that wait for each response.
 const GROUP_HOOKS_MAX: u128 = 128;
 
-/// The beat at which all batchers hand over, so that their batches share a group.
+/// A common tick at which all batchers submit their batches, so that the batches share a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Linger {
     /// > 0.
     every: Duration,
-    /// A beat, at about the time it was asked for.
+    /// The time of one tick, close to when the linger was requested.
     since: Instant,
 }
 
 impl Linger {
-    /// The longest a batch waits that begins at `now`: zero once the linger has ended.
+    /// The longest wait of a batch that starts at `now`; zero once the linger has expired.
     pub fn longest(&self, now: Instant) -> Duration {
         if now < self.since + LASTS { self.every } else { Duration::ZERO }
     }
 
-    /// When such a batch is handed over.
+    /// The time at which a batch that starts at `now` is submitted.
     pub fn until(&self, now: Instant) -> Instant {
         now.max(self.last_beat(now) + self.longest(now))
     }
@@ -67,11 +68,11 @@ pub(super) struct Reading {
     pub(super) at: Instant,
     /// [`crate::ports::Cpu::busy`].
     pub(super) busy: Duration,
-    /// The last hook that was acked.
+    /// The seq of the last acked hook.
     pub(super) mark: Seq,
 }
 
-/// What has happened since the last judgement, and what came of that one.
+/// The measurements since the last adjustment, and the current linger.
 #[derive(Debug)]
 pub(super) struct Pressure {
     max_linger: Duration,
@@ -85,7 +86,7 @@ impl Pressure {
         Self { max_linger, last: first, late_rows: 0, linger: None }
     }
 
-    /// A row was delivered, by an attempt that began so long after it was due.
+    /// Records a delivery whose attempt started `after_ms` after its due time.
     pub(super) fn delivered(&mut self, after_ms: u64) {
         self.late_rows += u64::from(after_ms >= LATE_MS);
     }
@@ -94,7 +95,7 @@ impl Pressure {
         self.linger
     }
 
-    /// Moves the linger by a step, if a period is over.
+    /// Adjusts the linger by one step, if a period has elapsed.
     pub(super) fn judge(&mut self, now: Reading) {
         let lasted = now.at.saturating_duration_since(self.last.at);
         if lasted < PERIOD {

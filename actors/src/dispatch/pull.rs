@@ -1,6 +1,6 @@
-//! Rows of one source: how many there are, and making them due now that wait for a retry.
+//! Counts the unfinished rows of one source, and makes its scheduled retries due now.
 //!
-//! Rows are filed by tenant, so both go through everything a tenant has, a page at a time.
+//! Rows are indexed by tenant, so both operations scan all rows of the tenant, a page at a time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,31 +14,31 @@ use crate::model::ops::Ops;
 use crate::ports::{KvError, Moment};
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
-/// Rows looked at in one batch.
+/// Rows examined in one batch.
 const CHUNK: usize = 512;
 
-/// One chunk that is asked for.
+/// A request for one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullStep {
     pub tenant: TenantOrd,
     pub source_id: String,
-    /// What the chunk before answered.
+    /// The position that the previous chunk returned.
     pub from: Option<Vec<u8>>,
 }
 
 /// Rows of a source that are not finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
-    /// Waiting for an attempt, be it the first or another, in a lane or not.
+    /// Rows waiting for a first attempt or a retry, including lane members.
     pub pending: u64,
     /// Claimed by dispatch.
     pub inflight: u64,
 }
 
-/// Counts what a tenant's queue holds of a source. Takes as long as reading that queue takes.
+/// Counts a source's rows in a tenant's queue. Reads the tenant's entire queue.
 ///
 /// # Errors
-/// The store's.
+/// The store cannot be read.
 pub async fn waiting_of(
     store: &StoreHandle,
     tenant: TenantOrd,
@@ -79,7 +79,7 @@ fn count(
     }
 }
 
-/// Whose the rows are, as far as that can be read.
+/// The source id of each row for which it can be read.
 fn source_ids(
     store: &dyn Moment,
     rows: &[DeliveryKey],
@@ -91,7 +91,7 @@ fn source_ids(
         let said = DeliveryRow::decode(&value).ok().and_then(|row| row.source_id);
         let id = match said {
             Some(id) => Some(id),
-            // An old row, or one that cannot be read: its hook knows.
+            // The row is in an older format or undecodable: read the source id from its hook.
             None => {
                 let hook = store.get(Cf::Hooks, &HookKey(row.seq).encode())?;
                 let envelope = hook.and_then(|hook| Envelope::decode(&hook).ok());
@@ -103,7 +103,7 @@ fn source_ids(
     Ok(ids)
 }
 
-/// One chunk. Answers where the next one begins, and whether a row is due now.
+/// Processes one chunk. Returns the start of the next, and whether any row was made due.
 pub(super) async fn pull(
     writer: &mut RowWriter,
     step: &PullStep,

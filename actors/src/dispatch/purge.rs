@@ -1,18 +1,18 @@
-//! Removes rows of a tenant, when an operator asks: a chunk at a time, with other work in between.
+//! Purges a tenant's rows on an operator's request, one chunk at a time, interleaved with other work.
 //!
-//! Dispatch does it itself, because it is what moves rows: between a scan and the batch that removes what it found,
-//! nobody else can claim a row, settle one or list it as dead. A claimed row is forgotten before it is removed, so that
-//! what comes of an attempt under way is of a claim that is not held any more, and is dropped; its sink may have it all
-//! the same.
+//! The purge runs in Dispatch, because Dispatch is the only actor that moves rows: between a scan and the batch that
+//! deletes its results, no row can be claimed, settled or dead-lettered. A claim is dropped from memory before its row is
+//! deleted, so the result of an attempt in progress is discarded. The sink may still receive the hook.
 //!
-//! A row that waits in an ordering lane is pending too. A head that goes hands its lane on, without waiting for an attempt
-//! of it that is under way.
+//! A row that waits in an ordering lane counts as pending. Deleting a head advances its lane, without waiting for an
+//! attempt of that head to end.
 //!
-//! A purge keeps no state here. It goes over the chosen states in rounds, and each chunk answers where the next begins;
-//! called without that it begins again and does what is left. Only rows of hooks committed before it began go, so it
-//! ends however much comes in. A row can move on to a state that the round has been over already. So another round
-//! follows one that removed something, of what dispatch wrote since the purge began, unless the whole round was one
-//! chunk.
+//! Dispatch keeps no state for a purge. A purge scans the chosen states in rounds, and each chunk returns the cursor of the
+//! next; without a cursor it restarts and deletes what remains. It deletes only rows of hooks committed before it began, so
+//! it terminates under any ingest load.
+//!
+//! Between chunks, a row can move to a state that the round has already scanned. A round that deleted anything is therefore
+//! followed by another, over the rows that dispatch wrote since the purge began, unless the round was a single chunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -37,15 +37,15 @@ use crate::store::{RowWriter, StoreHandle, after, scan};
 /// Rows removed in one batch.
 pub(super) const CHUNK: usize = 500;
 
-/// Pages read for one chunk: rows of younger hooks may be in the way.
+/// The most pages read for one chunk; rows of newer hooks may have to be skipped.
 const MAX_SCANS: usize = 8;
 
-/// One chunk that is asked for.
+/// A request for one chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeStep {
     pub tenant: TenantOrd,
     pub states: BTreeSet<Purgeable>,
-    /// What the chunk before answered; `None` begins a purge.
+    /// The cursor that the previous chunk returned; `None` starts a purge.
     pub cursor: Option<PurgeCursor>,
 }
 
@@ -57,11 +57,11 @@ pub struct Purged {
     pub dead: u64,
 }
 
-/// What one chunk did.
+/// The result of one chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeChunk {
     pub purged: Purged,
-    /// `None` once no row is left that was to go.
+    /// `None` once the purge is complete.
     pub next: Option<PurgeCursor>,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Purging<'a> {
     pub(super) held: &'a mut Held,
     pub(super) attempts: &'a Attempts,
     pub(super) lanes: &'a mut Lanes,
-    /// Rows of hooks behind it are not synced: a fence may still take them back.
+    /// The synced mark. Rows above it are not purged, because a fence may still roll them back.
     pub(super) mark: Seq,
     pub(super) now_ms: u64,
 }
@@ -100,13 +100,14 @@ impl Purging<'_> {
     /// Removes one chunk.
     ///
     /// # Errors
-    /// It may have landed. Claims that were forgotten for it and are still there are due again once the store is settled.
+    /// The batch may have been applied. Claims that were dropped from memory but are still stored become due again when
+    /// dispatch resynchronizes with the store.
     pub(super) async fn step(&mut self, step: &PurgeStep) -> Result<PurgeChunk, KvError> {
         let Some(first) = step.states.first().copied() else { return Ok(PurgeChunk::default()) };
         let began = PurgeCursor::begin(step.tenant, first, self.mark, self.now_ms);
         let mut cursor = step.cursor.clone().unwrap_or(began);
         cursor.through = cursor.through.min(self.mark);
-        // The clock may have been set back over a restart: what was due again then is not to be passed over.
+        // The clock may have been set back across a restart. Rows rescheduled since then must not be skipped.
         cursor.began_ms = cursor.began_ms.min(self.now_ms);
         let is_whole = cursor.is_at_start_of(step.tenant, first);
         let (chosen, left) = choose(self.writer.store(), step, &cursor).await?;
@@ -131,7 +132,7 @@ impl Purging<'_> {
         let mut ops = Ops::with_capacity(CHUNK * 6, CHUNK * 160);
         let markers = chosen.remove(tenant, &rows, &mut ops);
         owed.clear(&chosen.rows().collect(), markers, &mut ops);
-        // Before it is written: from here on nothing that comes of these claims is settled.
+        // Drop the claims before the write, so that no result of theirs is settled from here on.
         let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
         self.attempts.forget(&keys);
         chosen.claimed.iter().for_each(|claimed| self.held.remove(claimed));
@@ -142,7 +143,7 @@ impl Purging<'_> {
     }
 }
 
-/// Rows to remove, as the index has them.
+/// The index entries of the rows to remove.
 #[derive(Debug, Default)]
 struct Chosen {
     due: Vec<(DueKey, DueValue)>,
@@ -172,8 +173,8 @@ impl Chosen {
         }
     }
 
-    /// Takes the row on if its hook is not younger than the purge. What cannot be read stays where it is: reading the
-    /// whole store finds it.
+    /// Adds the row unless its hook is newer than the purge. An undecodable entry is left in place, for a full check of the
+    /// store to find.
     fn take(&mut self, state: Purgeable, key: &[u8], value: &[u8], through: Seq) {
         match state {
             Purgeable::Pending => {
@@ -194,7 +195,7 @@ impl Chosen {
         }
     }
 
-    /// Writes it. An index key whose row is missing goes alone.
+    /// Adds the deletions to `ops`. If a row is missing, only its index key is deleted.
     fn remove(&self, tenant: TenantOrd, rows: &Rows, ops: &mut Ops) -> Vec<ClearedKey> {
         let mut markers = Vec::with_capacity(self.len());
         for (key, value) in &self.due {
@@ -232,9 +233,9 @@ impl Chosen {
     }
 }
 
-/// The rows there are.
+/// The chosen rows that exist in the store.
 struct Rows {
-    /// The bytes of their hooks.
+    /// The size of each row's hook.
     sizes: BTreeMap<DeliveryKey, u32>,
     /// Lanes whose heads are among them.
     lanes: Vec<LaneKey>,
@@ -266,7 +267,7 @@ pub(super) fn hook_size(store: &StoreHandle, seq: Seq) -> Result<u32, KvError> {
     Ok(hook.map_or(0, |hook| u32::try_from(hook.len()).unwrap_or(u32::MAX)))
 }
 
-/// The lanes whose heads are chosen. `said` is what rows that can be read say.
+/// The lanes whose heads are chosen. `said` contains the lane field of each decodable row.
 async fn lanes_of(
     store: &StoreHandle,
     chosen: &Chosen,
@@ -288,8 +289,8 @@ async fn lanes_of(
     Ok(both.filter(|((_, row), named)| *named == Some(*row)).map(|((lane, _), _)| lane).collect())
 }
 
-/// Every key of a tenant's rows in a state, in the order a purge goes through them. Who waits in a lane goes before its
-/// head, which would hand the lane on to it.
+/// The key ranges of a tenant's rows in a state, in purge order. Lane members come before heads, because deleting a head
+/// would promote a member.
 pub(super) fn ranges(tenant: TenantOrd, state: Purgeable) -> Vec<Range<Vec<u8>>> {
     match state {
         Purgeable::Pending => vec![LaneMemberKey::of_tenant(tenant), DueKey::of_tenant(tenant)],
@@ -298,19 +299,19 @@ pub(super) fn ranges(tenant: TenantOrd, state: Purgeable) -> Vec<Range<Vec<u8>>>
     }
 }
 
-/// The first of them.
+/// The start of the first range.
 pub(super) fn start(tenant: TenantOrd, state: Purgeable) -> Vec<u8> {
     ranges(tenant, state).into_iter().next().map(|range| range.start).unwrap_or_default()
 }
 
-/// What is left of the range that `from` is in, and where the next one begins.
+/// The remainder of the range that contains `from`, and the start of the next range.
 fn range_from(
     tenant: TenantOrd,
     state: Purgeable,
     from: &[u8],
 ) -> (Range<Vec<u8>>, Option<Vec<u8>>) {
     let mut ranges = ranges(tenant, state);
-    // The tag of the keys tells ranges apart.
+    // The first byte of a key identifies its range.
     let at = ranges.iter().position(|range| range.start.first() == from.first()).unwrap_or(0);
     let mut left = ranges.drain(at..);
     let range = left.next().unwrap_or_default();
@@ -318,7 +319,7 @@ fn range_from(
     (start..range.end, left.next().map(|next| next.start))
 }
 
-/// Up to a chunk of rows, and where to go on; `None` at the end of the last state.
+/// Returns up to a chunk of rows and the position to resume at, which is `None` at the end of the last state.
 async fn choose(
     store: &StoreHandle,
     step: &PurgeStep,

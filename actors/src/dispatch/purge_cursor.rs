@@ -1,4 +1,4 @@
-//! Where a purge stands, as its caller keeps it: text that only dispatch makes sense of.
+//! The position of a purge, which the caller keeps as an opaque string.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,17 +7,17 @@ use super::purge::start;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DeadByTenantKey, DueKey};
 
-/// The longest key of the index that a purge stands at, and some.
+/// The length of the longest index key in a cursor, plus a margin.
 const MAX_KEY_BYTES: usize = 64;
 
-/// What rows can be in, as an operator tells them apart; in the order a purge goes through them.
+/// The row states that an operator can purge, in purge order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purgeable {
-    /// Waiting for an attempt, be it the first or another.
+    /// Waiting for a first attempt or a retry.
     Pending,
     /// Claimed by dispatch.
     Inflight,
-    /// Given up.
+    /// In the dead-letter queue.
     Dead,
 }
 
@@ -37,19 +37,19 @@ impl Purgeable {
     }
 }
 
-/// Between two chunks.
+/// The position between two chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeCursor {
-    /// Rows of later hooks stay.
+    /// Rows of later hooks are kept.
     pub(super) through: Seq,
     /// Unix milliseconds.
     pub(super) began_ms: u64,
-    /// Nothing dispatch wrote before is left, so rounds begin there.
+    /// The first round is complete, so this one starts at `began_ms`: no row written earlier is left.
     pub(super) is_later_round: bool,
     /// This round has removed something.
     pub(super) removed: bool,
     pub(super) state: Purgeable,
-    /// The first key of the index that has not been looked at.
+    /// The first index key that has not been examined.
     pub(super) from: Vec<u8>,
 }
 
@@ -64,15 +64,15 @@ impl PurgeCursor {
         Self { from: next.start_of(tenant, first), ..next }
     }
 
-    /// Where this round begins in a state.
+    /// The key at which this round starts in a state.
     pub(super) fn start_of(&self, tenant: TenantOrd, state: Purgeable) -> Vec<u8> {
         if !self.is_later_round {
             return start(tenant, state);
         }
         match state {
-            // Only a replay joins a lane with a seq that was there before, and its rows are for another purge.
+            // Skip lane members: only a replay adds one with an old seq, and replayed rows are left to another purge.
             Purgeable::Pending => DueKey::due_between(tenant, self.began_ms, self.began_ms).start,
-            // Few, and in no order of time.
+            // Claims are few, and not ordered by time.
             Purgeable::Inflight => start(tenant, state),
             Purgeable::Dead => {
                 DeadByTenantKey::died_between(tenant, self.began_ms, self.began_ms).start
@@ -80,12 +80,12 @@ impl PurgeCursor {
         }
     }
 
-    /// Whether it stands at the start of a round.
+    /// Whether the cursor is at the start of a round.
     pub(super) fn is_at_start_of(&self, tenant: TenantOrd, first: Purgeable) -> bool {
         self.state == first && self.from == self.start_of(tenant, first)
     }
 
-    /// The state it stands in.
+    /// The state that is being scanned.
     pub fn state(&self) -> Purgeable {
         self.state
     }
@@ -100,7 +100,7 @@ impl fmt::Display for PurgeCursor {
     }
 }
 
-/// It is not one that a purge answered.
+/// The text is not a valid purge cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no cursor of a purge")]
 pub struct NoCursor;
@@ -122,7 +122,7 @@ fn read(text: &str) -> Option<PurgeCursor> {
     let state = Purgeable::parse(parts.next()?)?;
     let from = bytes(parts.next()?)?;
     let cursor = PurgeCursor { through, began_ms, is_later_round, removed, state, from };
-    // One cursor has one form.
+    // Accept only the canonical form.
     (parts.next().is_none() && cursor.to_string() == text).then_some(cursor)
 }
 

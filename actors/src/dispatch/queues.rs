@@ -1,9 +1,8 @@
-//! Claimed rows on their way to an attempt: a queue a sink, served in turn, and in it a queue a tenant. Pure.
+//! Schedules claimed rows for attempts: one queue per sink, served round-robin, and within it one per tenant. No I/O.
 //!
-//! Sinks with something to run stand in a ring, so the next row is found without looking at sinks that have nothing, are
-//! at their limit, or are left alone. No sink and no tenant takes the last slots: what is quick finds one however much
-//! another has waiting. An attempt that takes long leaves its slot and goes on beside it, so a sink that hangs costs
-//! memory and not everybody's time.
+//! Runnable sinks form a ring, so finding the next row skips sinks that are empty, at their limit or paused by their
+//! circuit breaker. No sink or tenant may take the last slots, so a fast sink finds one despite another's backlog. A slow
+//! attempt is *stalled*: it releases its slot and keeps running, so a hanging sink costs memory but delays no others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,50 +12,50 @@ use super::breaker::{Answer, Breaker, BreakerPolicy, Gate};
 use super::page::{Percents, is_lately, window};
 use crate::model::ids::TenantOrd;
 
-/// How much may run at once.
+/// The concurrency limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// In slots.
+    /// Attempts in slots.
     pub(super) total: usize,
-    /// Beside them.
+    /// Stalled attempts.
     pub(super) stalled: usize,
-    /// To one sink, in slots or not.
+    /// Attempts to one sink, stalled or not.
     pub(super) per_key: usize,
-    /// Of the slots, and the places beside them, that the others leave, what one sink or one tenant may have.
+    /// The share that one sink or tenant may use of the slots, and of the stalled limit, that others are not using.
     pub(super) percents: Percents,
 }
 
 impl Limits {
-    /// Whether a tenant that has so many of all slots that are taken may have another.
+    /// Whether a tenant that holds `mine` of `all` occupied slots may take another.
     fn may_take(self, all: usize, mine: usize) -> bool {
         window(self.total, all.saturating_sub(mine), mine, self.percents.share) > 0
     }
 
-    /// How many attempts of a sink may be beside their slots while those of others are: all sinks may hang.
+    /// The limit of one sink's stalled attempts while other sinks have `others`. Assumes that every sink may hang.
     fn may_stall(self, others: usize) -> usize {
         window(self.stalled, others, 0, self.percents.of(false, others))
     }
 }
 
-/// Whose turn it is, and how many items it may still have in it.
+/// A tenant's turn, and the number of items left in it.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     tenant: TenantOrd,
     left: u32,
 }
 
-/// What waits of one tenant, in order, and how many items it has in a turn.
+/// The queued items of one tenant, in order, and its number of items per turn.
 #[derive(Debug)]
 struct OfTenant<T> {
     items: VecDeque<T>,
     weight: u32,
 }
 
-/// What waits for one sink: tenants take turns.
+/// The queued items of one sink. Tenants take turns.
 #[derive(Debug)]
 struct Waiting<T> {
     by_tenant: BTreeMap<TenantOrd, OfTenant<T>>,
-    /// Each tenant with something, once.
+    /// One entry for each tenant that has items.
     turns: VecDeque<Turn>,
     len: usize,
 }
@@ -77,7 +76,7 @@ impl<T> Waiting<T> {
         self.len += 1;
     }
 
-    /// The next item of the first tenant in turn that may have a slot.
+    /// Removes the next item of the first tenant in turn that may take a slot.
     fn pop(&mut self, may: impl Fn(TenantOrd) -> bool) -> Option<(TenantOrd, T)> {
         let at = self.turns.iter().position(|turn| may(turn.tenant))?;
         let Turn { tenant, left } = self.turns.remove(at)?;
@@ -112,14 +111,14 @@ impl<T> Waiting<T> {
 #[derive(Debug)]
 struct Lane<T> {
     waiting: Waiting<T>,
-    /// In slots.
+    /// Attempts in slots.
     running: usize,
-    /// Beside them.
+    /// Stalled attempts.
     stalled: usize,
-    /// When an attempt last ended in its slot.
+    /// The time at which a fast attempt last ended.
     ended_at: Option<Instant>,
     breaker: Breaker,
-    /// It stands in the ring.
+    /// The sink is in the ring.
     in_ring: bool,
 }
 
@@ -131,15 +130,15 @@ impl<T> Default for Lane<T> {
 }
 
 impl<T> Lane<T> {
-    /// Whether it waits for nothing but a slot.
+    /// Whether the sink needs only a slot to start an attempt.
     fn is_runnable(&self, limits: Limits, now: Instant) -> bool {
         self.waiting.len > 0
             && self.running + self.stalled < limits.per_key
             && self.breaker.gate(now) == Gate::Run
     }
 
-    /// Whether it may have another slot while so many attempts of all sinks run. A sink that may hang has no more at once
-    /// than may leave their slots, so that it holds none of them for long; and one at least, to show that it does not.
+    /// Whether the sink may take another slot, given the totals of all sinks. A sink that may be hanging runs no more
+    /// attempts than can stall, so that it holds no slot for long, but at least one, so that it can show progress.
     fn may_start(&self, limits: Limits, running: usize, stalled: usize, now: Instant) -> bool {
         let (others, gets_on) =
             (running.saturating_sub(self.running), is_lately(self.ended_at, now));
@@ -151,32 +150,32 @@ impl<T> Lane<T> {
     }
 }
 
-/// An item that may run.
+/// An item to queue.
 #[derive(Debug)]
 pub(super) struct New<T> {
     pub(super) item: T,
     pub(super) tenant: TenantOrd,
-    /// How many of its tenant run while one of another with weight 1 does, > 0.
+    /// The tenant's items per turn, > 0.
     pub(super) weight: u32,
 }
 
-/// What is handed back instead of being run.
+/// Items returned without running, because the sink's circuit breaker is open.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Parked<T> {
     pub(super) items: Vec<T>,
-    /// When the sink may be tried again.
+    /// The time at which the sink may be attempted again.
     pub(super) until: Instant,
 }
 
-/// What an item that runs holds until it has ended.
+/// The permit that a running item holds until it ends.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Place {
     tenant: TenantOrd,
-    /// Its outcome decides whether the sink is well again.
+    /// This attempt is the circuit breaker's probe.
     pub(super) probe: bool,
-    /// It has left its slot.
+    /// The attempt has released its slot.
     stalled: bool,
-    /// It takes long, whether or not it has.
+    /// The attempt is slow, whether or not it could release its slot.
     slow: bool,
 }
 
@@ -192,11 +191,11 @@ pub(super) struct Queues<K, T> {
     limits: Limits,
     policy: BreakerPolicy,
     lanes: BTreeMap<K, Lane<T>>,
-    /// Lanes that wait for nothing but a slot.
+    /// Sinks that need only a slot.
     ring: VecDeque<K>,
     waiting: usize,
     running: usize,
-    /// By tenant, those in slots.
+    /// Occupied slots, by tenant.
     by_tenant: BTreeMap<TenantOrd, usize>,
     stalled: usize,
 }
@@ -215,12 +214,12 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         }
     }
 
-    /// What the breaker of this sink says.
+    /// The decision of this sink's circuit breaker.
     pub(super) fn gate(&self, key: &K, now: Instant) -> Gate {
         self.lanes.get(key).map_or(Gate::Run, |lane| lane.breaker.gate(now))
     }
 
-    /// Until when this sink is left alone, if it is.
+    /// The time until which this sink's circuit breaker is open, if it is open.
     pub(super) fn parked_until(&self, key: &K, now: Instant) -> Option<Instant> {
         match self.gate(key, now) {
             Gate::Park(until) => Some(until),
@@ -228,7 +227,7 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         }
     }
 
-    /// Takes an item on, or hands it back if its sink is left alone.
+    /// Queues an item, or returns it if the sink's circuit breaker is open.
     pub(super) fn push(&mut self, key: &K, new: New<T>, now: Instant) -> Option<Parked<T>> {
         let New { item, tenant, weight } = new;
         if let Some(until) = self.parked_until(key, now) {
@@ -240,12 +239,12 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         None
     }
 
-    /// The next item to run, if there is one and room for it.
+    /// Starts the next item, if there is one that the limits allow.
     pub(super) fn start(&mut self, now: Instant) -> Option<Started<T>> {
         if self.running >= self.limits.total {
             return None;
         }
-        // Once around: who is passed over has slots, and waits for another.
+        // One pass over the ring is enough: a skipped sink is at its share, and must wait for a slot to be released.
         for _ in 0..self.ring.len() {
             let key = self.ring.pop_front()?;
             if let Some(started) = self.start_of(&key, now) {
@@ -280,7 +279,7 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         started
     }
 
-    /// An item takes long: it goes on without its slot, if it is not one too many already. True if it does.
+    /// Releases the slot of a slow item, if the stalled limit allows. Returns whether the item now runs without a slot.
     pub(super) fn stall(&mut self, key: &K, place: &mut Place, now: Instant) -> bool {
         let Some(lane) = self.lanes.get_mut(key) else { return false };
         place.slow = true;
@@ -298,7 +297,7 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         true
     }
 
-    /// An item has run. Hands back what waits for the sink if that opened its breaker.
+    /// Records the end of an item. If that opens the sink's circuit breaker, returns the sink's queued items.
     pub(super) fn end(
         &mut self,
         key: &K,
@@ -344,7 +343,7 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         }
     }
 
-    /// Drops what waits and is not to run any more.
+    /// Drops the queued items that match `is_gone`.
     pub(super) fn forget(&mut self, is_gone: impl Fn(&T) -> bool) {
         for lane in self.lanes.values_mut() {
             let before = lane.waiting.len;
@@ -353,7 +352,7 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         }
     }
 
-    /// Takes out what waits for the sinks that do not stay, and forgets those of them that run nothing.
+    /// Removes and returns the queued items of sinks that fail `stays`, and drops those sinks if they have nothing running.
     pub(super) fn take_all_but(&mut self, stays: impl Fn(&K) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         self.lanes.retain(|key, lane| {
@@ -375,12 +374,12 @@ impl<K: Clone + Ord, T> Queues<K, T> {
         self.waiting
     }
 
-    /// In slots: what will end soon.
+    /// Attempts in slots, which are expected to end soon.
     pub(super) fn running(&self) -> usize {
         self.running
     }
 
-    /// Beside them.
+    /// Attempts that have released their slots.
     pub(super) fn stalled(&self) -> usize {
         self.stalled
     }

@@ -1,4 +1,4 @@
-//! Puts right what a predecessor, or a write that failed, may have left behind.
+//! Repairs the state that a previous incarnation of the actor, or a failed write, may have left in the store.
 
 use super::held::Held;
 use super::lane_reads::{heads_of, lane_of_head};
@@ -15,11 +15,11 @@ use crate::model::ops::{Claimed, Ops};
 use crate::ports::KvError;
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
-/// Rows or tenants looked at in one batch.
+/// Rows or tenants examined in one batch.
 const CHUNK: usize = 512;
 
-/// Every claim that is not `held` here is nobody's: its row is due now. A claim without its row is dropped; a row
-/// without its hook is found when it is claimed. Durable when this returns. Answers how many rows are due again.
+/// Makes the row of every orphaned claim (one that is not in `held`) due now. A claim without a row is dropped; a row
+/// without a hook is detected at its next claim. The changes are durable on return. Returns the number of orphans.
 pub(super) async fn recover_claims(
     writer: &mut RowWriter,
     held: &Held,
@@ -65,7 +65,7 @@ async fn recover_chunk(
     for ((claimed, row), lane) in orphans.iter().zip(rows).zip(heads) {
         match (row, lane) {
             (Some(row), lane) => {
-                // The next claim of a row that cannot be read gives it up with the reason.
+                // An undecodable row is dead-lettered, with the reason, at its next claim.
                 let attempts = row.map_or(0, |row| row.attempts);
                 ops.recover(claimed, now_ms, DueKind::recovered(lane.is_some(), attempts));
             }
@@ -103,8 +103,8 @@ async fn heads_among(
     Ok(lanes)
 }
 
-/// Makes every row due now that is due after `horizon_ms`, later than any wait could have made it: it was stamped by a
-/// clock that has been set back since, and would wait until the date has come round again. Answers how many.
+/// Makes every row that is due after `horizon_ms` due now, and returns their number. No delay is that long, so the clock
+/// has been set back since the row was written, and the row would otherwise wait for the clock to catch up.
 pub(super) async fn pull_back(
     writer: &mut RowWriter,
     now_ms: u64,
@@ -124,7 +124,7 @@ pub(super) async fn pull_back(
     }
 }
 
-/// The rows of one marker, and then the marker: only dispatch makes rows due later than now, so none can slip in.
+/// Moves the rows of one marker, then removes the marker. Only dispatch writes future due times, so no commit can race.
 async fn pull_second(
     writer: &mut RowWriter,
     marker: ActiveKey,
@@ -154,10 +154,10 @@ async fn pull_second(
     }
 }
 
-/// Gives every tenant with something due the marker of its first due row back, and tells `found` of that row before.
+/// Restores the marker of each tenant's first due row if it is missing, and calls `found` with that row before the write.
 ///
-/// A marker is removed, and then it is looked whether a commit has slipped a row in. A process that dies in between
-/// would leave that row to be found by nobody.
+/// Dispatch removes a marker and then checks whether a concurrent commit added a row. A crash between the two steps would
+/// leave that row undiscoverable.
 pub(super) async fn restore_markers(
     writer: &mut RowWriter,
     mut found: impl FnMut(DueKey),
@@ -195,7 +195,7 @@ async fn unmarked(store: &StoreHandle, tenant: TenantOrd) -> Result<Option<DueKe
     Ok(store.get(Cf::Index, &due.active().encode())?.is_none().then_some(due))
 }
 
-/// Tenants whose counters say that a row waits, or cannot be read.
+/// The tenants whose counters show a waiting row or cannot be decoded.
 async fn with_rows(store: &StoreHandle, tenants: &[TenantOrd]) -> Result<Vec<TenantOrd>, KvError> {
     let mut waiting = vec![false; tenants.len()];
     for field in [Field::Pending, Field::Scheduled] {

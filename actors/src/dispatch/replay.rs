@@ -1,10 +1,11 @@
-//! Makes dead letters pending again, when an operator asks: a chunk at a time, with other work in between.
+//! Makes dead letters pending again on an operator's request, one chunk at a time, interleaved with other work.
 //!
-//! Dispatch does it itself, as it does a purge, because it is what moves rows. Oldest first, so that the rows of a lane
-//! rejoin it in the order they left it. There a row goes before every younger one that waits, and never beside the head.
+//! Like a purge, a replay runs in Dispatch, because Dispatch is the only actor that moves rows. It works oldest first, so
+//! the rows of a lane rejoin it in the order in which they left. A replayed row precedes every newer waiting member, and
+//! never runs concurrently with the head.
 //!
-//! No state is kept here: each chunk answers where the next begins. A replay takes what was dead when it began, and each
-//! row once, so it ends although its rows die again.
+//! Dispatch keeps no state for a replay: each chunk returns the cursor of the next. A replay covers only the rows that were
+//! dead when it began, each once, so it terminates even if they are dead-lettered again.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,19 +25,19 @@ use crate::store::StoreHandle;
 /// Rows revived in one batch.
 const CHUNK: usize = 500;
 
-/// One chunk that is asked for.
+/// A request for one chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayStep {
     pub filter: DeadFilter,
-    /// What the chunk before answered; `None` begins a replay.
+    /// The cursor that the previous chunk returned; `None` starts a replay.
     pub cursor: Option<ReplayCursor>,
 }
 
-/// Which replay goes on, and where.
+/// The id and position of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplayCursor {
     id: HookId,
-    /// When the newest row had died as it began, in Unix milliseconds.
+    /// The time of the newest dead letter when the replay began, in Unix milliseconds.
     until_ms: u64,
     after: DeadCursor,
 }
@@ -61,16 +62,16 @@ impl FromStr for ReplayCursor {
     }
 }
 
-/// What one chunk did.
+/// The result of one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplayChunk {
-    /// A UUIDv7, which its deliveries carry.
+    /// The replay's id, a UUIDv7 that its deliveries carry.
     pub id: HookId,
     /// Rows that are pending again.
     pub moved: u64,
     /// Rows that are missing, or stay dead because they or their hooks cannot be read.
     pub skipped: u64,
-    /// `None` after the last.
+    /// `None` after the last chunk.
     pub next: Option<ReplayCursor>,
 }
 
@@ -78,16 +79,16 @@ pub struct ReplayChunk {
 pub(super) struct Revived {
     pub(super) chunk: ReplayChunk,
     pub(super) ops: Ops,
-    /// Whose rows they are.
+    /// The tenants of the revived rows.
     pub(super) tenants: BTreeSet<TenantOrd>,
 }
 
-/// What a chunk is made with.
+/// The inputs of a chunk.
 pub(super) struct Replaying<'a> {
     pub(super) store: &'a StoreHandle,
     pub(super) version: ValueVersion,
     pub(super) now_ms: u64,
-    /// For a replay that begins.
+    /// The id to use if this chunk starts a replay.
     pub(super) new_id: HookId,
 }
 
@@ -110,7 +111,7 @@ impl Replaying<'_> {
         Ok(revived)
     }
 
-    /// Not the date: the clock may have been set back since a row died.
+    /// The time of the newest dead letter. The current time would be wrong if the clock has been set back since.
     async fn newest_ms(&self) -> Result<u64, KvError> {
         let (newest, _) =
             find(self.store, &DeadFilter::default(), Direction::Reverse, None, 1).await?;
@@ -125,7 +126,7 @@ impl Replaying<'_> {
     ) -> Result<(), KvError> {
         let replay = Some(into.chunk.id.to_string());
         match (dead.tenant, row.map(DeliveryRow::decode)) {
-            // It has died again, ahead of the cursor.
+            // This replay already revived the row, and it was dead-lettered again ahead of the cursor.
             (_, Some(Ok(row))) if row.replay == replay => {}
             (Some(tenant), Some(Ok(row))) if self.has_a_readable_hook(dead).await? => {
                 let (state, at_ms) = (RowState::Pending, self.now_ms);
@@ -143,7 +144,7 @@ impl Replaying<'_> {
         Ok(())
     }
 
-    /// Only a hook that could not be read when its row died is looked at: that may have been another release.
+    /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release.
     async fn has_a_readable_hook(&self, dead: &Found) -> Result<bool, KvError> {
         if !dead.hook_id.is_empty() {
             return Ok(true);

@@ -1,4 +1,4 @@
-//! What dispatch remembers, and one turn of its work.
+//! The state of the Dispatch actor, and one turn of its work.
 
 mod claiming;
 mod purging;
@@ -39,25 +39,25 @@ use crate::ports::{Clock, KvError, Outcome};
 use crate::queue::reclaim::Sweep;
 use crate::store::RowWriter;
 
-/// Between two looks at what no message tells: clocks that were set, a store that is open again, markers left over.
+/// The interval between checks for what no message reports: clock changes, a reopened store, leftover markers.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
 
-/// Of these, the one that sweeps the markers of cleared obligations.
+/// Every nth housekeeping sweeps the markers of cleared obligations.
 const SWEEP_EVERY: u64 = 60;
 
-/// Pages claimed, or chunks swept, before messages are looked at again.
+/// Pages claimed, or chunks swept, before the actor returns to its mailbox.
 const STEPS_A_TURN: usize = 8;
 
-/// Tenants that a gauge tells of: there can be any number, and each is a series.
+/// The most tenants that a gauge reports. Tenants are unbounded, and each is a time series.
 pub const TENANTS_SHOWN: usize = 32;
 
-/// How far a turn came.
+/// The result of a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Worked {
     Done,
-    /// There is more to do at once.
+    /// More work is ready immediately.
     InPart,
-    /// The store has to be opened again first.
+    /// The store has to be reopened first.
     NotYet,
 }
 
@@ -76,29 +76,29 @@ pub struct DispatchState {
     lanes: Lanes,
     sweep: Sweep,
     pressure: Pressure,
-    /// Nothing is attempted any more.
+    /// No new attempt starts.
     stopping: bool,
-    /// Whether the claims of a predecessor have been recovered.
+    /// Whether the claims of the previous incarnation have been recovered.
     started: bool,
-    /// Whether the markers it may have lost have been put back.
+    /// Whether the markers that it may have lost have been restored.
     restored: bool,
     /// Hooks may have been synced.
     woken: bool,
     /// There may be other rows to claim.
     look: bool,
-    /// The last claim was a full page: there is more.
+    /// The last claim filled its page, and more rows are due.
     more: bool,
-    /// What the last claim left of the rows that are due.
+    /// The due rows that the last claim did not take.
     left: Left,
-    /// Wake-ups before this are answered then, unless there is nothing else to do.
+    /// Earlier wake-ups are deferred until this time, unless dispatch is otherwise idle.
     look_after: Instant,
-    /// When to look if nothing says so before, in Unix milliseconds.
+    /// The latest time for the next claim, in Unix milliseconds.
     next_look_ms: u64,
     oldest_due_at_ms: Option<u64>,
     next_housekeeping: Instant,
     housekeepings: u64,
     timer: Option<(Instant, AbortHandle)>,
-    /// The store refused something, and it was said.
+    /// The last turn failed with a store error, and that was logged.
     complained: bool,
 }
 
@@ -165,7 +165,7 @@ impl DispatchState {
         self.turn().await;
     }
 
-    /// Does whatever there is to do, and sees to it that it is called again in time.
+    /// Does the pending work, and sets the timer for the next turn.
     pub(super) async fn turn(&mut self) {
         self.commits.receive();
         self.keep_house();
@@ -182,7 +182,7 @@ impl DispatchState {
         self.show();
         match worked {
             Ok(Worked::Done) => self.set_timer(),
-            // Others may have something to say in between.
+            // Let other messages in before continuing.
             Ok(Worked::InPart) => self.set_timer_at(Instant::now()),
             Ok(Worked::NotYet) | Err(_) => self.set_timer_at(self.next_housekeeping),
         }
@@ -233,13 +233,13 @@ impl DispatchState {
         if is_due || self.attempts.is_starving() { self.flush().await } else { Ok(()) }
     }
 
-    /// Writes every outcome there is.
+    /// Writes all outcomes.
     async fn flush(&mut self) -> Result<(), KvError> {
         let (rules, entropy, held) = (&self.rules, &self.args.entropy, &self.held);
         let mut done = self.attempts.take();
-        // What came of a row that was purged meanwhile is nobody's business.
+        // Discard the results of rows that were purged during their attempt.
         done.retain(|done| held.is_held_by(&done.job.claimed.key(), done.job.ticket));
-        // The store finds the place of a key fastest beside the last one.
+        // Sort the keys: the store inserts a key fastest next to the previous one.
         done.sort_by_cached_key(|done| done.job.claimed.row());
         for done in done.iter().filter(|done| done.end == End::Answered(Outcome::Ok)) {
             let begun_ms = done.at_ms.saturating_sub(done.took_ms);
@@ -280,7 +280,7 @@ impl DispatchState {
     }
 
     fn written(&mut self, written: Vec<Settled>) {
-        // What was left may have room now.
+        // The finished rows may have freed capacity for rows that the last claim left.
         self.look |= written.iter().any(|settled| self.left.waits_for(settled.claimed.tenant));
         for settled in &written {
             if let Some(due_ms) = settled.due_ms() {
@@ -298,7 +298,7 @@ impl DispatchState {
         }
     }
 
-    /// Tenants have got rows that are due now.
+    /// Records that these tenants have new rows due now.
     fn promoted(&mut self, tenants: BTreeSet<TenantOrd>, now_ms: u64) {
         for tenant in tenants {
             self.claims.put(tenant, now_ms);

@@ -1,4 +1,4 @@
-//! Which sink a row is for. Pure ("Claiming": binding).
+//! Binds a row to the sink that it is delivered to. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,33 +7,33 @@ use crate::model::ids::DEFAULT_TENANT;
 use crate::ports::Sink;
 use crate::sources::{Found, Source, SourceSet};
 
-/// One sink of one source: what has a queue, a limit and a breaker of its own.
+/// One sink of one source. Each target has its own queue, concurrency limit and circuit breaker.
 pub(super) struct Target {
     pub(super) key: usize,
     pub(super) source: Arc<Source>,
     pub(super) sink: Arc<dyn Sink>,
-    /// It is switched off.
+    /// The sink is disabled.
     is_off: bool,
 }
 
-/// Every sink there is.
+/// The targets of all sources.
 #[derive(Default)]
 pub(super) struct Targets {
     set: Arc<SourceSet>,
     by_source: BTreeMap<String, Vec<Arc<Target>>>,
-    /// Those of sources that are switched on, by owner. A sink that is switched off gets rows too.
+    /// The targets of enabled sources, by owner. Disabled sinks are included, because they also get rows.
     by_tenant: BTreeMap<String, Vec<Arc<Target>>>,
-    /// When a source was last changed or deleted, by its owner, in Unix milliseconds.
+    /// For each owner, the time at which one of its sources was last changed or deleted, in Unix milliseconds.
     changed_ms: BTreeMap<String, u64>,
     next_key: usize,
 }
 
-/// Why a row has no sink to be attempted at.
+/// The reason that a row cannot be bound to a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unbound {
-    /// There is none, or it is switched off: what a person reads in the dead letters.
+    /// The sink or its source is missing or disabled. The text becomes the dead-letter reason.
     Gone(String),
-    /// There may be one, but that is not known now.
+    /// The sink may exist, but its source cannot be read now.
     Waits(&'static str),
 }
 
@@ -44,9 +44,8 @@ impl Targets {
         targets
     }
 
-    /// Takes on the sources as they are now. A source that stayed as it was keeps its targets, and so what is known of
-    /// its sinks; one that was changed gets new ones, and what failed before counts no more. False if nothing has
-    /// changed.
+    /// Adopts the current sources, and returns false if nothing changed. An unchanged source keeps its targets, and so its
+    /// circuit breakers. A changed source gets new targets, so earlier failures no longer count.
     pub(super) fn follow(&mut self, set: Arc<SourceSet>, now_ms: u64) -> bool {
         if Arc::ptr_eq(&set, &self.set) {
             return false;
@@ -86,8 +85,8 @@ impl Targets {
         source.sinks.iter().enumerate().map(target).collect()
     }
 
-    /// Every sink that a row of a source of these owners can be for, if it is due at `from_ms` or later; some may come
-    /// twice. `None` where it may be for one that is no more.
+    /// Every sink that a row due at or after `from_ms` can target, for the sources of these owners; may contain duplicates.
+    /// Returns `None` if such a row may target a sink that no longer exists.
     pub(super) fn of_owners<'a>(
         &'a self,
         owners: impl Iterator<Item = &'a str> + Clone,
@@ -98,16 +97,16 @@ impl Targets {
         changes.all(|changed_ms| *changed_ms < from_ms).then(|| targets.map(Arc::as_ref))
     }
 
-    /// The keys of all of them.
+    /// The keys of all targets.
     pub(super) fn keys(&self) -> BTreeSet<usize> {
         self.by_source.values().flatten().map(|target| target.key).collect()
     }
 
-    /// The sink that a row names by its place and its module when its hook was acked. Where that place holds another
-    /// module by now, the only sink with that module.
+    /// Finds a row's sink by the index and module stored when its hook was acked. If that index now has another module,
+    /// falls back to the only sink with the stored module.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The reason that there is no such sink.
     pub(super) fn bind(
         &self,
         source_id: &str,
@@ -134,8 +133,8 @@ impl Targets {
     }
 }
 
-/// Whose sources the other hooks can be of, of a tenant that has one of `source`: its own, those with the owner of this
-/// one, and with `url_tenants` the shared ones.
+/// The owners of the sources from which a tenant can have hooks, given that it has one from `source`: the tenant itself,
+/// the owner of `source`, and with `url_tenants` the owner of the shared sources.
 pub(super) fn owners<'a>(
     tenant: &'a str,
     source: &'a Source,

@@ -1,4 +1,4 @@
-//! Which tenant has which weight: the configuration names tenants, rows their ordinals.
+//! Resolves tenant weights: the configuration uses tenant ids, but rows use ordinals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use crate::model::keys::TenantNameKey;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
-/// How often it is asked whether tenants that are named have come by now.
+/// The interval between lookups of configured tenants that have no ordinal yet.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Every weight there is. An ordinal is never another tenant's, so what is known stays true.
+/// The weights of all tenants. Ordinals are never reused, so cached entries stay valid.
 #[derive(Debug)]
 pub(super) struct Weights {
     default: u32,
     known: BTreeMap<TenantOrd, u32>,
-    /// Named, and without an ordinal so far.
+    /// Configured tenants that have no ordinal yet.
     unknown: BTreeMap<String, u32>,
     ask_at: Instant,
 }
@@ -36,7 +36,7 @@ impl Weights {
         }
     }
 
-    /// Looks for those that are not known yet, now and then.
+    /// Looks up the missing ordinals, at most once per `ASK_EVERY`.
     pub(super) fn learn(&mut self, store: &StoreHandle) -> Result<(), KvError> {
         if self.unknown.is_empty() || Instant::now() < self.ask_at {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A claim without a scan, of rows that the Syncer has reported ([`crate::queue::Arrivals`]).
+//! Claims rows that the Syncer has reported ([`crate::queue::Arrivals`]), without a scan.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,13 @@ use crate::model::keys::{DueKey, DueValue};
 use crate::ports::KvError;
 use crate::store::RowWriter;
 
-/// The scan that follows only tidies up, and a hook that comes meanwhile waits for it: one a marker is enough.
+/// The delay until the next scan. That scan only cleans up, and delays any hook that arrives during it, so one per marker
+/// (one per second) is enough.
 const SCAN_WITHIN_MS: u64 = 1_000;
 
 impl Claims {
-    /// Claims all of these, where a scan would have, or else none. Markers and floors are left to the scan that the report
-    /// asks for.
+    /// Claims all of these rows if a scan would have, and otherwise none. Markers and floors are updated by the later scan
+    /// that the report schedules.
     pub(in crate::dispatch) async fn claim_arrived(
         &mut self,
         keys: &[DueKey],
@@ -24,7 +25,7 @@ impl Claims {
         writer: &mut RowWriter,
         held: &mut Held,
     ) -> Result<Option<ClaimReport>, KvError> {
-        // A walk may not have come to older rows of their tenants yet.
+        // A walk in progress may not have reached older rows of the same tenants yet.
         if keys.is_empty() || self.markers.is_walking() {
             return Ok(None);
         }
@@ -47,7 +48,7 @@ impl Claims {
     }
 }
 
-/// Whether they are due, and fit into a page and the windows of their tenants.
+/// Whether all rows are due, and fit into one page and into their tenants' windows.
 fn may_all_be_claimed(dues: &[Due], context: &ClaimContext<'_>, held: &Held) -> bool {
     let (mut taken, mut by_tenant) = (Amount::default(), BTreeMap::<TenantOrd, Amount>::new());
     dues.len() <= context.config.batch

@@ -16,7 +16,7 @@ fn queues(total: usize, per_key: usize, share_percent: u32) -> Q {
     Queues::new(limits, BreakerPolicy::new(&config))
 }
 
-/// What one has that gets on, and anybody else.
+/// The default shares: for a sink that is making progress, and for any other.
 const PERCENTS: Percents = Percents { share: 87, start: 12 };
 
 fn queues_with(total: usize, stalled: usize) -> Q {
@@ -28,7 +28,7 @@ fn new(tenant: TenantOrd, item: u32) -> New<u32> {
     New { item, tenant, weight: 1 }
 }
 
-/// Starts whatever may start.
+/// Starts every item that the limits allow.
 fn start(queues: &mut Q, now: Instant) -> Vec<Started<u32>> {
     std::iter::from_fn(|| queues.start(now)).collect()
 }
@@ -215,9 +215,9 @@ async fn a_sink_that_may_hang_has_no_more_at_once_than_may_leave_their_slots() {
             }
         }
     }
-    // Of 64: all that one sink may have, 12 percent of what that leaves, and so on.
+    // Of 64: the first sink's maximum, then 12 percent of the remainder, and so on.
     assert_eq!((queues.running(), queues.stalled()), (0, 32 + 4 + 4 + 3));
-    // It gets on: what others hold is nothing to it.
+    // A sink that makes progress is not limited by the stalled attempts of others.
     queues.push(&"e", new(ONE, 1), now);
     assert_eq!(started(&mut queues, now), [1]);
     queues.end(&"e", &place(ONE), Answer::Ok, now);

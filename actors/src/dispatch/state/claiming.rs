@@ -1,4 +1,4 @@
-//! When dispatch claims, and whether that takes a scan.
+//! Decides when dispatch claims, and whether the claim needs a scan.
 
 use std::time::Duration;
 
@@ -9,19 +9,18 @@ use crate::dispatch::claim::{ClaimContext, ClaimReport};
 use crate::model::ids::Seq;
 use crate::ports::KvError;
 
-/// Wake-ups come with every fsync. While there is something to deliver, they are answered together.
+/// The minimum time between claims while deliveries are in flight. It coalesces the wake-ups that every fsync sends.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
 
-/// Looks at many tenants that have nothing due right now take long: this many times as long as the last one is the pause
-/// before the next.
+/// Scanning many idle tenants is slow, so wait this multiple of the last scan's duration before scanning again.
 const LOOK_PAUSE: u32 = 3;
 
-/// But no longer than this: it may have been the disk that took so long.
+/// The upper limit of that pause, because the disk may have been the cause of a slow scan.
 const LOOK_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 impl DispatchState {
     pub(super) fn wants_to_claim(&self) -> bool {
-        // What hangs is no company for a row that comes now.
+        // If every in-flight row is stalled, there is nothing to batch with: claim without waiting.
         let is_alone = || self.held.total().rows <= self.attempts.hanging();
         let looks = (self.woken || self.look) && (Instant::now() >= self.look_after || is_alone());
         let wants = looks || self.more || self.clock.now_ms() >= self.next_look_ms;
@@ -36,7 +35,7 @@ impl DispatchState {
 
     pub(super) async fn claim(&mut self) -> Result<(), KvError> {
         let began = Instant::now();
-        // Whoever wakes us from here on has seen something newer.
+        // Clear the flag first: any later wake-up is for a newer commit.
         let was_asked = std::mem::take(&mut self.woken) || self.look;
         let mut report = ClaimReport::default();
         let claimed = self.promote_and_claim(&mut report).await;
@@ -47,7 +46,7 @@ impl DispatchState {
             self.sweep.begin();
         }
         self.outcomes.extend(report.settled);
-        // A look in vain that nobody asked for is no reason to keep the next hook waiting.
+        // An unrequested scan that found nothing must not delay the next hook.
         if was_asked || report.claimed > 0 {
             let pause = (began.elapsed() * LOOK_PAUSE).min(LOOK_PAUSE_MAX);
             self.look_after = Instant::now() + LOOK_EVERY.max(pause);
@@ -58,7 +57,7 @@ impl DispatchState {
     async fn promote_and_claim(&mut self, report: &mut ClaimReport) -> Result<(), KvError> {
         self.commits.receive();
         let (now_ms, mark) = (self.clock.now_ms(), self.args.mark.get());
-        // After the mark: every hook up to it came while its source was there to be seen.
+        // Read the sources after the mark, so that they are at least as new as those that admitted any hook up to it.
         self.follow_sources();
         self.lanes.joined(self.commits.joined.take());
         let promoted = self.lanes.promote(&mut self.writer, now_ms, mark).await?;
@@ -97,7 +96,7 @@ impl DispatchState {
         }
         let claimed = claims.claim(&context, writer, held, report).await;
         self.left = std::mem::take(&mut report.left);
-        // What is left to tenants that hold their share already waits until something of theirs has finished.
+        // Rows of tenants that are already at their share wait until one of their own rows finishes.
         self.more = self.left.is_something() && report.is_full && report.claimed > 0;
         self.oldest_due_at_ms = report.oldest_due_ms;
         self.next_look_ms = report.next_ms.unwrap_or(now_ms);

@@ -1,4 +1,4 @@
-//! Purges and evictions, between the other turns of dispatch.
+//! Runs purges and evictions between the other turns of dispatch.
 
 use super::DispatchState;
 use crate::dispatch::evict::evict;
@@ -27,7 +27,7 @@ impl DispatchState {
         if !self.settle().await? {
             return Err(not_settled());
         }
-        // Whatever has ended is written first, so that what is left of a claimed row is in the queues or an attempt.
+        // Write all outcomes first, so that every remaining claimed row is either queued or being attempted.
         self.flush().await?;
         let mut purging = Purging {
             writer: &mut self.writer,
@@ -38,10 +38,10 @@ impl DispatchState {
             now_ms: self.clock.now_ms(),
         };
         let chunk = purging.step(step).await?;
-        // There may be room now for what was left, or a lane to hand on.
+        // The purge may have freed capacity, or left a lane to advance.
         self.look |= self.left.is_something() || self.lanes.has_more();
         if chunk.next.is_none() {
-            // A backlog that is gone is not to be told as the oldest that is due.
+            // A purged backlog must no longer be reported as the oldest due row.
             self.claims.end_all_rests();
             self.look |= self.oldest_due_at_ms.is_some();
         }

@@ -1,4 +1,4 @@
-//! A replay, between the other turns of dispatch.
+//! Runs replays between the other turns of dispatch.
 
 use super::DispatchState;
 use crate::dispatch::replay::{Replaying, Revived};
@@ -24,7 +24,7 @@ impl DispatchState {
             new_id: HookId::v7(now_ms, self.args.entropy.bits()),
         };
         let Revived { chunk, ops, tenants } = replaying.step(step).await?;
-        // Remembered first: a write that fails may have landed.
+        // Record this before the write: a write that fails may still have been applied.
         self.lanes.rejoined(ops.marked_lanes());
         self.promoted(tenants, now_ms);
         self.writer.apply(ops.finish()).await?;

@@ -1,4 +1,4 @@
-//! Memory and store are brought to agree.
+//! Resynchronizes the in-memory state with the store. This is distinct from settling a row, which decides its outcome.
 
 use tracing::{info, warn};
 
@@ -7,8 +7,8 @@ use crate::dispatch::recover::{pull_back, recover_claims, restore_markers};
 use crate::ports::KvError;
 
 impl DispatchState {
-    /// Compares memory with the store where they may disagree: at the start, and after a write that failed. False while
-    /// that is not possible yet.
+    /// Reconciles memory with the store when they may disagree: at startup, and after a failed write. Returns false while
+    /// that is not yet possible.
     pub(super) async fn settle(&mut self) -> Result<bool, KvError> {
         if self.writer.is_settled() {
             return Ok(true);
@@ -34,8 +34,8 @@ impl DispatchState {
         Ok(true)
     }
 
-    /// Once, with the first housekeeping. It has no floors to begin at: at the start, before compaction has dropped the
-    /// keys that the last process deleted, every delivery would wait for it to step over them.
+    /// Runs once, at the first housekeeping. It scans without floors, so at startup, before compaction has dropped the
+    /// previous process's tombstones, every delivery would wait for it to step over them.
     pub(super) async fn restore_markers(&mut self) -> Result<(), KvError> {
         if self.restored || self.housekeepings == 0 {
             return Ok(());
@@ -46,7 +46,7 @@ impl DispatchState {
             *look = true;
         })
         .await?;
-        // It goes by the markers, and has not seen these.
+        // `pull_back` finds rows through their markers, so its first run missed these.
         self.pull_back(self.clock.now_ms()).await?;
         self.restored = true;
         Ok(())

@@ -1,4 +1,4 @@
-//! What dispatch lets others see of itself.
+//! Publishes the snapshot of dispatch for other components.
 
 use super::DispatchState;
 use crate::dispatch::DispatchSnapshot;

@@ -1,4 +1,4 @@
-//! Sources that change while rows are on their way to them.
+//! Handles changes to sources that have unfinished rows.
 
 use super::DispatchState;
 use crate::dispatch::PullStep;
@@ -8,13 +8,13 @@ use crate::ports::KvError;
 use crate::store::not_settled;
 
 impl DispatchState {
-    /// Takes on the sources as they are now. Rows that wait for a sink that was changed go to what it is now; what is
-    /// under way ends as it began.
+    /// Adopts the current sources. Queued rows of a changed sink are bound to its new definition; attempts in progress
+    /// finish with the old one.
     pub(super) fn follow_sources(&mut self) {
         if !self.targets.follow(self.args.sources.now(), self.clock.now_ms()) {
             return;
         }
-        // Any tenant may have a sink now that is not left alone.
+        // Any tenant may now have a sink whose circuit breaker is closed.
         self.claims.end_all_rests();
         let waiting = self.attempts.take_all_but(&self.targets.keys());
         let claiming = Claiming {

@@ -1,4 +1,4 @@
-//! The end of dispatch: what runs may end, and what came of it is written.
+//! Shutdown: lets running attempts finish, and writes their outcomes.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use tracing::warn;
 use super::DispatchState;
 use crate::ports::KvError;
 
-/// What is kept of the time to stop for the last write: this much, or a tenth if that is less.
+/// The part of the shutdown time reserved for the last write: this much, or a tenth if that is less.
 const LAST_WRITE: Duration = Duration::from_secs(1);
 
-/// How often a stop writes what has ended meanwhile.
+/// The interval at which outcomes are written during shutdown.
 const DRAIN_STEP: Duration = Duration::from_millis(10);
 
 impl DispatchState {
-    /// Lets what runs end, for about as long as an attempt may take, and writes what came of it. What is still claimed
-    /// then is due again at the next start.
+    /// Waits for running attempts, for about the attempt timeout, and writes their outcomes. Rows that are still claimed
+    /// afterwards are due again at the next start.
     pub(in super::super) async fn drain(&mut self) {
         self.attempts.stop();
         self.stopping = true;

@@ -1,4 +1,4 @@
-//! When dispatch is called again, if nothing calls it before.
+//! The timer that starts the next turn if no message arrives first.
 
 use std::time::Duration;
 
