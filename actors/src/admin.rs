@@ -1,4 +1,4 @@
-//! What the control socket and the admin port can ask, and the shapes they answer.
+//! The operations behind the control socket and the admin port, and their JSON responses.
 
 mod archive;
 mod backup;
@@ -29,12 +29,12 @@ pub use recount::recounted;
 pub use sources::{Deliveries, SourceError};
 pub use tenants::TenantCursor;
 
-/// Why a question has no answer.
+/// The reason that an admin request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     #[error("store_unavailable")]
     StoreUnavailable(String),
-    /// The node does not run the role it takes.
+    /// The node does not run the required role.
     #[error("role_not_enabled")]
     RoleNotEnabled(&'static str),
     /// A row that cannot be decoded: `{corrupt_value, family, key}`.
@@ -51,24 +51,24 @@ pub enum AdminError {
     /// No hook of this tenant was ever committed here.
     #[error("tenant_not_found")]
     TenantNotFound(String),
-    /// What is asked for in this field cannot be.
+    /// The value of this field is invalid.
     #[error("invalid_filter")]
     InvalidFilter(&'static str),
-    /// What is to be a rate limit cannot be one.
+    /// The requested rate limit is invalid.
     #[error("invalid_rate_limit")]
     InvalidRateLimit(String),
-    /// Nobody has set a limit of this tenant.
+    /// The tenant has no rate limit override.
     #[error("rate_limit_not_found")]
     RateLimitNotFound,
-    /// So many tenants have one already.
+    /// The maximum number of overrides has been reached.
     #[error("too_many_rate_limits")]
     TooManyRateLimits(usize),
-    /// Dispatch is between incarnations, or ended over it.
+    /// Dispatch is restarting, or stopped during the call.
     #[error("dispatch_unavailable")]
     DispatchUnavailable,
 }
 
-/// Everything an operator can ask of a running node. Cheap to clone.
+/// The operations that an operator can run on a live node. Cheap to clone.
 #[derive(Clone)]
 pub struct Admin {
     pub handles: Handles,
@@ -82,10 +82,10 @@ impl Admin {
         Self { handles, settings: Arc::new(settings), version, started: Instant::now() }
     }
 
-    /// How routes are read and changed.
+    /// The handle for reading and changing routes.
     ///
     /// # Errors
-    /// There is no guard on this node.
+    /// This node has no route guard.
     pub fn routes(&self) -> Result<&RouteStoreHandle, AdminError> {
         if !self.settings.roles.edge {
             return Err(AdminError::RoleNotEnabled("edge"));
@@ -94,11 +94,11 @@ impl Admin {
         guard.map(|_| &self.handles.routes).ok_or(AdminError::RoutesDisabled)
     }
 
-    /// Makes durable what has been written since the store was in `generation`. Also for a call that wrote nothing: what it
-    /// found done may be the unsynced work of one that was interrupted.
+    /// Fsyncs the writes made since the store was in `generation`. Also needed by a call that wrote nothing: the work that
+    /// it found already done may be the unsynced writes of an interrupted call.
     async fn sync_since(&self, generation: u64) -> Result<(), AdminError> {
         self.handles.store.sync().await?;
-        // An fsync after a reopen says nothing of what was applied before it.
+        // An fsync after a reopen does not cover writes from before the reopen.
         if self.handles.store.state().generation != generation {
             return Err(AdminError::StoreUnavailable(
                 "the store was reopened meanwhile".to_owned(),

@@ -1,4 +1,4 @@
-//! What keeps a node sound while it runs: nothing here is on the way of a hook.
+//! Background maintenance of a running node. None of it is on a hook's ingest or delivery path.
 
 pub mod dedupe_sweeper;
 mod dlq_eviction;

@@ -1,5 +1,5 @@
-//! `GET /v1/dlq`: the dead letters, newest first, never with a body. `POST /v1/dlq/replay`: another try for them.
-//! `DELETE /v1/dlq`: deletes those whose hooks are archived.
+//! The dead-letter queue. `GET /v1/dlq` lists it newest first, without bodies. `POST /v1/dlq/replay` redelivers dead
+//! letters. `DELETE /v1/dlq` deletes those whose hooks are archived.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::dispatch::{EvictRule, ReplayStep};
 use crate::model::reason::ReasonClass;
 use crate::upkeep::Walk;
 
-/// Chunks after which a call of a replay answers, so that none takes long.
+/// Chunks after which a replay call responds, to keep each call short.
 const CALL_CHUNKS: usize = 20;
 
 /// Chunks after which a purge responds, if most of the rows it checks are not archived.
@@ -22,8 +22,8 @@ const PURGE_CHUNKS: usize = 40;
 const PURGE_TIME: Duration = Duration::from_secs(5);
 
 impl Admin {
-    /// At most `limit` of those the filter takes, behind `after`, and how many there are in all, or of the tenant that is
-    /// asked for: O(1), from the counters. A page that says where the next one begins can hold fewer, or none.
+    /// Lists up to `limit` matching dead letters after `after`. The total is the node's, or that of the filter's tenant,
+    /// read in O(1) from the counters. A page can be short or empty and still have a next cursor.
     ///
     /// # Errors
     /// `role_not_enabled` on a node that does not dispatch: an empty list would look like good news.
@@ -40,11 +40,11 @@ impl Admin {
         Ok(json!({"total": dead.total, "entries": entries, "next_cursor": next}))
     }
 
-    /// Makes dead letters pending again, oldest first and some chunks at a time: `next_cursor` says where the next call
-    /// goes on, with the same filter, and is null at the end. The answer waits for an fsync.
+    /// Makes dead letters pending again, oldest first and several chunks per call. Call again with `next_cursor` and the
+    /// same filter until it is null. The response waits for an fsync.
     ///
     /// # Errors
-    /// `role_not_enabled`; and where `dispatch_unavailable` or the store comes in between, the same call does what is left.
+    /// `role_not_enabled`. After `dispatch_unavailable` or a store error, repeat the call to replay the rest.
     pub async fn replay(&self, mut step: ReplayStep) -> Result<Value, AdminError> {
         self.must_dispatch()?;
         let (mut id, mut moved, mut skipped) = (String::new(), 0, 0);

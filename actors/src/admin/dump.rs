@@ -1,4 +1,4 @@
-//! `ctl dump`: every row of every family as JSON lines, for an independent judge.
+//! `ctl dump`: every row of every column family as JSON lines, for an independent checker.
 //!
 //! Read in pages, so it is consistent only while nothing writes: drills let the queue drain first.
 
@@ -13,7 +13,7 @@ use crate::ports::{Direction, Scan};
 const PAGE_ROWS: usize = 1_000;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Where the next page begins.
+/// The start of the next page.
 #[derive(Clone, Debug, Default)]
 pub struct DumpCursor {
     family: usize,
@@ -34,7 +34,7 @@ impl Admin {
         let Some(cf) = Cf::ALL.get(cursor.family).copied() else {
             return Ok(Dump { lines: self.last_line(cursor.rows)?, next: None });
         };
-        // Above every key of ours: none begins with four FF bytes and goes on this long.
+        // This bound is above every key: none starts with four FF bytes and is this long.
         let range = cursor.from.clone()..vec![0xff; 256];
         let direction = Direction::Forward;
         let scan = Scan { cf, range, direction, max_rows: PAGE_ROWS, max_bytes: PAGE_BYTES };

@@ -1,5 +1,5 @@
-//! `ctl hooks`: the stored hooks in seq order, without their bodies ("Ankusa.Store and Ankusa.Queue": there is no cursor
-//! per reader, a caller passes the last seq it saw).
+//! `ctl hooks`: the stored hooks in seq order, without their bodies. The node keeps no cursor per reader; the caller passes
+//! the last seq that it saw.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -14,10 +14,10 @@ use crate::model::stored_headers::StoreHeadersConfig;
 use crate::ports::{Direction, Scan};
 use crate::sources::Found;
 
-/// Most hooks answered at once.
+/// The most hooks in one response.
 const MAX_HOOKS: usize = 1_000;
 
-/// Bytes of hook values read for one answer.
+/// Bytes of hook values read for one response.
 const MAX_BYTES: usize = 64 << 20;
 
 impl Admin {
@@ -32,7 +32,7 @@ impl Admin {
     }
 
     /// Hooks with a seq above `after`, ascending, at most `limit` (clamped to [`MAX_HOOKS`]), and none past the synced
-    /// mark: nobody outside sees a hook that a power cut could still take back.
+    /// mark: clients never see a hook that a power failure could still lose.
     ///
     /// # Errors
     /// A value that does not decode is `corrupt_value`, never a shorter list.

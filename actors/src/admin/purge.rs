@@ -1,4 +1,4 @@
-//! `POST /v1/tenants/{tenant}/purge`: rows of a tenant that are to be gone.
+//! `POST /v1/tenants/{tenant}/purge`: permanently deletes rows of a tenant.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use super::{Admin, AdminError};
 use crate::dispatch::{DispatchError, PurgeCursor, PurgeStep, Purgeable, Purged};
 use crate::model::ids::Seq;
 
-/// Rows after which a call answers, so that none takes long: whoever asks goes on with the cursor.
+/// Rows after which a call responds, to keep each call short. The client continues with the cursor.
 const CALL_ROWS: u64 = 10_000;
 
-/// Chunks after which it answers, if there is little to remove among much that stays.
+/// Chunks after which a call responds, if most of the rows that it scans are kept.
 const CALL_CHUNKS: usize = 64;
 
 impl From<DispatchError> for AdminError {
@@ -24,13 +24,13 @@ impl From<DispatchError> for AdminError {
 }
 
 impl Admin {
-    /// Removes rows of a tenant that are in one of `states`, some chunks at a time: `next_cursor` says where the next
-    /// call goes on, and is null once none of those is left that were there when the purge began. Without a cursor it
-    /// begins again, which is always right. What an answer says was removed is gone for good: it waits for an fsync.
+    /// Deletes a tenant's rows in `states`, several chunks per call. Call again with `next_cursor`, which is null once no
+    /// such row from before the purge began is left. Restarting without a cursor is always safe. The response waits for an
+    /// fsync, so the deletions that it reports are durable.
     ///
     /// # Errors
-    /// `tenant_not_found`, `role_not_enabled`; `invalid_filter` for a cursor of a purge of other states; and where
-    /// `dispatch_unavailable` or the store comes in between, what was removed until then is gone, or will be.
+    /// `tenant_not_found`, `role_not_enabled`, or `invalid_filter` for a cursor from a purge of other states. After
+    /// `dispatch_unavailable` or a store error, the rows deleted so far are gone, or will be.
     pub async fn purge(
         &self,
         tenant_id: &str,
@@ -45,7 +45,7 @@ impl Admin {
         if cursor.as_ref().is_some_and(|cursor| !states.contains(&cursor.state())) {
             return Err(AdminError::InvalidFilter("cursor"));
         }
-        // A purge takes what is at or below the mark: before the Writer has read that back, it would take nothing.
+        // A purge deletes only rows up to the synced mark, so it would delete nothing until the Writer has restored that.
         if self.handles.mark.get() < Seq::FIRST {
             return Err(AdminError::StoreUnavailable(
                 "no hook is known to be synced yet".to_owned(),

@@ -1,4 +1,4 @@
-//! `GET` and `DELETE /v1/quarantine`: what is held, and what is to be gone.
+//! `GET` and `DELETE /v1/quarantine`: lists and deletes quarantined hooks.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::model::quarantine::{HeldFilter, StoredSummary};
 use crate::ports::{Direction, Event, QuarantineDeletion, Scan};
 
 impl Admin {
-    /// The newest held hooks first, without their bodies.
+    /// Lists quarantined hooks, newest first, without their bodies.
     ///
     /// # Errors
     /// `role_not_enabled`; or the store cannot be read.
@@ -20,7 +20,7 @@ impl Admin {
             cf: Cf::Quarantine,
             range: QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX),
             direction: Direction::Reverse,
-            // And the two rows that a store of another node may have at the ends.
+            // Allow for the two sentinels that a store written by another node may have at the ends.
             max_rows: limit.saturating_add(2),
             max_bytes: usize::MAX,
         };
@@ -31,10 +31,10 @@ impl Admin {
         Ok(json!({"entries": entries}))
     }
 
-    /// Deletes held hooks, the oldest first, and answers how many. What it says is gone is gone for good.
+    /// Deletes quarantined hooks, oldest first, and returns their number. The reported deletions are durable.
     ///
     /// # Errors
-    /// `role_not_enabled`; or the store's: what was deleted until then is gone, or will be.
+    /// `role_not_enabled`, or a store error, after which the hooks deleted so far are gone, or will be.
     pub async fn purge_quarantine(
         &self,
         filter: &HeldFilter,
@@ -53,13 +53,13 @@ impl Admin {
     }
 
     /// # Errors
-    /// The node takes no hooks in.
+    /// `role_not_enabled` without the role `edge`.
     pub(super) fn must_be_edge(&self) -> Result<(), AdminError> {
         if self.settings.roles.edge { Ok(()) } else { Err(AdminError::RoleNotEnabled("edge")) }
     }
 }
 
-/// What cannot be read is listed by its key: it takes room too.
+/// An undecodable entry is listed by its key, because it also uses space.
 fn entry(key: &[u8], value: &[u8]) -> Value {
     match StoredSummary::decode(value) {
         Ok(StoredSummary { id, source_id, tenant_id, received_at_ms, reason, size }) => json!({

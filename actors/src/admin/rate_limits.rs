@@ -1,4 +1,4 @@
-//! `/v1/rate-limits` and `/v1/tenants/{tenant}/rate-limit`: what tenants may send, and what an operator makes of it.
+//! `/v1/rate-limits` and `/v1/tenants/{tenant}/rate-limit`: reads and overrides the rate limits of tenants.
 
 use serde_json::{Map, Value, json};
 
@@ -28,7 +28,7 @@ impl Admin {
         Ok(json!({"default": default, "tenants": tenants.collect::<Vec<_>>()}))
     }
 
-    /// What one tenant may send, and where that is from.
+    /// The effective limit of one tenant, and its origin.
     ///
     /// # Errors
     /// `role_not_enabled`.
@@ -37,11 +37,11 @@ impl Admin {
         Ok(self.told(tenant))
     }
 
-    /// Gives a tenant a limit, at once and for good; its bucket is full then.
+    /// Sets a durable override that takes effect immediately, and refills the tenant's bucket.
     ///
     /// # Errors
-    /// `role_not_enabled`, `invalid_rate_limit`, `too_many_rate_limits`; and where the store fails, it may be in force
-    /// later.
+    /// `role_not_enabled`, `invalid_rate_limit` or `too_many_rate_limits`. After a store error, the limit may still take
+    /// effect later.
     pub async fn set_rate_limit(
         &self,
         tenant: &str,
@@ -60,10 +60,10 @@ impl Admin {
         Ok(self.told(tenant))
     }
 
-    /// Takes away what an operator has set: the configuration counts again, and the bucket is full.
+    /// Deletes an override, so that the configured limit applies again, and refills the tenant's bucket.
     ///
     /// # Errors
-    /// `role_not_enabled`, `rate_limit_not_found`; or the store's.
+    /// `role_not_enabled`, `rate_limit_not_found`, or a store error.
     pub async fn delete_rate_limit(&self, tenant: &str) -> Result<(), AdminError> {
         self.must_be_edge()?;
         let had_one = self.handles.ingest.limits.set(tenant, None).await?;
@@ -84,7 +84,7 @@ impl Admin {
     }
 }
 
-/// `rate` and `burst` always, null for no limit; those of bytes where there are any.
+/// Always includes `rate` and `burst` (null for no limit), and includes the byte limits if they are set.
 fn fields(limit: &RateLimit) -> Map<String, Value> {
     let RateLimit { rate, burst, bytes_rate, bytes_burst } = limit;
     let mut fields = Map::new();

@@ -6,7 +6,7 @@ use super::Admin;
 use crate::model::failure::FailureClass;
 
 impl Admin {
-    /// Liveness: green while the process can answer, whatever the store does.
+    /// Liveness: `ok` while the process can respond, regardless of the store's state.
     pub fn health(&self) -> Value {
         json!({
             "status": "ok",
@@ -16,15 +16,15 @@ impl Admin {
         })
     }
 
-    /// What the ingest port says of itself: no version, no roles.
+    /// Liveness for the ingest port, which omits the version and roles.
     pub fn ingest_health(&self) -> Value {
         json!({"status": "ok", "instance": self.settings.instance})
     }
 
-    /// Whether a hook sent now would be taken, and if not, why: a key for each check, `ok` or `failing`, and in `reasons`
-    /// one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with its own
-    /// reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only with
-    /// `backup.require_fresh`.
+    /// Readiness: whether a hook sent now would be accepted. The body has a key for each check, `ok` or `failing`, and in
+    /// `reasons` one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with
+    /// its own reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only
+    /// with `backup.require_fresh`.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
         let store = self.handles.readiness.store_failure().await;

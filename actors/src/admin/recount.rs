@@ -1,4 +1,4 @@
-//! `ctl recount`: every counter against the rows it counts.
+//! `ctl recount`: compares every counter with the rows that it counts.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use crate::model::invariants::Miscount;
 use crate::model::keys::TenantKey;
 use crate::store::Recounted;
 
-/// Miscounts that are told one by one.
+/// The most wrong counters that are listed individually.
 const TOLD: usize = 1_000;
 
 impl Admin {
-    /// Counts all rows as they are at one moment, and with `repair` makes right what was wrong.
+    /// Counts all rows in one snapshot, and with `repair` corrects the wrong counters.
     ///
     /// # Errors
-    /// `store_unavailable`. Of a repair it is then not known whether it was made; another count tells.
+    /// `store_unavailable`. A repair may still have been applied; count again to find out.
     pub async fn recount(&self, repair: bool) -> Result<Value, AdminError> {
         let report = self.handles.recount.recount(repair).await?;
         let mut names = BTreeMap::new();
@@ -40,7 +40,7 @@ impl Admin {
 }
 
 impl Admin {
-    /// What the pen was taken to hold, and what its rows say; null on a node that holds nothing. It is right afterwards.
+    /// Recounts the quarantine pen and corrects its size. Returns the old and new sizes, or null without the role `edge`.
     async fn recounted_pen(&self) -> Result<Value, AdminError> {
         if !self.settings.roles.edge {
             return Ok(Value::Null);
@@ -55,14 +55,14 @@ fn told(counted: &Recounted) -> impl Iterator<Item = &Miscount> {
     counted.wrong.iter().take(TOLD)
 }
 
-/// A count as JSON: at most so many of the counters that were wrong, and how many there were in all.
+/// A recount as JSON: up to `TOLD` of the wrong counters, and their total number.
 pub fn recounted(
     counted: &Recounted,
     repaired: bool,
     names: &BTreeMap<TenantOrd, String>,
 ) -> Value {
     let wrong = told(counted).map(|Miscount { key, stored, recounted }| {
-        // The node's own total is of no tenant.
+        // The node's totals have no tenant id.
         json!({
             "tenant_id": names.get(&key.tenant),
             "ordinal": key.tenant.0,

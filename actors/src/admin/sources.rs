@@ -1,4 +1,4 @@
-//! Sources of the API: what they are right now, and changes. The front says them in JSON.
+//! Reads and changes the sources that are managed through the API. The HTTP front end renders them as JSON.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
 use crate::model::stored_source::SourceName;
 use crate::sources::{SourceSet, StoredSource};
 
-/// What a deletion does with rows of the source that are not finished.
+/// The handling of a source's unfinished rows when the source is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deliveries {
-    /// There must be none.
+    /// Reject the deletion if there are any.
     Keep,
-    /// They end in the dead letters.
+    /// Move them to the dead-letter queue.
     DeadLetter,
 }
 
-/// Why a source was not changed.
+/// The reason that a source was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     #[error(transparent)]
     Store(#[from] SourceStoreError),
-    /// Rows of it are not finished.
+    /// The source has unfinished rows.
     #[error("source_has_deliveries")]
     HasDeliveries { pending: u64, inflight: u64 },
     #[error(transparent)]
@@ -31,10 +31,10 @@ pub enum SourceError {
 }
 
 impl Admin {
-    /// The sources as they are now.
+    /// The current sources.
     ///
     /// # Errors
-    /// Their rows have not been read yet.
+    /// The stored sources have not been loaded yet.
     pub fn sources(&self) -> Result<Arc<SourceSet>, AdminError> {
         let set = self.handles.sources.table().now();
         if set.is_loading {
@@ -44,10 +44,10 @@ impl Admin {
         Ok(set)
     }
 
-    /// Makes a change that is no deletion.
+    /// Applies a change other than a deletion.
     ///
     /// # Errors
-    /// The source store's.
+    /// The source store rejected the change or failed.
     pub async fn change_source(
         &self,
         change: SourceChange,
@@ -55,12 +55,13 @@ impl Admin {
         Ok(self.handles.sources.change(change).await?)
     }
 
-    /// Deletes a source. With [`Deliveries::DeadLetter`] its rows that wait are due at once and then find their source
-    /// gone; claimed ones settle by themselves. Whatever is interrupted there ends the same way when it is due.
+    /// Deletes a source. With [`Deliveries::DeadLetter`], its waiting rows are made due now, and are dead-lettered when
+    /// claimed because the source is gone; claimed rows settle without help. If the call is interrupted, the remaining rows
+    /// are dead-lettered when they become due.
     ///
     /// # Errors
-    /// `source_has_deliveries` where there are some and they are to be kept; the source is there then. After
-    /// `dispatch_unavailable` from the rows, it is gone.
+    /// `source_has_deliveries` with [`Deliveries::Keep`] if there are unfinished rows; the source is kept. If
+    /// `dispatch_unavailable` occurs while the rows are being made due, the source is already deleted.
     pub async fn delete_source(
         &self,
         name: SourceName,
@@ -116,7 +117,7 @@ impl Admin {
         }
     }
 
-    /// Tenants whose queues can hold rows of a source: its own, and for one that is shared every one.
+    /// The tenants whose queues can contain rows of a source: its owner, or for a shared source, every tenant with rows.
     async fn tenants_of(&self, name: &SourceName) -> Result<Vec<TenantOrd>, AdminError> {
         if name.tenant == DEFAULT_TENANT {
             return self.tenants_with_rows().await;

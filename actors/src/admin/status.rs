@@ -9,7 +9,7 @@ use crate::model::failure::FailureClass;
 use crate::ports::StoreCut;
 use crate::store::{RECOUNT_ROWS_MAX, Recount};
 
-/// The counters a person reads first.
+/// The counters that `status` shows.
 const SHOWN: [Field; 11] = [
     Field::Pending,
     Field::Scheduled,
@@ -28,7 +28,7 @@ impl Admin {
     /// Roles, seqs, queue counters, sync mark, uptime. Parts that need the store are null while it is closed.
     pub fn status(&self) -> Value {
         let opened = self.handles.store.notes();
-        // Before the next seq, which must not appear to be at or below it.
+        // Read this before the next seq, which must not appear to be at or below it.
         let synced = self.handles.mark.get();
         let counters: Map<String, Value> = SHOWN
             .into_iter()
@@ -57,7 +57,7 @@ impl Admin {
         })
     }
 
-    /// What dispatch holds, whom it leaves alone, and how long it has acks wait.
+    /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.
     fn dispatch(&self) -> Value {
         let shown = self.handles.dispatch.snapshot();
         let busy_delay = shown.linger.map(|linger| linger.longest(Instant::now()));
@@ -70,7 +70,7 @@ impl Admin {
         })
     }
 
-    /// Where the scrub of the store stands, and what it has found.
+    /// The progress and findings of the scrub.
     pub fn scrub(&self) -> Value {
         let scrub = self.handles.scrub.snapshot();
         let findings = scrub.findings.iter().map(|found| {
@@ -94,10 +94,10 @@ impl Admin {
         })
     }
 
-    /// Begins a round of the scrub, unless one is under way.
+    /// Starts a round of the scrub, unless one is in progress.
     ///
     /// # Errors
-    /// `scrub_disabled` where `store.scrub_bytes_per_s` is 0.
+    /// `scrub_disabled` if `store.scrub_bytes_per_s` is 0.
     pub fn begin_scrub(&self) -> Result<(), AdminError> {
         if self.settings.store.scrub_bytes_per_s == 0 {
             return Err(AdminError::ScrubDisabled);
@@ -127,7 +127,7 @@ impl Admin {
         })
     }
 
-    /// How the store stands: what failed last, when it is tried again, how much room there is. What is not known is null.
+    /// The state of the store: its last failure, next reopen attempt and free space. Unknown values are null.
     fn store(&self) -> Value {
         let state = self.handles.store.state();
         let (room, limits) = (state.room, state.limits);

@@ -1,4 +1,4 @@
-//! What the queue holds of each tenant, from the counters: a page costs what it shows, however many rows there are.
+//! Queue statistics per tenant. They come from the counters, so their cost does not depend on the number of rows.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,17 +16,17 @@ use crate::model::keys::{
 };
 use crate::ports::{Direction, Scan};
 
-/// Most tenants answered at once.
+/// The most tenants in one response.
 const MAX_TENANTS: usize = 1_000;
 
-/// Tenants whose counters are read at once.
+/// Tenants whose counters are read in one scan.
 const TENANTS_AT_ONCE: u32 = 1_000;
 
-/// What counts rows that are not finished.
+/// The counters of unfinished rows.
 const UNFINISHED: [Field; 4] =
     [Field::Pending, Field::Scheduled, Field::Inflight, Field::LaneMembers];
 
-/// Behind which tenant a page goes on. Ordinals are dense and never reused, so the pages hold each tenant once.
+/// The tenant after which the next page starts. Ordinals are dense and never reused, so each tenant appears once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TenantCursor(TenantOrd);
 
@@ -45,7 +45,7 @@ impl FromStr for TenantCursor {
 }
 
 impl Admin {
-    /// `GET /v1/queue`: what the node holds in all.
+    /// `GET /v1/queue`: the node's totals.
     pub async fn queue(&self) -> Result<Value, AdminError> {
         // The next seq and the next ordinal only grow. Read last, they cover everything that the mark and the counters show.
         let (synced, counters) = (self.handles.mark.get(), self.counters(TenantOrd::NODE).await?);
@@ -64,8 +64,8 @@ impl Admin {
         }))
     }
 
-    /// `GET /v1/queue/tenants`: what it holds of each, in the order in which they first had a hook; at most `limit`
-    /// (clamped to [`MAX_TENANTS`]) behind `after`.
+    /// `GET /v1/queue/tenants`: the counters of each tenant, in the order of their first hooks; at most `limit` (clamped to
+    /// [`MAX_TENANTS`]) after `after`.
     pub async fn tenants(
         &self,
         after: Option<TenantCursor>,
@@ -97,7 +97,7 @@ impl Admin {
         Ok(json!({"tenants": entries, "next_cursor": next}))
     }
 
-    /// `GET /v1/tenants/{tenant}/queue`: what it holds of one.
+    /// `GET /v1/tenants/{tenant}/queue`: the counters of one tenant.
     pub async fn tenant_queue(&self, tenant_id: &str) -> Result<Value, AdminError> {
         let tenant = self.tenant(tenant_id)?;
         let counted = self.counted(tenant, tenant).await?;
@@ -129,8 +129,8 @@ impl Admin {
         Ok(most.into_iter().filter_map(shown).take(count).collect())
     }
 
-    /// Every tenant of which one of these counters is not 0, and the first such. Those of a tenant are read in one scan: a
-    /// row that moves from one to another would be missed between two reads.
+    /// Every tenant for which one of these counters is not 0, with the first such value. A tenant's counters are read in
+    /// one scan, because two reads could miss a row that moves from one counter to another.
     async fn tenants_with(&self, fields: &[Field]) -> Result<Vec<(TenantOrd, i64)>, AdminError> {
         let next_ord = self.handles.store.get(Cf::Default, META_NEXT_ORD)?;
         let next_ord = next_ord.as_deref().and_then(read_tolerant).unwrap_or(0);
@@ -153,7 +153,7 @@ impl Admin {
         Ok(Value::Object(named(&counted.get(&tenant).cloned().unwrap_or_default())))
     }
 
-    /// Those of the tenants `first` to `last`. A counter that never moved is not stored.
+    /// The counters of the tenants `first` to `last`. A counter that has never changed is not stored.
     async fn counted(
         &self,
         first: TenantOrd,
@@ -161,7 +161,7 @@ impl Admin {
     ) -> Result<BTreeMap<TenantOrd, BTreeMap<Field, i64>>, AdminError> {
         let range = CounterKey::of_tenant(first).start..CounterKey::of_tenant(last).end;
         let direction = Direction::Forward;
-        // Each tenant has so many at most, and a newer release perhaps some more.
+        // Allow 256 counters per tenant, which leaves a margin for those that a newer release adds.
         let (max_rows, max_bytes) = ((MAX_TENANTS + 1) * 256, usize::MAX);
         let scan = Scan { cf: Cf::Counters, range, direction, max_rows, max_bytes };
         let mut counted: BTreeMap<TenantOrd, BTreeMap<Field, i64>> = BTreeMap::new();
@@ -175,7 +175,7 @@ impl Admin {
     }
 }
 
-/// Who a tenant is, and its counters beside that.
+/// A tenant's id, ordinal and counters, as one object.
 fn of_tenant(id: &str, tenant: TenantOrd, counters: Map<String, Value>) -> Value {
     let mut told = Map::new();
     told.insert("tenant_id".to_owned(), json!(id));
@@ -184,7 +184,7 @@ fn of_tenant(id: &str, tenant: TenantOrd, counters: Map<String, Value>) -> Value
     Value::Object(told)
 }
 
-/// All of them by their names, in their order.
+/// All counters by name, in the order of `Field::ALL`.
 fn named(counts: &BTreeMap<Field, i64>) -> Map<String, Value> {
     let fields = Field::ALL
         .into_iter()

@@ -1,12 +1,12 @@
-//! Ends the dedupe keys that have expired, outside the Writer.
+//! Finds expired dedupe keys outside the Writer, and has the Writer delete them.
 //!
-//! Reads the expiry index and what is held under the keys it names, and hands each chunk to the Writer, which ends a key
-//! only if it still expires when this process read that it does: a key that was taken again meanwhile is left alone. One
-//! full chunk follows the other at once, so that a node that was off for days catches up; otherwise it looks again after
-//! the interval.
+//! The sweeper reads the expiry index and the keys that it names, and passes each chunk to the Writer. The Writer deletes a
+//! key only if its expiry time is still the one that the sweeper read, so a key that was reused in the meantime is kept. A
+//! full chunk is followed immediately by the next, so that a node that was down for days catches up; otherwise the sweeper
+//! waits for the interval.
 //!
-//! What is deleted stays in the way of a scan until it is compacted, so each look begins where the last one ended. Nothing
-//! can come in behind: what is written later expires later.
+//! Tombstones slow a scan until they are compacted, so each scan starts where the previous one ended. No entry can appear
+//! behind the cursor, because a key written later expires later.
 //!
 //! * **Owns:** nothing. Killing it at any point loses nothing: the next sweep finds what is left.
 //! * **Talks to:** the store (reads), the Writer (`end_expired`).
@@ -27,7 +27,7 @@ use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
 pub enum DedupeSweeperMsg {
-    /// Sweep one chunk, then look again: at once if it was full, else after the interval.
+    /// Sweep one chunk, then continue: immediately if it was full, otherwise after the interval.
     Sweep,
     /// Panic, for a drill.
     Crash,
@@ -42,7 +42,7 @@ impl Crash for DedupeSweeperMsg {
 #[derive(Clone)]
 pub struct DedupeSweeperArgs {
     pub config: DedupeConfig,
-    /// The one that the Writer stamps keys by.
+    /// The clock that the Writer stamps keys with.
     pub clock: Arc<dyn Clock>,
     pub events: Arc<dyn Events>,
     pub store: StoreHandle,
@@ -51,7 +51,7 @@ pub struct DedupeSweeperArgs {
 
 pub struct DedupeSweeperState {
     args: DedupeSweeperArgs,
-    /// The first entry that was not handed over yet, and the open of the store it was read in.
+    /// The first entry not yet passed to the Writer, and the store generation in which it was read.
     from: Option<(Vec<u8>, u64)>,
 }
 
@@ -88,7 +88,7 @@ impl Actor for DedupeSweeper {
     }
 }
 
-/// What is to be ended, and the entry behind it.
+/// The keys to delete, and the position after them.
 struct Chunk {
     keys: Vec<ExpiredKey>,
     seen: u64,
@@ -97,13 +97,13 @@ struct Chunk {
 }
 
 impl DedupeSweeperState {
-    /// Sweeps one chunk. Answers how long to wait before the next.
+    /// Sweeps one chunk, and returns the delay before the next.
     async fn sweep(&mut self) -> Duration {
         let idle = Duration::from_millis(self.args.config.sweep_interval_ms);
         let generation = self.args.store.state().generation;
-        // Where the store was opened again, what was ended last may be back.
+        // After a reopen, the last deletions may have been lost, so start from the beginning.
         let from = self.from.take().filter(|(_, read_in)| *read_in == generation);
-        // A store that is closed is looked at again like one with nothing to end.
+        // If the store is closed, retry after the interval.
         let Ok(Chunk { keys, seen, next, is_full }) = self.read(from.as_ref()).await else {
             return idle;
         };
@@ -112,7 +112,7 @@ impl DedupeSweeperState {
         } else {
             self.args.writer.end_expired(keys, seen).await
         };
-        // Nobody could, and the next look begins at the beginning.
+        // The Writer is unavailable. The next sweep starts from the beginning.
         let Some(ended) = ended else { return idle };
         if !ended.looked {
             self.from = from;
@@ -167,7 +167,7 @@ impl DedupeSweeperState {
     }
 }
 
-/// Nothing is known yet of who holds the key.
+/// Decodes an expiry entry. The caller fills in `held` after reading the key.
 fn expired(entry: Vec<u8>) -> ExpiredKey {
     let read = ExpiryKey::decode(&entry);
     let expires_at_ms = read.map_or(0, |read| read.expires_at_ms);

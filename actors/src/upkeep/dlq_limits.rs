@@ -91,7 +91,7 @@ impl Unevictable {
     }
 }
 
-/// The reaper's verdict, read by the batchers and `/ready`. Cheap to clone; survives restarts of the reaper.
+/// The reaper's full flag, read by the batchers and `/ready`. Cheap to clone; survives restarts of the reaper.
 #[derive(Clone, Debug, Default)]
 pub struct DlqHandle {
     full: Arc<watch::Sender<Option<Unevictable>>>,

@@ -1,6 +1,6 @@
-//! Deletes held hooks that are older than `quarantine.retention_days`.
+//! Deletes quarantined hooks that are older than `quarantine.retention_days`.
 //!
-//! Every hour it looks from the oldest on and goes on, chunk after chunk, while there is something to delete.
+//! An hourly sweep starts at the oldest hook and deletes chunk after chunk until no expired hook is left.
 //!
 //! * **Owns:** nothing. Killing it at any point loses nothing; the next sweep finds what is left.
 //! * **Talks to:** the quarantine, which deletes.
@@ -17,22 +17,22 @@ use crate::model::quarantine::HeldFilter;
 use crate::ports::{Clock, Event, Events, KvError, QuarantineDeletion};
 use crate::supervision::{Crash, told_to_crash};
 
-/// The first sweep comes this long after the start: a node that is restarted every hour would never get to one otherwise.
+/// The delay before the first sweep. With a full interval, a node that restarts every hour would never sweep.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// From the end of a sweep to the next.
+/// The time from the end of one sweep to the next.
 const EVERY: Duration = Duration::from_secs(3_600);
 
-/// Wait after a sweep that did not come to its end.
+/// The delay after a failed sweep.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// Hooks asked to be deleted at a time.
+/// Hooks deleted per request.
 const CHUNK_HOOKS: usize = 1_000;
 
 const DAY_MS: u64 = 86_400_000;
 
 pub enum QuarantineReaperMsg {
-    /// Sweep one chunk, then look again: at once if it was full, else after the interval.
+    /// Sweep one chunk, then continue: immediately if it was full, otherwise after the interval.
     Sweep,
     /// Panic, for a drill.
     Crash,
@@ -92,11 +92,11 @@ impl Actor for QuarantineReaper {
 }
 
 impl QuarantineReaperState {
-    /// Sweeps one chunk. Answers how long to wait before the next.
+    /// Sweeps one chunk, and returns the delay before the next.
     async fn sweep(&self) -> Duration {
         let Some(days) = self.args.retention_days else { return EVERY };
         let oldest_ms = days.saturating_mul(DAY_MS);
-        // Nothing is older than the clock: one at the epoch knows no age.
+        // If the retention period reaches back before the epoch, nothing has expired.
         let Some(until_ms) = self.args.clock.now_ms().checked_sub(oldest_ms) else { return EVERY };
         let filter = HeldFilter { until_ms: Some(until_ms), ..HeldFilter::default() };
         let deleted: Result<PenSize, KvError> =

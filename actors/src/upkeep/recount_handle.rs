@@ -1,4 +1,4 @@
-//! How others have the counters counted.
+//! The handle for requesting a recount.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::ports::KvError;
 use crate::store::Recounted;
 use crate::supervision::Slot;
 
-/// What a count of a running node came to.
+/// The result of a recount on a running node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecountReport {
     pub counted: Recounted,
-    /// What was wrong is right now.
+    /// Wrong counters were found and corrected.
     pub repaired: bool,
     pub took: Duration,
 }
@@ -30,11 +30,11 @@ impl RecountHandle {
         &self.slot
     }
 
-    /// Waits its turn, and then as long as it takes to read every row of the index.
+    /// Waits for earlier recounts, and then for a read of every row of the index.
     ///
     /// # Errors
-    /// The store's, or `not_running` where the process ended first. With `repair` it may have been made all the same:
-    /// another count tells.
+    /// A store error, or `not_running` if the actor stopped first. A repair may still have been applied; count again to
+    /// find out.
     pub async fn recount(&self, repair: bool) -> Result<RecountReport, KvError> {
         let ended = || KvError {
             class: FailureClass::NotRunning,

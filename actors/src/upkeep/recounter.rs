@@ -1,11 +1,10 @@
-//! Counts every row of the store against the counters, when an operator asks, and makes right what is wrong if that is
-//! asked too.
+//! Compares the counters with the rows in the store on an operator's request, and optionally repairs them.
 //!
-//! The node goes on meanwhile: rows and counters are read at one moment, and a repair adds what a counter was short of
-//! then. Two repairs of one miscount would add it twice, so they are made one after the other, each from a count of its
-//! own, and one that failed is not made again.
+//! The node keeps running: rows and counters are read from one snapshot, and a repair adds the difference found in it. Two
+//! repairs of the same error would add it twice, so repairs run one at a time, each from its own count, and a failed repair
+//! is not retried.
 //!
-//! * **Owns:** nothing. A crash leaves each counter as it was or right.
+//! * **Owns:** nothing. A crash leaves each counter either unchanged or correct.
 //! * **Talks to:** the store.
 //! * **Supervised by:** `services`, one_for_one.
 
@@ -22,7 +21,7 @@ use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
 pub enum RecounterMsg {
-    /// Count, and repair if so.
+    /// Count the rows, and with `repair` correct the counters.
     Recount { repair: bool, reply: RpcReplyPort<Result<RecountReport, KvError>> },
     /// Panic, for a drill.
     Crash,
@@ -69,7 +68,7 @@ impl Actor for Recounter {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             RecounterMsg::Recount { repair, reply } => {
-                // Whoever asked may have gone while others were counted for.
+                // The caller may have disconnected during earlier recounts.
                 if !reply.is_closed() {
                     let _ = reply.send(state.recount(repair).await);
                 }

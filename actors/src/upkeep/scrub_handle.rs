@@ -1,4 +1,4 @@
-//! How others see the scrub, and ask for one.
+//! The handle for reading the scrub's progress and starting a round.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use super::scrubber::ScrubberMsg;
 use crate::model::cf::Cf;
 use crate::supervision::Slot;
 
-/// Damage in one file.
+/// Corruption in one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub family: Cf,
-    /// As the engine names it; empty where it does not say.
+    /// The file name that RocksDB reports; empty if it reports none.
     pub file: String,
     pub detail: String,
 }
 
-/// A round that came to its end.
+/// A completed round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastScrub {
     pub took: Duration,
@@ -27,17 +27,17 @@ pub struct LastScrub {
     pub findings: usize,
 }
 
-/// Where the scrub stands.
+/// The progress of the scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubSnapshot {
-    /// The family that is being read; `None` between rounds.
+    /// The column family that is being read; `None` between rounds.
     pub reading: Option<Cf>,
     /// Rows and bytes, of keys and values, that this round has read.
     pub rows: u64,
     pub bytes: u64,
-    /// What the database keeps on the disk, as of the start of the round: values are smaller there than when read.
+    /// The database's size on disk at the start of the round. Values are smaller on disk than when read.
     pub disk_bytes: u64,
-    /// Of this round, or else of the last one; a file once.
+    /// The findings of the current round, or else of the last one; one per file.
     pub findings: Vec<Finding>,
     pub last: Option<LastScrub>,
 }
@@ -66,7 +66,7 @@ impl ScrubHandle {
         self.snapshot.borrow().clone()
     }
 
-    /// Begins a round, unless one is under way.
+    /// Starts a round, unless one is in progress.
     pub fn begin(&self) {
         self.slot.cast(ScrubberMsg::Begin);
     }

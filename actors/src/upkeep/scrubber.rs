@@ -1,14 +1,15 @@
-//! Reads the whole store, slowly, so that rot is found before the read that needs what has rotted.
+//! Slowly reads the entire store, to detect bit rot before a read needs the corrupt data.
 //!
-//! Family after family in key order, a page at a time, each block checked against its checksum and none kept in memory,
-//! at no more bytes a second than configured. Damage is logged, counted and shown by its file, and the round goes on
-//! behind that file: rows beside it in other files wait for the next round. The node goes on as it was: what is damaged
-//! is an error of the reads that meet it, and of no others. What the operating system has in memory is not read from the
-//! disk again.
+//! A round reads each column family in key order, a page at a time, limited to the configured bytes per second. Every
+//! block's checksum is verified, and no block is cached. Corruption is logged, counted and reported per file. The round
+//! then resumes after that file's key range, so rows of other files in that range wait for the next round.
 //!
-//! * **Owns:** the cursor of the round; where it stands is in [`super::ScrubHandle`].
+//! The node keeps running: corruption fails only the reads that encounter it. Data in the operating system's page cache is
+//! not read from the disk again.
+//!
+//! * **Owns:** the cursor of the round. Its progress is published through [`super::ScrubHandle`].
 //! * **Talks to:** the store (reads).
-//! * **Supervised by:** `services`, one_for_one: a crash ends the round, and the next begins as after a start.
+//! * **Supervised by:** `services`, one_for_one. A crash ends the round, and the next is scheduled as at startup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,21 +24,21 @@ use crate::ports::{Event, Events, Verified};
 use crate::store::{StoreConfig, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
-/// The first round comes this long after the start, or after the interval if that is shorter: a node that is restarted
-/// every day would never get to one otherwise.
+/// The delay before the first round, unless the interval is shorter. With a full interval, a node that restarts every day
+/// would never be scrubbed.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 
-/// Read at a time, at most. A reopen waits for one of these.
+/// The most bytes read at a time. A reopen of the store waits for one such read.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// Wait before a store that cannot be read right now is tried again.
+/// The delay before retrying when the store cannot be read.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Files that are shown as damaged; more are logged and counted.
+/// The most corrupt files that are listed. Further ones are only logged and counted.
 const FINDINGS_MAX: usize = 100;
 
 pub enum ScrubberMsg {
-    /// Begin a round, if none is under way.
+    /// Start a round, unless one is in progress.
     Begin,
     /// Read the next page of the round with this number.
     Read(u64),
@@ -59,7 +60,7 @@ pub struct ScrubberArgs {
     pub handle: ScrubHandle,
 }
 
-/// A round under way.
+/// A round in progress.
 struct Round {
     number: u64,
     began: Instant,
@@ -85,7 +86,7 @@ impl Actor for Scrubber {
         myself: ActorRef<ScrubberMsg>,
         args: ScrubberArgs,
     ) -> Result<ScrubberState, ActorProcessingErr> {
-        // The round of a predecessor that crashed is over.
+        // A round that a crash interrupted is over.
         args.handle.snapshot.send_modify(|shown| shown.reading = None);
         let state = ScrubberState { args, round: None, rounds: 0 };
         if state.args.config.scrub_bytes_per_s > 0 {
@@ -139,7 +140,7 @@ impl ScrubberState {
         let rate = self.args.config.scrub_bytes_per_s;
         let page = PAGE_BYTES.min(rate);
         let (cf, from) = (round.cf, round.from.clone());
-        // A store that is closed, or closing, is read on when it is open again.
+        // If the store is closed or closing, resume once it has reopened.
         let Ok(read) = self.args.store.verify(cf, from, page).await else {
             myself.send_after(RETRY, move || ScrubberMsg::Read(number));
             return;
