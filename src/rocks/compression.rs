@@ -1,8 +1,8 @@
-//! How well hooks are compressed below level 0.
+//! Adaptive compression of the `hooks` column family below level 0.
 //!
-//! A backlog that stands is worth zstd. One that is being delivered is not: its hooks are gone seconds later, and the CPU
-//! is taken from the deliveries that would end it. Each block names its own compression, so files of both kinds are read
-//! alike.
+//! A stalled backlog is worth compressing with zstd. A draining backlog is not: its hooks are deleted seconds later, and
+//! compression takes CPU from the deliveries that drain it. Each block records its own compression type, so files of both
+//! kinds are read the same way.
 
 use ankusa_actors::model::cf::Cf;
 use rocksdb::DB;
@@ -10,23 +10,23 @@ use tracing::warn;
 
 use super::stats::entries_and_tombstones;
 
-/// A backlog moves if one in so many entries of the latest flushes deletes a hook.
+/// A backlog counts as draining if at least one in this many entries of the latest flushes is a tombstone.
 const ENTRIES_A_TOMBSTONE: u64 = 4;
 
-/// Fewer tell nothing.
+/// Minimum number of level 0 entries for a meaningful sample.
 const ENTRIES_MIN: u64 = 4_096;
 
-/// What the `hooks` family is set to.
+/// The current compression setting of the `hooks` column family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Compression {
-    /// As it is opened.
+    /// The setting at open.
     #[default]
     Dense,
     Fast,
 }
 
 impl Compression {
-    /// Sets what suits the files of level 0.
+    /// Selects the compression from the share of tombstones in the level 0 files.
     pub(super) fn follow(&mut self, db: &DB) {
         let (entries, tombstones) = entries_and_tombstones(db, Cf::Hooks, ..=0);
         let suits =
@@ -35,7 +35,7 @@ impl Compression {
             return;
         }
         let Some(family) = db.cf_handle(Cf::Hooks.name()) else { return };
-        // Also where it fails: that is at the options file, which is written last and which no open reads.
+        // Recorded even if the call fails: it fails at the options file, which is written last and which no open reads.
         *self = suits;
         if let Err(error) =
             db.set_options_cf(family, &[("compression_per_level", suits.by_level())])
@@ -44,7 +44,7 @@ impl Compression {
         }
     }
 
-    /// The last holds for the levels below it.
+    /// The value of `compression_per_level`. The last entry also applies to all deeper levels.
     const fn by_level(self) -> &'static str {
         match self {
             Self::Dense => "kLZ4Compression:kZSTD",

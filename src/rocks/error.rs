@@ -1,22 +1,22 @@
-//! What a failure is called. RocksDB tells its errors as text; this is the only place that reads it.
+//! Error classification. RocksDB reports errors as text, and only this module parses it.
 
 use std::io;
 
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::KvError;
 
-/// The store call `op` failed with `error`.
+/// Converts the RocksDB error of the store operation `op`.
 pub(super) fn kv_error(op: &'static str, error: rocksdb::Error) -> KvError {
     let detail = error.into_string();
     KvError { class: class_of(&detail), op, detail }
 }
 
-/// The store call `op` was not made, or its answer is not known: the database is closed or closing.
+/// The error for an operation that did not run, or whose result is unknown, because the database is closed or closing.
 pub(super) fn not_running(op: &'static str, detail: &str) -> KvError {
     KvError { class: FailureClass::NotRunning, op, detail: detail.to_owned() }
 }
 
-/// The class of RocksDB's `text`, which is `<status code>: [<subcode>: ]<what was done>: <file>: <the system's words>`.
+/// Classifies a RocksDB error of the form `<status code>: [<subcode>: ]<operation>: <file>: <OS error message>`.
 pub(super) fn class_of(text: &str) -> FailureClass {
     let says = |words: &str| text.contains(words);
     let (code, _rest) = text.split_once(": ").unwrap_or((text, ""));
@@ -29,7 +29,7 @@ pub(super) fn class_of(text: &str) -> FailureClass {
     }
     match code {
         "Corruption" => FailureClass::Corruption,
-        // Another open has the database: of this process, or of another one.
+        // The database is already open, in this process or another.
         "IO error" if says("lock hold by current process") || says("While lock file") => {
             FailureClass::Busy
         }
@@ -42,7 +42,7 @@ pub(super) fn class_of(text: &str) -> FailureClass {
     }
 }
 
-/// The class of an error the operating system gave us directly.
+/// Classifies an error that came directly from the operating system.
 pub(super) fn class_of_io(error: &io::Error) -> FailureClass {
     match error.raw_os_error() {
         Some(libc::ENOSPC | libc::EDQUOT) => FailureClass::NoSpace,

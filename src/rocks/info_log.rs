@@ -1,7 +1,7 @@
-//! What RocksDB says of itself: every line into the bounded file `LOG` beside the database, and what is wrong into our own
-//! log, where a stall, a failed flush or damage is looked for.
+//! RocksDB's info log. Every line goes to the size-limited file `LOG` in the database directory. Warnings and errors also
+//! go to the node's log, where an operator searches for a write stall, a failed flush or corruption.
 //!
-//! RocksDB would write the file by itself, and then tell nobody. On a full disk the file loses lines; our log does not.
+//! By default RocksDB writes only the file. On a full disk the file loses lines, but the node's log does not.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -13,21 +13,21 @@ use rocksdb::{InfoLogger, LogLevel};
 use tracing::{error, warn};
 
 const FILE: &str = "LOG";
-/// What was in it before: of the open before, or once it had grown too long.
+/// The previous file, rotated at open or at the size limit.
 const FILE_BEFORE: &str = "LOG.old";
 
-/// How long one file may grow, in bytes: two of them exist.
+/// Size limit of each of the two files, in bytes.
 const FILE_MAX_BYTES: u64 = 16 << 20;
 
-/// Lines are collected so long and so many before they are written out, unless something is wrong.
+/// Lines are buffered up to this long, and up to `COLLECT_BYTES`. A warning or error flushes the buffer immediately.
 const COLLECT_FOR: Duration = Duration::from_secs(1);
 const COLLECT_BYTES: usize = 64 << 10;
 
-/// Lines told in our log in a window; a stalled database repeats itself by the second.
+/// Maximum lines forwarded to the node's log per window. A stalled database repeats its warning every second.
 const TOLD_MAX: u32 = 20;
 const TOLD_WINDOW: Duration = Duration::from_secs(60);
 
-/// Takes the lines of a database in `store`, which exists.
+/// Creates the logger for a database in `store`. The directory must exist.
 pub(super) fn logger(store: &Path) -> InfoLogger {
     let lines = Mutex::new(Lines::begin(store, FILE_MAX_BYTES));
     // Called from C: nothing in it may panic.
@@ -39,7 +39,7 @@ pub(super) fn logger(store: &Path) -> InfoLogger {
 struct Lines {
     store: PathBuf,
     max_bytes: u64,
-    /// `None` when it could not be made: the lines go nowhere then.
+    /// `None` if the file could not be created, in which case lines are not written.
     file: Option<BufWriter<File>>,
     bytes: u64,
     written_out: Instant,
@@ -87,7 +87,7 @@ impl Lines {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (s, us) = (now.as_secs(), now.subsec_micros());
         let entry = format!("{s}.{us:06} {level:?} {line}\n");
-        // A line that is lost is no reason to do anything else.
+        // Losing a line is acceptable.
         let _ = file.write_all(entry.as_bytes());
         self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX);
         if at_once || self.written_out.elapsed() >= COLLECT_FOR {
@@ -103,7 +103,7 @@ fn new_file(store: &Path) -> Option<BufWriter<File>> {
     File::create(&path).ok().map(|file| BufWriter::with_capacity(COLLECT_BYTES, file))
 }
 
-/// How many lines were told in this window, and how many were not.
+/// Rate limiter state: the lines forwarded in this window, and those suppressed since the last forwarded line.
 #[derive(Debug, Default)]
 struct Told {
     window: Option<Instant>,
@@ -112,7 +112,7 @@ struct Told {
 }
 
 impl Told {
-    /// Whether a line is told now, and how many were kept back before it.
+    /// Returns `None` to suppress a line, or otherwise the number of lines suppressed before it.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window.is_none_or(|began| now.duration_since(began) >= TOLD_WINDOW) {
             (self.window, self.told) = (Some(now), 0);
@@ -153,7 +153,7 @@ mod tests {
         }
     }
 
-    /// What our log says while `work` is done, without the times.
+    /// Captures the node's log output during `work`, without timestamps.
     fn heard(work: impl FnOnce()) -> Vec<String> {
         let heard = Heard::default();
         let writer = heard.clone();

@@ -1,5 +1,5 @@
-//! Rows that were written into table files in order, taken into a database that nobody has open: a hundred million of them
-//! in minutes. For what has to be large before it is measured.
+//! Bulk loading of sorted table files into a closed database, to build large stores for measurements. Loads a hundred
+//! million rows in minutes.
 
 use std::path::{Path, PathBuf};
 
@@ -12,14 +12,14 @@ use super::options::RocksOptions;
 /// Moves files, written with [`RocksOptions::of_family`] of the same options, into the database in `path`.
 ///
 /// # Errors
-/// The database cannot be opened, or the files are not what they are said to be.
+/// The database cannot be opened, or the files are not valid tables for this column family.
 pub fn ingest(
     path: &Path,
     options: &RocksOptions,
     cf: Cf,
     files: Vec<PathBuf>,
 ) -> Result<(), rocksdb::Error> {
-    // It says what the database was closed with, and that is about to change.
+    // The seal describes the database as it was closed, which is about to change.
     guard::unseal(path);
     let db = DB::open_cf_descriptors(&options.database(), path, options.families())?;
     let mut moving = IngestExternalFileOptions::default();

@@ -27,14 +27,15 @@ use super::guard::{self, CloseFacts};
 use super::threads::Worker;
 use super::{checkpoint, scrub, stats, tombstones};
 
-/// Keys that are looked for in memory where they are asked for, at about a microsecond each: a group of fresh dedupe keys
-/// costs no hand-over. More of them, and those that memory does not know, go to the blocking pool, 32 us away.
+/// Maximum keys that `multi_get` looks up in memory on the caller's thread, at about 1 us each, so that a group of new
+/// dedupe keys needs no thread handoff. Larger requests, and keys that need the disk, go to the blocking pool, which costs
+/// 32 us.
 const INLINE_KEYS_MAX: usize = 128;
 
-/// A row's head in a write batch: its tag, its family, two lengths.
+/// Per-row overhead in a write batch: tag, column family id and two lengths.
 const ROW_HEAD_BYTES: usize = 16;
 
-/// RocksDB behind the store's port. Dropping it closes it, once the last call into it has returned.
+/// The RocksDB implementation of [`Kv`]. Dropping it closes the database once the last call has returned.
 pub struct RocksKv {
     commit: Worker<Batch>,
     sync: Worker<()>,
@@ -44,8 +45,8 @@ pub struct RocksKv {
 }
 
 impl RocksKv {
-    /// Starts its threads. `closes` is told what to seal the database with, if all of it is on the
-    /// disk, and hung up on once the files are closed.
+    /// Starts the database's threads. At close, `closes` receives the values for the seal if all writes are durable. It is
+    /// dropped once the files are closed.
     pub(super) fn over(
         db: DB,
         closes: mpsc::Sender<CloseFacts>,
@@ -89,7 +90,7 @@ impl RocksKv {
         .await
     }
 
-    /// Runs `call` where it may wait for the disk.
+    /// Runs `call` on the blocking pool, where it may wait for the disk.
     async fn off_the_runtime<T: Send + 'static>(
         &self,
         op: &'static str,
@@ -106,7 +107,7 @@ impl RocksKv {
 impl Drop for RocksKv {
     fn drop(&mut self) {
         self.database.closing.store(true, Ordering::Relaxed);
-        // Before the threads are joined: a write that waits for a flush is let go by this, and by nothing else.
+        // Must precede joining the threads: nothing else releases a write that is stalled waiting for a flush.
         self.database.db.cancel_all_background_work(true);
     }
 }
@@ -148,7 +149,7 @@ impl Kv for RocksKv {
 
     async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
         if let Some(page) = self.database.scan_in_memory(&scan) {
-            // Whoever reads page after page lets others run.
+            // Yield to other tasks if the caller reads many pages in a loop.
             consume_budget().await;
             return Ok(page);
         }
@@ -163,8 +164,9 @@ impl Kv for RocksKv {
         .await
     }
 
-    /// When a snapshot is released, RocksDB writes every file anew whose rows it had kept apart. A boot must not: a block
-    /// that is damaged would be met by that, and then all writes fail; a read that meets it fails alone.
+    /// Reads without a snapshot. When a snapshot is released, RocksDB compacts every file in which it kept row versions
+    /// apart. A boot must avoid that: if a compaction hits a corrupt block, all writes fail, whereas a read that hits it
+    /// fails alone.
     async fn undisturbed(&self, look: Look) -> Result<(), KvError> {
         self.off_the_runtime("look", move |database| look(&AtMoment { database, snapshot: None }))
             .await
@@ -199,7 +201,7 @@ impl Kv for RocksKv {
     }
 }
 
-/// What was in the database when the snapshot was taken, which holds for all families at once; without one, what is.
+/// A view of the database at a snapshot, consistent across all column families. Without a snapshot, the live state.
 struct AtMoment<'a> {
     database: &'a Database,
     snapshot: Option<Snapshot<'a>>,
@@ -211,7 +213,7 @@ impl AtMoment<'_> {
         if let Some(snapshot) = &self.snapshot {
             reading.set_snapshot(snapshot);
         }
-        // Whoever looks at a moment reads all of it, once: what others read stays in the cache.
+        // Callers read everything once, which must not evict other readers' blocks from the cache.
         reading.fill_cache(false);
         reading
     }
@@ -227,39 +229,39 @@ impl Moment for AtMoment<'_> {
     }
 }
 
-/// What the threads and the blocking calls share. The last of them closes the files.
+/// State shared by the threads and the blocking calls. Dropping the last reference closes the files.
 struct Database {
     db: DB,
     reading: ReadOptions,
-    /// Stays away from the disk.
+    /// Options for reads that must not touch the disk.
     reading_memory: ReadOptions,
     writing: WriteOptions,
-    /// Long reads give up.
+    /// Aborts long reads when set.
     closing: AtomicBool,
-    /// From here on nobody knows what is on the disk.
+    /// Once set, the state on disk is unknown.
     write_failed: AtomicBool,
-    /// After `db`, so that it is dropped after it.
+    /// Declared after `db`, so that it is dropped after the files are closed.
     closes: mpsc::Sender<CloseFacts>,
 }
 
 impl Drop for Database {
-    /// The threads have ended, and every write that was handed over has been made.
+    /// Runs after the threads have ended and every submitted write has been executed.
     fn drop(&mut self) {
         if self.write_failed.load(Ordering::Relaxed) {
             return;
         }
         if let Some(facts) = guard::facts_for_closing(&self.db) {
-            // Nobody may be waiting.
+            // The receiver may be gone.
             let _ = self.closes.send(facts);
         }
     }
 }
 
-/// Into the log and the memtables, and no further: durability is the sync's.
+/// Options that write to the WAL and the memtables without an fsync. Durability comes from `sync`.
 fn unsynced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(false);
-    // The rows of a batch come in key order, mostly: each is looked for next to the last one, not from the top.
+    // A batch's rows are mostly in key order, so start each memtable insert from the previous position.
     options.set_memtable_insert_hint_per_batch(true);
     options
 }
@@ -286,7 +288,7 @@ impl Database {
     }
 
     fn tend(&self, compression: &mut Compression) -> ControlFlow<()> {
-        // It would flush: what a failed write has left is for the next open to judge.
+        // Compaction would flush. After a failed write, only the next open may decide what is kept.
         if self.write_failed.load(Ordering::Relaxed) {
             return ControlFlow::Break(());
         }
@@ -323,7 +325,7 @@ impl Database {
             return Ok(Page::default());
         }
         let family = family(&self.db, cf, "scan")?;
-        // Both bounds keep the iterator out of deleted rows beyond the range, which it would step over one by one.
+        // Both bounds keep the iterator from stepping, one by one, over tombstones outside the range.
         reading.set_iterate_lower_bound(range.start);
         reading.set_iterate_upper_bound(range.end);
         let mut rows = self.db.raw_iterator_cf_opt(family, reading);
@@ -332,7 +334,7 @@ impl Database {
             Direction::Reverse => rows.seek_to_last(),
         }
         let page = self.fill(&mut rows, direction, max_rows, max_bytes)?;
-        // An iterator that met damage only looks as if it had reached the end.
+        // An iterator that hits corruption appears to have reached the end. Only its status shows the error.
         rows.status().map_err(|error| kv_error("scan", error))?;
         Ok(page)
     }
@@ -365,7 +367,7 @@ impl Database {
         Ok(page)
     }
 
-    /// All handles at once: a look-up by name a row would cost more than writing it.
+    /// Resolves all column family handles once. A lookup by name for each row would cost more than writing the row.
     fn families(&self, op: &'static str) -> Result<[&ColumnFamily; Cf::ALL.len()], KvError> {
         let mut handles = [family(&self.db, Cf::Default, op)?; Cf::ALL.len()];
         for cf in Cf::ALL {
@@ -375,7 +377,7 @@ impl Database {
     }
 }
 
-/// Every family was opened with the database, so this finds it.
+/// Returns the handle of a column family. All are opened with the database, so the lookup succeeds.
 pub(super) fn family<'a>(
     db: &'a DB,
     cf: Cf,

@@ -1,15 +1,15 @@
-//! The merge operator of the counters family: the model's fold, in the shape RocksDB calls it.
+//! The merge operator of the `counters` column family: adapts the model's fold to RocksDB's interface.
 
 use ankusa_actors::model::counters::{self, Folded, OPERATOR_NAME};
 use rocksdb::{MergeOperands, Options};
 use tracing::warn;
 
-/// Installs it. RocksDB records the name, so it is the documented system's.
+/// Installs the operator. RocksDB stores its name, which must match that of the Elixir implementation of Ankusa.
 pub(super) fn install(options: &mut Options) {
     options.set_merge_operator(OPERATOR_NAME, full, partial);
 }
 
-/// Never `None`: a merge that fails makes its key unreadable.
+/// Never returns `None`, because a failed merge makes its key unreadable.
 fn full(key: &[u8], existing: Option<&[u8]>, operands: &MergeOperands) -> Option<Vec<u8>> {
     Some(told(key, counters::fold(existing, operands)))
 }

@@ -1,8 +1,8 @@
-//! The local store's adapter: one RocksDB database, and the only place that names it.
+//! The adapter for the local store: one RocksDB database. No other module refers to RocksDB.
 //!
-//! Where blocking work runs is decided here and nowhere else. The commit path has two threads of its own, one that
-//! applies and one that syncs, so group N+1 is applied while group N is synced; everything else that may touch the disk
-//! goes through the blocking pool; point reads run where they are asked for.
+//! This module alone decides where blocking work runs. The commit path has two dedicated threads, one that applies and one
+//! that syncs, so group N+1 is applied while group N is synced. Point reads run on the caller's thread. Everything else
+//! that may touch the disk runs on the blocking pool.
 
 mod checkpoint;
 mod compression;

@@ -1,8 +1,8 @@
 //! Opening and closing the database.
 //!
-//! An open that fails leaves the directory as it was, but for RocksDB's own `LOG` and `LOCK`: nothing is ever deleted,
-//! and a store that cannot be read is never treated as empty. Only the end of a log that a power cut left in pieces is
-//! cut off, once a copy of everything has been put aside.
+//! A failed open leaves the directory unchanged, except for RocksDB's `LOG` and `LOCK`. Nothing is ever deleted, and an
+//! unreadable store is never treated as empty. The only repair is to truncate a WAL or manifest tail torn by a power cut,
+//! after all files have been preserved.
 
 use std::fs;
 use std::io;
@@ -32,11 +32,11 @@ const SHORT_MANIFEST_BYTES: usize = 256 << 10;
 pub struct RocksEngine {
     path: PathBuf,
     options: RocksOptions,
-    /// Told what to seal the database with, and hung up on when the files of the last open are closed.
+    /// Receives the values for the seal, and disconnects when the files of the last open are closed.
     closed: Mutex<Option<mpsc::Receiver<CloseFacts>>>,
-    /// What was seen of the store when it was last opened.
+    /// The findings of the last open.
     report: Mutex<OpenReport>,
-    /// An open that was given up on and what was said of it.
+    /// The thread of an open that timed out, and the error that was returned for it.
     overdue: Mutex<Option<(JoinHandle<()>, OpenError)>>,
     /// Held while a checkpoint's directory exists, which may be across a reopen.
     checkpoint_turn: Arc<tokio::sync::Mutex<()>>,
@@ -44,7 +44,7 @@ pub struct RocksEngine {
 }
 
 impl RocksEngine {
-    /// The database lives in `path`, which is made at the first open.
+    /// Creates an engine for the database in `path`. The first open creates the directory.
     pub fn new(path: impl Into<PathBuf>, options: RocksOptions) -> Self {
         Self {
             path: path.into(),
@@ -67,7 +67,7 @@ impl RocksEngine {
         &self.path
     }
 
-    /// While an open that was given up on reads on, it holds `LOCK`: the next would only say that.
+    /// Repeats the timeout error while a timed-out open still runs. It holds `LOCK`, so a new open would report only that.
     fn still_overdue(&self) -> Option<OpenError> {
         let overdue = lock(&self.overdue);
         overdue.as_ref().filter(|(opener, _)| !opener.is_finished()).map(|(_, error)| error.clone())
@@ -83,7 +83,7 @@ impl RocksEngine {
 
     fn deadline(&self) -> Duration {
         if cfg!(feature = "canary-no-open-deadline") {
-            // The broken build a drill must catch.
+            // A canary build, which a drill must detect.
             return Duration::from_secs(u64::from(u32::MAX));
         }
         let replay_ms = stats::wal_bytes(&self.path).saturating_mul(1_000) / GIB;
@@ -99,10 +99,10 @@ impl Engine for RocksEngine {
         }
         let (told, opened) = oneshot::channel();
         let (path, options, is_backed_up) = (self.path.clone(), self.options, self.is_backed_up);
-        // A thread of its own, not the blocking pool: one that reads for ever must not keep the process from ending.
+        // A dedicated thread, not the blocking pool: an open that loops forever must not prevent the process from exiting.
         let opener = std::thread::Builder::new().name("ankusa-open".to_owned());
         let started = opener.spawn(move || {
-            // Too late, it is dropped here and so closed again.
+            // After a timeout the send fails, which drops and closes the database.
             let _ = told.send(open_blocking(&path, &options, is_backed_up));
         });
         let opener =
@@ -132,7 +132,7 @@ impl Engine for RocksEngine {
         let closing = tokio::task::spawn_blocking(move || {
             drop(kv);
             let Some(closed) = closed else { return };
-            // Sent by the last call into the database; the second is the hanging up, when the files are closed.
+            // The last user of the database sends the facts. The second `recv` returns once the files are closed.
             let facts = closed.recv();
             let _ = closed.recv();
             if let Ok(facts) = facts {
@@ -164,7 +164,7 @@ impl Engine for RocksEngine {
     }
 }
 
-/// A call of the file system beside the database, off the runtime.
+/// Runs a file system call that bypasses RocksDB on the blocking pool.
 pub(super) async fn beside<T: Send + 'static>(
     op: &'static str,
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -207,32 +207,33 @@ fn open_blocking(
     let opened = DB::open_cf_descriptors(&database, path, options.families());
     let db = opened.map_err(guard::refused)?;
     let report = guard::after_open(path, &db, before)?;
-    // The log has just become files, and whoever scans them first has no cursor yet. Damage is for reads to tell.
+    // Recovery has just flushed the WAL to tables, and the first scan has no cursor to skip their tombstones. Any
+    // corruption is left for reads to report.
     let _ = tombstones::compact(&db);
     Ok((db, report))
 }
 
-/// What is checked and put right before the database opens must not be that of a process that is writing it. RocksDB looks
-/// for one too, but only once it opens.
+/// Fails if another process has the database open, because the checks and repairs before the open must not run on files
+/// that are being written. RocksDB checks the lock too, but only during the open.
 fn refuse_if_open_elsewhere(path: &Path) -> Result<(), Refusal> {
     let lock = match fs::File::options().read(true).write(true).open(path.join("LOCK")) {
         Ok(lock) => lock,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err((class_of_io(&error), format!("LOCK: {error}"))),
     };
-    // Given back with the file: RocksDB takes it itself. Nothing of this process has the database open.
+    // Closing the file releases the lock, so that RocksDB can acquire it. This process does not have the database open.
     match rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {
             Err((FailureClass::Busy, "another process has it open: it holds LOCK".to_owned()))
         }
-        // A file system without locks: RocksDB will say so.
+        // The file system has no locks. RocksDB will report that.
         Err(_) => Ok(()),
     }
 }
 
-/// A file that holds rows in a directory without the file that says which of them count. RocksDB would make a new, empty
-/// database on top. A manifest alone is no such file: the first boot writes it before `CURRENT`.
+/// Finds a data file in a directory without `CURRENT`, where RocksDB would create an empty database over it. A manifest
+/// alone does not count, because the first boot writes it before `CURRENT`.
 fn data_without_a_database(path: &Path) -> io::Result<Option<String>> {
     if path.join("CURRENT").try_exists()? {
         return Ok(None);

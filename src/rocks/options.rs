@@ -1,11 +1,15 @@
-//! Every RocksDB option the store sets, one a line, each with its reason ("RocksDB tuning and the index filters").
+//! Every RocksDB option that the store sets, each with its reason.
 //!
-//! What the durability promise rests on is fixed; what only trades memory for speed is in [`RocksOptions`]. Never to be
-//! set, and held by a test against the options file RocksDB itself writes: pipelined writes (they deadlocked for
-//! others), unordered writes (readers would see holes), manual WAL flush and `wal_bytes_per_sync` (an apply would no
-//! longer reach the kernel before it is answered, or a sync would no longer cover it), a disabled WAL, recycled WAL
-//! files (old records behind the tail), and skipping the flush at recovery (it is what makes a log whose fsync failed
-//! durable again).
+//! Options that durability depends on are fixed. Those that only trade memory for speed are in [`RocksOptions`]. The
+//! following must never be enabled, which a test checks against the options file that RocksDB writes:
+//!
+//! * Pipelined writes: they have deadlocked for other users.
+//! * Unordered writes: readers would see gaps.
+//! * Manual WAL flush and `wal_bytes_per_sync`: an apply would no longer reach the kernel before it returns, or a sync
+//!   would no longer cover it.
+//! * A disabled WAL.
+//! * Recycled WAL files: old records would follow the tail.
+//! * Skipping the flush at recovery: that flush makes the data of a WAL whose fsync failed durable again.
 
 use ankusa_actors::model::cf::Cf;
 use rocksdb::{
@@ -17,24 +21,25 @@ use super::merge;
 
 const MIB: u64 = 1 << 20;
 
-/// All memtables of a store together, in bytes, whatever the families' own sizes add up to.
+/// Limit on the total size of a store's memtables, in bytes, regardless of the sizes per column family.
 pub const MEMTABLES_MAX_BYTES: u64 = 256 << 20;
 
-/// How often the rate limiter gives out bytes, in microseconds, and how seldom a compaction goes before a flush (one
-/// time in so many): RocksDB's own defaults.
+/// RocksDB's defaults for the rate limiter: the refill period in microseconds, and the fairness (a compaction takes
+/// priority over a flush one time in `RATE_FAIRNESS`).
 const RATE_REFILL_US: i64 = 100_000;
 const RATE_FAIRNESS: i32 = 10;
 
-/// Of the families of small rows: the level a flush is merged with, in bytes, and its files. Files double from level to
-/// level, so that the largest stay few.
+/// Sizes in bytes for the column families with small rows: the base level, which flushes are merged into, and its files.
+/// The file size doubles with each level, which limits the number of files in the largest levels.
 const SMALL_ROWS_LEVEL_BYTES: u64 = 16 * MIB;
 const SMALL_ROWS_FILE_BYTES: u64 = 4 * MIB;
 const SMALL_ROWS_FILE_GROWTH: i32 = 2;
 
-/// Levels of a family: RocksDB's own default.
+/// Number of levels in a column family: RocksDB's default.
 const LEVELS: usize = 7;
 
-/// Memtable sizes, in bytes a family. Up to two of each exist at a time; all together stay under 256 MiB.
+/// Memtable size of each column family, in bytes. Each has up to two memtables at a time, and the total stays under 256
+/// MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteBuffers([usize; Cf::ALL.len()]);
 
@@ -53,8 +58,8 @@ impl WriteBuffers {
 }
 
 impl Default for WriteBuffers {
-    /// Of `hooks` 64 MiB: bigger means fewer, larger files and a longer replay at boot. What the others collect is small
-    /// beside it.
+    /// Gives `hooks` 64 MiB: a larger memtable means fewer, larger files and a longer replay at boot. The other column
+    /// families receive far less data.
     fn default() -> Self {
         Self::of_each(|cf| match cf {
             Cf::Hooks => 64 << 20,
@@ -66,39 +71,38 @@ impl Default for WriteBuffers {
     }
 }
 
-/// How files that have grown many become few.
+/// The compaction style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
-    /// The least disk and the cheapest reads.
+    /// Uses the least disk space and has the cheapest reads.
     Level,
-    /// A fraction of the writing, for up to twice the disk while it works.
+    /// Writes far less, but needs up to twice the disk space during a compaction.
     Universal,
 }
 
-/// What may be tuned. Read at every open.
+/// The tunable options. Read at every open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Memory for blocks read back, shared by all families, in bytes; default 64 MiB. The filters of 10^8 dedupe keys
-    /// alone are 250 MB: too small, and every commit reads them from the disk.
+    /// Size of the block cache that all column families share, in bytes; default 64 MiB. The filters of 10^8 dedupe keys
+    /// alone take 250 MB. If the cache is too small, every commit reads them from disk.
     pub block_cache_bytes: usize,
-    /// Bloom filter of `index` and `deliveries`, in bits a key, 0 to 64; default 10, one look-up in a hundred goes to
-    /// the disk for nothing. 0 means plain tables. Files written before a change keep what they have.
+    /// Bloom filter size for `index` and `deliveries`, in bits per key, 0 to 64; default 10, at which 1% of lookups read
+    /// the disk needlessly. 0 disables the filters. A change does not affect existing files.
     pub bloom_bits_per_key: u32,
-    /// Table files kept open; default 1024. Too few and reads reopen files; the process needs as many descriptors and
-    /// 256 more.
+    /// Maximum open table files; default 1024. With too few, reads must reopen files. The process needs this many file
+    /// descriptors plus 256.
     pub max_open_files: u32,
     pub write_buffers: WriteBuffers,
-    /// Default level: hooks die young, and what level compaction writes again is mostly keys, not bodies.
+    /// Defaults to level compaction: hooks are short-lived, and it rewrites mostly keys, not bodies.
     pub compaction: Compaction,
-    /// Bytes a second that flushes and compactions may write together; default 0, no limit. On a disk that is shared, a
-    /// burst of theirs is what fsyncs of the log wait for.
+    /// Combined write limit for flushes and compactions, in bytes per second; default 0, unlimited. On a shared disk, their
+    /// bursts delay WAL fsyncs.
     pub rate_limit_bytes_per_s: u64,
-    /// Flushes and compactions at once, at least 1; default 4. Too few and writes stall, too many and they starve the
+    /// Maximum concurrent flushes and compactions, at least 1; default 4. Too few stall writes, and too many starve the
     /// commit path.
     pub max_background_jobs: u32,
-    /// How long an open may go on without a result, in milliseconds, a second for each GiB of write-ahead log added;
-    /// default 120000. Too short refuses a slow disk; there must be an end because a damaged file can keep RocksDB
-    /// reading for ever.
+    /// Timeout for an open, in milliseconds, plus one second per GiB of WAL; default 120000. A value that is too low fails
+    /// the open on a slow disk. A timeout is necessary because a corrupt file can make RocksDB loop forever.
     pub open_deadline_ms: u64,
 }
 
@@ -117,24 +121,24 @@ impl Default for RocksOptions {
     }
 }
 
-/// What the filter of a memtable takes, of the memtable's size: about sixteen bits a key, for keys of a hundred bytes.
+/// Size of a memtable's Bloom filter as a fraction of the memtable: about 16 bits per key, for keys of 100 bytes.
 const MEMTABLE_FILTER_RATIO: f64 = 0.02;
 
 impl RocksOptions {
     pub(super) fn database(&self) -> Options {
         let signed = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
         let mut options = Options::default();
-        // The first boot makes the database. `open` first makes sure that it is the first.
+        // The first boot creates the database. `open` verifies beforehand that no store existed here.
         options.create_if_missing(true);
-        // A process killed during the first boot may have made some of the families.
+        // A process killed during the first boot may have created only some of the column families.
         options.create_missing_column_families(true);
-        // Damage is an error the moment it is read, never data.
+        // Corruption is reported as an error as soon as it is read, and never returned as data.
         options.set_paranoid_checks(true);
-        // A torn last write is dropped; damage before it refuses to open.
+        // A torn last write is dropped. Corruption before it fails the open.
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        // One cold family would otherwise pin the log of all the others for ever; also bounds the replay at boot.
+        // One cold column family would otherwise pin the shared WAL forever. This also bounds the replay at boot.
         options.set_max_total_wal_size(512 * MIB);
-        // What the families' own sizes add up to is not what a machine was planned for.
+        // The sum of the sizes per column family may exceed the memory planned for the machine.
         options
             .set_db_write_buffer_size(usize::try_from(MEMTABLES_MAX_BYTES).unwrap_or(usize::MAX));
         // Flushes must not wait behind compactions, or writes stall.
@@ -143,22 +147,22 @@ impl RocksOptions {
             let rate = i64::try_from(self.rate_limit_bytes_per_s).unwrap_or(i64::MAX);
             options.set_ratelimiter(rate, RATE_REFILL_US, RATE_FAIRNESS);
         }
-        // Descriptors are shared with the sockets.
+        // Table files share the file descriptor limit with sockets.
         options.set_max_open_files(signed(self.max_open_files));
-        // RocksDB's log is written by `info_log`. Should it ever write one by itself: at most five files ...
+        // `info_log` writes RocksDB's log. In case RocksDB ever writes one itself, keep at most five files ...
         options.set_keep_log_file_num(5);
         // ... of 16 MiB, or an idle node collects hundreds of megabytes.
         options.set_max_log_file_size(16 << 20);
         options
     }
 
-    /// Those of one family, for whoever writes a file of it beside the database.
+    /// Returns the options of one column family, for writing its table files outside the database.
     pub fn of_family(&self, cf: Cf) -> Options {
         self.family(cf, &Cache::new_lru_cache(self.block_cache_bytes))
     }
 
     pub(super) fn families(&self) -> Vec<ColumnFamilyDescriptor> {
-        // One cache for all families: memory is bounded once.
+        // One cache for all column families, so that a single limit bounds its memory.
         let cache = Cache::new_lru_cache(self.block_cache_bytes);
         let descriptor = |cf: Cf| ColumnFamilyDescriptor::new(cf.name(), self.family(cf, &cache));
         Cf::ALL.into_iter().map(descriptor).collect()
@@ -176,7 +180,7 @@ impl RocksOptions {
             Cf::Counters => {
                 // Rows are a few bytes and often rewritten.
                 options.set_compression_type(DBCompressionType::None);
-                // Counters are moved blindly; nobody reads one to write it.
+                // Counters are updated with merges, without a read.
                 merge::install(&mut options);
             }
             Cf::Default | Cf::Deliveries | Cf::Index | Cf::Archive | Cf::Audit | Cf::Tenants => {
@@ -185,16 +189,16 @@ impl RocksOptions {
             }
         }
         if matches!(cf, Cf::Index | Cf::Deliveries) {
-            // A flush spans every kind of row there is, so it is merged with all of the level below it: with RocksDB's own
-            // 256 MiB, and files of 64, that was a backlog of ten million rows, again and again. A small level takes the
-            // flush, and its small files go on to where they belong.
+            // A flush spans every kind of row, so it is merged with the entire base level. With RocksDB's defaults (a 256
+            // MiB level, 64 MiB files), that rewrites a backlog of ten million rows repeatedly. A small base level absorbs
+            // the flush, and its small files then move down individually.
             options.set_max_bytes_for_level_base(SMALL_ROWS_LEVEL_BYTES);
             options.set_target_file_size_base(SMALL_ROWS_FILE_BYTES);
             options.set_target_file_size_multiplier(SMALL_ROWS_FILE_GROWTH);
         }
         if cf == Cf::Index {
-            // The dedupe keys of every batch, which are mostly not there, are looked for in it: without a filter that is a
-            // walk down the memtable for each.
+            // Every batch looks up its dedupe keys, most of which are absent. Without a filter, each lookup searches the
+            // memtable.
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
             options.set_memtable_whole_key_filtering(true);
         }
@@ -207,38 +211,38 @@ impl RocksOptions {
         tables.set_block_cache(cache);
         let is_read_by_point = matches!(cf, Cf::Index | Cf::Deliveries);
         if is_read_by_point && self.bloom_bits_per_key > 0 {
-            // Every commit asks for a batch of dedupe keys that are mostly not there.
+            // Every commit looks up a batch of dedupe keys, most of which are absent.
             tables.set_bloom_filter(f64::from(self.bloom_bits_per_key), false);
-            // The whole key, and no prefix extractor: these families are also scanned in key order.
+            // Filter on the entire key, with no prefix extractor: these column families are also scanned in key order.
             tables.set_whole_key_filtering(true);
-            // Filters and index blocks count against the one cache instead of growing beside it.
+            // Charge filter and index blocks to the shared cache, so that they do not grow outside its limit.
             tables.set_cache_index_and_filter_blocks(true);
         }
         tables
     }
 }
 
-/// Keys of several kinds come in turns, and most kinds in key order: the memtable looks for the place of each beside the last
-/// one with its tag, not from the top.
+/// Enables memtable insert hints per key tag. Keys of several kinds are interleaved, and most kinds arrive in key order, so
+/// each insert starts from the position of the previous key with the same tag.
 fn hinted_by_tag() -> Options {
-    // The crate has no setter for it. That RocksDB takes it is held by the test against the options file.
+    // The crate has no setter for this option. The test against the options file checks that RocksDB accepts it.
     let hinted = "memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1";
     Options::default().get_options_from_string(hinted).unwrap_or_default()
 }
 
-/// Bodies are written once, read once or twice and deleted: compaction should move their keys, not them.
+/// Stores bodies in blob files. They are written once, read once or twice and deleted, so compaction should move only keys.
 fn keep_bodies_in_blobs(options: &mut Options) {
-    // Most hooks are delivered and deleted before their file leaves level 0: it is written fast, and what stays is
-    // compressed well once it moves down. Envelopes are text, mostly. See `compression` for a backlog that moves.
+    // Most hooks are delivered and deleted before their file leaves level 0, so level 0 uses fast compression and deeper
+    // levels use dense compression. Envelopes are mostly text. See `compression` for a draining backlog.
     let mut by_level = [DBCompressionType::Zstd; LEVELS];
     by_level[0] = DBCompressionType::Lz4;
     options.set_compression_per_level(&by_level);
     options.set_enable_blob_files(true);
-    // Smaller ones are cheaper beside their key.
+    // Smaller values are cheaper to store inline with their key.
     options.set_min_blob_size(4_096);
-    // A file is freed as a whole: small enough that one old hook does not keep much.
+    // A blob file is freed only as a unit, so keep it small enough that one old hook does not pin much space.
     options.set_blob_file_size(64 * MIB);
     options.set_blob_compression_type(DBCompressionType::Zstd);
-    // Without it a blob file lives until the last hook in it is gone.
+    // Without garbage collection, a blob file remains until its last hook is deleted.
     options.set_enable_blob_gc(true);
 }

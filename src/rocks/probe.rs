@@ -1,22 +1,22 @@
-//! Plain files beside RocksDB's: whether the disk takes writes, and directories that are there after a power cut.
+//! File operations that bypass RocksDB: a probe of whether the disk accepts writes, and durable directory creation.
 //!
-//! All of it through `std::fs`, so that the drills' recorder sees every call.
+//! All of them use `std::fs`, so that the drills' recorder sees every call.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// A name RocksDB does not know and leaves alone. In the database's own directory, because that may be a mount point and
-/// its parent on another disk.
+/// A file name that RocksDB ignores. The file is in the database's own directory, which may be a mount point whose parent
+/// is on another disk.
 const PROBE: &str = "PROBE";
 const PROBE_TEMPORARY: &str = "PROBE.tmp";
 
-/// Writes a small file into `store`, syncs it and its directory, and takes it away again.
+/// Writes a small file into `store`, fsyncs it and the directory, and removes it.
 pub(super) fn write_synced(store: &Path) -> io::Result<()> {
     create_synced(store)?;
     let (temporary, file) = (store.join(PROBE_TEMPORARY), store.join(PROBE));
     let written = write_and_rename(&temporary, &file, store);
-    // Whatever stands in the way of the one error that counts is not worth another.
+    // Ignore cleanup errors: only the result of the write matters.
     let _ = fs::remove_file(&temporary);
     let _ = fs::remove_file(&file);
     written
@@ -24,26 +24,26 @@ pub(super) fn write_synced(store: &Path) -> io::Result<()> {
 
 fn write_and_rename(temporary: &Path, file: &Path, store: &Path) -> io::Result<()> {
     let mut probe = File::create(temporary)?;
-    // A block, so that it cannot hide in the inode.
+    // A full block, so that the file system cannot store the data inline in the inode.
     probe.write_all(&[0x5a; 4_096])?;
     probe.sync_all()?;
     fs::rename(temporary, file)?;
     sync_directory(store)
 }
 
-/// Makes `directory` and its missing parents, each entry on the disk before anything is put in it: RocksDB syncs its
-/// own directory, nobody else the ones above it. The entry of one that is there already is synced too: whoever made it
-/// may not have, and with it everything below would be gone.
+/// Creates `directory` and its missing parents, making each entry durable before anything is created inside it. RocksDB
+/// syncs its own directory, but not the parents. The entry of an existing directory is synced too: its creator may not have
+/// done so, and losing the entry would lose everything below it.
 ///
 /// # Errors
-/// What the file system said.
+/// The file system's error.
 pub fn create_synced(directory: &Path) -> io::Result<()> {
     let parent = match directory.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _other => Path::new("."),
     };
     if directory.is_dir() {
-        // A folder above that may not be read was not made by this node either.
+        // A parent that this node may not read was not created by it either.
         return match sync_directory(parent) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             synced => synced,
@@ -63,7 +63,7 @@ pub fn create_synced(directory: &Path) -> io::Result<()> {
 }
 
 pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
-    // A build that breaks this on purpose, for a drill to catch. Never in a release.
+    // A canary build, which a drill must detect. Never enabled in a release.
     if cfg!(feature = "canary-no-dir-fsync") {
         return Ok(());
     }

@@ -68,7 +68,7 @@ impl RestoreMarker {
     }
 }
 
-/// What a store directory contains.
+/// The state of a store directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
     /// No database files. The directory may not exist.

@@ -1,7 +1,7 @@
-//! How much room the disk of the database has, and the file that is given up when it has too little.
+//! Free disk space, and the reserve: a file that is deleted to make space when the disk is nearly full.
 //!
-//! The reserve lies in the database's own directory, under a name that RocksDB does not know and leaves alone: that
-//! directory may be a mount point, and its parent on another disk.
+//! The reserve is in the database's own directory, under a name that RocksDB ignores. That directory may be a mount point
+//! whose parent is on another disk.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
@@ -15,19 +15,19 @@ use rustix::io::Errno;
 use super::probe::sync_directory;
 
 const RESERVE: &str = "reserve";
-/// The name of one that is not whole yet.
+/// The name of the reserve until it is fully allocated.
 const RESERVE_TEMPORARY: &str = "reserve.tmp";
 
 /// The unit of a file's `blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// Bytes written at a time where the file system cannot set room aside.
+/// Size of each write on file systems without `fallocate`.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Looks at the disk of `store`, or of the folder it will be made in.
+/// Measures the file system of `store`, or of its nearest existing ancestor.
 ///
 /// # Errors
-/// What the file system said.
+/// The file system's error.
 pub(super) fn look(store: &Path, memtable_bytes: u64) -> io::Result<DiskRoom> {
     let existing = store.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
     let disk = statvfs(existing)?;
@@ -44,7 +44,7 @@ pub(super) fn look(store: &Path, memtable_bytes: u64) -> io::Result<DiskRoom> {
 
 struct Logs {
     length_bytes: u64,
-    /// Room that RocksDB has set aside for a log and not used: writes find it, and nobody else does.
+    /// Space that RocksDB has preallocated for WAL files and not used yet. Only WAL writes can use it.
     set_aside_bytes: u64,
 }
 
@@ -52,7 +52,7 @@ fn logs(store: &Path) -> Logs {
     let mut logs = Logs { length_bytes: 0, set_aside_bytes: 0 };
     let files = fs::read_dir(store).into_iter().flatten().flatten();
     for file in files.filter(|file| super::stats::is_log(&file.path())) {
-        // One that goes away while we look counts as gone.
+        // Skip a file that was deleted during the listing.
         let Ok(metadata) = file.metadata() else { continue };
         let on_disk_bytes = metadata.blocks().saturating_mul(BLOCK_BYTES);
         logs.length_bytes += metadata.len();
@@ -61,10 +61,10 @@ fn logs(store: &Path) -> Logs {
     logs
 }
 
-/// Makes the reserve anew, `bytes` long, whole and on the disk; 0 takes it away.
+/// Replaces the reserve with a fully allocated, durable file of `bytes` bytes. 0 removes it.
 ///
 /// # Errors
-/// What the file system said. There is no reserve then, and no part of one.
+/// The file system's error. No reserve, complete or partial, remains in that case.
 pub(super) fn set_reserve(store: &Path, bytes: u64) -> io::Result<()> {
     let (file, temporary) = (store.join(RESERVE), store.join(RESERVE_TEMPORARY));
     remove(&temporary)?;
@@ -83,7 +83,7 @@ fn make(path: &PathBuf, bytes: u64) -> io::Result<()> {
     let mut file = File::create(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) => {}
-        // Holes are no reserve: every block is written.
+        // A sparse file would reserve nothing, so write every block.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill(&mut file, bytes)?,
         Err(error) => return Err(error.into()),
     }

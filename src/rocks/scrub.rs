@@ -1,4 +1,4 @@
-//! Reading rows to see whether they can be read.
+//! The scrub: reads rows to detect corruption.
 
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
@@ -8,12 +8,12 @@ use rocksdb::{DB, ReadOptions};
 use super::error::{class_of, kv_error};
 use super::kv::family;
 
-/// Reads on from `from` until `max_bytes` of keys and values have been read, or a block is damaged.
+/// Reads from the key `from` until it has read `max_bytes` of keys and values, or hits a corrupt block.
 pub(super) fn read(db: &DB, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
     let family = family(db, cf, "verify")?;
     let mut reading = ReadOptions::default();
     reading.set_verify_checksums(true);
-    // What is only looked at once must not push out what is read all the time.
+    // Blocks that are read once must not evict hot blocks from the cache.
     reading.fill_cache(false);
     let mut rows = db.raw_iterator_cf_opt(family, reading);
     rows.seek(&from);
@@ -44,15 +44,15 @@ fn after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-/// The file that RocksDB's words end with, or go on behind.
+/// Extracts the name of the last table or blob file in a RocksDB error message.
 fn named_file(detail: &str) -> Option<String> {
     let is_file = |word: &&str| word.ends_with(".sst") || word.ends_with(".blob");
     let path = detail.split_whitespace().rev().find(is_file)?;
     path.rsplit('/').next().map(str::to_owned)
 }
 
-/// Behind the damaged table, or behind the nearest end of any table where that says nothing; `None` where no table goes
-/// on behind `last`.
+/// Returns the key at which to resume: after the corrupt table or, if that is unknown, after the nearest end of any table.
+/// Returns `None` if every table ends before `last`.
 fn end_of_damage(db: &DB, cf: Cf, last: &[u8], file: Option<&str>) -> Option<Vec<u8>> {
     let files = db.live_files().ok()?;
     let of_family = files.into_iter().filter(|found| found.column_family_name == cf.name());

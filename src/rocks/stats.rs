@@ -20,7 +20,7 @@ pub(super) fn read(db: &DB) -> Result<StoreStats, KvError> {
         pending_compaction_bytes += property(db, cf, "rocksdb.estimate-pending-compaction-bytes")?;
     }
     let wal_bytes = wal_bytes(db.path());
-    // These are the database's, whichever family is asked.
+    // These properties are database-wide, so any column family returns them.
     let of_all = |name| property(db, Cf::Default, name);
     Ok(StoreStats {
         hooks: property(db, Cf::Hooks, "rocksdb.estimate-num-keys")?,
@@ -37,7 +37,7 @@ pub(super) fn read(db: &DB) -> Result<StoreStats, KvError> {
     })
 }
 
-/// The entries in a family's files of these levels, and how many of them delete something.
+/// Counts the entries and the tombstones in a column family's files at these levels.
 pub(super) fn entries_and_tombstones(db: &DB, cf: Cf, levels: impl RangeBounds<i32>) -> (u64, u64) {
     let mut files = db.live_files().unwrap_or_default();
     files.retain(|file| file.column_family_name == cf.name() && levels.contains(&file.level));
@@ -45,33 +45,33 @@ pub(super) fn entries_and_tombstones(db: &DB, cf: Cf, levels: impl RangeBounds<i
     (entries, files.iter().map(|file| file.num_deletions).sum())
 }
 
-/// 0 for a property RocksDB does not know, as of a family without blobs.
+/// Reads an integer property. Returns 0 if RocksDB does not have it, as for a column family without blobs.
 pub(super) fn property(db: &DB, cf: Cf, name: &str) -> Result<u64, KvError> {
     let value = db.property_int_value_cf(family(db, cf, "stats")?, name);
     Ok(value.map_err(|error| kv_error("stats", error))?.unwrap_or(0))
 }
 
-/// Whether this is a write-ahead log, by its name.
+/// Whether the file name is that of a WAL file.
 pub(super) fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
 fn logs(store: &Path) -> impl Iterator<Item = fs::Metadata> {
     let files = fs::read_dir(store).into_iter().flatten().flatten();
-    // A file that goes away while we look counts as gone.
+    // Skip a file that was deleted during the listing.
     files.filter(|file| is_log(&file.path())).filter_map(|file| file.metadata().ok())
 }
 
-/// Bytes of the write-ahead log under `store`.
+/// Returns the total size of the WAL files in `store`, in bytes.
 pub(super) fn wal_bytes(store: &Path) -> u64 {
     logs(store).map(|log| log.len()).sum()
 }
 
-/// How long before `now` the oldest log was begun. Where the file system does not remember that, when it was last
-/// written to, which is no earlier.
+/// Returns the age of the oldest WAL file at `now`. If the file system records no creation time, uses the modification
+/// time, which is no earlier.
 fn wal_oldest_age_ms(store: &Path, now: SystemTime) -> u64 {
     let begun = logs(store).filter_map(|log| log.created().or_else(|_| log.modified()).ok()).min();
-    // A clock that was set back makes no age.
+    // If the clock was set back, the age is zero.
     let age = begun.map_or(Duration::ZERO, |at| now.duration_since(at).unwrap_or_default());
     u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
 }

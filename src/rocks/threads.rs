@@ -1,7 +1,7 @@
 //! The two threads of the commit path.
 //!
-//! A group costs one hand-over, one wake-up and one answer: about 9 us, where the blocking pool costs 32 us and now and
-//! then a few milliseconds. Both threads end when their owner is dropped, after what they were already handed.
+//! A group costs one handoff, one wake-up and one reply: about 9 us, whereas the blocking pool costs 32 us and occasionally
+//! a few milliseconds. When their owner is dropped, both threads finish the jobs already submitted and exit.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::error::not_running;
 
-/// Jobs that wait for the thread. The Writer and the Syncer hand over one at a time; the rest is for fences and for
-/// those who write outside the commit path and need it durable.
+/// Capacity of a thread's job queue. The Writer and the Syncer submit one job at a time. The rest is for fences and for
+/// callers outside the commit path that need a durable write.
 const WAITING_MAX: usize = 16;
 
 type Answer = Result<(), KvError>;
@@ -30,7 +30,7 @@ pub(super) struct Worker<T> {
 }
 
 impl<T: Send + 'static> Worker<T> {
-    /// One job after the other, in the order they were handed over.
+    /// Starts a thread that runs jobs sequentially, in submission order.
     pub(super) fn one_by_one(
         name: &str,
         op: &'static str,
@@ -38,7 +38,7 @@ impl<T: Send + 'static> Worker<T> {
     ) -> io::Result<Self> {
         Self::spawn(name, op, move |mut jobs| {
             while let Some(Job { what, answer }) = jobs.blocking_recv() {
-                // Whoever asked may be gone; the work was still asked for.
+                // The job runs even if the caller is gone.
                 let _ = answer.send(work(what));
             }
         })
@@ -55,7 +55,7 @@ impl<T: Send + 'static> Worker<T> {
         Ok(Self { op, jobs: Some(sender), thread: Some(thread) })
     }
 
-    /// Hands `what` over and waits for the answer. Once handed over it is done, whether or not anybody still waits.
+    /// Submits `what` and waits for the result. A submitted job runs even if the caller stops waiting.
     pub(super) async fn ask(&self, what: T) -> Answer {
         let gone = || not_running(self.op, "its thread has ended");
         let jobs = self.jobs.as_ref().ok_or_else(gone)?;
@@ -66,8 +66,9 @@ impl<T: Send + 'static> Worker<T> {
 }
 
 impl Worker<()> {
-    /// Everybody who waits when the work begins gets the same answer: one sync covers all that was applied before it.
-    /// A failure is the answer for good: after it, only an open tells what is on the disk.
+    /// Starts a thread that runs `work` once for all callers that are waiting when it begins: one sync covers everything
+    /// applied before it. A failure is returned to all later callers too, because after it only an open can determine what
+    /// is on disk.
     pub(super) fn all_at_once(
         name: &str,
         op: &'static str,
@@ -90,7 +91,7 @@ impl<T> Drop for Worker<T> {
     fn drop(&mut self) {
         drop(self.jobs.take());
         if let Some(thread) = self.thread.take() {
-            // A panic in there was printed where it happened.
+            // The thread has already printed its panic, if any.
             let _ = thread.join();
         }
     }
@@ -159,7 +160,7 @@ mod tests {
             go.send(()).unwrap();
             go.send(()).unwrap();
         };
-        // The first may be alone; the others were handed over while it waited.
+        // The first job may run alone. The others were submitted while it was blocked.
         let (a, b, c, ()) = tokio::join!(worker.ask(()), worker.ask(()), worker.ask(()), steps);
         assert!(a.is_ok() && b.is_ok() && c.is_ok());
         let runs = *done.lock().unwrap();

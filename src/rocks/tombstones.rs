@@ -1,8 +1,8 @@
 //! Deletion-triggered compaction of `index`.
 //!
-//! The files of a queue that keeps up hold little but tombstones, and every scan of a claim seeks in each. RocksDB's own
-//! trigger judges file by file: beside a backlog it takes every flush down through all the levels, for half as much CPU
-//! again. This one judges the family as a whole, so the work is bounded by what was deleted.
+//! When dispatch keeps up, the files contain mostly tombstones, and every claim scan seeks in each file. RocksDB's own
+//! trigger decides per file: with a backlog, it compacts every flush down through all levels, which costs 50% more CPU.
+//! This trigger considers the entire column family, so the work is bounded by the number of deletions.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -16,30 +16,31 @@ use tracing::warn;
 
 use super::{scrub, stats};
 
-/// Between two looks at the files.
+/// Interval between checks of the files.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Fewer are stepped over in under a millisecond.
+/// Minimum tombstones for a compaction. A scan skips fewer in under a millisecond.
 const TOMBSTONES_MIN: u64 = 4_096;
 
-/// The most entries that are read for each tombstone that goes.
+/// Maximum entries that a compaction reads per tombstone that it removes.
 const ENTRIES_A_TOMBSTONE: u64 = 3;
 
-/// A larger family is left to its levels: an open waits for this, and so do their compactions.
+/// A larger column family is left to level compaction, because this compaction blocks both an open and level compactions.
 const FAMILY_MAX_BYTES: u64 = 32 << 20;
 
-/// Compacts `index` if it is small and full of tombstones. Breaks where it cannot be read.
+/// Compacts `index` if it is small and full of tombstones. Returns `Break` if it cannot be read.
 pub(super) fn compact(db: &DB) -> ControlFlow<()> {
     let Some(family) = db.cf_handle(Cf::Index.name()).filter(|_| is_worth_it(db)) else {
         return ControlFlow::Continue(());
     };
-    // A read that meets damage fails alone, and the scrubber tells of it; after a compaction that does, all writes fail.
+    // Read first: a read that hits corruption fails alone, and the scrub reports it. If a compaction hits it, all writes
+    // fail.
     if !scrub::read(db, Cf::Index, Vec::new(), u64::MAX).is_ok_and(|read| read.damage.is_none()) {
         warn!("the index cannot be read in full; its tombstones stay until the next open");
         return ControlFlow::Break(());
     }
     let mut options = CompactOptions::default();
-    // A file that overlaps no other would be moved down as it is.
+    // Otherwise a file that overlaps no other would be moved down with its tombstones.
     options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     db.compact_range_cf_opt(family, None::<&[u8]>, None::<&[u8]>, &options);
     ControlFlow::Continue(())
@@ -47,7 +48,7 @@ pub(super) fn compact(db: &DB) -> ControlFlow<()> {
 
 fn is_worth_it(db: &DB) -> bool {
     let at_most = |name, most| stats::property(db, Cf::Index, name).is_ok_and(|is| is <= most);
-    // What a snapshot can see would stay.
+    // A compaction cannot drop rows that a snapshot can see.
     if !at_most("rocksdb.live-sst-files-size", FAMILY_MAX_BYTES)
         || !at_most("rocksdb.num-snapshots", 0)
     {
@@ -57,14 +58,14 @@ fn is_worth_it(db: &DB) -> bool {
     tombstones >= TOMBSTONES_MIN.max(entries / ENTRIES_A_TOMBSTONE)
 }
 
-/// The thread that looks while the database is open. Dropping it waits for a look under way.
+/// The thread that runs the periodic check while the database is open. Dropping it waits for a check in progress.
 pub(super) struct Watch {
     stop: mpsc::Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Watch {
-    /// Calls `look` until that breaks.
+    /// Calls `look` periodically until it returns `Break`.
     pub(super) fn start(
         mut look: impl FnMut() -> ControlFlow<()> + Send + 'static,
     ) -> io::Result<Self> {
@@ -78,10 +79,10 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The thread may have exited already.
         let _ = self.stop.send(());
         if let Some(thread) = self.thread.take() {
-            // A panic in there was printed where it happened.
+            // The thread has already printed its panic, if any.
             let _ = thread.join();
         }
     }

@@ -1,22 +1,22 @@
-//! Keeping what is about to be cut off.
+//! Preserves the store's files before a truncation.
 //!
-//! The directory is linked file by file into a folder of its own in it, `cut-<Unix milliseconds>`: another database to
-//! open, and nothing copied. Files are then shortened by putting a shorter one in their place, so what is linked keeps
-//! its bytes. Links keep files on the disk that the database has deleted since; the folders are nobody's, and whoever
-//! has looked at one may remove it.
+//! Each file is hard-linked into a subdirectory, `cut-<Unix milliseconds>`, which can be opened as a database and costs no
+//! copying. A file is then truncated by renaming a shorter copy over it, so the linked original keeps its bytes. The links
+//! keep files on disk that the database has since deleted. The node does not use these directories, and an operator may
+//! remove one after inspecting it.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The newest folders stay, so many.
+/// Number of `cut-` directories to retain, newest first.
 const KEPT: usize = 2;
 
 const PREFIX: &str = "cut-";
 const TEMPORARY: &str = "CUT.tmp";
 
-/// Links every file of `store` into a new folder, on the disk when this returns. Answers the folder.
+/// Hard-links the files of `store` into a new directory and returns its path. The directory is durable on return.
 pub(super) fn keep(store: &Path) -> io::Result<PathBuf> {
     let folder = new_folder(store)?;
     for entry in fs::read_dir(store)? {
@@ -29,7 +29,7 @@ pub(super) fn keep(store: &Path) -> io::Result<PathBuf> {
             continue;
         }
         let to = folder.join(&name);
-        // Not every file system has links.
+        // Copy on file systems without hard links.
         fs::hard_link(entry.path(), &to)
             .or_else(|_| fs::copy(entry.path(), &to).and_then(|_| File::open(&to)?.sync_all()))?;
     }
@@ -68,7 +68,7 @@ fn forget_all_but_the_newest(store: &Path) -> io::Result<()> {
     folders.into_iter().take(old).try_for_each(|(_, folder)| fs::remove_dir_all(folder))
 }
 
-/// Puts a file of the first `len` bytes of `path` in its place: before a power cut or after it, never in between.
+/// Replaces `path` with a copy of its first `len` bytes. Atomic: a power cut leaves either the old file or the new one.
 pub(super) fn shorten(path: &Path, len: u64) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let temporary = folder.join(TEMPORARY);

@@ -1,22 +1,22 @@
-//! A record of the write-ahead log: one write batch, read far enough to find what it says about seqs.
+//! Parses a WAL record, which is one write batch, far enough to extract its seq metadata.
 
 use ankusa_actors::model::keys::{META_NEXT_SEQ, META_SYNCED_THROUGH, read_u64};
 
 use super::bytes::Bytes;
 
-/// What one batch says.
+/// The metadata of one write batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BatchFacts {
-    /// RocksDB's own number of its first change, and how many there are.
+    /// RocksDB's sequence number of the batch's first change. `changes` is the number of changes.
     pub(super) sequence: u64,
     pub(super) changes: u32,
     /// The seq after the last hook of a group.
     pub(super) next_seq: Option<u64>,
-    /// The last seq that was on the disk when the batch was built.
+    /// The synced mark (the highest durable seq) when the batch was built.
     pub(super) synced_through: Option<u64>,
 }
 
-/// Reads `record`; `None` if it is too short to be a batch. What cannot be read behind the head says nothing.
+/// Parses `record`, or returns `None` if it is shorter than a batch header. Stops at the first change it cannot parse.
 pub(super) fn read(record: &[u8]) -> Option<BatchFacts> {
     let mut bytes = Bytes(record);
     let sequence = u64::from_le_bytes(bytes.array()?);
@@ -30,14 +30,14 @@ pub(super) fn read(record: &[u8]) -> Option<BatchFacts> {
     Some(facts)
 }
 
-/// One change: its tag, its family unless it is the default one, and one or two slices.
+/// Parses one change: a tag, a column family id unless it is the default column family, and up to two slices.
 fn change(bytes: &mut Bytes<'_>, facts: &mut BatchFacts) -> Option<()> {
     let tag = bytes.u8()?;
     if matches!(tag, 0x04 | 0x05 | 0x06 | 0x08 | 0x0e | 0x10 | 0x17 | 0x19) {
         bytes.varint()?;
     }
     match tag {
-        // A put into the default family.
+        // A put into the default column family.
         0x01 => {
             let (key, value) = (bytes.slice()?, bytes.slice()?);
             if key == META_NEXT_SEQ {
@@ -46,18 +46,18 @@ fn change(bytes: &mut Bytes<'_>, facts: &mut BatchFacts) -> Option<()> {
                 facts.synced_through = read_u64(value);
             }
         }
-        // Puts, merges, ranges, blob references: a key and a value.
+        // Puts, merges, range deletions and blob references: a key and a value.
         0x02 | 0x05 | 0x06 | 0x0e | 0x0f | 0x10 | 0x11 | 0x16 | 0x17 | 0x18 | 0x19 => {
             bytes.slice()?;
             bytes.slice()?;
         }
-        // Deletes and remarks: one slice.
+        // Deletes and log data: one slice.
         0x00 | 0x03 | 0x04 | 0x07 | 0x08 => {
             bytes.slice()?;
         }
-        // A mark without anything.
+        // A no-op marker without payload.
         0x0d => {}
-        // Transactions, which the store has none of.
+        // Transaction records, which the store never writes.
         _other => return None,
     }
     Some(())
@@ -69,7 +69,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The record of a group: `next_seq` and `synced_through` among rows.
+    /// Builds the record of a group, with `next_seq` and `synced_through` among other rows.
     pub(in crate::rocks::guard) fn group(sequence: u64, next_seq: u64, synced: u64) -> Vec<u8> {
         let mut batch = WriteBatch::default();
         batch.put(b"a row", vec![b'v'; 100]);
@@ -79,7 +79,7 @@ pub(super) mod tests {
         record(sequence, &batch)
     }
 
-    /// The record of a batch that says nothing about seqs.
+    /// Builds the record of a batch without seq metadata.
     pub(in crate::rocks::guard) fn other(sequence: u64) -> Vec<u8> {
         let mut batch = WriteBatch::default();
         batch.merge(b"a counter", b"1");

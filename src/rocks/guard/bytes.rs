@@ -1,6 +1,6 @@
-//! The few encodings RocksDB uses inside its records. Nothing is allocated for a length that is only claimed.
+//! Decoders for the encodings inside RocksDB records. They never allocate based on an untrusted length.
 
-/// Bytes that have not been read yet.
+/// The remaining input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bytes<'a>(pub(super) &'a [u8]);
 
@@ -19,7 +19,7 @@ impl<'a> Bytes<'a> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// Seven bits a byte, the lowest first, at most ten bytes.
+    /// Reads a varint: seven bits per byte, least significant first, at most ten bytes.
     pub(super) fn varint(&mut self) -> Option<u64> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -36,7 +36,7 @@ impl<'a> Bytes<'a> {
         None
     }
 
-    /// A length, and so many bytes.
+    /// Reads a slice with a varint length prefix.
     pub(super) fn slice(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.varint()?).ok()?;
         let (head, rest) = self.0.split_at_checked(len)?;

@@ -1,14 +1,14 @@
 //! The checksum of RocksDB's log and manifest records.
 
-/// What RocksDB adds to a stored checksum, so that data which holds checksums has one that is not theirs.
+/// RocksDB adds this to a stored checksum, because a plain CRC is weak over data that itself contains CRCs.
 const MASK_DELTA: u32 = 0xa282_ead8;
 
-/// CRC-32C of `parts`, one after the other.
+/// Computes the CRC-32C of the concatenation of `parts`.
 pub(super) fn of(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part))
 }
 
-/// As it is stored.
+/// Converts a CRC to its stored form.
 pub(super) const fn masked(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(MASK_DELTA)
 }

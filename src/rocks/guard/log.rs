@@ -1,8 +1,8 @@
-//! RocksDB's log format, which the write-ahead log and the manifest share: blocks of 32 KiB, and in them fragments of
-//! records, each with a checksum over its type and its bytes.
+//! A reader for RocksDB's log format, which the WAL and the manifest share. A file consists of 32 KiB blocks that contain
+//! record fragments, each with a checksum over its type and payload.
 //!
-//! RocksDB reads such a file up to the first thing it cannot make sense of, takes some kinds of damage for the end of the
-//! file, and spins for ever on others. This reader goes on behind damage, so that somebody can decide what it was.
+//! RocksDB stops at the first bytes it cannot parse, mistakes some kinds of corruption for the end of the file, and loops
+//! forever on others. This reader continues past corruption, so that the caller can classify it by what follows.
 
 use std::io::{self, Read};
 
@@ -10,13 +10,13 @@ use super::checksum;
 
 const BLOCK_BYTES: usize = 32_768;
 
-/// Checksum, length, type.
+/// Size of a fragment header: checksum, length and type.
 const HEADER_BYTES: usize = 7;
 
-/// What a file holds, one after the other.
+/// One item of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Piece {
-    /// A whole record, from the offset of its first header.
+    /// An intact record. `start` is the offset of its first header.
     Record {
         start: u64,
         end: u64,
@@ -25,12 +25,12 @@ pub(super) enum Piece {
     Damage(Damage),
 }
 
-/// Bytes that are no record.
+/// A range of bytes that is not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Damage {
-    /// Where they begin: the first header of a record that is damaged later on.
+    /// The start offset. If a later fragment of a record is corrupt, this is the offset of the record's first header.
     pub(super) at: u64,
-    /// All there is from here to the end of the file is the beginning of a record: RocksDB drops that by itself.
+    /// The rest of the file is only the prefix of one record. RocksDB drops such a torn tail by itself.
     pub(super) cut_short: bool,
     pub(super) why: &'static str,
 }
@@ -41,12 +41,13 @@ enum Kind {
     First,
     Middle,
     Last,
-    /// For readers that know what it is.
+    /// A type that readers may skip.
     Ignorable,
 }
 
 impl Kind {
-    /// The types that recycled files have are none here: files are never recycled, and RocksDB does not survive one.
+    /// Rejects the record types of recycled files: the store never recycles files, and RocksDB does not survive such a
+    /// record.
     const fn of(byte: u8) -> Option<Self> {
         match byte {
             1 => Some(Self::Full),
@@ -59,38 +60,38 @@ impl Kind {
     }
 }
 
-/// A fragment at some place of a block.
+/// A valid fragment in a block.
 struct Fragment<'a> {
     kind: Kind,
     bytes: &'a [u8],
-    /// Where the next one begins.
+    /// Offset of the next fragment in the block.
     end: usize,
 }
 
-/// Why there is no fragment.
+/// The reason that no fragment could be parsed.
 enum NoFragment {
-    /// It would be one if the file went on.
+    /// The fragment may be valid, but the file ends inside it.
     CutShort,
     Bad(&'static str),
 }
 
-/// A record whose end has not been read.
+/// A record whose last fragment has not been read yet.
 struct Begun {
     start: u64,
     bytes: Vec<u8>,
 }
 
-/// Reads one file. Holds one block and one record.
+/// Reads one log file, buffering one block and one record.
 pub(super) struct LogReader<R> {
     source: R,
-    /// Bytes that have not been read yet.
+    /// Number of bytes not yet read from `source`.
     unread: u64,
     block: Vec<u8>,
-    /// Where the block is in the file.
+    /// File offset of `block`.
     base: u64,
     at: usize,
     begun: Option<Begun>,
-    /// Behind damage, fragments whose beginning it took are passed over.
+    /// Set after corruption: fragments of a record whose first fragment was lost are skipped.
     lost: bool,
 }
 
@@ -101,7 +102,7 @@ impl<R: Read> LogReader<R> {
         Self { source, unread: len, block, base: 0, at: 0, begun: None, lost: false }
     }
 
-    /// The next piece; `None` at the end of the file.
+    /// Returns the next piece, or `None` at the end of the file.
     pub(super) fn next(&mut self) -> io::Result<Option<Piece>> {
         loop {
             if self.block.len().saturating_sub(self.at) < HEADER_BYTES {
@@ -123,7 +124,8 @@ impl<R: Read> LogReader<R> {
                     let misplaced =
                         self.begun.is_some() && matches!(kind, Kind::Full | Kind::First);
                     if misplaced {
-                        // Looked at again, as the beginning that it is.
+                        // `self.at` does not advance: the next call parses this fragment again, as the start of a new
+                        // record.
                         self.begun.take().map(|begun| {
                             let why = NO_END;
                             Piece::Damage(Damage { at: begun.start, cut_short: false, why })
@@ -174,7 +176,7 @@ impl<R: Read> LogReader<R> {
         }
     }
 
-    /// Passes over what is damaged, to the next thing in this block that is whole.
+    /// Reports corruption and skips to the next intact fragment of this block, or to the end of the block.
     fn damaged(&mut self, how: NoFragment) -> Piece {
         let at = self.base + as_offset(self.at);
         let start = self.begun.take().map_or(at, |begun| begun.start);
@@ -195,7 +197,7 @@ impl<R: Read> LogReader<R> {
         self.block.clear();
         let wanted = self.unread.min(as_offset(BLOCK_BYTES));
         let read = self.source.by_ref().take(wanted).read_to_end(&mut self.block)?;
-        // A file that has become shorter ends here.
+        // If the file has shrunk, it ends here.
         self.unread = if as_offset(read) < wanted { 0 } else { self.unread - wanted };
         Ok(read > 0)
     }
@@ -232,12 +234,12 @@ fn fragment(block: &[u8], at: usize) -> Result<Fragment<'_>, NoFragment> {
     Ok(Fragment { kind, bytes, end })
 }
 
-/// The first fragment behind `at` that is whole. Where the damaged one says it ends is the likeliest place, and the only
-/// one where its own bytes cannot be mistaken for a fragment.
+/// Finds the next intact fragment after the corrupt one at `at`. The end given by the corrupt header is tried first: it is
+/// the likeliest offset, and the only one at which the corrupt payload cannot be mistaken for a fragment.
 fn next_whole(block: &[u8], at: usize) -> Option<usize> {
     let is_whole = |at: &usize| {
         let header = block.get(*at..at + HEADER_BYTES);
-        // Most bytes are no type; and a fragment of nothing says nothing.
+        // Most bytes are not a valid type, and an empty fragment is no evidence.
         let may_be = header
             .is_some_and(|header| matches!(header, [.., l0, l1, 1..=4] if (*l0, *l1) != (0, 0)));
         may_be && fragment(block, *at).is_ok()
@@ -251,7 +253,7 @@ fn next_whole(block: &[u8], at: usize) -> Option<usize> {
 pub(super) mod tests {
     use super::*;
 
-    /// A file that holds these records.
+    /// Encodes these records as a log file.
     pub(in crate::rocks::guard) fn file_of(records: &[&[u8]]) -> Vec<u8> {
         let mut file = Vec::new();
         for record in records {
@@ -289,7 +291,7 @@ pub(super) mod tests {
         std::iter::from_fn(|| reader.next().unwrap()).collect()
     }
 
-    /// The first bytes of the records, and the damage, in order.
+    /// Summarizes a file in order: the length and first byte of each record, and each corrupt range.
     fn outline(file: &[u8]) -> Vec<String> {
         let told = pieces(file).into_iter().map(|piece| match piece {
             Piece::Record { bytes, .. } => format!("{} of {}", bytes.len(), bytes[0]),
@@ -359,7 +361,7 @@ pub(super) mod tests {
     #[test]
     fn damage_of_a_record_in_parts_takes_all_of_it() {
         let file = file_of(&[A, &[9; 80_000], B]);
-        // Zeros where the middle part was.
+        // Zero the middle fragment.
         let mut zeros = file.clone();
         zeros[BLOCK_BYTES..2 * BLOCK_BYTES].fill(0);
         let why = "a checksum that does not match";
@@ -367,7 +369,7 @@ pub(super) mod tests {
             outline(&zeros),
             ["10 of 1".to_owned(), format!("17: {why}"), "20 of 2".to_owned()]
         );
-        // The first part is gone, the others stand alone.
+        // Remove the first fragment, which orphans the others.
         let mut headless = file;
         headless.drain(..BLOCK_BYTES);
         assert_eq!(outline(&headless), ["0: a record without its beginning", "20 of 2"]);

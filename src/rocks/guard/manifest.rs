@@ -1,5 +1,5 @@
-//! The manifest: which files make up the database. RocksDB takes much of the damage in it for the end of the file, and
-//! then opens an earlier, emptier database without a word.
+//! Parses the manifest, which lists the files of the database. RocksDB mistakes many kinds of manifest corruption for the
+//! end of the file, and then silently opens an earlier state with less data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -9,36 +9,36 @@ use std::path::{Path, PathBuf};
 use super::bytes::Bytes;
 use super::log::{Damage, LogReader, Piece};
 
-/// Tags from here on carry a length, so that readers can pass over those they do not know.
+/// Tags with this bit carry a length, so that readers can skip those they do not know.
 const IGNORABLE: u64 = 1 << 13;
 
-/// What a manifest says, up to its damage or its end.
+/// The state recorded in a manifest, up to its first corruption or its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Manifest {
     pub(super) bytes: u64,
     pub(super) damage: Option<Damage>,
-    /// Records behind the damage that are whole.
+    /// Number of intact records after the corruption.
     pub(super) whole_behind: u64,
-    /// By family, the number of the oldest log with rows of it that are in no table.
+    /// For each column family, the number of the oldest WAL file that has rows not yet flushed to a table.
     families: BTreeMap<u64, u64>,
     min_log: u64,
-    /// RocksDB's number of the last change when the last record was written.
+    /// RocksDB's last sequence number when the last record was written.
     pub(super) last_sequence: u64,
 }
 
 impl Manifest {
-    /// The oldest log that counts: RocksDB passes over those before it.
+    /// Returns the number of the oldest live WAL file. RocksDB ignores older ones.
     pub(super) fn first_log(&self) -> u64 {
         self.min_log.max(self.families.values().copied().min().unwrap_or(0))
     }
 
-    /// The newest log that some family has been written past.
+    /// Returns the highest WAL number up to which (exclusive) any column family has been flushed.
     pub(super) fn written_past(&self) -> u64 {
         self.families.values().copied().max().unwrap_or(0)
     }
 }
 
-/// The manifest that `CURRENT` of `store` names; `None` without a `CURRENT`.
+/// Returns the manifest name in `CURRENT`: `None` if that file is missing, and an empty string if it is malformed.
 pub(super) fn current(store: &Path) -> io::Result<Option<String>> {
     let text = match fs::read_to_string(store.join("CURRENT")) {
         Ok(text) => text,
@@ -50,7 +50,7 @@ pub(super) fn current(store: &Path) -> io::Result<Option<String>> {
     Ok(Some(name.unwrap_or_default().to_owned()))
 }
 
-/// The number in a manifest's name.
+/// Parses the number in a manifest's file name.
 pub(super) fn number(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("MANIFEST-")?;
     let is_plain = digits.len() >= 6 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -79,7 +79,7 @@ pub(super) fn read(path: &PathBuf) -> io::Result<Manifest> {
     Ok(manifest)
 }
 
-/// One version edit. `None` if it cannot be read to its end; then none of it counts.
+/// Applies one version edit. Returns `None` and applies nothing if the edit cannot be parsed completely.
 fn edit(record: &[u8], manifest: &mut Manifest) -> Option<()> {
     let mut bytes = Bytes(record);
     let mut family = 0;
@@ -113,10 +113,10 @@ fn edit(record: &[u8], manifest: &mut Manifest) -> Option<()> {
     Some(())
 }
 
-/// A field that says nothing we ask for.
+/// Skips a field that the checks do not need.
 fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
     match tag {
-        // Numbers of files and families, the place in an atomic group.
+        // File numbers, the highest column family id, or the position in an atomic group.
         3 | 9 | 203 | 300 => {
             bytes.varint()?;
         }
@@ -124,17 +124,17 @@ fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
         1 => {
             bytes.slice()?;
         }
-        // A compaction's cursor: level and key.
+        // A compaction cursor: level and key.
         5 => {
             bytes.varint()?;
             bytes.slice()?;
         }
-        // A file that is gone: level and number.
+        // A deleted file: level and number.
         6 => {
             bytes.varint()?;
             bytes.varint()?;
         }
-        // A new table: level, number, size, first and last key, first and last sequence, and fields of its own.
+        // A new table: level, number, size, first and last key, first and last sequence number, and custom fields.
         103 => {
             for _ in 0..3 {
                 bytes.varint()?;
@@ -145,7 +145,7 @@ fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
             bytes.varint()?;
             fields_until(1, bytes)?;
         }
-        // A new blob file: number, blobs, bytes, the checksum's method and value, and fields of its own.
+        // A new blob file: number, blob count, bytes, checksum method and value, and custom fields.
         400 => {
             for _ in 0..3 {
                 bytes.varint()?;
@@ -154,7 +154,7 @@ fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
             bytes.slice()?;
             fields_until(0, bytes)?;
         }
-        // Blobs that are no longer needed: number, blobs, bytes, and fields of its own.
+        // Blob garbage: file number, blob count, bytes, and custom fields.
         401 => {
             for _ in 0..3 {
                 bytes.varint()?;
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn the_logs_that_count_are_those_no_family_has_been_written_past() {
         let first = [1, 1, b'c', 2, 7, 3, 9, 4, 50].as_slice();
-        // A family by its number, its name, and its own log.
+        // Add a column family by id and name, then set its WAL number.
         let added = [200, 1, 3, 201, 1, 1, b'x'].as_slice();
         let later = [200, 1, 3, 2, 12, 4, 90].as_slice();
         assert_eq!(of(&[first]).first_log(), 7);
@@ -225,7 +225,7 @@ mod tests {
             assert_eq!(manifest.damage, Some(Damage { at, cut_short: false, why }), "{bad:?}");
             assert_eq!(manifest.whole_behind, 1);
         }
-        // One that readers may pass over.
+        // A tag that readers may skip.
         assert_eq!(of(&[&[0xff, 0x7f, 2, 1, 2]]).damage, None);
     }
 

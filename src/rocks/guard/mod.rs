@@ -1,15 +1,18 @@
-//! What stands between a damaged store and an open that loses rows without a word.
+//! Integrity checks that prevent a corrupt store from opening with rows silently missing.
 //!
-//! RocksDB takes some damage for the end of a file, and reads for ever on some. So the files that say what there is are
-//! read here first, before it may touch anything: the manifest is compared with the seal, and every record of the log is
-//! checked. What it then opens is compared with what must be there, and sealed again.
+//! RocksDB mistakes some corruption for the end of a file, and loops forever on other kinds. This module therefore reads
+//! the files before RocksDB may touch them: it compares the manifest with the seal and checks every WAL record. After the
+//! open, it compares the database with the expected state and writes a new seal.
 //!
-//! Which states a power cut can leave, and what is made of them. RocksDB writes a new manifest at each open, names it in
-//! `CURRENT`, and only then is there a new seal. So `CURRENT` names the sealed manifest, whose sealed bytes are the same
-//! and may be followed by more; or a newer one, because an open (or a manifest grown too long) was not sealed any more:
-//! then the seal says nothing of it, but the next seq, which was on the disk at the time, still may not go back. A
-//! manifest older than the sealed one never is. A seal that says the store was closed cleanly is replaced by one that
-//! does not before anything is opened.
+//! At each open, RocksDB writes a new manifest and names it in `CURRENT`. Only then is the new seal written. After a power
+//! cut, `CURRENT` therefore names one of two manifests:
+//!
+//! * The sealed manifest. Its sealed prefix must be unchanged, and more bytes may follow.
+//! * A newer manifest that was not sealed yet, from an open or from the rollover of a long manifest. The seal does not
+//!   cover it, but the sealed next seq was durable at the time and still must not decrease.
+//!
+//! `CURRENT` never validly names a manifest older than the sealed one. A seal that records a clean close is replaced by one
+//! that does not before the database is opened.
 
 mod aside;
 mod batch;
@@ -36,33 +39,33 @@ use self::seal::{Closed, Found, Seal};
 use self::wal::{Known, LogFile, Verdict, WalDamage};
 use super::error::{class_of, class_of_io};
 
-/// Why a store is not opened.
+/// The reason that a store may not be opened.
 pub(super) type Refusal = (FailureClass, String);
 
-/// How often the name of a manifest that is just being replaced is read again.
+/// Maximum attempts to read the current manifest, which RocksDB may be replacing concurrently.
 const LOOKS: usize = 3;
 
-/// What the files said before the open.
+/// The findings of the checks before the open.
 #[derive(Debug, Default)]
 pub(super) struct Before {
-    /// The store may not have a lower one.
+    /// Lower bound for the next seq of the opened store.
     next_seq: u64,
-    /// It was closed cleanly, and not touched since.
+    /// Set if the store was closed cleanly and has not been modified since.
     closed: Option<Closed>,
     cut: Option<StoreCut>,
 }
 
-/// What is read from an open database for its seal.
+/// The values read from an open database for the seal of a clean close.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CloseFacts {
     next_seq: u64,
     rows: [u64; Cf::ALL.len()],
 }
 
-/// Checks the files of a store that is not open, and cuts off what a power cut left of its log.
+/// Checks the files of a closed store, and truncates a WAL or manifest tail that a power cut has torn.
 ///
 /// # Errors
-/// It is damaged. Nothing has been changed.
+/// The store is corrupt, in which case nothing has been modified, or a file operation failed.
 pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
     let found = if cfg!(feature = "canary-no-seal") {
         Found::Nothing
@@ -142,7 +145,7 @@ fn refused_by_io(store: &Path, what: &str, error: &io::Error) -> Refusal {
     (class_of_io(error), format!("{what} in {}: {error}", store.display()))
 }
 
-/// What `CURRENT` says.
+/// Checks that `CURRENT` names a manifest, and not one older than the sealed manifest.
 fn check_name(name: &str, seal: Option<&Seal>) -> Result<(), Refusal> {
     let Some(number) = manifest::number(name) else {
         return Err(corrupt("CURRENT is damaged: it names no manifest"));
@@ -172,7 +175,7 @@ fn check_prefix(path: &Path, seal: &Seal) -> io::Result<Result<(), Refusal>> {
     ))))
 }
 
-/// Damage behind the sealed bytes. Answers where the manifest is to end, if RocksDB would not see that by itself.
+/// Checks corruption after the sealed prefix. Returns the offset to truncate at, unless RocksDB drops the tail by itself.
 fn check_manifest(
     name: &str,
     manifest: &Manifest,
@@ -185,7 +188,7 @@ fn check_manifest(
     if manifest.whole_behind > 0 {
         return Err(corrupt(format!("{what}, and records behind it are whole")));
     }
-    // The last write of a manifest may be torn. If it was not, the log it let go of is gone.
+    // The last manifest write may be torn. But if it had completed, the WAL it made obsolete is deleted, leaving a gap.
     if log_starts.is_some_and(|starts| starts > manifest.last_sequence.saturating_add(1)) {
         return Err(corrupt(format!("{what}, and the log does not go on where it ends")));
     }
@@ -205,7 +208,7 @@ fn check_closed_logs(closed: &Closed, logs: &[LogFile]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Keeps the store as it is, and then takes off the end of its log, or of its manifest.
+/// Preserves the store's files, then truncates the WAL, the manifest or both.
 fn cut(
     store: &Path,
     manifest: &Path,
@@ -223,7 +226,7 @@ fn cut(
         aside::shorten(manifest, end)?;
     }
     let Some(WalDamage { file, damage, .. }) = found else { return Ok(None) };
-    // The newest first: whenever this is interrupted, what is left is judged as before.
+    // Delete the newest first, so that after an interruption at any point the remaining files get the same verdict.
     for later in logs.iter().rev().take_while(|log| log.number > file.number) {
         fs::remove_file(&later.path)?;
     }
@@ -245,13 +248,13 @@ fn cut(
     Ok(Some(cut))
 }
 
-/// Takes the seal away: the next open seals what it finds.
+/// Removes the seal. The next open seals whatever it finds.
 pub(super) fn unseal(store: &Path) {
-    // Where it cannot be, the next open says so.
+    // If the removal fails, the next open reports the mismatch.
     let _ = std::fs::remove_file(store.join(seal::NAME));
 }
 
-/// Compares what was opened with what must be there, and seals it.
+/// Compares the opened database with the expected state, and seals it.
 ///
 /// # Errors
 /// Rows are missing, or the seal cannot be written.
@@ -278,7 +281,7 @@ fn check_rows(db: &DB, closed: &Closed) -> Result<(), Refusal> {
     let rows = match count_rows(db) {
         Ok(rows) => rows,
         Err(error) => {
-            // A block that is damaged is an error of each read that meets it, and of no other.
+            // A corrupt block fails only the reads that touch it, so it does not fail the open.
             error!(error, "the rows of the store cannot be counted");
             return Ok(());
         }
@@ -314,14 +317,14 @@ fn count_rows(db: &DB) -> Result<[u64; Cf::ALL.len()], String> {
     Ok(counts)
 }
 
-/// What to seal a database with that is about to be closed: `None` if it cannot be read, or not all of its log is on the
-/// disk.
+/// Syncs the WAL and reads the values for the seal of a database that is about to close. Returns `None` if the sync or a
+/// read fails.
 pub(super) fn facts_for_closing(db: &DB) -> Option<CloseFacts> {
     db.flush_wal(true).ok()?;
     Some(CloseFacts { next_seq: next_seq(db).ok()?, rows: count_rows(db).ok()? })
 }
 
-/// Seals a database that has been closed cleanly. If it cannot be, the seal of its open stands.
+/// Seals a database that was closed cleanly. On failure, the seal written at its open remains.
 pub(super) fn after_close(store: &Path, facts: CloseFacts) {
     let CloseFacts { next_seq, rows } = facts;
     if let Err(error) = reseal(store, next_seq, Some(rows)) {
@@ -330,7 +333,7 @@ pub(super) fn after_close(store: &Path, facts: CloseFacts) {
     }
 }
 
-/// Seals a manifest that RocksDB has begun since the open. The checkpoint has a copy of its synced bytes.
+/// Seals a manifest that RocksDB has started since the open. The checkpoint has a copy of its synced bytes.
 pub(super) fn after_checkpoint(store: &Path, checkpoint: &Path) -> io::Result<()> {
     match (seal::read(store)?, manifest::current(checkpoint)?) {
         (Found::Sealed(seal), Some(manifest)) if manifest != seal.manifest => {
@@ -347,7 +350,7 @@ fn reseal(store: &Path, next_seq: u64, closed: Option<[u64; Cf::ALL.len()]>) -> 
     let (manifest, (manifest_bytes, manifest_sha256)) = loop {
         let name = manifest::current(store)?.unwrap_or_default();
         match seal::sealed_prefix(&store.join(&name), None) {
-            // It has just been replaced by a newer one.
+            // RocksDB has just replaced this manifest with a newer one.
             Err(error) if error.kind() == io::ErrorKind::NotFound && looks < LOOKS => looks += 1,
             sealed => break (name, sealed?),
         }
@@ -363,7 +366,7 @@ fn reseal(store: &Path, next_seq: u64, closed: Option<[u64; Cf::ALL.len()]>) -> 
     seal::write(store, &Seal { manifest, manifest_bytes, manifest_sha256, next_seq, closed })
 }
 
-/// What RocksDB said, as a refusal.
+/// Converts a RocksDB error to a [`Refusal`].
 pub(super) fn refused(error: rocksdb::Error) -> Refusal {
     let detail = error.into_string();
     (class_of(&detail), detail)

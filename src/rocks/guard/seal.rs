@@ -1,11 +1,12 @@
-//! The seal: a file beside the manifest that says which manifest it is, what it held, and how far the seqs had come.
+//! The seal: a file that records the name, length and hash of the current manifest, and the next seq.
 //!
-//! RocksDB checks each record it reads, and nothing tells it that there were more: a manifest whose damage looks like its
-//! end opens as an earlier database, at worst an empty one. The seal is what it is compared with.
+//! RocksDB checks each record that it reads, but cannot detect missing records. If corruption in a manifest looks like the
+//! end of the file, RocksDB opens an earlier state of the database, at worst an empty one. Comparing with the seal detects
+//! this.
 //!
-//! It lies in the database's own directory, under a name RocksDB does not know and leaves alone: it goes wherever the
-//! store is copied or moved to, and a directory that holds a seal and no database is one that has lost it. It is lines of
-//! text, each `name value`, for whoever has to decide what to do about a store that is refused.
+//! The seal is in the database's own directory, under a name that RocksDB ignores. It therefore follows the store when that
+//! is copied or moved, and a seal without a database proves that the database was lost. The format is `name value` lines of
+//! text, so that an operator can read it when a store fails to open.
 
 use std::fmt::Write;
 use std::fs::{self, File};
@@ -19,35 +20,35 @@ pub(super) const NAME: &str = "SEAL";
 const TEMPORARY: &str = "SEAL.tmp";
 const FORMAT: &str = "ankusa-seal 1";
 
-/// More than any seal has.
+/// Read limit, larger than any valid seal.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// What was known of a store when it was sealed.
+/// The state of a store when it was sealed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
-    /// Its name, such as `MANIFEST-000012`.
+    /// The manifest's file name, such as `MANIFEST-000012`.
     pub(super) manifest: String,
-    /// How much of it is sealed: a database that is open appends to it.
+    /// Length of the sealed prefix. An open database appends to the manifest.
     pub(super) manifest_bytes: u64,
-    /// SHA-256 of so many bytes of it, in lowercase hexadecimal.
+    /// SHA-256 of the sealed prefix, in lowercase hexadecimal.
     pub(super) manifest_sha256: String,
-    /// The seq the next hook gets. It never goes back.
+    /// The seq of the next hook. It never decreases.
     pub(super) next_seq: u64,
-    /// There only when the store was closed cleanly, and gone before it is opened again.
+    /// Present only after a clean close, and removed before the next open.
     pub(super) closed: Option<Closed>,
 }
 
-/// What holds of a store that was closed cleanly, until it is opened.
+/// The state of a cleanly closed store, valid until the next open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Closed {
-    /// Rows of each family, in their order, counted up to [`counted_up_to`].
+    /// Row count of each column family, in the order of `Cf::ALL`, capped at [`counted_up_to`].
     pub(super) rows: [u64; Cf::ALL.len()],
-    /// Number and bytes of each log file, all of it synced.
+    /// Number and length of each WAL file. All of them are fully synced.
     pub(super) logs: Vec<(u64, u64)>,
 }
 
-/// A count costs a read of each row, and a close must not take long: it stops here. Families whose values lie in blob
-/// files have theirs read with each row, so of them it is only known whether there are any.
+/// Returns the cap on a row count. Counting reads each row, and a close must be fast. In column families with blob files,
+/// it also reads each value, so for those the seal records only whether any row exists.
 pub(super) const fn counted_up_to(cf: Cf) -> u64 {
     match cf {
         Cf::Hooks | Cf::Quarantine => 1,
@@ -62,7 +63,7 @@ pub(super) const fn counted_up_to(cf: Cf) -> u64 {
 }
 
 impl Seal {
-    /// Its bytes. The last line is the SHA-256 of those before it.
+    /// Serializes the seal. The last line is the SHA-256 of the preceding lines.
     pub(super) fn encode(&self) -> String {
         let Self { manifest, manifest_bytes, manifest_sha256, next_seq, closed } = self;
         let mut text = format!(
@@ -84,10 +85,10 @@ impl Seal {
         text
     }
 
-    /// Reads what [`Seal::encode`] wrote, and nothing else. `None` is a damaged seal.
+    /// Parses exactly the output of [`Seal::encode`]. Returns `None` for a corrupt seal.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let seal = Self::parse(std::str::from_utf8(bytes).ok()?)?;
-        // One seal has one form: whatever differs in a single bit is no seal.
+        // The encoding is canonical, so a difference in a single bit means corruption.
         (seal.encode().as_bytes() == bytes).then_some(seal)
     }
 
@@ -117,7 +118,7 @@ impl Seal {
     }
 }
 
-/// What lies in a store's directory.
+/// The result of reading a store's seal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Nothing,
@@ -136,7 +137,7 @@ pub(super) fn read(store: &Path) -> io::Result<Found> {
     Ok(Seal::decode(&bytes).map_or(Found::Damaged, Found::Sealed))
 }
 
-/// Puts a seal in the place of the one that is there: at no moment, and after no power cut, is there a part of one.
+/// Replaces the seal atomically and durably. No partial seal is ever visible, even after a power cut.
 pub(super) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
     let temporary = store.join(TEMPORARY);
     let mut file = File::create(&temporary)?;
@@ -147,8 +148,8 @@ pub(super) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
     File::open(store)?.sync_all()
 }
 
-/// SHA-256 of the first `len` bytes of a file, and how many there were. They are on the disk once this returns, or a power
-/// cut could take back what is sealed.
+/// Hashes up to `len` bytes of a file, and returns the number of bytes read and their SHA-256. With `None`, which is used
+/// for sealing, hashes the entire file and then fsyncs it. Otherwise a power cut could lose bytes that the seal covers.
 pub(super) fn sealed_prefix(path: &Path, len: Option<u64>) -> io::Result<(u64, String)> {
     let file = File::open(path)?;
     let mut sha = Sha256::new();

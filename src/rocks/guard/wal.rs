@@ -1,12 +1,12 @@
-//! The write-ahead log as it lies on the disk, and whether what is damaged in it was ever promised to anybody.
+//! Reads the WAL files and decides whether corruption in them affects acknowledged hooks.
 //!
-//! RocksDB does not know how far a log was synced, so it cannot tell a write that the power cut from one that has rotted
-//! since: one of its modes refuses to open after an honest power cut, the other drops acked hooks without a word. The
-//! records know. Every group says how far the log was synced when it was built; a whole group behind the damage that
-//! says so of a seq at or behind it proves that what is damaged was on the disk, and acked.
+//! RocksDB does not know how far a WAL was synced, so it cannot distinguish a write torn by a power cut from later bit rot.
+//! One of its recovery modes fails to open after an ordinary power cut, and the other silently drops acked hooks. The
+//! records supply the missing information: every group stores the synced mark at the time it was built. If an intact group
+//! after the corruption has a mark at or above the first affected seq, the corrupt data was durable and acked.
 //!
-//! What stays undecided: damage in the last groups, with nothing behind that says they were synced, looks like a torn
-//! tail, and is taken for one.
+//! Limitation: corruption in the last groups, with no later record to prove that they were synced, is indistinguishable
+//! from a torn tail and is treated as one.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use super::batch;
 use super::log::{Damage, LogReader, Piece};
 
-/// A log file by its number.
+/// A WAL file, ordered by its number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogFile {
     pub(super) number: u64,
@@ -23,7 +23,7 @@ pub(super) struct LogFile {
     pub(super) bytes: u64,
 }
 
-/// Every log file in `store`, oldest first.
+/// Lists the WAL files in `store`, oldest first.
 pub(super) fn files(store: &Path) -> io::Result<Vec<LogFile>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(store)? {
@@ -39,15 +39,15 @@ pub(super) fn files(store: &Path) -> io::Result<Vec<LogFile>> {
     Ok(files)
 }
 
-/// What some stretch of the log says.
+/// A summary of a range of WAL records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Told {
     pub(super) records: u64,
     /// The seq after the last hook.
     pub(super) next_seq: Option<u64>,
-    /// The highest seq it says was synced.
+    /// The highest synced mark in these records.
     pub(super) synced_through: Option<u64>,
-    /// RocksDB's number of its first change, and the one after its last.
+    /// RocksDB's sequence number of the first change. `next_sequence` is the number after the last change.
     pub(super) first_sequence: Option<u64>,
     pub(super) next_sequence: Option<u64>,
 }
@@ -62,26 +62,26 @@ impl Told {
     }
 }
 
-/// The first damage of the log.
+/// The first corruption in the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct WalDamage {
     pub(super) file: LogFile,
     pub(super) damage: Damage,
-    /// Whether there is a later file.
+    /// Whether a newer WAL file exists.
     pub(super) in_an_older_file: bool,
 }
 
-/// The whole log.
+/// A summary of the entire WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wal {
-    /// Up to the damage, or to the end.
+    /// The records before the first corruption, or all records if there is none.
     pub(super) before: Told,
     pub(super) damage: Option<WalDamage>,
-    /// What is whole behind it.
+    /// The intact records after the first corruption.
     pub(super) behind: Told,
 }
 
-/// Reads `files`, which are in order, to their ends.
+/// Reads `files` completely. They must be sorted oldest first.
 pub(super) fn read(files: &[LogFile]) -> io::Result<Wal> {
     let mut wal = Wal::default();
     for (n, file) in files.iter().enumerate() {
@@ -107,7 +107,7 @@ pub(super) fn read(files: &[LogFile]) -> io::Result<Wal> {
                     if let Some(previous) = previous.filter(|_| starts_here && wal.damage.is_none())
                         && wal.before.next_sequence.is_some_and(|next| facts.sequence > next)
                     {
-                        // Whole records are missing from the end of the file before.
+                        // A gap in the sequence numbers: complete records are missing from the end of the previous file.
                         let why = "records missing from its end";
                         let damage = Damage { at: previous.bytes, cut_short: false, why };
                         let file = previous.clone();
@@ -123,29 +123,29 @@ pub(super) fn read(files: &[LogFile]) -> io::Result<Wal> {
     Ok(wal)
 }
 
-/// What is to be done with a log.
+/// The action to take on a WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Open it: there is no damage, or only the torn end that RocksDB drops by itself.
+    /// Open: there is no corruption, or only a torn tail that RocksDB drops by itself.
     Open,
-    /// Take away everything from the damage on: nothing of it was promised to anybody.
+    /// Truncate at the corruption: nothing from there on is known to have been synced or acked.
     Cut(WalDamage),
-    /// Leave it alone: acked hooks are damaged, or may be.
+    /// Fail without modifying anything: acked hooks are corrupt, or may be.
     Refuse(String),
 }
 
-/// What is known of a store besides its log.
+/// Facts about a store from its seal and manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Known {
-    /// The next seq when the store was last opened or closed: all before it are in tables.
+    /// The next seq when the store was last opened or closed. All lower seqs are in tables.
     pub(super) next_seq: u64,
-    /// The newest log a family has been written past: everything before it has been synced.
+    /// The highest WAL number up to which any column family has been flushed. All older WAL files have been synced.
     pub(super) written_past: u64,
-    /// The store was closed cleanly, so all of its log was synced.
+    /// The store was closed cleanly, so its entire WAL was synced.
     pub(super) closed: bool,
 }
 
-/// Judges the first damage by what is behind it.
+/// Classifies the first corruption, using `known` and the records that follow it.
 pub(super) fn judge(wal: &Wal, known: Known) -> Verdict {
     let Some(found) = &wal.damage else { return Verdict::Open };
     let WalDamage { file, damage: Damage { at, why, cut_short }, in_an_older_file } = found;
@@ -183,7 +183,7 @@ mod tests {
     use super::super::log::tests::file_of;
     use super::*;
 
-    /// Log files that hold these bytes.
+    /// Writes WAL files with these contents.
     fn written(files: &[&[u8]]) -> (tempfile::TempDir, Vec<LogFile>) {
         let dir = tempfile::tempdir().unwrap();
         for (n, bytes) in files.iter().enumerate() {
@@ -195,7 +195,7 @@ mod tests {
         (dir, found)
     }
 
-    /// What is made of files that hold these bytes.
+    /// Returns the verdict on WAL files with these contents.
     fn verdict(files: &[&[u8]], known: Known) -> String {
         let (dir, files) = written(files);
         let verdict = match judge(&read(&files).unwrap(), known) {
@@ -206,7 +206,7 @@ mod tests {
         verdict.replace(&format!("{}/", dir.path().display()), "")
     }
 
-    /// Four groups of ten hooks, each built when the one before it was not known to be synced, and where they begin.
+    /// Returns four groups of ten hooks and their offsets. Each was built before the previous one was known to be synced.
     fn four_groups() -> (Vec<u8>, [usize; 4]) {
         let groups: Vec<Vec<u8>> =
             (0..4).map(|n| group(1 + 4 * n, 11 + 10 * n, (10 * n).saturating_sub(10))).collect();
@@ -239,7 +239,7 @@ mod tests {
         for len in 0..file.len() {
             assert_eq!(verdict(&[&file[..len]], Known::default()), "open", "{len} bytes");
         }
-        // All of it was synced: what ends early has lost something.
+        // After a clean close the entire WAL was synced, so a short file has lost data.
         let closed = Known { closed: true, ..Known::default() };
         let why = verdict(&[&file[..starts[3] + 9]], closed);
         assert!(why.contains("closed cleanly"), "{why}");
@@ -249,11 +249,11 @@ mod tests {
     #[test]
     fn pages_that_came_out_of_order_are_cut_off() {
         let (file, starts) = four_groups();
-        // The third group's page never arrived; the fourth was built before the second was known to be synced.
+        // The third group's page never reached the disk. The fourth was built before the third was known to be synced.
         let mut zeros = file.clone();
         zeros[starts[2]..starts[3]].fill(0);
         assert_eq!(verdict(&[&zeros], Known::default()), format!("cut 9 at {}", starts[2]));
-        // Zeros at the end, as of a file whose size arrived and whose bytes did not.
+        // Trailing zeros, as when the file size reached the disk but the data did not.
         let mut tail = file;
         tail[starts[3]..].fill(0);
         tail.extend_from_slice(&[0; 5_000]);
@@ -277,7 +277,7 @@ mod tests {
         rotten[starts[1] + 30] ^= 1;
         let why = verdict(&[&rotten], Known::default());
         assert!(why.ends_with("acked hooks of the seqs 11 to 20 are damaged"), "{why}");
-        // What was in tables when the store was opened is not among it.
+        // Seqs that were already in tables at the last open are not affected.
         let known = Known { next_seq: 15, ..Known::default() };
         assert!(verdict(&[&rotten], known).ends_with("seqs 15 to 20 are damaged"));
         let known = Known { next_seq: 21, ..Known::default() };
@@ -318,7 +318,7 @@ mod tests {
         let at = file_of(&[&group(1, 11, 0)]).len();
         let unsynced = file_of(&[&group(9, 31, 10)]);
         assert_eq!(verdict(&[torn, &unsynced], Known::default()), format!("cut 9 at {at}"));
-        // RocksDB would take this for the end of the older file, and go on with the newer one.
+        // RocksDB would treat this as the end of the older file and continue with the newer one.
         assert_eq!(verdict(&[torn, b""], Known::default()), format!("cut 9 at {at}"));
         let synced = file_of(&[&group(9, 31, 20)]);
         assert!(verdict(&[torn, &synced], Known::default()).ends_with("11 to 20 are damaged"));

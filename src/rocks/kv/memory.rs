@@ -1,4 +1,4 @@
-//! Reads that stay away from the disk, and so can be made on the thread that asks.
+//! Reads that never touch the disk, and can therefore run on the caller's thread.
 
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::ports::{KvError, Page, Scan};
@@ -6,14 +6,14 @@ use rocksdb::{ReadOptions, ReadTier};
 
 use super::{Database, family};
 
-/// After so many keys in a row that memory does not know, none of the others is looked for there: rows that have lain
-/// long lie side by side, and each look in vain costs as much as the read that follows.
+/// After this many consecutive cache misses, the remaining keys are not looked up in memory. Cold rows tend to be adjacent,
+/// and each miss costs as much as the disk read that follows.
 const UNKNOWN_KEYS_MAX: usize = 4;
 
-/// Rows of a scan that is tried in memory where it is asked for, as those of a claim are.
+/// Maximum rows of a scan that is first tried in memory on the caller's thread, such as the scan of a claim.
 const INLINE_ROWS_MAX: usize = 256;
 
-/// Deleted rows and old versions in a row that such a scan steps over before it is left to the blocking pool.
+/// Maximum consecutive tombstones and old versions that such a scan skips before it falls back to the blocking pool.
 const INLINE_SKIPPED_MAX: u64 = 256;
 
 pub(super) fn reading_memory() -> ReadOptions {
@@ -23,11 +23,11 @@ pub(super) fn reading_memory() -> ReadOptions {
 }
 
 impl Database {
-    /// What memory knows of each key: its row, that it has none, or nothing.
+    /// Looks up each key in memory: `Some(Some(row))` if present, `Some(None)` if absent, and `None` if unknown.
     ///
-    /// Key by key: a `Get` that would need the disk (for a table that is not open, a block that is not in the cache) is an
-    /// error. `MultiGet` reads some of the blocks all the same and answers an empty value, as if it were one, for keys that
-    /// may or may not be in others.
+    /// Uses one `Get` per key, which returns an error if it would need the disk (for an unopened table or an uncached
+    /// block). `MultiGet` is unsuitable: it reads some blocks anyway, and for keys that may be in other blocks it returns
+    /// an empty value as if that were the row.
     pub(super) fn known_in_memory(
         &self,
         cf: Cf,
@@ -39,7 +39,7 @@ impl Database {
             if unknown >= UNKNOWN_KEYS_MAX {
                 return None;
             }
-            // Is there more to an error, the read in full meets it again.
+            // If the error is more than a cache miss, the full read hits it again.
             let found = self.db.get_pinned_cf_opt(family, key, &self.reading_memory).ok();
             unknown = if found.is_some() { 0 } else { unknown + 1 };
             found.map(|found| found.map(|row| row.to_vec()))
@@ -47,16 +47,16 @@ impl Database {
         Ok(keys.iter().map(look).collect())
     }
 
-    /// A short page of small rows, if it takes neither the disk nor long.
+    /// Scans a short page of small rows. Returns `None` if that would need the disk or take long.
     pub(super) fn scan_in_memory(&self, scan: &Scan) -> Option<Page> {
         if scan.max_rows > INLINE_ROWS_MAX || !matches!(scan.cf, Cf::Index | Cf::Deliveries) {
             return None;
         }
         let mut reading = reading_memory();
         reading.set_max_skippable_internal_keys(INLINE_SKIPPED_MAX);
-        // The last to look at a file that was compacted would delete it.
+        // Otherwise the last iterator over a compacted file would delete it on this thread.
         reading.set_background_purge_on_iterator_cleanup(true);
-        // Is there more to an error, the scan in full meets it again.
+        // If the error is more than a cache miss or the skip limit, the full scan hits it again.
         self.scan(scan.clone(), reading).ok()
     }
 }
