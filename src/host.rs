@@ -1,4 +1,4 @@
-//! The machine's own clock, chance and load, and nobody who listens.
+//! The host's clock, randomness and CPU load, and an event sink that discards everything.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ pub struct HostClock;
 
 impl Clock for HostClock {
     fn now_ms(&self) -> u64 {
-        // A clock before 1970 is a machine that has not been told the date: the epoch is as good as anything.
+        // A clock before 1970 has not been set, so the epoch is as good as any other value.
         let since_the_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since_the_epoch.as_millis()).unwrap_or(u64::MAX)
     }
@@ -21,7 +21,7 @@ impl Clock for HostClock {
 #[derive(Clone, Debug)]
 pub struct HostCpu {
     pub main: Handle,
-    /// `None` where dispatch runs on the main one.
+    /// `None` if dispatch runs on the main runtime.
     pub dispatch: Option<Handle>,
 }
 
@@ -46,7 +46,7 @@ impl Cpu for HostCpu {
     }
 }
 
-/// The thread's generator, seeded and reseeded by the kernel's.
+/// The thread-local random number generator, seeded and reseeded from the kernel.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HostEntropy;
 
@@ -56,7 +56,7 @@ impl Entropy for HostEntropy {
     }
 }
 
-/// Nobody who listens: for what runs without a node.
+/// Discards all events. For commands that run without a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoEvents;
 
@@ -80,7 +80,7 @@ mod tests {
         let cpu = HostCpu { main: Handle::current(), dispatch: None };
         let before = cpu.busy();
         tokio::spawn(async { HostEntropy.bits() }).await.unwrap();
-        // It is told when the worker parks.
+        // The metric is updated when the worker parks.
         tokio::time::sleep(Duration::from_millis(1)).await;
         assert!(cpu.busy() > before);
     }

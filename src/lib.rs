@@ -1,6 +1,6 @@
-//! Ankusa node: a self-hosted webhook receiver that never answers 2xx for a hook it could still lose.
+//! Ankusa node: a self-hosted webhook receiver that never returns 2xx for a hook it could still lose.
 //!
-//! This package is what the node touches: configuration, disk, network, clock. What it decides is in `ankusa-actors`.
+//! This package contains the node's I/O: configuration, disk, network and clock. Its logic is in `ankusa-actors`.
 
 pub mod blob;
 mod cli;
@@ -17,11 +17,11 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// For every binary that links the node.
+/// The allocator of every binary that links this library.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// The whole program: `args` without its name, as in `["start", "--config", "ankusa.yml"]`.
+/// Runs the program. `args` excludes the program name, as in `["start", "--config", "ankusa.yml"]`.
 pub fn run(args: impl Iterator<Item = String>) -> ExitCode {
     cli::run(args)
 }

@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // No argument of ours is anything but UTF-8; one that is not is refused by name instead of a panic.
+    // All valid arguments are UTF-8. The lossy conversion turns any other into an error that names it, instead of a panic.
     ankusa_node::run(std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()))
 }

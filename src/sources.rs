@@ -1,4 +1,4 @@
-//! From what is said of a source to a source that works: one set of rules for the configuration and for the API.
+//! Validates source specifications and builds sources from them. The configuration and the API share these rules.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::config::key::{child, element};
 use crate::config::{Config, ConfigError, ConfigErrors, REDACTED, shaped_source};
 use crate::sinks::{self, Outbound};
 
-/// What names of sources, tenants and instances are made of.
+/// The rule for source, tenant and instance names, as shown in errors.
 pub(crate) const NAME: &str = "1 to 64 of A-Z a-z 0-9 _ -";
 
-/// What the rest of the configuration says about every source.
+/// The settings from the rest of the configuration that apply to every source.
 pub(crate) struct SourceRules {
     routing: Routing,
     outbound: Outbound,
@@ -33,7 +33,7 @@ pub(crate) struct SourceRules {
 
 impl SourceRules {
     /// # Errors
-    /// `egress` cannot be read.
+    /// The `egress` section is invalid.
     pub(crate) fn new(config: &Config, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let egress = Egress::new(&config.egress).map_err(|error| {
             let key = element("egress.allow", error.index);
@@ -45,14 +45,14 @@ impl SourceRules {
         Ok(Self { routing: config.http.routing, outbound, max_body_bytes, store_headers })
     }
 
-    /// Every mistake of a source that is well formed; `key` is where it stands, empty for the API.
+    /// Collects every error in a well-formed source. `key` is its path in the configuration, or empty for the API.
     pub(crate) fn check(&self, key: &str, source: &SourceSpec, errors: &mut Vec<ConfigError>) {
         check_spec(self.routing, key, source, errors);
         if let Some(limit) = source.rate_limit {
             check_limit(child(key, "rate_limit"), limit.limits(self.max_body_bytes), errors);
         }
         let list = child(key, "sinks");
-        // Builds every sink as the node will, and drops it: whatever would be refused then is told here.
+        // Build every sink as the node will, then drop it, so that any error is reported now.
         for (at, sink) in source.sinks.iter().enumerate() {
             if let Err(error) = sinks::build(sink, &self.outbound) {
                 let key = format!("{}.{}", element(&list, at), error.key);
@@ -61,11 +61,11 @@ impl SourceRules {
         }
     }
 
-    /// A source as the API is told it. Nothing in it stands for anything else: references to variables and files are for
-    /// the configuration.
+    /// Parses a source submitted through the API. Values are literal: references to variables and files are expanded only
+    /// in the configuration.
     ///
     /// # Errors
-    /// Every mistake.
+    /// All validation errors.
     pub(crate) fn read(
         &self,
         tenant: &str,
@@ -78,7 +78,7 @@ impl SourceRules {
         find_redacted(&body, "", &mut errors);
         shaped_source(&body, &mut errors);
         ConfigErrors::none_of(errors)?;
-        // Of what was said, not of what it could stand for: the API takes no number for a text.
+        // No type coercion: the API does not accept a number in place of a string.
         let spec = SourceSpec::deserialize(&body);
         let spec = spec.map_err(|error| ConfigError::at("body", error.to_string()))?;
         let spec = SourceSpec { tenant: tenant.to_owned(), ..spec };
@@ -135,7 +135,7 @@ impl BuildSource for SourceRules {
     }
 }
 
-/// A limit that lets nothing pass, or not the largest body, or is none.
+/// Reports a rate limit that is empty, admits nothing, or cannot admit the largest body.
 pub(crate) fn check_limit(
     key: String,
     limit: Result<Limits, LimitError>,
@@ -151,7 +151,7 @@ pub(crate) fn check_limit(
     }
 }
 
-/// The part that needs no guard on where sinks may reach.
+/// Runs the checks that do not depend on the egress policy.
 pub(crate) fn check_spec(
     routing: Routing,
     key: &str,
@@ -192,14 +192,14 @@ pub(crate) fn store_headers_errors(key: &str, errors: Vec<StoreHeadersError>) ->
     errors.into_iter().map(at_key).collect()
 }
 
-/// Whether whoever knows its URL puts hooks into any tenant, and nobody said that this is meant.
+/// Whether anyone who knows the source's URL can put hooks into any tenant, without `trust_url_tenant` being set.
 fn anyone_names_a_tenant(routing: Routing, source: &SourceSpec) -> bool {
     let tenants_come_from_urls = routing == Routing::TenantPath;
     let by_anyone = source.is_shared() && source.verifies_nothing();
     tenants_come_from_urls && by_anyone && !source.trust_url_tenant
 }
 
-/// What the API shows instead of a secret must not become one.
+/// Rejects the placeholder that the API shows for a secret, so that it cannot be stored as the secret.
 fn find_redacted(value: &Value, key: &str, errors: &mut Vec<ConfigError>) {
     match value {
         Value::String(text) if text.contains(REDACTED) => {

@@ -1,9 +1,9 @@
-//! A port for operators, on loopback unless tokens guard it: the admin port, and the one where the guard's routes are
-//! managed.
+//! An operator-facing listener: the admin port, or the route guard's management port. Binds to loopback unless tokens
+//! protect it.
 //!
 //! * **Owns:** its connections; the listening socket outlives it.
-//! * **Talks to:** whatever its routes ask.
-//! * **Supervised by:** `front`, one_for_one: it answers while the core is down.
+//! * **Talks to:** the actors that its routes call.
+//! * **Supervised by:** `front`, one_for_one: it keeps responding while the core is down.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub struct AdminServerArgs {
     pub terms: Terms,
     pub drain: Duration,
     pub routes: Router,
-    /// Whether it is stopped for good: see [`ankusa_actors::node::Handles::stopping`].
+    /// Whether the node is shutting down, as opposed to restarting this actor: see
+    /// [`ankusa_actors::node::Handles::stopping`].
     pub stopping: watch::Receiver<bool>,
 }
 

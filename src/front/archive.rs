@@ -35,7 +35,7 @@ pub(super) fn routes() -> Table<Api> {
         .route("/v1/hooks/{id}/body", get(body), lookup)
 }
 
-/// Jobs that can read or write the whole archive. They are served on the control socket only.
+/// Routes for jobs that can read or write the entire archive. They are served on the control socket only.
 pub(super) fn control_routes() -> Router<Control> {
     Router::new()
         .route("/v1/archive/flush", post(flush))

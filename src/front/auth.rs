@@ -6,7 +6,8 @@ use sha2::{Digest, Sha256};
 
 use crate::config::TokenConfig;
 
-/// Who may ask what. Without tokens everyone may: the port is then on loopback, or is a socket whose mode guards it.
+/// Checks requests against tokens and scopes. Without tokens it allows every request: the port is then on loopback, or is a
+/// socket protected by its file mode.
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
     tokens: Vec<Token>,
@@ -14,15 +15,15 @@ pub struct Authorizer {
 
 #[derive(Clone, Debug)]
 struct Token {
-    /// Compared by digest, so a comparison takes the same time wherever two tokens differ.
+    /// Tokens are compared by digest, so timing does not reveal where two tokens differ.
     digest: [u8; 32],
     scopes: Vec<String>,
 }
 
-/// Why a request is refused.
+/// The reason that a request is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// No token, or one nobody was given: 401.
+    /// A missing or unknown token: 401.
     Unauthorized,
     /// A token without this scope: 403.
     Forbidden(&'static str),
@@ -37,10 +38,10 @@ impl Authorizer {
         Self { tokens: tokens.iter().map(token).collect() }
     }
 
-    /// Whether a request with these headers may do what takes `scope`, e.g. `dlq:read`.
+    /// Checks that a request with these headers is granted `scope`, e.g. `dlq:read`.
     ///
     /// # Errors
-    /// What to answer instead.
+    /// The token is missing or unknown, or lacks the scope.
     pub fn check(&self, headers: &HeaderMap, scope: &'static str) -> Result<(), Refused> {
         if self.tokens.is_empty() {
             return Ok(());

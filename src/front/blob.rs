@@ -1,7 +1,7 @@
-//! Objects over the control socket: what the stores of this node hold, for whoever owns the host.
+//! Control socket routes that give the host's owner access to the node's object stores.
 //!
-//! Nothing of a large object is ever whole in memory: one that comes lies in a file until it is stored, one that goes is
-//! asked for in ranges by whoever wants it.
+//! A large object is never fully in memory: an upload is spooled to a file until it is stored, and the client requests a
+//! download in ranges.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -24,13 +24,13 @@ use super::routes::{Control, not_found, refuse};
 use super::spool::NotTaken;
 use crate::blob::advice::what_to_do;
 
-/// The most bytes of an object that are answered at once where it is read in ranges.
+/// Maximum size of one range read, in bytes.
 pub const RANGE_MAX_BYTES: u64 = 8 << 20;
 
 /// The header in which `stat` returns an object's version, for the `version` parameter of a range read.
 pub(crate) const VERSION_HEADER: &str = "ankusa-object-version";
 
-/// Lines of a listing that are written at a time.
+/// Lines of a listing per write.
 const LINES: usize = 1_000;
 
 type Answer = Result<Response, Refusal>;
@@ -43,7 +43,7 @@ pub(super) fn control_routes() -> Router<Control> {
         .method_not_allowed_fallback(not_found)
 }
 
-/// The store that is called `name`: `segments`, `backup`, `claims` or, where there are several, `claims[1]`.
+/// Returns the store called `name`: `segments`, `backup`, `claims` or, if there are several, `claims[1]`.
 fn named<'a>(stores: &'a BlobStores, name: &str) -> Option<&'a dyn Blob> {
     let found = match name {
         "segments" => Some(&stores.segments),
@@ -57,7 +57,7 @@ fn named<'a>(stores: &'a BlobStores, name: &str) -> Option<&'a dyn Blob> {
     found.map(AsRef::as_ref)
 }
 
-/// Which object of which store is asked for.
+/// The store and object that a request addresses.
 struct Asked<'a> {
     name: String,
     store: &'a dyn Blob,
@@ -88,7 +88,7 @@ fn invalid(field: &str, message: &str) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, &body)
 }
 
-/// Lines of JSON. The last one says how many there were: a listing that was cut short has none.
+/// Lists objects as JSON lines. The last line has the totals, so a client can detect a truncated listing by its absence.
 async fn list(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "prefix"])?;
     let (_, store) = store(&control, &fields)?;
@@ -128,7 +128,8 @@ async fn stat(State(control): State<Control>, RawQuery(query): RawQuery) -> Answ
     Ok(answer)
 }
 
-/// The whole object, checked against its digest, or a range. With `version`, a range of another version is an error.
+/// Returns the entire object, checked against its digest, or a range. With `version`, a range of another version is an
+/// error.
 async fn read(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "key", "offset", "length", "version"])?;
     let Asked { store, key, .. } = asked(&control, &fields)?;
@@ -154,7 +155,7 @@ async fn write(
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Answer {
-    // Before anything is refused: whoever is still sending does not listen.
+    // Read the body before any validation: a client that is still sending does not read the response.
     let body = control.spool.take(request.into_body()).await;
     let fields = Fields::read(query.as_deref(), &["store", "key", "if_absent"])?;
     let Asked { name, store, key } = asked(&control, &fields)?;
@@ -194,7 +195,7 @@ fn not_taken(why: &NotTaken) -> Refusal {
     Refusal::new(status, &json!({"error": error, "message": message}))
 }
 
-/// What a store would not do: the word of it, what it says, and what to do.
+/// Converts an object store error to a response with its code, message and advice.
 fn failed(error: &BlobError) -> Refusal {
     let status = match error {
         BlobError::NotFound => StatusCode::NOT_FOUND,

@@ -1,4 +1,4 @@
-//! Reads the bodies of requests, exactly and within limits: of one body, and of all that are being received together.
+//! Reads request bodies byte for byte, within a limit per body and a limit on all bodies that are being received.
 
 use std::sync::atomic::AtomicU64;
 
@@ -8,38 +8,38 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use prometheus_client::metrics::gauge::Gauge;
 
-/// The largest body a declared length makes room for before it has arrived.
+/// Maximum bytes preallocated for a body based on its declared length.
 const MAX_RESERVED_BYTES: usize = 64 * 1024;
 
-/// The memory of all bodies that are being received. Bytes count once they are there: what a client only declares takes
-/// nothing from the others.
+/// The memory budget of all bodies that are being received. Bytes count only once they arrive, so a client cannot exhaust
+/// the budget by declaring a length.
 #[derive(Clone, Debug)]
 pub struct BodyMemory {
     used_bytes: Gauge<u64, AtomicU64>,
     max_bytes: u64,
 }
 
-/// Why a body was not read to its end.
+/// The reason that a body was not read completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoBody {
     Failed(BodyFailure),
-    /// All bodies together would need more memory than there is for them.
+    /// The shared memory budget is exhausted.
     NoRoom,
 }
 
 impl BodyMemory {
-    /// Of at most so many bytes, shown by `used_bytes`.
+    /// Creates a budget of `max_bytes` that tracks its usage in the gauge `used_bytes`.
     pub fn new(max_bytes: usize, used_bytes: Gauge<u64, AtomicU64>) -> Self {
         Self { used_bytes, max_bytes: u64::try_from(max_bytes).unwrap_or(u64::MAX) }
     }
 
-    /// Whether nothing more can be received now.
+    /// Whether the budget is exhausted.
     pub(super) fn is_full(&self) -> bool {
         self.used_bytes.get() >= self.max_bytes
     }
 }
 
-/// What one body has taken of the memory; given back when it is dropped.
+/// One body's share of the budget, released on drop.
 struct Taken<'a> {
     memory: &'a BodyMemory,
     bytes: u64,
@@ -63,7 +63,7 @@ impl Drop for Taken<'_> {
     }
 }
 
-/// The exact bytes, held to `limit` and to what `memory` has room for while they arrive.
+/// Reads the exact bytes of a body, enforcing `limit` and the `memory` budget as they arrive.
 pub(super) async fn read(
     mut body: Incoming,
     limit: usize,

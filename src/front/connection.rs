@@ -1,4 +1,4 @@
-//! Serves one connection, from its first byte to its last: the handshake, which protocol it is, the requests.
+//! Serves one connection: the TLS handshake, protocol detection and the requests.
 
 use std::future::Future;
 use std::io;
@@ -25,13 +25,13 @@ use super::listener::{Accepted, Ambiguous, Limits, Origin, Serve, Terms};
 use super::socket::Socket;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
-/// What a client says first that knows it speaks HTTP/2.
+/// The connection preface of an HTTP/2 client with prior knowledge.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Room for what is read before it is known which protocol it is.
+/// Size of the buffer for protocol detection.
 const READ_AHEAD_BYTES: usize = 1_024;
 
-/// Whose connections are counted as open.
+/// Counts a connection as open until it is dropped.
 struct Open<'a>(&'a ListenerSeries);
 
 impl<'a> Open<'a> {
@@ -47,7 +47,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Serves a connection to its end, or until `stopped` and the request under way is answered.
+/// Serves a connection until it ends, or until `stopped` is set and the request in progress has its response.
 pub(super) async fn serve(
     accepted: Accepted,
     remote: Option<IpAddr>,
@@ -73,7 +73,7 @@ pub(super) async fn serve(
     let (stream, heads) = HeadWatch::new(socket, read_ahead, follow, patience, Arc::clone(series));
     match &limits.http2 {
         Some(own) if is_http2 => {
-            // On the heap: the state of HTTP/2 is large, and few connections need it.
+            // Boxed, because the HTTP/2 state is large and few connections need it.
             let serving = http2::serve(
                 (stream, heads),
                 (limits, own),
@@ -117,15 +117,15 @@ fn http1_of(limits: &Limits) -> http1::Builder {
         .timer(TokioTimer::new())
         .header_read_timeout(limits.idle_timeout)
         .max_headers(limits.max_headers)
-        // One bounds a head that comes in pieces, the other one that comes at once.
+        // The first limit bounds a head that arrives in pieces, the second a head that arrives in one read.
         .max_buf_size(limits.max_header_bytes)
         .max_header_size(limits.max_header_bytes)
-        // Whoever has said all it has to say may still wait for the answer.
+        // A client that has closed its sending side may still be waiting for the response.
         .half_close(true);
     http1
 }
 
-/// A connection of which it is known what is spoken on it.
+/// A connection whose protocol is known.
 struct Begun {
     socket: Socket,
     read_ahead: Bytes,
@@ -133,7 +133,7 @@ struct Begun {
     origin: Origin,
 }
 
-/// Nothing for a connection that came to nothing.
+/// Performs the handshake and detects the protocol. Returns `None` if the connection fails or times out first.
 async fn begin(accepted: Accepted, remote: Option<IpAddr>, terms: &Terms) -> Option<Begun> {
     let plain = Origin { remote, peer: None };
     let mut socket = match (accepted, &terms.tls) {
@@ -173,7 +173,7 @@ enum NoBeginning {
     Broken(io::Error),
 }
 
-/// Reads until it is certain whether the preface of HTTP/2 is what comes.
+/// Reads until it can decide whether the connection starts with the HTTP/2 preface.
 async fn read_ahead(socket: &mut Socket, limits: &Limits) -> Result<Bytes, NoBeginning> {
     let mut read = BytesMut::with_capacity(READ_AHEAD_BYTES);
     let (mut limit, mut cut) = (limits.idle_timeout, Cut::Idle);
@@ -194,14 +194,14 @@ async fn read_ahead(socket: &mut Socket, limits: &Limits) -> Result<Bytes, NoBeg
     }
 }
 
-/// The connection's end, or `None` when the stop came first.
+/// Returns the connection's result, or `None` if the stop came first.
 async fn finish<F: Future>(
     connection: F,
     stopped: &mut watch::Receiver<bool>,
 ) -> Option<F::Output> {
     tokio::select! {
         biased;
-        // First: a request that has arrived is read before the stop is looked at, and then it is answered.
+        // Polled first, so that a request that has already arrived is read and served despite the stop.
         served = connection => Some(served),
         _ = stopped.wait_for(|stopped| *stopped) => None,
     }

@@ -1,7 +1,7 @@
-//! The control socket: HTTP/1.1 over a unix socket, for whoever owns the host.
+//! The control socket: HTTP/1.1 over a Unix socket, for the host's owner.
 //!
 //! * **Owns:** its connections; the socket file and the listening socket outlive it.
-//! * **Talks to:** the store (reads, reopen), the board, whoever waits for a stop.
+//! * **Talks to:** the store (reads, reopen), the board, the task that waits for a stop request.
 //! * **Supervised by:** `front`, one_for_one.
 
 use std::fs;
@@ -24,22 +24,21 @@ use super::routes::{Control, Routes, control_routes};
 /// Only the owner may connect.
 const SOCKET_MODE: u32 = 0o600;
 
-/// Connections the kernel keeps for us while we are busy.
+/// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
-/// Binds the socket. One nobody listens on is a leftover of a killed node and is replaced; a live one is refused, and so
-/// is whatever is no socket.
+/// Binds the socket. Replaces a stale socket left by a killed node. Fails if the path is a live socket or is not a socket.
 pub fn bind(path: &Path) -> io::Result<UnixListener> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
     make_room(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    // Before there is a file: at no moment may anybody else connect.
+    // Set the mode before the file exists, so that no other user can ever connect.
     rustix::fs::fchmod(&socket, Mode::from_raw_mode(SOCKET_MODE))?;
     socket.bind(&SockAddr::unix(path)?)?;
     socket.listen(BACKLOG)?;
-    // Not every system goes by the mode from before.
+    // Not every system applies a mode that was set before the bind.
     fs::set_permissions(path, fs::Permissions::from_mode(SOCKET_MODE))?;
     Ok(UnixListener::from(OwnedFd::from(socket)))
 }
@@ -75,7 +74,7 @@ impl Crash for ControlServerMsg {
 #[derive(Clone)]
 pub struct ControlServerArgs {
     pub socket: Arc<UnixListener>,
-    /// Removed at a stop; left by a kill, and replaced at the next start.
+    /// The socket file. A stop removes it. After a kill it remains, and the next start replaces it.
     pub path: PathBuf,
     pub terms: Terms,
     pub drain: Duration,

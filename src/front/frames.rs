@@ -1,7 +1,7 @@
-//! Follows the frames of an HTTP/2 connection for what its parser has no limit on: whether a frame other than a body's,
-//! or a head of several frames, has begun and not ended; and how many requests the client has taken back.
+//! Tracks HTTP/2 frames to enforce limits that the parser lacks. Detects an incomplete non-DATA frame or multi-frame header
+//! block, and counts the streams that the client has reset.
 
-/// Length, type, flags and stream.
+/// Size of a frame header: length, type, flags and stream id.
 const FRAME_HEAD_BYTES: usize = 9;
 
 /// Frame types.
@@ -10,27 +10,27 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const CONTINUATION: u8 = 9;
 
-/// The flag of HEADERS and CONTINUATION that ends a head.
+/// The flag of HEADERS and CONTINUATION that ends a header block.
 const END_HEADERS: u8 = 0x4;
 
-/// The frames of one connection.
+/// The frame state of one connection.
 #[derive(Debug)]
 pub(super) struct Frames {
-    /// Bytes of the preface to come.
+    /// Remaining bytes of the preface.
     preface: usize,
     head: [u8; FRAME_HEAD_BYTES],
-    /// Bytes of the frame's own head that are there.
+    /// Bytes of the frame header received so far.
     head_bytes: usize,
-    /// Bytes of its payload to come.
+    /// Remaining bytes of the frame's payload.
     payload: usize,
-    /// A head has begun that goes on in the next frame.
+    /// Whether a header block continues in the next frame.
     goes_on: bool,
     heads: u64,
     resets: u64,
 }
 
 impl Frames {
-    /// Of a connection that begins with a preface of so many bytes.
+    /// Creates the state for a connection that starts with a preface of `preface` bytes.
     pub(super) fn after(preface: usize) -> Self {
         Self {
             preface,
@@ -43,17 +43,17 @@ impl Frames {
         }
     }
 
-    /// Frames and heads so far that came to their end.
+    /// Returns the number of completed frames, counting a header block as one.
     pub(super) fn heads(&self) -> u64 {
         self.heads
     }
 
-    /// Requests that the client has taken back.
+    /// Returns the number of streams that the client has reset.
     pub(super) fn resets(&self) -> u64 {
         self.resets
     }
 
-    /// Whether something has begun that has to end soon.
+    /// Whether a frame header, non-DATA frame or header block is incomplete, and so subject to the header timeout.
     pub(super) fn is_in_head(&self) -> bool {
         let in_frame_head = (1..FRAME_HEAD_BYTES).contains(&self.head_bytes);
         let in_payload = self.payload > 0 && self.kind() != DATA;
@@ -65,7 +65,7 @@ impl Frames {
         kind
     }
 
-    /// What arrived next.
+    /// Processes the next received bytes.
     pub(super) fn see(&mut self, mut bytes: &[u8]) {
         bytes = past(bytes, &mut self.preface);
         while let Some(first) = bytes.first() {
@@ -107,7 +107,7 @@ impl Frames {
     }
 }
 
-/// What follows `count` bytes, which are taken from it.
+/// Skips up to `count` bytes, subtracts them from `count`, and returns the rest.
 fn past<'a>(bytes: &'a [u8], count: &mut usize) -> &'a [u8] {
     let here = (*count).min(bytes.len());
     *count -= here;
@@ -123,7 +123,7 @@ mod tests {
         [&[0, 0, length, kind, flags, 0, 0, 0, 1], payload].concat()
     }
 
-    /// Whether something has to end after each of `pieces`, whole and byte by byte alike.
+    /// Returns `is_in_head` after each piece, and asserts that feeding single bytes gives the same result.
     fn told(pieces: &[&[u8]]) -> Vec<bool> {
         let (mut whole, mut bytes) = (Frames::after(3), Frames::after(3));
         let see = |piece: &&[u8]| {

@@ -1,42 +1,42 @@
-//! Follows the requests on one connection, byte by byte, for what the HTTP parser does not pass on: where one ends, and
-//! whether its head was written in a way that two parsers can read differently.
+//! Tracks HTTP/1.1 requests on a connection byte by byte, for two facts that the parser does not expose: where a request
+//! ends, and whether its head is ambiguous, meaning that two parsers could read it differently.
 //!
-//! Three things make a head ambiguous: a Content-Length beside a Transfer-Encoding, of which the parser forgets the
-//! first; a Transfer-Encoding that is more than one `chunked`; a line that ends with LF alone. Whoever relayed such a
-//! request may have seen another body or another header than this node would, so it is refused. What is not HTTP at all
-//! the parser refuses by itself.
+//! A head is ambiguous if it has both Content-Length and Transfer-Encoding (the parser discards the former), a
+//! Transfer-Encoding other than a single `chunked`, or a line that ends with a bare LF. A proxy that relayed such a request
+//! may have seen a different body or header than this node would, so the request is rejected. The parser itself rejects
+//! input that is not HTTP.
 
-/// A head line longer than this is not followed: the parser refuses it too.
+/// Tracking stops at a head line longer than this, which the parser also rejects.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// Where in a request the next byte belongs.
+/// The position of the next byte within a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum At {
-    /// Before the request line; empty lines are passed over.
+    /// Before the request line. Empty lines are skipped.
     Start,
     Head,
-    /// So many bytes of a body or a chunk are to come, then this.
+    /// In a body, with this many bytes remaining.
     Body(u64),
     ChunkSize(u64),
-    /// Behind the size of a chunk, to the end of its line.
+    /// After a chunk size, up to the end of its line.
     ChunkExtension(u64),
     Chunk(u64),
-    /// The line end behind a chunk.
+    /// The line ending after a chunk.
     ChunkEnd,
     Trailer,
-    /// This is no HTTP, or more than is followed.
+    /// Tracking has stopped: the input is not HTTP, is ambiguous, or exceeds a limit.
     Lost,
 }
 
-/// The requests of one connection.
+/// The framing state of one connection.
 #[derive(Debug)]
 pub(super) struct Framing {
     at: At,
-    /// The line so far, where it came in pieces.
+    /// The partial line, if it arrives in pieces.
     line: Vec<u8>,
-    /// The head under way is past its first line.
+    /// Whether the request line of the current head is complete.
     has_request_line: bool,
-    /// Something in the head under way can be read differently.
+    /// Whether the current head is ambiguous so far.
     is_ambiguous: bool,
     length: Option<u64>,
     is_chunked: bool,
@@ -58,12 +58,12 @@ impl Framing {
         }
     }
 
-    /// The first ambiguous head, counted from 0. Nothing behind it is followed: its connection is to be closed.
+    /// Returns the zero-based index of the first ambiguous head. Tracking stops there, and the connection must be closed.
     pub(super) fn first_ambiguous(&self) -> Option<u64> {
         self.first_ambiguous
     }
 
-    /// Heads so far that came to their end.
+    /// Returns the number of completed heads.
     pub(super) fn heads(&self) -> u64 {
         self.heads
     }
@@ -78,12 +78,12 @@ impl Framing {
         self.at == At::Head && !self.has_request_line
     }
 
-    /// Whether every request so far came to its end.
+    /// Whether every request so far is complete.
     pub(super) fn is_between_requests(&self) -> bool {
         self.at == At::Start
     }
 
-    /// What arrived next.
+    /// Processes the next received bytes.
     pub(super) fn see(&mut self, mut bytes: &[u8]) {
         while let (Some(first), true) = (bytes.first(), self.at != At::Lost) {
             bytes = match self.at {
@@ -118,7 +118,7 @@ impl Framing {
 
     fn pass<'a>(&mut self, bytes: &'a [u8], left: u64, more: fn(u64) -> At, then: At) -> &'a [u8] {
         let here = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
-        // No slice is longer than 64 bits can say.
+        // A slice length always fits in 64 bits.
         let left = left.saturating_sub(u64::try_from(here).unwrap_or(u64::MAX));
         self.at = if left == 0 { then } else { more(left) };
         skip(bytes, here)
@@ -145,7 +145,7 @@ impl Framing {
         skip(rest, 1)
     }
 
-    /// A line without its LF.
+    /// Processes a complete line, given without its LF.
     fn end_line(&mut self, line: &[u8]) {
         let (line, bare) = line.strip_suffix(b"\r").map_or((line, true), |line| (line, false));
         if self.at == At::Trailer {
@@ -195,7 +195,7 @@ fn chunk_size(size: u64, byte: u8) -> At {
     }
 }
 
-/// The value of a header line with this name, given in lowercase.
+/// Returns the value of a header line if it has the name `name`, which must be lowercase.
 fn value_of<'a>(line: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let (given, rest) = line.split_at_checked(name.len())?;
     rest.strip_prefix(b":").filter(|_| given.eq_ignore_ascii_case(name))
@@ -209,7 +209,8 @@ fn skip(bytes: &[u8], count: usize) -> &[u8] {
 mod tests {
     use super::*;
 
-    /// What is made of these bytes, whole and a byte at a time: ambiguous head, and whether all is at its end.
+    /// Returns the first ambiguous head and whether all requests are complete. Asserts that single bytes give the same
+    /// result.
     fn followed(bytes: &str) -> (Option<u64>, bool) {
         let mut whole = Framing::new();
         whole.see(bytes.as_bytes());

@@ -1,6 +1,6 @@
 //! Samples the state of the node for the gauges.
 //!
-//! * **Owns:** nothing: what a probe cannot read is not set, and the gauge keeps its last value.
+//! * **Owns:** nothing. If a value cannot be read, its gauge keeps the previous value.
 //! * **Talks to:** the store (counters, sizes), dispatch's snapshot.
 //! * **Supervised by:** `front`, one_for_one.
 
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::telemetry::metrics::{DispatchGauges, Metrics, QueueGauges, RoomGauges};
 
 pub enum GaugesMsg {
-    /// Sample, then again after the interval.
+    /// Take a sample, and schedule the next one after the interval.
     Sample,
     /// Panic, for a drill.
     Crash,
@@ -37,7 +37,7 @@ impl Crash for GaugesMsg {
 #[derive(Clone)]
 pub struct GaugesArgs {
     pub interval: Duration,
-    /// Where the store is: the disk whose free bytes are shown.
+    /// The store's location, which selects the file system whose free space is reported.
     pub data_dir: PathBuf,
     pub clock: Arc<dyn Clock>,
     pub admin: Admin,
@@ -127,7 +127,7 @@ impl GaugesState {
         }
     }
 
-    /// By their ids. One that cannot be read now is left out.
+    /// Resolves tenant ordinals to ids. Omits a tenant whose id cannot be read now.
     fn named(&self, tenants: &[(TenantOrd, usize)]) -> Vec<(String, u64)> {
         let handles = &self.args.admin.handles;
         let named = |(tenant, rows): &(TenantOrd, usize)| {
@@ -137,7 +137,8 @@ impl GaugesState {
         tenants.iter().filter_map(named).collect()
     }
 
-    /// The board says how often, the metrics how much of that has been counted: neither forgets when this process dies.
+    /// Emits the difference between the board's restart counts and those in the metrics. Both survive a crash of this
+    /// actor.
     fn count_restarts(&self) {
         let metrics = &self.args.metrics;
         for child in self.args.admin.handles.board.report() {
@@ -166,7 +167,7 @@ impl GaugesState {
 
     fn queue(&self) -> Option<QueueGauges> {
         let admin = &self.args.admin;
-        // A counter is never negative; one that reads so is shown as nothing.
+        // A counter should never be negative. Report 0 if it is.
         let counter =
             |field| admin.counter(field).ok().map(|count| u64::try_from(count).unwrap_or(0));
         let oldest = admin.handles.dispatch.snapshot().oldest_due_at_ms;

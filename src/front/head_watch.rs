@@ -1,13 +1,13 @@
-//! Tells a connection that is idle from one that dribbles a request head, takes its answers too slowly, or was refused
-//! in the middle of a request.
+//! A stream wrapper that distinguishes an idle connection from one that sends a request head too slowly, reads responses
+//! too slowly, or was rejected in the middle of a request.
 //!
-//! hyper has one timer, from the last answer to the end of the next head. An idle connection may wait for minutes: a load
-//! balancer in front keeps its own for as long. A head, once begun, has seconds. So hyper's timer is set to the idle
-//! limit, and the stream itself ends a head that takes too long.
+//! hyper has a single timer, from the last response to the end of the next head. An idle connection must be allowed
+//! minutes, because a load balancer keeps its connections open that long, but a head that has begun gets only seconds. So
+//! hyper's timer is set to the idle timeout, and this stream enforces the header timeout.
 //!
-//! It also ends one whose client does not take its answers, which hyper would wait for without end; it does not close on
-//! a client that is still sending, because the answer would be lost with the connection; and it completes what hyper
-//! answers by itself.
+//! The stream also times out a client that does not read its responses, which hyper would wait for forever. It delays the
+//! close while a client is still sending, because the response would be lost with the connection. Finally, it adds a body
+//! to the error responses that hyper generates itself.
 
 use std::future::Future;
 use std::io;
@@ -27,37 +27,36 @@ use super::framing::Framing;
 use super::own_answer;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
-/// How long a client that was refused in the middle of its request may go on sending before the connection is closed on
-/// it.
+/// Time that a client may keep sending after a rejection in the middle of its request, before the connection is closed.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What is read of that at a time, to be thrown away.
+/// Size of each read that discards such data.
 const DISCARD_BYTES: usize = 8 * 1024;
 
-/// What the stream of a connection tells its service.
+/// The state that a connection's stream shares with its service.
 #[derive(Clone, Debug)]
 pub(super) struct Heads(Arc<Told>);
 
 #[derive(Debug)]
 struct Told {
-    /// Requests the service was asked.
+    /// Number of requests passed to the service.
     asked: AtomicU64,
-    /// The number of the first ambiguous head; `u64::MAX` while there is none.
+    /// Index of the first ambiguous head, or `u64::MAX` if there is none.
     ambiguous: AtomicU64,
-    /// Requests that the client has taken back.
+    /// Number of streams that the client has reset.
     resets: AtomicU64,
-    /// Told of each.
+    /// Notified when `resets` changes.
     reset: Notify,
 }
 
 impl Heads {
-    /// Counts a request. Answers whether its head is ambiguous.
+    /// Counts a request and returns whether its head is ambiguous.
     pub(super) fn next_is_ambiguous(&self) -> bool {
         let number = self.0.asked.fetch_add(1, Ordering::Relaxed);
         self.0.ambiguous.load(Ordering::Relaxed) == number
     }
 
-    /// Ready once the client has taken back more requests than that.
+    /// Completes once the client has reset more than `limit` streams.
     pub(super) async fn more_resets_than(&self, limit: u64) {
         while self.0.resets.load(Ordering::Relaxed) <= limit {
             self.0.reset.notified().await;
@@ -65,16 +64,16 @@ impl Heads {
     }
 }
 
-/// How long a stream waits for its client.
+/// The timeouts of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// For a head, from its first byte.
+    /// Time allowed for a head, from its first byte.
     pub(super) head: Duration,
-    /// For the client to take what is written.
+    /// Time that a write may stay blocked by the client.
     pub(super) write: Duration,
 }
 
-/// What is followed on a connection.
+/// The protocol-specific tracker of a connection.
 #[derive(Debug)]
 pub(super) enum Follow {
     Http1(Framing),
@@ -89,7 +88,7 @@ impl Follow {
         }
     }
 
-    /// What has to end soon and did, so far.
+    /// Returns the number of completed heads (HTTP/1.1) or frames (HTTP/2).
     fn heads(&self) -> u64 {
         match self {
             Self::Http1(framing) => framing.heads(),
@@ -114,12 +113,12 @@ impl Follow {
     fn first_ambiguous(&self) -> Option<u64> {
         match self {
             Self::Http1(framing) => framing.first_ambiguous(),
-            // Lengths are the protocol's own.
+            // HTTP/2 frames carry their own lengths, so they are never ambiguous.
             Self::Http2(_) => None,
         }
     }
 
-    /// Whether the client has nothing more to say that was begun. Of HTTP/2 it is not known.
+    /// Whether the client has no partially sent request. Always false for HTTP/2, where this is unknown.
     fn is_between_requests(&self) -> bool {
         match self {
             Self::Http1(framing) => framing.is_between_requests(),
@@ -127,7 +126,7 @@ impl Follow {
         }
     }
 
-    /// The answer to write instead, if it is one of the parser's own.
+    /// Returns the replacement for `written` if it ends in a response that the parser generated.
     fn completed(&self, written: &[u8]) -> Option<(Vec<u8>, ParseFailure)> {
         match self {
             Self::Http1(framing) => own_answer::completed(written, framing.is_in_request_line()),
@@ -136,30 +135,30 @@ impl Follow {
     }
 }
 
-/// A stream that knows where in a request it is.
+/// A stream that tracks its position within a request.
 pub(super) struct HeadWatch<T> {
     stream: T,
-    /// Read before anybody asked, to see which protocol it is.
+    /// Bytes already read for protocol detection.
     read_ahead: Bytes,
-    /// Written for the parser, and not out yet.
+    /// The unsent part of the replacement for a parser-generated response.
     instead: Bytes,
     patience: Patience,
     follow: Follow,
     series: Arc<ListenerSeries>,
     heads: Heads,
-    /// When the first byte of the head under way came.
+    /// Arrival time of the first byte of the current head.
     began: Option<Instant>,
-    /// Only for a head that did not arrive in one piece.
+    /// The header timeout. Set only for a head that did not arrive in one read.
     alarm: Option<Pin<Box<Sleep>>>,
-    /// Only while the client takes nothing.
+    /// The write timeout. Set only while a write is blocked.
     stuck: Option<Pin<Box<Sleep>>>,
-    /// Only while a client is still sending what was refused.
+    /// The linger timeout. Set only while the client is still sending a rejected request.
     lingering: Option<Pin<Box<Sleep>>>,
     at_end: bool,
 }
 
 impl<T> HeadWatch<T> {
-    /// Of a connection of which `read_ahead` has been read.
+    /// Wraps a connection from which `read_ahead` has already been read.
     pub(super) fn new(
         stream: T,
         read_ahead: Bytes,
@@ -190,7 +189,7 @@ impl<T> HeadWatch<T> {
         (watch, heads)
     }
 
-    /// Ready once the head under way has taken too long.
+    /// Returns an error once the current head has exceeded the header timeout.
     fn poll_alarm(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let Some(began) = self.began else { return Poll::Pending };
         let deadline = began + self.patience.head;
@@ -220,7 +219,7 @@ impl<T> HeadWatch<T> {
         }
     }
 
-    /// What writing came to, unless the client has taken nothing for too long.
+    /// Passes the result of a write through, or returns an error once the write has been blocked for too long.
     fn unless_stuck<R>(
         &mut self,
         context: &mut Context<'_>,
@@ -239,7 +238,7 @@ impl<T> HeadWatch<T> {
 }
 
 impl<T: AsyncWrite + Unpin> HeadWatch<T> {
-    /// Takes an answer of the parser's own, to be written as it should be.
+    /// If `written` ends in a parser-generated response, queues its replacement and returns true.
     fn take_instead(&mut self, written: &[u8]) -> bool {
         let Some((whole, kind)) = self.follow.completed(written) else { return false };
         self.series.parse_failed(kind);
@@ -261,7 +260,7 @@ impl<T: AsyncWrite + Unpin> HeadWatch<T> {
 }
 
 impl<T: AsyncRead + Unpin> HeadWatch<T> {
-    /// Ready once the client has stopped sending, or has had its time.
+    /// Discards input until the client stops sending or `LINGER` expires.
     fn poll_linger(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let lingering = self.lingering.get_or_insert_with(|| Box::pin(sleep(LINGER)));
         let mut discarded = [0; DISCARD_BYTES];
@@ -316,7 +315,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for HeadWatch<T> {
         context: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // Two parts are a head and a body.
+        // Two slices are a head and a body, and the parser's own responses have no body.
         if let [only] = bytes
             && self.take_instead(only)
         {
@@ -391,7 +390,7 @@ mod tests {
         HeadWatch::new(stream, Bytes::from_static(read_ahead.as_bytes()), follow, PATIENCE, series)
     }
 
-    /// How long it takes until a read fails after `pieces` have come, four seconds apart.
+    /// Returns the time until a read fails, when `pieces` arrive four seconds apart.
     async fn cut_off_after(pieces: &[&[u8]]) -> Duration {
         let (mut client, server) = duplex(1_024);
         let (mut watch, _heads) = self::watch(server);
@@ -435,7 +434,7 @@ mod tests {
         assert_eq!((error.kind(), since.elapsed()), (io::ErrorKind::TimedOut, PATIENCE.write));
     }
 
-    /// How long a shutdown takes after the client has sent `sent` and goes on sending.
+    /// Returns the duration of a shutdown when the client has sent `sent` and keeps sending.
     async fn shut_down_after(sent: &'static [u8]) -> Duration {
         let (mut client, server) = duplex(64);
         let (mut watch, _heads) = self::watch(server);
@@ -486,7 +485,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_of_the_parsers_own_goes_out_with_its_body_at_the_next_flush() {
-        // Not all of it fits at once.
+        // The buffer is smaller than the response.
         let (mut client, server) = duplex(16);
         let (mut watch, _heads) = self::watch(server);
         let reading = tokio::spawn(async move {

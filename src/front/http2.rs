@@ -1,10 +1,9 @@
-//! One HTTP/2 connection, within limits.
+//! Serves one HTTP/2 connection, within limits.
 //!
-//! Lengths and ends of requests are frames here, so nothing of what makes HTTP/1.1 ambiguous is possible; but a
-//! connection is many requests, and asking for one costs a client less than answering it. Every number a client could
-//! drive up has a limit: requests at once, bytes ahead of their reader, the size of heads and frames, requests taken
-//! back. A connection on which nothing is asked for the idle time is closed, as is one whose client will not take its
-//! answers.
+//! Frames delimit requests, so the ambiguities of HTTP/1.1 cannot occur. But one connection carries many requests, and a
+//! request costs the client less than it costs the node. Every quantity that a client controls therefore has a limit:
+//! concurrent streams, unread bytes, header and frame sizes, and stream resets. A connection is closed if it has no request
+//! for the idle timeout, or if its client does not read responses.
 
 use std::future::Future;
 use std::pin::pin;
@@ -28,16 +27,16 @@ use super::listener::{Limits, Origin, Serve};
 use super::socket::Socket;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
-/// By how much a head may pass its limit and still be answered with a body: past it the library refuses it alone.
+/// Amount by which a head may exceed its limit and still get a JSON error body. Beyond that, the library rejects it itself.
 const HEADER_SLACK_BYTES: usize = 16 * 1024;
 
-/// Bytes of one answer waiting for their client.
+/// Maximum bytes of one response that are buffered for the client.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
-/// How long a connection that is being closed may take over it.
+/// Time allowed for the graceful close of a connection that hit a limit.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-/// What one connection may ask for.
+/// The limits of one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Http2Limits {
     pub max_streams: u32,
@@ -47,7 +46,7 @@ pub struct Http2Limits {
     pub max_resets: usize,
 }
 
-/// Serves a connection to its end, or until `stopped` and every request under way is answered.
+/// Serves a connection until it ends, or until `stopped` is set and every request in progress has its response.
 pub(super) async fn serve(
     (stream, heads): (HeadWatch<Socket>, Heads),
     (limits, own): (&Limits, &Http2Limits),
@@ -56,7 +55,7 @@ pub(super) async fn serve(
     series: &ListenerSeries,
     stopped: &mut watch::Receiver<bool>,
 ) {
-    // Dropped with the connection, and every request of it that still runs with it.
+    // Dropped with the connection, which aborts its running requests.
     let streams = Arc::new(Mutex::new(JoinSet::new()));
     let calls = Arc::new(Calls::new());
     let answering = service_fn(|request: Request<Incoming>| {
@@ -94,7 +93,7 @@ pub(super) async fn serve(
 
 fn ended(served: hyper::Result<()>, series: &ListenerSeries) {
     if let Err(error) = served {
-        // What the library found wrong; the rest is connections that went away.
+        // Count only protocol errors. The others are disconnects.
         if error.source_is_protocol() {
             series.parse_failed(ParseFailure::Invalid);
         }
@@ -103,7 +102,7 @@ fn ended(served: hyper::Result<()>, series: &ListenerSeries) {
 }
 
 trait Protocol {
-    /// Whether this side found fault with what the other sent.
+    /// Whether this side detected a protocol violation by the peer.
     fn source_is_protocol(&self) -> bool;
 }
 
@@ -133,7 +132,7 @@ where
     F::Output: Send + 'static,
 {
     fn execute(&self, stream: F) {
-        // Without its connection nobody waits for it.
+        // If the connection is gone, the response has no recipient.
         let Some(streams) = self.0.upgrade() else { return };
         let mut streams = streams.lock().unwrap_or_else(PoisonError::into_inner);
         while streams.try_join_next().is_some() {}
@@ -143,11 +142,11 @@ where
     }
 }
 
-/// What is asked on one connection.
+/// The request activity of one connection.
 struct Calls {
     since: Instant,
     under_way: AtomicUsize,
-    /// When the last one began or ended, in milliseconds after `since`.
+    /// Time at which the last request ended, in milliseconds after `since`.
     last_ms: AtomicU64,
 }
 
@@ -160,7 +159,7 @@ impl Calls {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Ready once nothing has been under way for so long.
+    /// Completes once no request has been in progress for `limit`.
     async fn idle(&self, limit: Duration) {
         loop {
             let quiet_ms = match self.under_way.load(Ordering::Relaxed) {
@@ -175,7 +174,7 @@ impl Calls {
     }
 }
 
-/// One request, until it is answered or taken back.
+/// Marks one request as in progress, until it gets its response or is reset.
 struct Call(Arc<Calls>);
 
 impl Call {

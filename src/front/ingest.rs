@@ -1,8 +1,8 @@
-//! The ingest listener: reads requests for [`Ingest`] and sends what it answers.
+//! The ingest listener: reads requests, passes them to [`Ingest`] and sends its responses.
 //!
 //! * **Owns:** its connections; the listening socket outlives it.
 //! * **Talks to:** the batchers, through [`Ingest`]; the store, for `/ready`.
-//! * **Supervised by:** `front`, one_for_one: it answers 503 while the core is down.
+//! * **Supervised by:** `front`, one_for_one: it returns 503 while the core is down.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use super::own_answer::HEADERS_TOO_LARGE;
 use super::table::Endpoint;
 use crate::telemetry::metrics::ParseFailure;
 
-/// The header that says what a 201 promises.
+/// The response header that states the durability guarantee of a 201.
 const DURABILITY: HeaderName = HeaderName::from_static("ankusa-durability");
 
-/// The largest body of a refused request that is read off, and how long that may take.
+/// Size limit and timeout for draining the body of a rejected request.
 const MAX_PASSED_OVER_BYTES: usize = 64 * 1024;
 const PASS_OVER_WITHIN: Duration = Duration::from_secs(1);
 
@@ -56,7 +56,7 @@ pub struct IngestServerArgs {
     pub terms: Terms,
     pub body_timeout: Duration,
     pub body_memory: BodyMemory,
-    /// How long a stop waits for requests that have been read.
+    /// Time that a stop waits for requests that have been read.
     pub drain: Duration,
     pub ingest: Arc<Ingest>,
     pub admin: Admin,
@@ -119,19 +119,19 @@ impl Actor for IngestServer {
     }
 }
 
-/// The document of the ingest port.
+/// The OpenAPI document of the ingest port.
 pub const OPENAPI: &str = include_str!("../../openapi/ingest.v1.json");
 
-/// Where catch URLs begin unless `http.prefix` says otherwise.
+/// The default of `http.prefix`, the path prefix of catch URLs.
 const PREFIX: &str = "/webhooks";
 const CATCH: &str = "/webhooks/{source_id}";
 const CATCH_OF_TENANT: &str = "/webhooks/{tenant_id}/{source_id}";
-/// Besides 2xx: a source says what its provider hears of a hook that was taken.
+/// The error statuses of a catch URL. Any 2xx is possible too, because a source configures its success response.
 const CATCH_REFUSALS: [u16; 9] = [400, 401, 403, 404, 413, 414, 429, 431, 503];
-/// Of a handshake.
+/// The statuses of a provider's GET handshake.
 const GET_CATCH_STATUSES: [u16; 5] = [200, 400, 403, 404, 503];
 
-/// The connection is to be closed without an answer.
+/// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("the outcome is unknown; closing unanswered")]
 pub struct Unanswered;
@@ -162,7 +162,7 @@ impl Serve for Arc<Edge> {
             if version == Version::HTTP_2
                 && let Ok(answer) = &mut answer
             {
-                // There a request ends without its connection.
+                // HTTP/2 ends a request without closing its connection.
                 answer.headers_mut().remove(CONNECTION);
             }
             answer
@@ -188,13 +188,13 @@ impl Edge {
         }
     }
 
-    /// What the parser lets through and this node does not.
+    /// Rejects heads that the parser accepts but this node does not.
     fn refuse_head(&self, parts: &Parts) -> Option<Answer> {
         let series = &self.terms.series;
         if parts.extensions.get::<Ambiguous>().is_some() {
             return Some(self.ingest.body_failed(BodyFailure::Ambiguous));
         }
-        // Of two, whoever relayed this may have gone by the other.
+        // With two Host headers, a proxy may have used the other one.
         let is_repeated = parts.headers.len() != parts.headers.keys_len();
         if is_repeated && parts.headers.get_all(HOST).iter().nth(1).is_some() {
             series.parse_failed(ParseFailure::Ambiguous);
@@ -217,7 +217,7 @@ impl Edge {
         }
     }
 
-    /// Answers a request whose body nobody wants. A small one is read off, so that its connection can be used again.
+    /// Responds to a request whose body is not needed. Drains a small body, so that the connection can be reused.
     async fn pass_over(&self, answer: Answer, body: Incoming) -> Answered {
         let most = MAX_PASSED_OVER_BYTES.min(self.ingest.config.max_body_bytes);
         let declared = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
@@ -240,7 +240,7 @@ impl Edge {
     }
 }
 
-/// Whether a head of HTTP/2 keeps to what the parser of HTTP/1.1 is told, counted as the protocol counts it.
+/// Whether an HTTP/2 head is within the limits configured for HTTP/1.1, using HTTP/2's size accounting.
 fn fits(parts: &Parts, limits: &Limits) -> bool {
     const FIELD_BYTES: usize = 32;
     let field = |(name, value): (&HeaderName, &HeaderValue)| {
@@ -251,9 +251,9 @@ fn fits(parts: &Parts, limits: &Limits) -> bool {
     parts.headers.len() <= limits.max_headers && bytes <= limits.max_header_bytes
 }
 
-/// The document of the ingest port, with catch URLs as they are here.
+/// Returns the OpenAPI document of the ingest port, with this node's catch URLs.
 fn openapi(config: &IngestConfig) -> serde_json::Value {
-    // It is ours, and a test reads it.
+    // The document is embedded, and a test checks that it parses.
     let mut document: serde_json::Value = serde_json::from_str(OPENAPI).unwrap_or_default();
     if let Some(serde_json::Value::Object(paths)) = document.get_mut("paths") {
         let (path, other) = match config.routing {
@@ -269,7 +269,8 @@ fn openapi(config: &IngestConfig) -> serde_json::Value {
     document
 }
 
-/// What the ingest port answers, for whoever documents it: one of the catch URLs is there, under `http.prefix`.
+/// Lists the endpoints of the ingest port, for its documentation. A node serves one of the two catch URLs, under
+/// `http.prefix`.
 pub fn ingest_endpoints() -> Vec<Endpoint> {
     let endpoint =
         |path, method, statuses: &[u16]| Endpoint { path, method, statuses: statuses.to_vec() };
@@ -287,9 +288,9 @@ pub fn ingest_endpoints() -> Vec<Endpoint> {
     endpoints
 }
 
-/// What the edge needs of the request line and the headers.
+/// Extracts the parts of the request line and headers that the edge needs.
 fn head(parts: &Parts, origin: Origin) -> RequestHead {
-    // Several that differ, or one that is no number, the parser has refused.
+    // The parser has already rejected conflicting or non-numeric values.
     let declared = parts.headers.get(CONTENT_LENGTH);
     RequestHead {
         method: parts.method.as_str().to_owned(),
@@ -305,7 +306,7 @@ fn head(parts: &Parts, origin: Origin) -> RequestHead {
     }
 }
 
-/// The headers of an HTTP/2 request, and the one that HTTP/1.1 would have had.
+/// Returns the headers of an HTTP/2 request, with a Host header derived from `:authority` if there is none.
 fn of_http2(parts: &Parts) -> Vec<(Bytes, Bytes)> {
     let host = parts.uri.authority().filter(|_| !parts.headers.contains_key(HOST));
     let host = host.map(|host| {
@@ -321,7 +322,7 @@ fn of_http2(parts: &Parts) -> Vec<(Bytes, Bytes)> {
     host.into_iter().chain(parts.headers.iter().map(copied)).collect()
 }
 
-/// Names and values as received, in the order they came, in one piece of memory.
+/// Copies header names and values into one allocation, in the order they were received.
 fn shared(headers: &HeaderMap) -> Vec<(Bytes, Bytes)> {
     let length = |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len();
     let mut text = BytesMut::with_capacity(headers.iter().map(length).sum());
@@ -334,14 +335,14 @@ fn shared(headers: &HeaderMap) -> Vec<(Bytes, Bytes)> {
     if headers.len() == headers.keys_len() {
         return headers.iter().map(share).collect();
     }
-    // The map files the values of a repeated name together. But every value is a slice of the head as it was read, so
-    // where they lie is the order they came in.
+    // The map groups the values of a repeated name. But every value is a slice of the received head, so sorting by address
+    // restores the original order.
     let mut came: Vec<_> = headers.iter().collect();
     came.sort_by_key(|(_, value)| value.as_bytes().as_ptr());
     came.into_iter().map(&mut share).collect()
 }
 
-/// Answers on a connection that cannot be used again, because some of the body has not been read.
+/// Responds with `Connection: close`. The connection cannot be reused, because part of the body is unread.
 fn closing(answer: Answer) -> Answered {
     let mut response = respond(answer)?;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

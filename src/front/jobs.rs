@@ -16,9 +16,9 @@ use tokio::time::timeout;
 /// Time between two progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs a job and streams `report`. The last line also has the members that the job returns, among them `done` or `error`;
-/// or those of `panicked`. A client that disconnects cancels the job. One that stops reading does not pause it, because a
-/// paused job could delay a reopen of the store.
+/// Runs a job and streams `report`. The last line also has the members that the job returns, including `done` or `error`,
+/// or those from `panicked` if it panics. A client that disconnects cancels the job. A client that stops reading does not
+/// pause it, because a paused job could delay a reopen of the store.
 pub(super) fn stream<R: Serialize + Send + Sync + 'static>(
     report: watch::Receiver<R>,
     job: impl Future<Output = Value> + Send + 'static,

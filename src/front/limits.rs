@@ -17,15 +17,15 @@ use super::queue::{Answer, tenant};
 use super::routes::{Api, failed};
 use super::table::Table;
 
-/// Held hooks a list shows unless another number is asked for, and the most.
+/// Default and maximum number of quarantined hooks in a listing.
 const LIST_LIMIT: usize = 100;
 const LIST_MAX: usize = 1_000;
 
-/// Held hooks a call deletes likewise.
+/// Default and maximum number of quarantined hooks that one call deletes.
 const PURGE_LIMIT: usize = 1_000;
 const PURGE_MAX: usize = 10_000;
 
-/// The largest body of a change.
+/// Maximum size of a request body, in bytes.
 const MAX_BODY_BYTES: usize = 65_536;
 
 pub(super) fn routes() -> Table<Api> {
@@ -48,7 +48,7 @@ pub(super) fn routes() -> Table<Api> {
         )
 }
 
-/// The scope that a route of [`routes`] takes.
+/// The scope that a route of [`routes`] requires.
 pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
     let reads = method == Method::GET || method == Method::HEAD;
     match path {

@@ -26,58 +26,58 @@ use super::http2::Http2Limits;
 use super::tls::Tls;
 use crate::telemetry::metrics::ListenerSeries;
 
-/// Wait after the kernel refused a connection (out of descriptors): accepting again at once would spin.
+/// Delay after a failed accept (out of file descriptors). Retrying immediately would spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// What one listener puts up with.
+/// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// For a request head, from its first byte to its end.
+    /// Timeout for a request head, from its first byte to its end.
     pub header_timeout: Duration,
-    /// From the connect, and from each answer, to the end of the next head: silent connections are closed after it, and
-    /// those that take none of what is written.
+    /// Timeout from the connect, and from each response, to the end of the next head. It closes idle connections, and also
+    /// those whose client reads nothing for this long.
     pub idle_timeout: Duration,
-    /// Connections served at once; more wait in the kernel's queue.
+    /// Maximum concurrent connections. Further ones wait in the kernel's accept queue.
     pub max_connections: usize,
     pub max_headers: usize,
     pub max_header_bytes: usize,
-    /// Nothing where HTTP/2 is not spoken.
+    /// `None` if HTTP/2 is disabled.
     pub http2: Option<Http2Limits>,
 }
 
-/// What a listener serves its connections by.
+/// The settings with which a listener serves its connections.
 #[derive(Clone)]
 pub struct Terms {
     pub limits: Limits,
-    /// Nothing for plain connections.
+    /// `None` for plaintext connections.
     pub tls: Option<Arc<Tls>>,
     pub series: Arc<ListenerSeries>,
 }
 
-/// Whom a connection is from.
+/// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// Nothing for a connection over a unix socket.
+    /// `None` for a Unix socket.
     pub remote: Option<IpAddr>,
-    /// By a certificate, where one was asked for and shown.
+    /// The identity from the client certificate, if one was requested and presented.
     pub peer: Option<Arc<PeerIdentity>>,
 }
 
-/// Where connections come from.
+/// A source of connections.
 pub enum Acceptor {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl Acceptor {
-    /// A listener of this incarnation on a socket that outlives it.
+    /// Creates a listener for this incarnation of the actor, on a TCP socket that outlives it.
     pub fn tcp(socket: &StdTcpListener) -> io::Result<Self> {
         let socket = socket.try_clone()?;
         socket.set_nonblocking(true)?;
         Ok(Self::Tcp(TcpListener::from_std(socket)?))
     }
 
-    /// The same for a unix socket.
+    /// Like [`Self::tcp`], for a Unix socket.
     pub fn unix(socket: &StdUnixListener) -> io::Result<Self> {
         let socket = socket.try_clone()?;
         socket.set_nonblocking(true)?;
@@ -85,11 +85,11 @@ impl Acceptor {
     }
 }
 
-/// An extension of requests whose heads two parsers can read differently: to be refused.
+/// A request extension that marks a head that two parsers could read differently. Such a request must be rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Ambiguous;
 
-/// What answers requests; a failure closes the connection unanswered.
+/// A request handler. An error closes the connection without a response.
 pub trait Serve: Clone + Send + Sync + 'static {
     type Body: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static;
     type Error: Into<BoxError> + 'static;
@@ -103,11 +103,11 @@ pub trait Serve: Clone + Send + Sync + 'static {
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A listener at work. Dropped, it aborts every connection.
+/// A running listener. Dropping it aborts every connection.
 pub struct Server {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
-    /// Keeps up with the certificate files.
+    /// The task that reloads the certificate files.
     keeping_up: Option<AbortHandle>,
 }
 
@@ -123,8 +123,8 @@ impl Server {
         }
     }
 
-    /// Accepts no more, lets the requests already read be answered with `Connection: close`, and returns when all
-    /// connections are gone or `drain` is over.
+    /// Stops accepting, and responds to requests already read with `Connection: close`. Returns true once all connections
+    /// have ended, or false if `drain` expires first.
     pub async fn stop(mut self, drain: Duration) -> bool {
         self.stop.send_replace(true);
         timeout(drain, &mut self.task).await.is_ok()
@@ -191,7 +191,7 @@ async fn next_permit(
     }
 }
 
-/// As it comes from the kernel.
+/// A newly accepted connection.
 pub(super) enum Accepted {
     Tcp(TcpStream),
     Unix(UnixStream),
@@ -202,7 +202,7 @@ async fn accept_one(acceptor: &Acceptor) -> io::Result<(Accepted, Option<IpAddr>
         Acceptor::Tcp(listener) => {
             let (stream, remote) = listener.accept().await?;
             stream.set_nodelay(true)?;
-            // The same address, however the socket is bound.
+            // Canonicalize, so that an IPv4 client has the same address on an IPv4 socket and a dual-stack socket.
             Ok((Accepted::Tcp(stream), Some(remote.ip().to_canonical())))
         }
         Acceptor::Unix(listener) => Ok((Accepted::Unix(listener.accept().await?.0), None)),

@@ -1,4 +1,4 @@
-//! What others connect to: the ingest listener, the admin port, the control socket.
+//! The node's listeners: the ingest port, the admin port and the control socket.
 
 pub mod admin;
 mod archive;
@@ -48,7 +48,7 @@ fn json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
     response
 }
 
-/// `/ready`, the same on every port.
+/// Handles `/ready`, which is the same on every port.
 async fn ready(admin: &Admin) -> Response<Full<Bytes>> {
     let (ready, body) = admin.ready().await;
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -59,8 +59,8 @@ async fn ready(admin: &Admin) -> Response<Full<Bytes>> {
     response
 }
 
-/// Makes the kernel refuse connections from here on: the socket itself is shared by every incarnation of its server, so
-/// dropping one copy would leave callers waiting in its queue.
+/// Shuts the socket down, so that the kernel refuses new connections. Every incarnation of the server shares the socket, so
+/// dropping one handle would leave clients waiting in its accept queue.
 fn close_socket(socket: &TcpListener) {
     if let Err(error) = SockRef::from(socket).shutdown(std::net::Shutdown::Both) {
         debug!(%error, "cannot shut a listening socket down");

@@ -1,15 +1,15 @@
-//! Gives a body to what the HTTP parser answers by itself.
+//! Adds a JSON body to the error responses that the HTTP parser generates itself.
 //!
-//! hyper refuses a head that it cannot read before any service is asked, and says nothing but a status. A sender is
-//! owed the same JSON it gets everywhere. hyper has no way to be told, so the answer is completed on its way out: it is
-//! the last thing written on its connection, and no answer of the node's own has one of these statuses and no body.
+//! hyper rejects an unparsable head before it calls any service, and sends only a status. Senders should get the same JSON
+//! as for every other error. hyper has no hook for this, so the response is rewritten as it is sent. It can be recognized
+//! because it is the last write on its connection, and the node never sends one of these statuses without a body.
 
 use crate::telemetry::metrics::ParseFailure;
 
 const HEAD_END: &[u8] = b"\r\n\r\n";
 const NO_BODY: &[u8] = b"content-length: 0\r\n";
 
-/// An answer of the parser's own is not longer than this.
+/// Upper bound on the size of a parser-generated response.
 const MAX_BYTES: usize = 256;
 
 const BAD_REQUEST: &[u8] = b"HTTP/1.1 400 ";
@@ -23,10 +23,10 @@ pub(super) const URI_TOO_LONG: &str = r#"{"error":"uri_too_long"}"#;
 /// The body of 431.
 pub(super) const HEADERS_TOO_LARGE: &str = r#"{"error":"headers_too_large"}"#;
 
-/// `written` with a body where it ends in an answer of the parser's own. With `in_request_line` the head that was
-/// refused had not come to the end of its first line.
+/// Returns `written` with a body added, if it ends in a parser-generated response. `in_request_line` means that the
+/// rejected head had not completed its request line.
 pub(super) fn completed(written: &[u8], in_request_line: bool) -> Option<(Vec<u8>, ParseFailure)> {
-    // Answers with a body end in it: this is as far as they get.
+    // Fast path: a response with a body ends with that body, not with a blank line.
     if !written.ends_with(HEAD_END) {
         return None;
     }

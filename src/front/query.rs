@@ -1,5 +1,5 @@
-//! Query strings of the admin API: fields that are known, each at most once, and what they say. A field that is misspelled
-//! is refused and not passed over: a list would be longer than was asked for, and a purge would take more.
+//! Query string parsing for the admin API. Only known fields are accepted, each at most once. A misspelled field is
+//! rejected, because ignoring it would make a listing return, or a purge delete, more than was requested.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use url::form_urlencoded;
 
 use super::routes::refuse;
 
-/// A field that is not known, said twice, or does not say what it must.
+/// A field that is unknown, is repeated or has an invalid value.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InvalidFilter(pub(super) String);
 
@@ -26,7 +26,7 @@ impl From<InvalidFilter> for Response {
 pub(super) struct Fields(BTreeMap<String, String>);
 
 impl Fields {
-    /// Reads `query`, in which there may be those of `names`.
+    /// Parses `query`, allowing only the fields in `names`.
     pub(super) fn read(query: Option<&str>, names: &[&str]) -> Result<Self, InvalidFilter> {
         let mut fields = BTreeMap::new();
         for (name, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
@@ -42,7 +42,7 @@ impl Fields {
         self.0.get(name).map(String::as_str)
     }
 
-    /// What `parse` makes of the field, if it is there.
+    /// Parses the field with `parse`, if it is present.
     pub(super) fn parsed<T>(
         &self,
         name: &str,
@@ -52,12 +52,12 @@ impl Fields {
         self.text(name).map(|text| parse(text).ok_or_else(invalid)).transpose()
     }
 
-    /// The same where the text says it all.
+    /// Parses the field with `FromStr`, if it is present.
     pub(super) fn read_as<T: FromStr>(&self, name: &str) -> Result<Option<T>, InvalidFilter> {
         self.parsed(name, |text| text.parse().ok())
     }
 
-    /// How many rows are asked for: `otherwise` if it is not said, and no fewer than none and no more than `most`.
+    /// Returns the `limit` field clamped to `0..=most`, or `otherwise` if it is absent.
     pub(super) fn limit(&self, otherwise: usize, most: usize) -> Result<usize, InvalidFilter> {
         let asked: Option<i64> = self.read_as("limit")?;
         let clamped = |limit: i64| usize::try_from(limit.max(0)).unwrap_or(most).min(most);

@@ -1,4 +1,4 @@
-//! The queue over the admin API: what it holds, its hooks and dead letters, and what an operator does about them.
+//! Admin routes for the queue: its statistics, hooks and dead letters, and replay and purge.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use super::query::{Fields, InvalidFilter};
 use super::routes::{Api, Control, failed, refuse};
 use super::table::Table;
 
-/// Rows a list holds unless another number is asked for, and the most.
+/// Default and maximum number of rows in a listing.
 const LIMIT: usize = 100;
 const MAX_LIMIT: usize = 1_000;
 
@@ -31,7 +31,7 @@ const MAX_PURGE_LIMIT: i64 = 10_000;
 
 pub(super) type Answer = Result<Json<Value>, Response>;
 
-/// What anybody may ask whom the admin port lets in.
+/// Routes for authorized clients of the admin port.
 pub(super) fn routes() -> Table<Api> {
     Table::new()
         .route(
@@ -47,12 +47,12 @@ pub(super) fn routes() -> Table<Api> {
         .route("/v1/tenants/{tenant}/purge", post(purge), &[("POST", &[200, 400, 404, 409, 503])])
 }
 
-/// What reads the whole store: for whoever owns the host.
+/// Routes that read the entire store. They are served on the control socket only.
 pub(super) fn control_routes() -> Router<Control> {
     Router::new().route("/v1/recount", post(recount))
 }
 
-/// The scope that a route of [`routes`] takes.
+/// The scope that a route of [`routes`] requires.
 pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
     match path {
         "/v1/dlq" if method == Method::DELETE => Some("dlq:write"),
@@ -74,7 +74,7 @@ pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
     }
 }
 
-/// A part of the path that can be no tenant's name.
+/// A path segment that is not a valid tenant name.
 pub(super) struct InvalidTenant;
 
 impl From<InvalidTenant> for Response {
@@ -83,12 +83,12 @@ impl From<InvalidTenant> for Response {
     }
 }
 
-/// A tenant's name as it is in a path.
+/// Validates a tenant name from a path.
 pub(super) fn tenant(name: String) -> Result<String, InvalidTenant> {
     if is_name(&name) { Ok(name) } else { Err(InvalidTenant) }
 }
 
-/// The same of what the router made of it: bytes that are no text cannot be one either.
+/// Validates the tenant name that the router extracted. A segment that is not UTF-8 is invalid too.
 fn tenant_of(of: Result<Path<String>, PathRejection>) -> Result<String, InvalidTenant> {
     of.map_err(|_| InvalidTenant).and_then(|Path(name)| tenant(name))
 }
@@ -139,7 +139,7 @@ async fn purge_dlq(State(api): State<Api>, RawQuery(query): RawQuery, body: Body
 }
 
 async fn replay(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
-    // A filter that was put there would be passed over, and everything replayed.
+    // A filter in the body would be ignored, and every dead letter replayed.
     if !body.is_end_stream() {
         return Err(InvalidFilter("body".to_owned()).into());
     }
@@ -177,7 +177,7 @@ async fn tenant_queue(
     Ok(Json(api.admin.tenant_queue(&tenant_of(of)?).await.map_err(failed)?))
 }
 
-/// `pending,dead`: which rows are to go is always said.
+/// Parses a list such as `pending,dead`. The states to purge must always be explicit.
 fn states(text: &str) -> Option<BTreeSet<Purgeable>> {
     text.split(',').map(Purgeable::parse).collect()
 }

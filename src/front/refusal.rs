@@ -1,4 +1,4 @@
-//! An answer that ends a request early. In a box: handlers pass it up, and it is rare.
+//! An error response that ends a request early. Boxed, because handlers propagate it in a `Result` and it is rare.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -1,7 +1,7 @@
 //! The admin API: one set of routes over two transports, the admin port and the control socket.
 //!
-//! The control socket has the node-local ones too: what only whoever owns the host may do. There its file mode is the
-//! authentication; on the admin port bearer tokens are, once it is bound beyond loopback.
+//! The control socket also serves node-local routes, which only the host's owner may use. It is authenticated by its file
+//! mode. The admin port is authenticated by bearer tokens if it is bound beyond loopback.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -36,10 +36,10 @@ use super::spool::Spool;
 use super::table::{Endpoint, Table};
 use crate::telemetry::metrics::Metrics;
 
-/// The document of the admin port.
+/// The OpenAPI document of the admin port.
 pub const OPENAPI: &str = include_str!("../../openapi/admin.v1.json");
 
-/// What every route answers from.
+/// The state that all routes share.
 #[derive(Clone)]
 pub struct Api {
     pub admin: Admin,
@@ -50,19 +50,19 @@ pub struct Api {
     pub authorizer: Authorizer,
 }
 
-/// What the control socket can do besides.
+/// The state of the control socket's routes.
 #[derive(Clone)]
 pub struct Control {
     pub api: Api,
     pub allow_crash: bool,
-    /// Raised by `POST /v1/stop`.
+    /// Set by `POST /v1/stop`.
     pub stop: Arc<watch::Sender<bool>>,
     pub stores: BlobStores,
-    /// Where objects lie that are being put.
+    /// Temporary storage for objects that are being uploaded.
     pub spool: Spool,
 }
 
-/// Routes, as a listener serves them.
+/// Adapts a router to [`Serve`].
 #[derive(Clone)]
 pub struct Routes(pub Router);
 
@@ -86,14 +86,14 @@ pub fn admin_routes(api: Api) -> Router {
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }
 
-/// What the admin port answers, for whoever documents it.
+/// Lists the endpoints of the admin port, for its documentation.
 pub fn admin_endpoints() -> Vec<Endpoint> {
     let mut endpoints = open().merge(guarded()).endpoints;
     endpoints.sort();
     endpoints
 }
 
-/// Without credentials.
+/// Routes that need no credentials.
 fn open() -> Table<Api> {
     Table::new()
         .route("/health", get(health), &[("GET", &[200])])
@@ -101,7 +101,7 @@ fn open() -> Table<Api> {
         .route("/openapi.json", get(openapi), &[("GET", &[200])])
 }
 
-/// With them, where there are tokens.
+/// Routes that need a token, if tokens are configured.
 fn guarded() -> Table<Api> {
     Table::new()
         .route("/metrics", get(metrics), &[("GET", &[200])])
@@ -119,7 +119,7 @@ async fn openapi() -> Response {
     ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
-/// The same and the node-local ones.
+/// The routes of the control socket: those of the admin port, plus the node-local ones.
 pub fn control_routes(control: Control) -> Router {
     let local = Router::new()
         .route("/v1/status", get(status))
@@ -147,7 +147,7 @@ pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
     (status, Json(body.clone())).into_response()
 }
 
-/// Which scope a route takes: its resource, and whether it is read or written.
+/// Returns the scope that a route requires: its resource, and read or write.
 fn scope_of(method: &Method, path: &str) -> &'static str {
     match path {
         "/metrics" => "metrics:read",
@@ -169,7 +169,7 @@ async fn authorize(State(authorizer): State<Authorizer>, request: Request, next:
     }
 }
 
-/// What nobody hears, or somebody who may not.
+/// Builds the 401 or 403 response.
 pub(super) fn refused(why: Refused) -> Response {
     match why {
         Refused::Unauthorized => {
@@ -223,8 +223,8 @@ async fn begin_scrub(State(control): State<Control>) -> Response {
     }
 }
 
-/// Streams line by line: a dump is never held in memory. An error on the way breaks the connection, so that a dump cut
-/// short cannot be taken for a whole one: the last line of a whole one says `end`.
+/// Streams the dump, which is never held in memory. An error aborts the connection, so that a truncated dump cannot be
+/// mistaken for a complete one, whose last line contains `end`.
 async fn dump(State(control): State<Control>) -> Response {
     let admin = control.api.admin;
     let pages = stream::try_unfold(Some(DumpCursor::default()), move |cursor| {
@@ -311,7 +311,7 @@ pub(super) fn failed(error: AdminError) -> Response {
     }
 }
 
-/// Worth another try in a second.
+/// Builds a 503 response with `Retry-After: 1`.
 pub(super) fn unavailable(body: &Value) -> Response {
     let headers = HeaderMap::from_iter([(RETRY_AFTER, axum::http::HeaderValue::from_static("1"))]);
     (StatusCode::SERVICE_UNAVAILABLE, headers, Json(body)).into_response()

@@ -1,4 +1,4 @@
-//! The routes of the guard over HTTP, on a listener of their own: lists, changes, IP rules, the dry run.
+//! The route guard's management API, on its own listener: listing and changing routes, IP rules, and the dry run.
 
 use std::sync::Arc;
 
@@ -25,14 +25,14 @@ use super::routes::{failed, not_found, refused, unavailable};
 use super::sources::bytes;
 use super::table::{Endpoint, Table};
 
-/// The document of the listener.
+/// The OpenAPI document of this listener.
 pub const OPENAPI: &str = include_str!("../../openapi/routes.v1.json");
 
-/// Routes of one page.
+/// Default and maximum number of routes per page.
 const PAGE: usize = 100;
 const MAX_PAGE: usize = 200;
 
-/// What the routes API answers from.
+/// The state of the routes API.
 #[derive(Clone)]
 pub struct RoutesApi {
     pub admin: Admin,
@@ -49,14 +49,14 @@ pub fn listener_routes(api: RoutesApi) -> Router {
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }
 
-/// The same for the control socket, which has its own `/health`.
+/// The same routes for the control socket, which has its own `/health`.
 pub(super) fn control_routes(admin: Admin) -> Router {
     let api = RoutesApi { admin, authorizer: Authorizer::default() };
     let on = middleware::from_fn_with_state(api.clone(), must_be_on);
     guarded().router.layer(on).method_not_allowed_fallback(not_found).with_state(api)
 }
 
-/// What the listener answers, for whoever documents it.
+/// Lists the endpoints of this listener, for its documentation.
 pub fn routes_endpoints() -> Vec<Endpoint> {
     let mut endpoints = open().merge(guarded().or(&[401, 403])).endpoints;
     endpoints.sort();
@@ -163,7 +163,7 @@ async fn one(State(api): State<RoutesApi>, id: Id) -> Answer {
 async fn replace(State(api): State<RoutesApi>, id: Id, body: Body) -> Answer {
     let id = of_path(id)?;
     let mut fields = object(body).await?;
-    // That of the path counts.
+    // The id in the path overrides one in the body.
     fields.insert("id".to_owned(), Value::from(id.as_str()));
     let fields = RouteFields::read(fields).map_err(invalid_route)?;
     let spec = spec(fields, Some(&id))?;
@@ -210,7 +210,7 @@ async fn dry_run(State(api): State<RoutesApi>, body: Body) -> Answer {
     Ok(Json(decision.to_json()).into_response())
 }
 
-/// The routes, once they have been read.
+/// Returns the current routes, or 503 while they are still loading.
 fn now(api: &RoutesApi) -> Result<Arc<RoutesNow>, Refusal> {
     let now = api.admin.handles.routes.table().now();
     if now.is_loading {
@@ -239,7 +239,7 @@ fn spec(fields: RouteFields, id: Option<&str>) -> Result<Box<RouteSpec>, Refusal
     RouteSpec::new(fields).map(Box::new).map_err(invalid_route)
 }
 
-/// The whole body, which must be a JSON object.
+/// Reads the entire body, which must be a JSON object.
 async fn object(body: Body) -> Result<Map<String, Value>, Refusal> {
     match serde_json::from_slice(&bytes(body).await?) {
         Ok(Value::Object(object)) => Ok(object),

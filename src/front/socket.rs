@@ -1,4 +1,4 @@
-//! A connection's bytes, whatever carries them.
+//! A byte stream over TCP, a Unix socket or TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio_rustls::server::TlsStream;
 pub(super) enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
-    /// Large beside the others.
+    /// Boxed, because it is much larger than the other variants.
     Tls(Box<TlsStream<TcpStream>>),
 }
 

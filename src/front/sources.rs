@@ -1,4 +1,4 @@
-//! Sources over the admin API: what they are, never with a secret, and changes of them.
+//! Admin routes that show and change sources. Responses never contain secrets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,18 +28,18 @@ use super::table::Table;
 use crate::config::{ConfigErrors, redacted_source};
 use crate::sources::{NAME, SourceRules};
 
-/// The largest body, in bytes.
+/// Maximum size of a request body, in bytes.
 pub(super) const MAX_BODY_BYTES: usize = 64 << 10;
-/// How long a body may take.
+/// Timeout for reading a request body.
 pub(super) const BODY_WITHIN: Duration = Duration::from_secs(10);
 
-/// What the API knows of sources besides those that are stored.
+/// The state that the sources API needs in addition to the stored sources.
 #[derive(Clone)]
 pub struct SourcesApi {
     pub(crate) rules: Arc<SourceRules>,
-    /// Those of the configuration, by id.
+    /// The sources from the configuration, by id.
     pub(crate) configured: Arc<BTreeMap<String, SourceSpec>>,
-    /// Where hooks arrive.
+    /// The ingest settings, which determine each source's path.
     pub(crate) ingest: IngestConfig,
 }
 
@@ -190,7 +190,7 @@ impl SourcesApi {
         self.entry(&name.name, &source.id, spec, Some(*revision))
     }
 
-    /// A source as it is shown. One of the configuration has no revision.
+    /// Builds the JSON representation of a source. A source from the configuration has no revision.
     fn entry(&self, name: &str, id: &str, spec: &SourceSpec, revision: Option<u64>) -> Value {
         let prefix = &self.ingest.prefix;
         let ingest_path = match self.ingest.routing {
@@ -216,7 +216,7 @@ impl SourcesApi {
     }
 }
 
-/// The tenant of a path, if it can be one.
+/// Validates the tenant name from a path.
 fn tenant(name: Option<String>) -> Result<String, Refusal> {
     name.and_then(|name| super::queue::tenant(name).ok())
         .ok_or_else(|| Response::from(InvalidTenant).into())
@@ -232,13 +232,13 @@ fn full_name(of: Result<Path<(String, String)>, PathRejection>) -> Result<Source
     source_name(&tenant, &name.unwrap_or_default())
 }
 
-/// Whether changes are taken at all is the first thing said about one.
+/// Rejects a change if the source store is read-only. Checked before the change itself is validated.
 fn must_be_writable(api: &Api) -> Result<(), Refusal> {
     let writable = api.admin.handles.sources.takes_changes();
     if writable { Ok(()) } else { Err(store_refused(&SourceStoreError::ReadOnly)) }
 }
 
-/// Sources of the configuration are changed there.
+/// Requires a stored source. Sources from the configuration can be changed only there.
 fn must_be_stored(api: &Api, name: &SourceName) -> Result<(), Refusal> {
     let set = api.admin.sources().map_err(failed)?;
     if set.stored.contains_key(name) || set.unreadable.contains_key(name) {
@@ -250,7 +250,7 @@ fn must_be_stored(api: &Api, name: &SourceName) -> Result<(), Refusal> {
     }
 }
 
-/// The revision that `if-match` names, as an answer's `etag` did.
+/// Parses the revision in `if-match`, which has the format of a response's `etag`.
 fn expected(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
     let Some(given) = headers.get(IF_MATCH) else { return Ok(None) };
     let text = given.to_str().unwrap_or_default();
@@ -263,7 +263,7 @@ fn expected(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
     revision.map(Some).ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, &body))
 }
 
-/// The whole body, which must be a JSON object.
+/// Reads the entire body, which must be a JSON object.
 async fn object(body: Body) -> Result<Map<String, Value>, Refusal> {
     match serde_json::from_slice(&bytes(body).await?) {
         Ok(Value::Object(object)) => Ok(object),
@@ -271,7 +271,7 @@ async fn object(body: Body) -> Result<Map<String, Value>, Refusal> {
     }
 }
 
-/// The whole body.
+/// Reads the entire body, within the size limit and the timeout.
 pub(super) async fn bytes(body: Body) -> Result<axum::body::Bytes, Refusal> {
     match timeout(BODY_WITHIN, to_bytes(body, MAX_BODY_BYTES)).await {
         Ok(Ok(bytes)) => Ok(bytes),

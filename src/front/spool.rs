@@ -1,5 +1,5 @@
-//! Takes in a body of any size: a small one stays in memory, a larger one lies in a file without a name until it has been
-//! sent on, so that neither memory nor a crash keeps it.
+//! Buffers a request body of any size. A small body stays in memory. A larger one goes to an unlinked file until it has
+//! been forwarded, so that it neither occupies memory nor remains on disk after a crash.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -15,32 +15,32 @@ use tokio::io::AsyncWriteExt;
 
 use crate::blob::file_source::FileSource;
 
-/// More is not kept in memory, in bytes.
+/// Maximum size of a body that is kept in memory, in bytes.
 const IN_MEMORY_MAX_BYTES: usize = 8 << 20;
 
-/// How much is written between two looks at the disk, in bytes.
+/// Bytes written between two checks of the free disk space.
 const BETWEEN_LOOKS_BYTES: u64 = 8 << 20;
 
-/// Where such files are, and what must stay free there.
+/// The directory for spool files, and the space that must stay free there.
 #[derive(Clone, Debug)]
 pub struct Spool {
     pub folder: PathBuf,
-    /// What hooks need: a body that would leave less free is refused, in bytes.
+    /// Free space that hooks need, in bytes. A body that would leave less is rejected.
     pub leave_bytes: u64,
 }
 
-/// Why a body could not be taken in.
+/// The reason that a body could not be buffered.
 #[derive(Debug)]
 pub(super) enum NotTaken {
-    /// It did not come to its end.
+    /// The body ended prematurely.
     Broken(String),
-    /// The disk has no room for it.
+    /// The disk has too little free space.
     NoRoom,
     Disk(io::Error),
 }
 
 impl Spool {
-    /// Reads `body` to its end. It is read to its end, too, when it cannot be taken: whoever sends it listens only then.
+    /// Reads `body` to its end, even if it cannot be buffered, because the client reads the response only after sending it.
     pub(super) async fn take(&self, mut body: Body) -> Result<BlobBody, NotTaken> {
         let taken = self.taken(&mut body).await;
         if matches!(taken, Err(NotTaken::NoRoom | NotTaken::Disk(_))) {
@@ -83,7 +83,7 @@ impl Spool {
         Ok(BlobBody::of_source(Arc::new(source)))
     }
 
-    /// Whether there is room for some more.
+    /// Checks that the disk has enough free space until the next check.
     fn look(&self) -> Result<(), NotTaken> {
         let disk = statvfs(&self.folder).map_err(|errno| NotTaken::Disk(errno.into()))?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -102,7 +102,7 @@ async fn next(body: &mut Body) -> Result<Option<Bytes>, NotTaken> {
     Ok(None)
 }
 
-/// A file that is gone with whoever holds it.
+/// Creates an unlinked file, which disappears when it is closed.
 fn nameless(folder: &Path) -> io::Result<File> {
     let path = folder.join(format!("spool-{:032x}", rand::random::<u128>()));
     let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;

@@ -25,14 +25,14 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The time allowed to discard a request body, and to finish requests at the handover.
 const DRAIN: Duration = Duration::from_secs(1);
 
-/// What a starting node is doing.
+/// The current phase of the boot.
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
     /// Checking the configuration's object stores.
     Preparing,
     Restoring(watch::Receiver<Progress>),
     Reconciling(watch::Receiver<ReconcileReport>),
-    /// Opening the store, which replays this much WAL.
+    /// Opening the store, which replays `wal_bytes` of WAL.
     Opening {
         wal_bytes: u64,
     },

@@ -1,5 +1,4 @@
-//! Routes that know what they are: the router of an API, and the list of what it answers that its OpenAPI document is held
-//! against.
+//! A router together with the list of its endpoints and statuses, against which its OpenAPI document is validated.
 
 use axum::Router;
 use axum::routing::MethodRouter;
@@ -7,10 +6,10 @@ use axum::routing::MethodRouter;
 /// One operation of an API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// With its parameters in braces.
+    /// The path, with parameters in braces.
     pub path: &'static str,
     pub method: &'static str,
-    /// Everything it can be answered with, rising.
+    /// Every status that the operation can return, in ascending order.
     pub statuses: Vec<u16>,
 }
 
@@ -49,7 +48,7 @@ impl<S: Clone + Send + Sync + 'static> Table<S> {
         self
     }
 
-    /// Everything in it can be answered with these too.
+    /// Adds `statuses` to every endpoint in the table.
     pub(super) fn or(mut self, statuses: &[u16]) -> Self {
         for endpoint in &mut self.endpoints {
             endpoint.statuses.extend(statuses);

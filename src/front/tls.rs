@@ -1,8 +1,8 @@
-//! TLS of a listener: the certificate in force, and its change while connections stay.
+//! TLS for a listener: the active certificate, which is reloaded without dropping connections.
 //!
-//! A pair that cannot be used refuses the boot. Later it changes nothing: the one in force stays, with a line in the log
-//! and a number in the metrics. A certificate that has run out is served all the same: whoever must renew it needs the
-//! node to say so, and senders refuse it by themselves.
+//! An unusable certificate and key pair fails the boot. On a reload, the active pair stays, and the failure is logged and
+//! counted in the metrics. An expired certificate is still served: the operator needs the node to report the expiry, and
+//! senders reject the certificate themselves.
 
 mod load;
 
@@ -24,7 +24,7 @@ pub use load::{TlsError, load};
 use crate::config::TlsConfig;
 use crate::telemetry::metrics::{HandshakeFailure, ListenerSeries};
 
-/// HTTP/2 over TLS, as the client chooses it in the handshake.
+/// The ALPN id with which a client selects HTTP/2 over TLS.
 const ALPN_HTTP2: &[u8] = b"h2";
 
 /// The TLS of one listener. Outlives every incarnation of its server.
@@ -32,12 +32,12 @@ pub struct Tls {
     config: TlsConfig,
     http2: bool,
     in_force: watch::Sender<Arc<ServerConfig>>,
-    /// The digest of what the files held at the last look, good or not: each change is told once.
+    /// Digest of the files at the last check, valid or not, so that each change is logged once.
     looked_at: Mutex<[u8; 32]>,
     series: Arc<ListenerSeries>,
 }
 
-/// What a handshake came to.
+/// The result of a successful handshake.
 pub(super) struct Encrypted {
     pub(super) stream: TlsStream<TcpStream>,
     /// The client chose HTTP/2.
@@ -46,10 +46,10 @@ pub(super) struct Encrypted {
 }
 
 impl Tls {
-    /// With the files that `config` names; nothing if it names none.
+    /// Loads the files that `config` names. Returns `None` if it names none.
     ///
     /// # Errors
-    /// What is wrong with the files, at its key.
+    /// A file is unusable. The error names its configuration key.
     pub fn open(
         config: &TlsConfig,
         http2: bool,
@@ -69,12 +69,12 @@ impl Tls {
         })))
     }
 
-    /// Puts what is new in the files in force, for as long as it is polled.
+    /// Polls the files and activates changed ones, until the future is dropped.
     pub(super) async fn keep_up(self: Arc<Self>) {
         loop {
             sleep(Duration::from_millis(self.config.reload_interval_ms)).await;
             let config = self.config.clone();
-            // A file on a file system that hangs holds up this look, and no worker of the runtime.
+            // A hung file system then blocks only this check, not a runtime worker.
             let read = tokio::task::spawn_blocking(move || Files::read(&config)).await;
             if let Ok(files) = read {
                 self.look(&files);
@@ -95,7 +95,7 @@ impl Tls {
                 self.series.reloaded(true);
                 info!(not_after_s, "a new certificate is in force");
             }
-            // The keys do not change while the node runs.
+            // Unreachable in practice: the configured file names do not change while the node runs.
             Ok(None) => {}
             Err(error) => {
                 self.series.reloaded(false);
@@ -104,7 +104,7 @@ impl Tls {
         }
     }
 
-    /// The handshake of one connection, within its time.
+    /// Performs the handshake of one connection, within its timeout.
     pub(super) async fn handshake(&self, stream: TcpStream) -> Option<Encrypted> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.in_force.borrow()));
         let limit = Duration::from_millis(self.config.handshake_timeout_ms);
@@ -122,7 +122,7 @@ impl Tls {
         let shown = session.peer_certificates().and_then(<[_]>::first);
         let peer = match shown.map(|leaf| PeerIdentity::from_certificate(leaf)).transpose() {
             Ok(peer) => peer.map(Arc::new),
-            // Signed by an authority and unreadable: better no connection than one that is somebody unknown.
+            // Signed by a CA but unparsable: reject the connection rather than accept an unidentified client.
             Err(_) => return failed(HandshakeFailure::ClientCertificate),
         };
         Some(Encrypted { stream, is_http2, peer })

@@ -1,4 +1,4 @@
-//! From a configuration to a running node: the real ports, the sources and the boot sequence.
+//! Builds a running node from a configuration: the real ports, the sources and the boot sequence.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::rocks::{self, Compaction, RESTORE_MARKER, RocksEngine, RocksOptions, 
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
-/// The version every answer and log line names.
+/// The version that responses and log lines report.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) type BootError = Box<dyn std::error::Error + Send + Sync>;
@@ -47,14 +47,14 @@ pub(super) async fn start(
     let rules = Arc::new(SourceRules::new(config, &clock)?);
     let sources = sources(config, &rules)?;
     let certificates = Certificates::open(config, &metrics)?;
-    // Before anything is put in it, the control socket included: a folder whose entry a power cut takes back takes the
-    // store with it.
+    // Make the directory durable before anything is created in it, including the control socket. If a power cut loses the
+    // directory's entry, it loses the store too.
     let folder = config.instance_dir();
     let made = rocks::create_synced(&folder);
     made.map_err(|error| format!("node.data_dir: cannot make {}: {error}", folder.display()))?;
-    // Before anything is opened: a second node on this directory fails here, not in the database.
+    // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
     let sockets = Sockets::bind(config)?;
-    // Ours, and nobody is there to answer on it if this fails.
+    // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
     let unless_started = Unbound(sockets.control_path.clone());
     let objects = stores::open(config, &stores::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
@@ -114,7 +114,7 @@ fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
     }
 }
 
-/// The control socket of a start that has not succeeded: nobody is there to answer on it.
+/// Removes the control socket file on drop, unless the boot has succeeded.
 struct Unbound(PathBuf);
 
 impl Unbound {
@@ -164,7 +164,7 @@ fn options(config: &Config, objects: &stores::Opened) -> NodeOptions {
     }
 }
 
-/// How the store of a node is opened.
+/// Returns the RocksDB options for a node's store.
 pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
     let rocksdb = &config.queue.rocksdb;
     RocksOptions {
@@ -182,7 +182,7 @@ pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
     }
 }
 
-/// The sources of the configuration, and how others are kept.
+/// Builds the sources from the configuration, and the settings of the store for sources created through the API.
 fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, BootError> {
     let source = |(id, spec): (&String, &SourceSpec)| {
         rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))

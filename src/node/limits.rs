@@ -1,21 +1,21 @@
-//! What the process needs of the host before it opens anything.
+//! Resource limits that the process needs before it opens anything.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 
 use crate::config::Config;
 
-/// Rust ignores SIGPIPE by itself; this one would kill the process at a full quota.
+/// The signal for exceeding the file size limit. Rust ignores SIGPIPE by default, but this one would kill the process.
 pub(super) const SIGXFSZ: i32 = rustix::process::Signal::XFSZ.as_raw();
 
-/// Descriptors beside RocksDB's files and the connections: logs, sockets, sinks.
+/// File descriptors needed in addition to RocksDB's files and the connections: logs, sockets and sinks.
 const SPARE: u64 = 256;
 
-/// Raises the descriptor limit as far as it goes, and refuses to run with fewer than the store needs.
+/// Raises the file descriptor limit to the hard limit, and fails if that is less than the store needs.
 pub(super) fn raise(config: &Config) -> Result<(), String> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: maximum, maximum };
-    // Raising within the hard limit needs no privilege; where it fails all the same, the check below decides.
+    // Raising up to the hard limit needs no privilege. If it fails anyway, the check below decides.
     let _ = setrlimit(Resource::Nofile, raised);
     let have = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let files = u64::from(config.queue.rocksdb.max_open_files);

@@ -32,13 +32,13 @@ use crate::front::tls::Tls;
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
-/// How long the admin port and the control socket wait for requests under way at a stop.
+/// Time that the admin port and the control socket wait for requests in progress at a stop.
 const DRAIN_ADMIN: Duration = Duration::from_secs(1);
 
-/// What a listener gets on top of its own drain before it is killed.
+/// Time that a listener gets in addition to its drain before it is killed.
 const STOP_EXTRA: Duration = Duration::from_secs(5);
 
-/// What the children of `front` are made from, at every start of it.
+/// The inputs from which the children of `front` are built each time it starts.
 pub(super) struct FrontParts {
     pub(super) config: Config,
     pub(super) settings: NodeSettings,
@@ -53,11 +53,11 @@ pub(super) struct FrontParts {
     pub(super) handover: watch::Sender<bool>,
 }
 
-/// What the listeners prove themselves with. It outlives them.
+/// The TLS state of the listeners, which outlives them.
 pub(super) struct Certificates {
     ingest: Option<Arc<Tls>>,
     admin: Option<Arc<Tls>>,
-    /// With the files of the admin port.
+    /// Uses the admin port's certificate files.
     routes: Option<Arc<Tls>>,
 }
 
@@ -144,7 +144,7 @@ impl FrontParts {
         }
     }
 
-    /// The ingest port alone speaks HTTP/2.
+    /// Only the ingest port supports HTTP/2.
     fn ingest_limits(&self) -> Limits {
         let http2 = &self.config.http.http2;
         let limits = Http2Limits {

@@ -1,4 +1,4 @@
-//! Whether the memory the node was told to use is there: a budget beyond it ends in the kernel killing the process.
+//! Checks that the configured memory budgets fit the available memory. If they do not, the kernel may kill the process.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use crate::config::{Config, Role};
 /// The cap on all memtables together, in bytes: `rocks::options` sets it.
 const MEMTABLES_BYTES: u64 = crate::rocks::MEMTABLES_MAX_BYTES;
 
-/// What the process needs beside its budgets: code, threads, connections, the metadata of files.
+/// Memory that the process needs in addition to its budgets: code, threads, connections and file metadata.
 const BASE_BYTES: u64 = 128 << 20;
 
-/// A sentence for the log when the configured budgets do not fit into the memory the process may use.
+/// Returns a warning for the log if the configured budgets exceed the memory that the process may use.
 pub(super) fn warning(config: &Config) -> Option<String> {
     let available = available(Path::new("/"))?;
     let budget = budget(config);
@@ -24,7 +24,7 @@ pub(super) fn warning(config: &Config) -> Option<String> {
     })
 }
 
-/// The most the node uses when every bounded thing is full, in bytes.
+/// Returns the node's memory use when every bounded buffer is full, in bytes.
 fn budget(config: &Config) -> u64 {
     let batcher = &config.batcher;
     let partitions = batcher.partitions as u64;
@@ -44,15 +44,15 @@ fn budget(config: &Config) -> u64 {
     .fold(0, u64::saturating_add)
 }
 
-/// A bound on the process's memory and who sets it.
+/// A limit on the process's memory, and its origin.
 #[derive(Debug, PartialEq, Eq)]
 struct Available {
     who: String,
     bytes: u64,
 }
 
-/// The tightest bound below `root`, the file system's root: of a cgroup, of either version, or the machine's memory.
-/// Nothing where none can be read.
+/// Returns the lowest of the cgroup limits (v1 or v2) and the machine's memory, or `None` if none can be read. `root` is
+/// the root of the file system.
 fn available(root: &Path) -> Option<Available> {
     let groups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let of_groups = groups.lines().filter_map(|line| cgroup_limits(root, line)).flatten();
@@ -61,7 +61,7 @@ fn available(root: &Path) -> Option<Available> {
     of_groups.chain(of_machine).min_by_key(|bound| bound.bytes)
 }
 
-/// The limits of a line of `/proc/self/cgroup`, of its group and of all above it: each of them binds.
+/// Returns the limits of the cgroup in a line of `/proc/self/cgroup` and of its ancestors. All of them apply.
 fn cgroup_limits(root: &Path, line: &str) -> Option<Vec<Available>> {
     let mut fields = line.splitn(3, ':');
     let (_hierarchy, controllers, group) = (fields.next()?, fields.next()?, fields.next()?);

@@ -1,4 +1,4 @@
-//! Builds the node from its configuration and runs it until it is told to stop.
+//! Builds the node from its configuration and runs it until a stop is requested.
 
 mod assembly;
 mod limits;
@@ -28,11 +28,11 @@ use runtimes::Runtimes;
 
 pub(crate) use assembly::rocks_options;
 
-/// The tree has given up: whoever manages the process starts it again.
+/// Exit code when the supervision tree has failed permanently. The process manager should restart the node.
 const EXIT_GAVE_UP: u8 = 70;
 
-/// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped, 1 refused to boot, 70 gave up. Told twice to
-/// stop it ends as if killed.
+/// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped; 1 the boot failed, an object store is unsafe or
+/// the stop timed out; 70 the supervision tree failed. A signal during a stop ends the process as if it were killed.
 pub fn start(config: Config) -> ExitCode {
     if let Err(error) = limits::raise(&config) {
         error!("{error}");
@@ -49,7 +49,7 @@ pub fn start(config: Config) -> ExitCode {
         }
     };
     let code = runtimes.main.block_on(run(config, runtimes.cpu()));
-    // Nothing of RocksDB runs any more: the store closed with the tree.
+    // No RocksDB thread runs any more: the store was closed when the tree stopped.
     runtimes.shut_down();
     code
 }
@@ -76,7 +76,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
                 if told_to_stop {
                     exit_at_once();
                 }
-                // An open cannot be left half-way: the threads of RocksDB would outlive what they use.
+                // An open cannot be abandoned, because RocksDB's threads would outlive the data they use.
                 info!("told to stop while starting; stopping once the store is open");
                 stop.send_replace(true);
                 told_to_stop = true;
@@ -112,7 +112,7 @@ async fn serve(
     tokio::select! {
         biased;
         () = signals.asked() => info!("told to stop by a signal"),
-        // An error is no order: whoever could give one went down with the tree.
+        // An error is not a stop request: it means that the senders were dropped with the tree.
         Ok(_) = stop_asked.wait_for(|asked| *asked) => info!("told to stop by ctl"),
         Ok(why) = unsafe_found.wait_for(Option::is_some) => {
             error!("stopping: {}", why.as_deref().unwrap_or_default());
@@ -144,16 +144,16 @@ async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
     }
 }
 
-/// What a second signal asks for. The process kills itself: it promises to lose nothing when it is killed, while the exit
-/// handlers of an ordinary exit would take away what RocksDB's threads are using, and end in a crash.
+/// Handles a second signal by sending SIGKILL to this process. The node guarantees to lose nothing when killed, whereas the
+/// handlers of an ordinary exit would destroy data that RocksDB's threads are using, and crash.
 fn exit_at_once() -> ! {
     warn!("told to stop twice; exiting at once");
-    // One's own process can always be killed; the abort is for the compiler.
+    // A process can always kill itself. The abort only satisfies the return type.
     let _ = kill_process(getpid(), rustix::process::Signal::KILL);
     std::process::abort()
 }
 
-/// The boot lines: what runs, and what an answer of 201 is worth.
+/// Logs the boot banner: what runs, and the durability that a 201 guarantees.
 fn banner(config: &Config) {
     let roles: Vec<_> = config.node.roles.iter().map(|role| role.as_str()).collect();
     info!(
@@ -192,7 +192,7 @@ fn banner(config: &Config) {
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// A file past its size limit is an error of the write, not the end of the process.
+    /// Handled so that exceeding the file size limit fails the write instead of killing the process.
     _file_size: Signal,
 }
 

@@ -1,8 +1,9 @@
-//! Tries the stores whose conditions need proof, before the node runs and, where there is no answer, while it does.
+//! Probes the object stores whose conditional writes must be verified: at boot, and in the background until there is a
+//! verdict.
 //!
-//! A store that answers and does something else keeps the node from running. One that cannot be reached, or that refuses,
-//! does not: it is told, the node runs, since no hook needs a store to be accepted, and the store is tried again until
-//! there is an answer. If that answer is a bad one, the node ends as if it had refused to boot.
+//! A store that responds but does not behave as it reports prevents the node from running. A store that is unreachable or
+//! rejects the probe does not, because accepting a hook needs no object store: the node logs the error, runs, and retries
+//! the probe until there is a verdict. If that verdict is unsafe, the node exits as if the boot had failed.
 //!
 //! Only the first boot of a store waits for the probe. Later boots run it in the background, so a bucket that is down does
 //! not delay them.
@@ -19,23 +20,23 @@ use super::stores::Distinct;
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Verdict, multipart_warning, probe, probe_key};
 
-/// How long a boot waits for all of them.
+/// Timeout for all probes at boot.
 const AT_BOOT: Duration = Duration::from_secs(5);
 
-/// How long one of them may take that is tried again.
+/// Timeout for one background probe.
 const LATER: Duration = Duration::from_secs(60);
 
-/// The wait before it is tried again, and the longest one, twice as long each time.
+/// Initial and maximum delay before a retry. The delay doubles each time.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
-/// Why a node must not run.
+/// The reason that the node must not run, if any.
 pub(super) type Unsafe = Option<String>;
 
 /// Probes the stores concurrently if this is the first boot, and returns those without a verdict.
 ///
 /// # Errors
-/// One of them must not be used.
+/// One of the stores is unsafe to use.
 pub(super) async fn at_boot(
     stores: &[Distinct],
     entropy: &Arc<dyn Entropy>,
@@ -60,7 +61,7 @@ pub(super) async fn at_boot(
     Ok(unknown)
 }
 
-/// Goes on trying those that gave no answer, until each has.
+/// Probes the stores without a verdict in the background, until each has one.
 pub(super) fn go_on(
     stores: Vec<Distinct>,
     entropy: &Arc<dyn Entropy>,

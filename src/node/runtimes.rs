@@ -1,7 +1,7 @@
-//! The threads that run the node: those that deliver, and those that do everything else.
+//! The node's two Tokio runtimes: one for dispatch, and one for everything else.
 //!
-//! On one runtime an attempt waits in line behind every connection that is ready, and holds its slot meanwhile: under load
-//! deliveries fall behind with CPU to spare. Apart, each side also finds its memory in the cache of its own core.
+//! On a single runtime, a delivery attempt queues behind every ready connection while it holds its slot, so under load
+//! deliveries fall behind with CPU to spare. Separate runtimes also keep each side's data in the cache of its own cores.
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -14,7 +14,7 @@ use crate::blob::uploads_ended;
 use crate::config::{Config, Role};
 use crate::host::HostCpu;
 
-/// How long the blocking work of each is waited for once the tree is gone.
+/// Time to wait for each runtime's blocking work after the tree has stopped.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// How long the aborts of interrupted multipart uploads may delay the exit.
@@ -52,11 +52,11 @@ impl Runtimes {
     }
 }
 
-/// How many each has.
+/// The number of worker threads of each runtime.
 struct Workers {
-    /// > 0.
+    /// At least 1.
     main: usize,
-    /// With 0 dispatch runs on the main ones.
+    /// If 0, dispatch runs on the main runtime.
     dispatch: usize,
 }
 

@@ -1,5 +1,5 @@
-//! Every socket of the node, bound before the tree starts: a port that is taken refuses the boot, and a listener that
-//! restarts finds its socket, and the connections waiting in it, where it left them.
+//! The node's sockets, all bound before the tree starts. A port in use therefore fails the boot, and a listener that
+//! restarts keeps its socket and the connections queued on it.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
@@ -11,7 +11,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::config::{Config, Role};
 use crate::front::control;
 
-/// Connections the kernel keeps for us while we are busy.
+/// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
 pub(super) struct Sockets {
@@ -60,7 +60,7 @@ fn tcp(key: &'static str, ip: IpAddr, port: u16) -> Result<Arc<TcpListener>, Bin
     let address = SocketAddr::new(ip, port);
     let bound = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // Connections of a node that was just killed may still be on their way out.
+        // Connections of a node that was just killed may still be in `TIME_WAIT`.
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;

@@ -1,5 +1,5 @@
-//! The object stores of a node: opened at its boot, never asked anything by that, and tried before it runs where their
-//! conditions need proof.
+//! Opens the node's object stores at boot, without sending any request. Stores whose conditional writes must be verified
+//! are probed afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,23 +14,23 @@ use crate::blob::transport::World;
 use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
 use crate::host::{HostClock, HostEntropy};
 
-/// The stores, and each of them once.
+/// The opened stores, by purpose and as a list without duplicates.
 pub(crate) struct Opened {
     pub(crate) stores: BlobStores,
     pub(crate) backup: BackupSetup,
     pub(crate) distinct: Vec<Distinct>,
 }
 
-/// A store, whatever is in it.
+/// One object store, which may serve several purposes.
 #[derive(Clone)]
 pub(crate) struct Distinct {
-    /// What is in it, as `--store` calls it: `segments, backup, claims`.
+    /// Its purposes, as `--store` names them: `segments, backup, claims`.
     pub(crate) names: String,
-    /// Which it is, for people.
+    /// A human-readable description of its location.
     pub(crate) shown: String,
-    /// What goes before the key it is tried with.
+    /// The prefix of the probe's key.
     pub(crate) prefix: String,
-    /// Whether it is tried at a boot.
+    /// Whether it is probed at boot.
     pub(crate) probes: bool,
     pub(crate) store: Arc<dyn Blob>,
 }
@@ -41,11 +41,11 @@ pub(crate) fn world(events: Arc<dyn Events>) -> World {
     World { clock, entropy, events, pools: Arc::default(), breakers: Arc::default() }
 }
 
-/// Opens every store. One that is reached at the same endpoint as another has its connections, and one in the same bucket
-/// its breaker.
+/// Opens every store. Stores with the same endpoint share connections, and stores in the same bucket share a circuit
+/// breaker.
 ///
 /// # Errors
-/// The dotted key that is wrong, and why.
+/// The dotted configuration key that is invalid, and the reason.
 pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let named = config.object_stores();
     let mut folders: BTreeMap<PathBuf, Arc<dyn Blob>> = BTreeMap::new();
@@ -101,7 +101,7 @@ fn log_credentials(config: &Config, named: &[NamedStore<'_>]) {
     }
 }
 
-/// Two that share a folder share what keeps its writes apart.
+/// Opens one store. Stores in the same directory share one instance, and thus its synchronization of writes.
 fn open_one(
     config: &Config,
     of: &NamedStore<'_>,

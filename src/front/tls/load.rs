@@ -1,4 +1,4 @@
-//! From PEM files to what a handshake needs.
+//! Builds a rustls server configuration from PEM files.
 
 use std::fs::File;
 use std::io::Read;
@@ -16,10 +16,10 @@ use sha2::{Digest, Sha256};
 
 use crate::config::{ClientAuth, TlsConfig};
 
-/// No chain, key or bundle of authorities is larger.
+/// Size limit for a certificate chain, key or CA bundle.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// What cannot be used, at its key below `tls`.
+/// An unusable file or setting, with its configuration key under `tls`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("tls.{key}: {problem}")]
 pub struct TlsError {
@@ -33,7 +33,7 @@ impl TlsError {
     }
 }
 
-/// What the named files hold, or why they cannot be read.
+/// The contents of the configured files, or their read errors.
 pub(super) struct Files {
     certificates: Named,
     key: Named,
@@ -44,14 +44,14 @@ type Named = Option<Result<Vec<u8>, String>>;
 
 pub(super) struct Loaded {
     pub(super) server: Arc<ServerConfig>,
-    /// When the own certificate runs out, in Unix seconds.
+    /// Expiry of the server certificate, in Unix seconds.
     pub(super) not_after_s: i64,
 }
 
-/// Whether the files that `config` names can be used.
+/// Checks that the files that `config` names are usable.
 ///
 /// # Errors
-/// What is wrong with them first.
+/// The first problem found.
 pub fn load(config: &TlsConfig) -> Result<(), TlsError> {
     Files::read(config).load(config, false).map(|_loaded| ())
 }
@@ -65,7 +65,7 @@ impl Files {
         }
     }
 
-    /// Two that are equal hold the same, or cannot be read for the same reason.
+    /// Returns a digest that is equal if the files have the same contents or the same read errors.
     pub(super) fn digest(&self) -> [u8; 32] {
         let mut digest = Sha256::new();
         for file in [&self.certificates, &self.key, &self.authorities] {
@@ -79,7 +79,7 @@ impl Files {
         digest.finalize().into()
     }
 
-    /// Nothing, if none are named.
+    /// Builds the server configuration. Returns `None` if no files are configured.
     pub(super) fn load(&self, config: &TlsConfig, http2: bool) -> Result<Option<Loaded>, TlsError> {
         let (certificates, key) = match (&self.certificates, &self.key) {
             (Some(certificates), Some(key)) => (certificates, key),
@@ -113,7 +113,7 @@ impl Files {
         let protocols: &[&[u8]] = if http2 { &[b"h2", b"http/1.1"] } else { &[b"http/1.1"] };
         server.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         if self.authorities.is_some() {
-            // A resumed session would bring back a certificate that nobody has looked at again.
+            // A resumed session would reuse a client certificate without verifying it again.
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
         }
@@ -161,7 +161,7 @@ fn text<'a>(key: &'static str, file: &'a Result<Vec<u8>, String>) -> Result<&'a 
     file.as_deref().map_err(|problem| TlsError::new(key, problem))
 }
 
-/// At least one.
+/// Parses the certificates in a PEM file, and requires at least one.
 fn certificates_in(
     key: &'static str,
     file: &Result<Vec<u8>, String>,

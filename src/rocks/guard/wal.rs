@@ -137,7 +137,7 @@ pub(super) enum Verdict {
 /// Facts about a store from its seal and manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Known {
-    /// The next seq when the store was last opened or closed. All lower seqs are in tables.
+    /// The next seq when the store was last opened or closed. All lower seqs were durable then (after an open, in tables).
     pub(super) next_seq: u64,
     /// The highest WAL number up to which any column family has been flushed. All older WAL files have been synced.
     pub(super) written_past: u64,
