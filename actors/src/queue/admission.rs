@@ -1,7 +1,8 @@
-//! The bound in front of a mailbox that has none: a permit is taken before anything is queued and travels with it.
+//! Admission control for an unbounded mailbox: a hook acquires a permit before it is queued, and the permit travels with
+//! it.
 //!
-//! Nobody gets all of it once others are there: of the room that the others leave, a tenant may have its share. So what is
-//! kept free for a newcomer shrinks with every tenant that comes, and is never nothing.
+//! Once a second tenant has appeared, each tenant may use only its share of the capacity that the others leave. The
+//! capacity kept free for a new tenant therefore shrinks with every tenant, but never reaches zero.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,7 +18,7 @@ struct Load {
 }
 
 impl Load {
-    /// Taken by hooks that were counted, so it never goes below nothing.
+    /// Subtracts `other`, which is always part of `self`, so the result is never negative.
     fn without(self, other: Self) -> Self {
         Self {
             records: self.records.saturating_sub(other.records),
@@ -42,27 +43,27 @@ impl Load {
     }
 }
 
-/// A tenant's, shared by all that it holds.
+/// A tenant's name, shared by all of its permits.
 type Name = std::sync::Arc<str>;
 
 #[derive(Debug, Default)]
 struct Held {
     all: Load,
-    /// Only tenants that hold something.
+    /// Only tenants that hold a permit.
     tenants: BTreeMap<Name, Load>,
-    /// The first tenant that came. As long as none but that one has, it need not leave room for any.
+    /// The first tenant seen. Until another appears, it may use the full capacity.
     first: Option<Box<str>>,
     is_shared: bool,
 }
 
-/// One batcher partition's room, in records and in body bytes, buffered and in flight.
+/// The capacity of one batcher partition, in records and in body bytes, buffered and in flight.
 #[derive(Debug)]
 pub struct Admission {
     max: Load,
     held: Mutex<Held>,
 }
 
-/// Room for one hook; given back when dropped.
+/// Capacity for one hook, released on drop.
 #[derive(Debug)]
 pub struct Permit {
     room: Arc<Admission>,
@@ -76,12 +77,12 @@ impl Admission {
         Arc::new(Self { max, held: Mutex::default() })
     }
 
-    /// Room for one hook of `bytes`, of which its tenant may have `share_percent` of what the others leave, or the refusal
-    /// at once. A single hook larger than the whole bound is let in alone, and one of a tenant that holds nothing whatever
-    /// its share: its body was already held to `http.max_body_bytes`.
+    /// Returns a permit for one hook of `bytes`, or fails immediately. The tenant may use `share_percent` of the capacity
+    /// that the others leave. A hook larger than the byte limit is admitted if the partition is empty, and a tenant
+    /// without permits may exceed its share with one hook: `http.max_body_bytes` has already bounded the body.
     ///
     /// # Errors
-    /// `Overload` where there is no room for anybody, `TenantOverload` where this tenant has had its share.
+    /// `Overload` if the partition is full, `TenantOverload` if this tenant has used up its share.
     pub fn admit(
         self: &Arc<Self>,
         tenant: &str,
@@ -109,7 +110,7 @@ impl Admission {
         Ok(Permit { room: Arc::clone(self), tenant, bytes })
     }
 
-    /// Hooks admitted and not yet answered.
+    /// The number of admitted hooks that await a reply.
     pub fn records(&self) -> usize {
         self.held().all.records
     }
@@ -118,7 +119,7 @@ impl Admission {
         self.held().all.bytes
     }
 
-    /// Tenants that hold something.
+    /// The number of tenants that hold a permit.
     pub fn tenants(&self) -> usize {
         self.held().tenants.len()
     }
@@ -147,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// As one tenant that is alone.
+    /// Admits a hook of the only tenant.
     fn admit(room: &Arc<Admission>, bytes: usize) -> Option<Permit> {
         room.admit("acme", bytes, 50).ok()
     }
@@ -227,7 +228,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes and goes: the bounds hold, newcomers find room, and nothing is left when all have gone.
+        /// For any sequence of admits and releases, the limits hold, a new tenant is admitted, and no capacity leaks.
         #[test]
         fn no_tenant_takes_the_room_of_a_newcomer(
             steps in proptest::collection::vec((0_u8..4, 0_usize..40, any::<bool>()), 1..200),

@@ -1,12 +1,12 @@
 //! Collects hooks and encodes them for the Writer.
 //!
-//! Everything that needs no seq happens here, in parallel over the partitions: the hook's value, its delivery rows, and a
-//! look at its dedupe key, which the Writer completes by what it has changed since.
+//! All work that needs no seq happens here, in parallel across partitions: encoding the hook and its delivery rows, and
+//! looking up its dedupe key. The Writer corrects that lookup with the changes it has made since.
 //! While one batch is handed over the next accumulates, so batches grow with the load and nothing waits at low load.
 //!
-//! * **Owns:** nothing that cannot be lost: a hook here is not acked, and its caller is answered by its guard.
-//! * **Talks to:** the Writer (`commit`); the store (dedupe keys), and looks at its state and at that of dispatch.
-//! * **Supervised by:** `front`, one_for_one: it refuses on its own while the core is down.
+//! * **Owns:** nothing that must survive: a hook here is not acked, and its [`Reply`] rejects it when dropped.
+//! * **Talks to:** the Writer (`commit`) and the store (dedupe keys). Reads the state of the store and of Dispatch.
+//! * **Supervised by:** `front`, one_for_one: it keeps rejecting hooks while the core is down.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use crate::store::StoreHandle;
 use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
 use crate::upkeep::DlqHandle;
 
-/// How often a batch that waits for more is looked at, whether it is full.
+/// The interval at which a waiting batch is checked for being full.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 pub enum BatcherMsg {
@@ -53,14 +53,14 @@ impl Crash for BatcherMsg {
     }
 }
 
-/// A verified hook and the modules of the sinks it is owed to, in the order of its source.
+/// A verified hook and the modules of its sinks, in the order of its source.
 #[derive(Debug)]
 pub struct NewHook {
     pub envelope: Envelope,
     pub sinks: Arc<[&'static str]>,
-    /// The lane of the hook for each of `sinks`, in the same order; empty where none of them is ordered.
+    /// The hook's lane for each of `sinks`, in the same order; empty if no sink is ordered.
     pub lanes: Vec<Option<u128>>,
-    /// How long its dedupe key lives, in milliseconds. Without it the envelope's key, if any, keeps nobody away.
+    /// The lifetime of its dedupe key, in milliseconds. With `None` the hook is not deduplicated, even if it has a key.
     pub key_ttl_ms: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ struct Buffered {
     deadline: Instant,
 }
 
-/// One partition, as the edge sees it.
+/// The edge's handle to one partition.
 #[derive(Clone)]
 pub struct BatcherHandle {
     slot: Slot<BatcherMsg>,
@@ -113,26 +113,26 @@ impl BatcherHandle {
         &self.slot
     }
 
-    /// What is buffered and in flight here.
+    /// The load that is buffered or in flight in this partition.
     pub fn admission(&self) -> &Admission {
         &self.admission
     }
 
-    /// Queues a hook whose tenant has the share of the room that every tenant has: [`Self::submit_within`].
+    /// Calls [`Self::submit_within`] with the default tenant share.
     ///
     /// # Errors
-    /// Those.
+    /// As [`Self::submit_within`].
     pub fn submit(&self, hook: NewHook) -> Result<(Waiting, Instant), Refusal> {
         self.submit_within(hook, None)
     }
 
-    /// Queues a hook, or refuses it at once. Its tenant may have `share_percent` of the room that others leave, or else
-    /// `batcher.tenant_share_percent`.
+    /// Queues a hook, or rejects it immediately. Its tenant may use `share_percent` of the capacity that others leave;
+    /// the default is `batcher.tenant_share_percent`.
     ///
     /// # Errors
-    /// `Overload` when the partition is full or the commit path stalls, so that a stall costs the requests already in
-    /// flight and nobody else; `TenantOverload` when its tenant has had its share; `StoreUnavailable` while nobody can
-    /// commit, or the disk has no room for new hooks; `DlqFull` while the dead-letter queue is full.
+    /// `Overload` if the partition is full or the commit path is stalled, so that a stall delays only the requests
+    /// already in flight; `TenantOverload` if the tenant has used up its share; `StoreUnavailable` while commits are
+    /// impossible or the disk has no space for new hooks; `DlqFull` while the dead-letter queue is full.
     pub fn submit_within(
         &self,
         hook: NewHook,
@@ -166,7 +166,7 @@ pub struct BatcherArgs {
     pub writer: WriterHandle,
 }
 
-/// Nothing is remembered between flushes.
+/// No state is kept between flushes.
 pub struct BatcherState {
     args: BatcherArgs,
 }
@@ -183,7 +183,7 @@ impl Actor for Batcher {
         _: ActorRef<BatcherMsg>,
         args: BatcherArgs,
     ) -> Result<BatcherState, ActorProcessingErr> {
-        // What a predecessor left behind is its callers' to give up: each has its own deadline.
+        // Hooks left by a crashed predecessor need no cleanup: each caller has its own deadline.
         args.handle.bell.answered();
         Ok(BatcherState { args })
     }
@@ -212,10 +212,10 @@ impl Actor for Batcher {
 }
 
 impl BatcherState {
-    /// Hands over batch after batch until the inbox is empty.
+    /// Hands batches to the Writer until the inbox is empty.
     async fn flush(&self) {
         let BatcherArgs { config, version, handle, dispatch, writer } = &self.args;
-        // Behind the connections that are ready to run: what they bring makes this batch larger. With none it costs nothing.
+        // Let runnable connections go first: their hooks enlarge this batch. If there are none, the yield costs nothing.
         yield_now().await;
         handle.bell.answered();
         let now = Instant::now();
@@ -240,8 +240,8 @@ impl BatcherState {
     }
 }
 
-/// Reads what is held under the keys of a batch, all at once. A hook whose key cannot be read is dropped, and its guard
-/// refuses it: it is never stored without.
+/// Looks up the dedupe keys of a batch in one read. If the read fails, the hooks with keys are dropped, which rejects
+/// them: a hook is never stored without its key.
 async fn look_at_keys(entries: &mut Vec<CommitEntry>, store: &StoreHandle, writer: &WriterHandle) {
     let claims: Vec<&mut KeyClaim> =
         entries.iter_mut().filter_map(|entry| entry.key.as_deref_mut()).collect();
@@ -279,7 +279,7 @@ fn encode(buffered: Buffered, version: ValueVersion) -> CommitEntry {
     CommitEntry { tenant, value, rows, key, reply, permit, deadline }
 }
 
-/// The claim of a hook that has a key. Nothing is known yet of who holds it.
+/// The key claim of a hook that has a dedupe key, before the lookup.
 fn claim(envelope: &Envelope, ttl_ms: u64) -> Option<Box<KeyClaim>> {
     let key = envelope.dedupe_key.as_deref()?;
     let key = DedupeKey::new(envelope.tenant(), &envelope.source_id, key)?;

@@ -1,11 +1,12 @@
-//! Builds that break one rule of the commit path on purpose, for a drill to catch. Features, never in a release.
+//! Canaries: builds that deliberately break one rule of the commit path, for a drill to detect. Each is a Cargo feature
+//! that is never enabled in a release.
 
 use super::ledger::{Group, Ledger};
 use crate::model::batch::Batch;
 use crate::ports::{KvError, Lane};
 use crate::store::{RowWriter, StoreHandle};
 
-/// Answers before the group is applied.
+/// Returns the group unchanged. The canary replies to its callers before the group is applied.
 pub(super) fn before_apply(mut group: Group) -> Group {
     if cfg!(feature = "canary-ack-before-apply") {
         for caller in group.callers.drain(..) {
@@ -15,12 +16,12 @@ pub(super) fn before_apply(mut group: Group) -> Group {
     group
 }
 
-/// Whether the Syncer answers before its fsync.
+/// Whether the Syncer replies before its fsync.
 pub(super) fn acks_before_sync() -> bool {
     cfg!(feature = "canary-ack-before-sync")
 }
 
-/// Applies a group: as one batch, or, broken, its hooks first and then what they owe.
+/// Applies a group as one atomic batch. The canary writes the hooks first and their obligations in a second batch.
 pub(super) async fn apply(rows: &mut RowWriter, batch: Batch) -> Result<(), KvError> {
     if cfg!(feature = "canary-split-batch") {
         let [hooks, others] = batch.split_off_hooks();
@@ -30,7 +31,7 @@ pub(super) async fn apply(rows: &mut RowWriter, batch: Batch) -> Result<(), KvEr
     rows.apply_on(batch, Lane::Commit).await
 }
 
-/// Fails until the store has been reopened after the failure; or, broken, does not wait for that.
+/// Fails until the store has been reopened after the failure. The canary does not wait for the reopen.
 pub(super) fn check_reopened(rows: &mut RowWriter) -> Result<(), KvError> {
     if cfg!(feature = "canary-no-reopen-after-eio") {
         rows.settled();
@@ -38,29 +39,29 @@ pub(super) fn check_reopened(rows: &mut RowWriter) -> Result<(), KvError> {
     rows.check_reopened()
 }
 
-/// Refuses what is to be fenced before it is.
+/// Does nothing. The canary rejects the callers before their groups are deleted.
 pub(super) fn before_fence(ledger: &Ledger) {
     if cfg!(feature = "canary-refuse-before-fence") {
         ledger.refuse_unfenced();
     }
 }
 
-/// What became of a write or an fsync; or, broken, that all is well.
+/// Returns the result of a write or an fsync. The canary always returns success.
 pub(super) fn heeded(result: Result<(), KvError>) -> Result<(), KvError> {
     if cfg!(feature = "canary-ignore-error") { Ok(()) } else { result }
 }
 
-/// Makes a fence durable; or, broken, does not.
+/// Makes a fence durable with an fsync. The canary skips the fsync.
 pub(super) async fn sync_fence(store: &StoreHandle) -> Result<(), KvError> {
     if cfg!(feature = "canary-fence-unsynced") { Ok(()) } else { store.sync().await }
 }
 
-/// Whether a hook is committed by what was found under its dedupe key, whatever has happened since.
+/// Whether the Writer trusts a batcher's dedupe lookup and ignores later changes to the key.
 pub(super) fn trusts_the_look() -> bool {
     cfg!(feature = "canary-dedupe-unchecked")
 }
 
-/// Whether what is to be fenced is left where it is.
+/// Whether a fence skips its deletes.
 pub(super) fn fences_nothing() -> bool {
     cfg!(feature = "canary-no-fence")
 }

@@ -1,5 +1,4 @@
-//! What the batchers, the Writer and the Syncer can be told: the config sections `batcher`, `tenants` and
-//! `dedupe`.
+//! The settings of the batchers, the Writer and the Syncer: the config sections `batcher`, `tenants` and `dedupe`.
 
 use std::time::Duration;
 
@@ -9,38 +8,39 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BatcherConfig {
-    /// Batchers that work side by side, > 0. One cannot keep two cores busy; many only contend for the one Writer.
+    /// Batchers that run in parallel, > 0. One cannot keep two cores busy; many only contend for the single Writer.
     pub partitions: usize,
-    /// Hooks in a batch, > 0. Small ones cost the Writer more messages a hook, large ones hold the first hook back.
+    /// Hooks in a batch, > 0. Small batches cost the Writer more messages per hook; large ones delay their first hook.
     pub max_batch: usize,
-    /// How long a batch that is not full waits for more, in milliseconds, >= 0. Every hook pays it at low load.
+    /// The time a partial batch waits for more hooks, in milliseconds, >= 0. At low load it is added to every hook.
     pub max_delay_ms: u64,
-    /// The longest it waits while deliveries fall behind for want of CPU, in milliseconds, 0 to 100: larger groups leave
-    /// them more of it. With 0 acks never wait for the sake of deliveries.
+    /// The longest wait of a batch while deliveries fall behind for lack of CPU, in milliseconds, 0 to 100. Larger groups
+    /// leave more CPU for deliveries. With 0, acks are never delayed in favour of deliveries.
     pub busy_delay_ms: u64,
-    /// Hooks a partition holds, buffered and in flight, > 0. One more is answered 503 `overload`.
+    /// Hooks per partition, buffered and in flight, > 0. Further hooks get 503 `overload`.
     pub max_queue: usize,
-    /// The same bound in body bytes, > 0. It is memory: `partitions` times this can be held at once.
+    /// The same limit in body bytes, > 0. Bodies can use up to `partitions` times this much memory.
     pub max_queue_bytes: usize,
-    /// Of the room in a partition that others leave, what one tenant may have, in percent, 1 to 100: one hook more of it is
-    /// answered 429 `tenant_overload`. The rest is there at once for the next tenant; with 100 one tenant can take it all,
-    /// as it can while no other has come.
+    /// The share that one tenant may use of the partition capacity that others leave, in percent, 1 to 100. Further hooks
+    /// get 429 `tenant_overload`, and the rest stays available to the next tenant. A tenant can use the full capacity if
+    /// this is 100, or until a second tenant appears.
     pub tenant_share_percent: u32,
-    /// Bytes of one writer group, > 0. Also the bytes that may wait for the Writer: too few and groups stay small.
+    /// Bytes of one Writer group, > 0. Also sizes the Writer's queue, which holds twice this: a low value keeps groups
+    /// small.
     pub group_commit_max_bytes: usize,
     /// Hooks of one writer group, > 0.
     pub group_commit_max_records: usize,
     /// The longest the Writer waits for a group to fill, in milliseconds, >= 0. Nothing waits at low load.
     pub group_commit_delay_ms: u64,
-    /// A hook whose batch has not started committing by then is answered 503 and never stored, in milliseconds, > 0.
-    /// Providers hang up after about five seconds: a longer deadline stores hooks that nobody waits for.
+    /// A hook whose commit has not started within this time gets 503 and is never stored, in milliseconds, > 0. Providers
+    /// disconnect after about five seconds, so a longer deadline stores hooks that no client is waiting for.
     pub start_deadline_ms: u64,
-    /// Once the oldest unanswered group is older, new hooks are refused at once with 503 `overload`, in milliseconds,
-    /// > 0. Below what a slow fsync takes it refuses hooks for nothing.
+    /// Once the oldest unacknowledged group is older than this, new hooks immediately get 503 `overload`, in
+    /// milliseconds, > 0. A value below the duration of a slow fsync rejects hooks needlessly.
     pub stall_ms: u64,
-    /// Groups applied ahead of the fsync that makes them durable, > 0. One stops the pipeline at every fsync; few are
-    /// used up by small groups while a slow fsync runs, and what waits behind them misses the next fsync too. How much
-    /// is unsynced at most is bounded by what the batchers hold.
+    /// Groups applied ahead of the fsync that makes them durable, > 0. With 1 the pipeline stops at every fsync. A low
+    /// limit is used up by small groups during a slow fsync, and the hooks behind them miss the next fsync too. The
+    /// capacity of the batchers bounds the amount of unsynced data.
     pub max_unsynced_groups: usize,
 }
 
@@ -65,18 +65,19 @@ impl Default for BatcherConfig {
 }
 
 impl BatcherConfig {
-    /// `busy_delay_ms`, as far as that is a small part of the time a hook has to begin its commit.
+    /// `busy_delay_ms`, capped at a tenth of `start_deadline_ms`.
     pub fn max_linger(&self) -> Duration {
         Duration::from_millis(self.busy_delay_ms.min(self.start_deadline_ms / 10))
     }
 }
 
-/// Section `tenants`: how many there may be.
+/// Section `tenants`: the limit on their number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantsConfig {
-    /// Tenant ordinals this node gives out, > 0. The first hook of one more is answered 503 `tenant_limit`. Ordinals
-    /// are never reused, and with `tenant_path` any URL can ask for one: without a limit anybody mints them.
+    /// Tenant ordinals that this node assigns, > 0. Hooks of a further tenant get 503 `tenant_limit`. Ordinals are never
+    /// reused, and with `tenant_path` any URL can allocate one, so without a limit any client could create them
+    /// endlessly.
     pub max: u32,
 }
 
@@ -86,18 +87,19 @@ impl Default for TenantsConfig {
     }
 }
 
-/// Section `dedupe`: how many keys are remembered, and how those that are over are removed.
+/// Section `dedupe`: the limits on stored keys, and the removal of expired ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DedupeConfig {
-    /// Keys of this node, > 0. A hook with one more is answered 503 `dedupe_quota`: it is never stored without its key. A
+    /// Keys on this node, > 0. A hook with a further key gets 503 `dedupe_quota`: it is never stored without its key. A
     /// key costs about 200 bytes of disk, and 2.5 bytes of the block cache for its filter.
     pub max_entries: u64,
-    /// Keys of one tenant, > 0. Likewise.
+    /// The same limit per tenant, > 0.
     pub max_entries_per_tenant: u64,
-    /// Wait between two looks at keys that have expired, in milliseconds, > 0. Until a key is removed it counts.
+    /// Time between two sweeps of expired keys, in milliseconds, > 0. A key counts towards the limits until it is
+    /// removed.
     pub sweep_interval_ms: u64,
-    /// Keys that the Writer removes at a time, > 0. No hook is committed meanwhile: a thousand take it some milliseconds.
+    /// Keys that the Writer removes at a time, > 0. No hook is committed meanwhile; a thousand take a few milliseconds.
     pub sweep_chunk: usize,
 }
 

@@ -1,8 +1,9 @@
-//! Takes back groups that were applied and never answered, so that they can be refused.
+//! The fence: rolls back groups that were applied but never acknowledged, so that their callers can be rejected.
 //!
-//! After a failed apply or fsync, and after a crash between apply and answer, a group may be in the store or not, but
-//! never in part: what is there is deleted with everything it counted, in a synced batch, and only then is anybody told.
-//! The rows themselves say what to delete, so the same code serves a Writer that knows nothing of its predecessor.
+//! After a failed apply or fsync, or a crash between apply and ack, a group may or may not be in the store, but it is
+//! never there in part. The fence deletes what it finds, reverses the counter updates and fsyncs. Only then are the
+//! callers rejected. The stored rows determine what to delete, so the same code serves a Writer that knows nothing of its
+//! predecessor.
 
 use super::canary;
 use crate::model::cf::Cf;
@@ -26,15 +27,15 @@ const CHUNK_BYTES: usize = 16 << 20;
 /// Rows of one hook read at a time: a sink index has 16 bits.
 const MAX_ROWS: usize = 1 << 16;
 
-/// Deletes whatever the store holds of these seqs, durably.
+/// Durably deletes everything that the store holds for these seqs.
 pub(super) async fn delete(
     store: &StoreHandle,
     spans: &[(Seq, Seq)],
     synced_through: Seq,
 ) -> Result<(), KvError> {
     if !spans.is_empty() {
-        // Batches land in the order they were handed over. One that a killed predecessor left on its way has landed
-        // once this has, and cannot show up behind the fence.
+        // A barrier. Batches land in submission order, so a batch that a killed predecessor left in flight has landed
+        // once this one has, and cannot appear after the fence.
         let mut barrier = Ops::default();
         barrier.set_synced_through(synced_through);
         store.apply(barrier.finish(), Lane::Commit).await?;
@@ -45,7 +46,7 @@ pub(super) async fn delete(
     canary::sync_fence(store).await
 }
 
-/// True when there may be more.
+/// Deletes one chunk of hooks. Returns true if more may remain.
 async fn delete_chunk(store: &StoreHandle, first: Seq, last: Seq) -> Result<bool, KvError> {
     let hooks = store
         .scan(Scan {
@@ -102,7 +103,7 @@ async fn fence_hook(
     give_up_key(store, &envelope, tenant, ops)
 }
 
-/// The key that a hook holds goes with it: its retry is new.
+/// Deletes the dedupe key if this hook holds it, so that the provider's retry is accepted as new.
 fn give_up_key(
     store: &StoreHandle,
     envelope: &Envelope,

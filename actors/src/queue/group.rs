@@ -1,4 +1,5 @@
-//! One group: seqs, ordinals and stamps given out, every row and counter of it in one batch. Pure but for its callers.
+//! Builds a group: assigns seqs, tenant ordinals and timestamps, and puts all its rows and counter updates in one batch.
+//! Performs no I/O other than replying to callers.
 
 use tokio::time::Instant;
 
@@ -16,22 +17,22 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops};
 
-/// What the group is built from, besides its entries.
+/// The inputs of a group, other than its entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupPlan {
     pub(super) first: Seq,
-    /// When its rows are due, and the moment keys are live or not at.
+    /// The time at which its rows are due, and against which key expiry is checked.
     pub(super) at_ms: u64,
     pub(super) archive: bool,
     /// `tenants.max`.
     pub(super) max_tenants: u32,
-    /// The highest seq known to be on the disk: every group carries it, so that recovery can tell a torn log from a
-    /// rotten one.
+    /// The highest seq known to be synced. Every group records it, so that recovery can distinguish a torn WAL tail from
+    /// corruption.
     pub(super) synced_through: Seq,
 }
 
-/// What the Writer remembers between groups. A group that was built and never applied leaves it wrong: it has to be read
-/// back then, before another is built.
+/// The Writer's state between groups. A group that was built but never applied invalidates it: it must then be reloaded
+/// before another group is built.
 #[derive(Debug)]
 pub(super) struct Known {
     pub(super) tenants: Tenants,
@@ -39,12 +40,12 @@ pub(super) struct Known {
     pub(super) quota: KeyQuota,
 }
 
-/// What became of the entries.
+/// The outcome of building a group.
 #[derive(Debug)]
 pub(super) struct Built {
-    /// What is to be applied; `None` where nothing is new.
+    /// The group to apply; `None` if no hook is new.
     pub(super) new: Option<NewGroup>,
-    /// Callers that repeat a hook of an earlier group, with its seq.
+    /// Callers whose hook duplicates one in an earlier group, with the original's seq.
     pub(super) repeated: Vec<(Seq, Caller)>,
 }
 
@@ -56,17 +57,17 @@ pub(super) struct NewGroup {
     pub(super) next_seq: Seq,
 }
 
-/// What a hook's dedupe key says of it.
+/// The result of checking a hook's dedupe key.
 enum Verdict {
-    /// It is new, and takes the place of what is held.
+    /// The hook is new, and replaces this value of the key.
     New(Held),
-    /// It repeats a hook, which has this seq unless it is synced.
+    /// The hook is a duplicate. The seq is the original's; it is `None` only if the original is known to be synced.
     Repeats(DedupeValue, Option<Seq>),
-    /// It is new, and there may be no more keys.
+    /// The hook is new, but the key quota is exhausted.
     TooMany,
 }
 
-/// A group in the making.
+/// A group under construction.
 struct Making<'k> {
     plan: GroupPlan,
     known: &'k mut Known,
@@ -78,7 +79,7 @@ struct Making<'k> {
 }
 
 impl GroupPlan {
-    /// Takes on every entry whose caller still waits.
+    /// Builds a group from the entries whose callers are still waiting.
     pub(super) fn build(self, entries: Vec<CommitEntry>, known: &mut Known) -> Built {
         let now = Instant::now();
         let ops = Ops::with_capacity(entries.len() * 4 + 32, entries.len() * 512 + 1024);
@@ -117,7 +118,8 @@ impl Making<'_> {
         self.callers.push(Caller { reply: entry.reply, answer, permit: entry.permit });
     }
 
-    /// `None` of a hook without a key, and of one that is not stored: it must not stand in the way of one that is.
+    /// Returns `None` for a hook without a key, and for one that is not stored: it must not suppress a hook that would
+    /// be.
     fn verdict(&self, entry: &CommitEntry) -> Option<Verdict> {
         let claim = entry.key.as_deref().filter(|_| self.plan.archive || !entry.rows.is_empty())?;
         let Known { tenants, keys, quota } = &*self.known;
@@ -162,7 +164,7 @@ impl Making<'_> {
         }
     }
 
-    /// A hook owed to nobody is acked with a seq and not stored.
+    /// A hook without obligations is acked with a seq but not stored.
     fn write(&mut self, seq: Seq, tenant: TenantOrd, entry: &CommitEntry) {
         self.ops.commit_hook(NewHook {
             seq,
@@ -178,7 +180,7 @@ impl Making<'_> {
     }
 
     fn take_key(&mut self, seq: Seq, tenant: TenantOrd, claim: KeyClaim, held: Held) {
-        // It was encoded from one.
+        // Cannot fail: the bytes were encoded from a `DedupeKey`.
         let Some(key) = DedupeKey::decode(&claim.key) else { return };
         let expires_at_ms = self.plan.at_ms.saturating_add(claim.ttl_ms);
         let value = DedupeValue { expires_at_ms, original: claim.hook };

@@ -1,12 +1,12 @@
-//! The data plane beside a mailbox: batches wait here, the mailbox only carries the wake-up.
+//! A data queue alongside an actor's mailbox: items wait here, and the mailbox carries only the wake-up.
 //!
-//! A message a hook would cost as much as the hook. Admission is somebody else's: whatever is pushed already holds its
-//! permit, so the queue is as bounded as the permits are.
+//! One message per hook would cost as much as processing the hook. The queue has no limit of its own: every item already
+//! holds a permit, so the permits bound it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Made with the tree; survives its owner, so a restarted owner finds what was left.
+/// Created with the supervision tree. It outlives its actor, so a restarted actor finds the remaining items.
 pub(crate) struct Inbox<T> {
     items: Arc<Mutex<VecDeque<T>>>,
 }
@@ -16,7 +16,7 @@ impl<T> Inbox<T> {
         self.items().push_back(item);
     }
 
-    /// The next item, if `fits` says that it may be taken.
+    /// Removes the next item if `fits` accepts it.
     pub(crate) fn pop_if(&self, fits: impl FnOnce(&T) -> bool) -> Option<T> {
         let mut items = self.items();
         items.front().is_some_and(fits).then(|| items.pop_front()).flatten()

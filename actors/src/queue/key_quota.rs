@@ -1,8 +1,8 @@
-//! How many dedupe keys there are, and whether there may be one more: two look-ups in memory a key.
+//! Enforces the limits on the number of dedupe keys, with two in-memory lookups per key.
 //!
-//! The counters in the store are the truth. They are read for whoever needs them, at most once in [`TRUSTED_FOR`], and
-//! moved here along with what the Writer does, which nobody else does: only a repair of miscounts changes them behind its
-//! back.
+//! The counters in the store are authoritative. They are read on demand, at most once per [`TRUSTED_FOR`], and the cached
+//! values are updated with each change by the Writer. No other actor changes keys; only the repair of a miscount changes
+//! the counters without the Writer's knowledge.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,7 +18,7 @@ use crate::model::keys::CounterKey;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
-/// After that they are read again.
+/// The lifetime of the cached counters.
 const TRUSTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -33,16 +33,16 @@ impl KeyQuota {
         Self { config, counts: BTreeMap::new(), since: Instant::now() }
     }
 
-    /// The counters are not what was read any more.
+    /// Discards the cached counters.
     pub(super) fn forget(&mut self) {
         self.counts.clear();
         self.since = Instant::now();
     }
 
-    /// Reads what is not known of the node and of these tenants.
+    /// Reads the counters of the node and of these tenants, unless they are cached.
     ///
     /// # Errors
-    /// A counter cannot be read: nothing may be admitted.
+    /// A counter cannot be read. No key may be admitted then.
     pub(super) fn read(
         &mut self,
         store: &StoreHandle,
@@ -62,20 +62,20 @@ impl KeyQuota {
         Ok(())
     }
 
-    /// Whether there may be one more of this tenant; `None` is one that is new to the store.
+    /// Whether this tenant may add a key. `None` is a tenant that is new to the store.
     pub(super) fn admits(&self, tenant: Option<TenantOrd>) -> bool {
         let has_room = |of, max| self.count(of) < i64::try_from(max).unwrap_or(i64::MAX);
         has_room(TenantOrd::NODE, self.config.max_entries)
             && tenant.is_none_or(|ord| has_room(ord, self.config.max_entries_per_tenant))
     }
 
-    /// There is one more. A tenant that was not read is new to the store.
+    /// Counts a new key. A tenant whose counter was not read is new to the store.
     pub(super) fn took(&mut self, tenant: TenantOrd) {
         self.counts.entry(tenant).or_insert(0);
         self.move_by(tenant, 1);
     }
 
-    /// There is one less.
+    /// Counts a removed key.
     pub(super) fn ended(&mut self, tenant: TenantOrd) {
         self.move_by(tenant, -1);
     }

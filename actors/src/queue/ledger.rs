@@ -1,9 +1,9 @@
-//! Every group that has been given seqs and has not been answered.
+//! The ledger: every group that has been assigned seqs and whose callers still await a reply.
 //!
-//! The Writer enters a group before it applies it; the Syncer takes it out once its fsync has returned, and answers it in
-//! one block without an await. Whatever is still here when something fails, or when a Writer starts, is exactly what
-//! must be fenced: deleted durably and only then refused. The ledger is made with the tree, so a crash of either
-//! process loses neither the list nor the callers.
+//! The Writer enters a group before applying it. The Syncer removes it once its fsync has returned, and replies to its
+//! callers in one block without an await. The groups that remain after a failure, or when a Writer starts, are exactly
+//! those that must be fenced: deleted durably, and only then rejected. The ledger is created with the supervision tree,
+//! so a crash of either actor loses neither the groups nor their callers.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -17,19 +17,19 @@ use super::synced::Hints;
 use crate::model::ids::Seq;
 use crate::sync::{Arc, Mutex, MutexGuard};
 
-/// One hook's caller, and the room it holds until it is answered.
+/// The caller of one hook, and the permit that it holds until the reply.
 #[derive(Debug)]
 pub struct Caller {
     pub reply: Reply,
-    /// What it is told once the group is synced.
+    /// The reply to send once the group is synced.
     pub answer: CommitAnswer,
     pub permit: Permit,
 }
 
-/// What one batch of the store was written for: hooks, mostly.
+/// The seqs and callers of one store batch. A batch that expires dedupe keys has none.
 #[derive(Debug)]
 pub struct Group {
-    /// After `last` where it has no hook.
+    /// Above `last` if the group has no hook.
     pub first: Seq,
     pub last: Seq,
     pub opened_at: Instant,
@@ -39,7 +39,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// It was never applied: its callers can be told so at once.
+    /// Rejects the callers. This is safe only if the group was never applied, or has been fenced durably.
     pub fn refuse(self) {
         for caller in self.callers {
             caller.reply.send(CommitAnswer::Refused(Refusal::StoreUnavailable));
@@ -49,14 +49,14 @@ impl Group {
 
 #[derive(Debug, Default)]
 struct Groups {
-    /// Entered, in order; the first `applied` of them have been applied.
+    /// Entered groups, in order. The first `applied` of them have been applied.
     open: VecDeque<Group>,
     applied: usize,
-    /// Taken away from the Syncer, to be deleted before they are refused.
+    /// Groups withdrawn from the Syncer. They must be deleted before their callers are rejected.
     fenced: Vec<Group>,
-    /// Set by the first failure; nothing is entered or synced until the fence is through.
+    /// Set by the first failure. No group is entered or synced until the fence completes.
     failed: bool,
-    /// When the rows of the newest group are due, in Unix milliseconds.
+    /// The due time of the newest group's rows, in Unix milliseconds.
     stamp_ms: u64,
     entered: u64,
     fences: u64,
@@ -80,15 +80,15 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// When the rows of the next group are due: now, and never before those of an earlier one, whatever the wall clock
-    /// does and whichever Writer asks. Dispatch does not look where nothing new can be.
+    /// Returns the due time for the next group's rows: now, but never earlier than a previous group's, even if the wall
+    /// clock steps back or the Writer restarts. Dispatch relies on this to skip ranges that can hold no new rows.
     pub fn stamp(&self, now_ms: u64) -> u64 {
         let mut groups = self.groups();
         groups.stamp_ms = groups.stamp_ms.max(now_ms);
         groups.stamp_ms
     }
 
-    /// Enters a group about to be applied. Refused after a failure: the group must not be applied.
+    /// Enters a group that is about to be applied. After a failure it returns the group, which must not be applied.
     pub fn enter(&self, group: Group) -> Result<(), Group> {
         let mut groups = self.groups();
         if groups.failed {
@@ -99,14 +99,14 @@ impl Ledger {
         Ok(())
     }
 
-    /// The group entered last has been applied.
+    /// Records that the last entered group has been applied.
     pub fn applied(&self) {
         let mut groups = self.groups();
         groups.applied = groups.open.len();
     }
 
-    /// A caller repeats the hook with this seq: it is told so once that hook is synced, which it may be, and refused if it
-    /// never is.
+    /// Attaches the caller of a duplicate to the original hook `seq`. The caller gets its reply once the original is
+    /// synced, which may already be the case, and is rejected if the original is fenced.
     pub fn join(&self, seq: Seq, caller: Caller) {
         let failed = {
             let Groups { open, fenced, failed, .. } = &mut *self.groups();
@@ -117,12 +117,12 @@ impl Ledger {
             }
             *failed
         };
-        // Of what is neither waiting nor fenced nothing certain is known while a failure is.
+        // During a failure, a seq that is in no open or fenced group cannot be assumed durable.
         let unknown = CommitAnswer::Refused(Refusal::StoreUnavailable);
         caller.reply.send(if failed { unknown } else { caller.answer });
     }
 
-    /// The last seq that an fsync starting now would cover; `None` when there is nothing to sync, or nothing may be.
+    /// The last seq that an fsync starting now would cover; `None` if there is nothing to sync, or after a failure.
     pub fn syncable(&self) -> Option<Seq> {
         let groups = self.groups();
         if groups.failed {
@@ -132,7 +132,7 @@ impl Ledger {
         groups.open.get(last).map(|group| group.last)
     }
 
-    /// Takes out every applied group up to `last`: its fsync has returned.
+    /// Removes every applied group up to `last`. Call it only after the covering fsync has returned.
     pub fn take_synced(&self, last: Seq) -> Vec<Group> {
         let mut groups = self.groups();
         let applied = groups.applied;
@@ -142,12 +142,12 @@ impl Ledger {
         groups.open.drain(..covered).collect()
     }
 
-    /// Stops everything: no group is entered or synced from here on.
+    /// Records a failure: no group is entered or synced until the fence completes.
     pub fn fail(&self) {
         self.groups().failed = true;
     }
 
-    /// Moves every group out of the Syncer's reach and answers the seqs to be deleted, oldest first.
+    /// Withdraws every group from the Syncer and returns the seq ranges to delete, oldest first.
     pub fn fence(&self) -> Vec<(Seq, Seq)> {
         let mut groups = self.groups();
         groups.failed = true;
@@ -158,7 +158,7 @@ impl Ledger {
         groups.fenced.iter().map(|group| (group.first, group.last)).collect()
     }
 
-    /// The fence is durable: its callers are refused and the way is free again.
+    /// Completes a fence that is durable: rejects its callers and allows new groups.
     pub fn fenced(&self) {
         let refused = {
             let mut groups = self.groups();
@@ -168,8 +168,8 @@ impl Ledger {
         refused.into_iter().for_each(Group::refuse);
     }
 
-    /// The fence takes too long, or nobody is left to make it: the callers are told nothing. The groups stay until they
-    /// are fenced.
+    /// Replies `Unknown` to all callers, because the fence is overdue or no Writer is left to run it. The groups remain
+    /// until they are fenced. Returns the number of callers.
     pub fn abandon_callers(&self) -> usize {
         let abandoned: Vec<Caller> = {
             let Groups { fenced, open, .. } = &mut *self.groups();
@@ -183,7 +183,7 @@ impl Ledger {
         count
     }
 
-    /// For the broken build a drill must catch: refuses what is fenced before anything of it is deleted.
+    /// For a canary: rejects the callers of the fenced groups before anything is deleted.
     pub(super) fn refuse_unfenced(&self) {
         let callers: Vec<Caller> = {
             let mut groups = self.groups();
@@ -194,11 +194,10 @@ impl Ledger {
         }
     }
 
-    /// Whether a new hook may be queued behind what is here.
+    /// Checks whether a new hook may be queued.
     ///
     /// # Errors
-    /// `StoreUnavailable` while a failure is being fenced; `Overload` while the oldest unanswered group has waited for
-    /// longer than `stall`.
+    /// `StoreUnavailable` while a failure is being fenced; `Overload` while the oldest open group is older than `stall`.
     pub fn admits(&self, now: Instant, stall: Duration) -> Result<(), Refusal> {
         let groups = self.groups();
         if groups.failed {
@@ -209,7 +208,7 @@ impl Ledger {
         if stalled { Err(Refusal::Overload) } else { Ok(()) }
     }
 
-    /// Groups entered and not yet answered or fenced.
+    /// The number of groups entered and not yet synced or handed to a fence.
     pub fn open_groups(&self) -> usize {
         self.groups().open.len()
     }
@@ -224,7 +223,7 @@ impl Ledger {
         self.groups().failed
     }
 
-    /// Nothing to fence and nothing unanswered.
+    /// Whether there is no open group, nothing to fence and no failure.
     pub fn is_clean(&self) -> bool {
         let groups = self.groups();
         groups.open.is_empty() && groups.fenced.is_empty() && !groups.failed

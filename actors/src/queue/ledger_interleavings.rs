@@ -1,5 +1,5 @@
-//! The Writer, the Syncer and whoever waits, in thousands of orders: every caller is answered once, and nobody is acked
-//! for a group that was fenced.
+//! Runs the Writer, the Syncer and the callers in thousands of interleavings: every caller gets exactly one reply, and no
+//! fenced group is acked.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::sync::{Arc as StdArc, Mutex as StdMutex};
@@ -12,7 +12,7 @@ use crate::queue::reply::{Waiting, reply};
 
 const ORDERS: usize = 3_000;
 
-/// A group of one hook, and who waits for it.
+/// A group of one hook, and its caller.
 fn group(seq: u64, room: &Arc<Admission>) -> (Group, Waiting) {
     let (reply, waiting) = reply();
     assert!(reply.start());
@@ -31,7 +31,7 @@ fn group(seq: u64, room: &Arc<Admission>) -> (Group, Waiting) {
     (group, waiting)
 }
 
-/// What the Syncer does after an fsync that began when `covered` was applied.
+/// Acts as the Syncer after an fsync that began once `covered` was applied.
 fn ack(ledger: &Ledger, covered: Seq) {
     for group in ledger.take_synced(covered) {
         for caller in group.callers {
@@ -72,7 +72,7 @@ fn a_group_is_either_acked_or_fenced() {
                     }
                 }
             });
-            // Something fails, and what is not answered by then is deleted and refused.
+            // A failure: every group that is not acked by now is deleted and rejected.
             ledger.fail();
             thread::yield_now();
             for (first, _) in ledger.fence() {

@@ -1,4 +1,4 @@
-//! How far the log is known to be on the disk. Nothing external looks past it.
+//! The synced mark: the point up to which the WAL is known to be durable. Nothing above it is exposed outside the node.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ impl SyncedMark {
         *self.seq.borrow()
     }
 
-    /// Never goes back.
+    /// Raises the mark. It never decreases.
     pub fn raise(&self, to: Seq) {
         self.seq.send_if_modified(|seq| {
             let higher = to > *seq;

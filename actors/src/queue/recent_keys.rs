@@ -1,12 +1,12 @@
-//! Which dedupe keys changed lately: what makes a look that was taken beside the Writer as good as one it takes itself.
+//! Recent changes to dedupe keys. They make a lookup done outside the Writer as reliable as one by the Writer itself.
 //!
-//! A batcher reads the keys of its batch from the store, and some groups later the Writer decides by what was read. Only
-//! the Writer changes keys, so all it has to know is what it changed since the look began. Every change belongs to an
-//! epoch; the epoch is published once its change can be read. A look remembers the epoch that was published when it began,
-//! and may have missed the changes of later ones: those are here. What is forgotten here makes older looks worthless, and
-//! whatever hangs on one is looked up again.
+//! A batcher reads the keys of its batch from the store, and the Writer uses the result some groups later. Only the
+//! Writer changes keys, so it only needs to know what it has changed since the lookup began. Every change belongs to an
+//! epoch, which is published once the change is readable. A lookup records the epoch that was published when it began. It
+//! may have missed the changes of later epochs, and those are kept here. Evicting an epoch invalidates the lookups that
+//! began before it, and the Writer repeats them.
 //!
-//! Changes that are not synced are never forgotten: who repeats a hook that is not on the disk yet has to wait for it.
+//! Unsynced changes are never evicted: a duplicate of a hook that is not yet durable must wait for its fsync.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -18,16 +18,16 @@ use bytes::Bytes;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::Held;
 
-/// Keys remembered although they are synced. More than pass by while a batch waits for its group.
+/// Keys kept even though they are synced. More than are committed while a batch waits for its group.
 const KEEP: usize = 4_096;
 
-/// The epoch up to which changes can be read by everybody. Made with the tree, so that no Writer begins again at an epoch
-/// that a look remembers.
+/// The epoch up to which changes are visible to all readers. Created with the supervision tree, so that a restarted
+/// Writer never reuses an epoch that a lookup has recorded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyEpoch(Arc<AtomicU64>);
 
 impl KeyEpoch {
-    /// To be asked before a look is taken.
+    /// Must be called before the lookup.
     pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
@@ -37,24 +37,24 @@ impl KeyEpoch {
     }
 }
 
-/// The dedupe key of a hook on its way to the Writer, and what a look has found under it.
+/// The dedupe key of a hook on its way to the Writer, and the result of its lookup.
 #[derive(Clone, Debug)]
 pub struct KeyClaim {
-    /// As the store has it.
+    /// The encoded store key.
     pub key: Bytes,
-    /// The hook it is for.
+    /// The hook that claims the key.
     pub hook: HookId,
-    /// How long it lives from the commit of its hook, in milliseconds.
+    /// The key's lifetime from the commit of its hook, in milliseconds.
     pub ttl_ms: u64,
     pub held: Held,
-    /// The epoch that was published before the look.
+    /// The epoch that was published before the lookup.
     pub seen: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Recent {
     held: Held,
-    /// The hook that holds it, or the last one before it was ended.
+    /// The hook that holds the key or, for a removed key, the last seq assigned before the removal.
     seq: Seq,
     epoch: u64,
 }
@@ -63,30 +63,30 @@ struct Recent {
 #[derive(Debug)]
 struct Changes {
     epoch: u64,
-    /// They are synced once this is.
+    /// The changes are synced once this seq is.
     last: Seq,
     keys: Vec<Bytes>,
 }
 
-/// Asked by key and never gone through, so its order is nobody's; a tree compares keys that differ at their ends.
+/// Never iterated, so its order does not matter. A tree would have to compare keys that differ only at their ends.
 #[expect(clippy::disallowed_types, reason = "see above")]
 type ByKey = std::collections::HashMap<Bytes, Recent, BuildHasherDefault<DefaultHasher>>;
 
-/// Kept by the Writer alone.
+/// Private to the Writer.
 #[derive(Debug)]
 pub(super) struct RecentKeys {
     epoch: KeyEpoch,
     by_key: ByKey,
     /// Oldest first.
     changes: VecDeque<Changes>,
-    /// Of the group in the making.
+    /// The keys changed by the group under construction.
     changing: Vec<Bytes>,
-    /// Looks that began in an earlier epoch may have missed what is not here any more.
+    /// Lookups that began in an earlier epoch may have missed evicted changes.
     known_from: u64,
 }
 
 impl RecentKeys {
-    /// Trusts no look that began before this moment.
+    /// Trusts no earlier lookup.
     pub(super) fn new(epoch: KeyEpoch) -> Self {
         let mut recent = Self {
             epoch,
@@ -99,7 +99,7 @@ impl RecentKeys {
         recent
     }
 
-    /// Something else has changed keys, or may have: no look that began before this moment is trusted.
+    /// Invalidates all earlier lookups, because keys may have been changed in another way.
     pub(super) fn forget_all(&mut self) {
         self.by_key.clear();
         self.changes.clear();
@@ -112,24 +112,25 @@ impl RecentKeys {
         self.epoch.get().saturating_add(1)
     }
 
-    /// Whether a look of that epoch, and what is remembered here, are together the truth.
+    /// Whether every change that a lookup of epoch `seen` may have missed is still kept here.
     pub(super) fn completes(&self, seen: u64) -> bool {
         seen >= self.known_from
     }
 
-    /// What is under a key by now, where a look found `held`; and the hook that put it there, if that may not be synced.
+    /// Returns the current value of a key for which a lookup found `held`, and the seq of its last change if that may be
+    /// unsynced.
     pub(super) fn now(&self, key: &[u8], held: Held) -> (Held, Option<Seq>) {
         self.by_key.get(key).map_or((held, None), |recent| (recent.held, Some(recent.seq)))
     }
 
-    /// The group in the making, which ends with `seq` or later, changes a key.
+    /// Records a key change by the group under construction, whose last seq is at least `seq`.
     pub(super) fn change(&mut self, key: Bytes, held: Held, seq: Seq) {
         let epoch = self.next_epoch();
         self.by_key.insert(key.clone(), Recent { held, seq, epoch });
         self.changing.push(key);
     }
 
-    /// The group in the making was applied, and everybody can read what it changed.
+    /// Publishes the changes of the group under construction, which has been applied and is visible to all readers.
     pub(super) fn applied(&mut self, last: Seq, synced: Seq) {
         if self.changing.is_empty() {
             return;

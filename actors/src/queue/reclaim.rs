@@ -1,8 +1,8 @@
 //! Reclamation: a hook is deleted with its last obligation.
 //!
 //! A hook's obligations are its delivery rows, which only Dispatch deletes, and its archive obligation (`?a`), which only
-//! the Compactor clears. None is added after the commit. Each actor reads what else a hook owes before it writes, and if
-//! that is nothing, deletes the hook in the same batch.
+//! the Compactor clears. None is added after the commit. Each actor reads a hook's other obligations before it writes,
+//! and if there are none, deletes the hook in the same batch.
 //!
 //! The two can race: each reads the other's obligation just before it is cleared, and neither deletes the hook. A marker
 //! (`?c`) covers that case, crashes included:
@@ -10,7 +10,7 @@
 //! 1. The Compactor puts a marker whenever it clears `?a` and does not delete the hook.
 //! 2. Only Dispatch removes the marker of a hook that still has an obligation. Its reads and writes are sequential, so
 //!    every row it deletes afterwards is deleted knowing that `?a` is gone.
-//! 3. Either actor may delete a marked hook that owes nothing. Deletes are idempotent and move no counter.
+//! 3. Either actor may delete a marked hook that has no obligation. Deletes are idempotent and change no counter.
 //!
 //! A delivery therefore writes no marker, and a hook that is delivered before it is archived never gets one. Each actor
 //! reads again after its write, the Compactor in [`reclaim`] and Dispatch in [`Owed::recheck`], so the later of the two
@@ -67,7 +67,7 @@ pub async fn clear_archive(
     Ok(markers)
 }
 
-/// Deletes those of the marked hooks that owe nothing. The others keep their markers.
+/// Deletes the marked hooks that have no obligation. The others keep their markers.
 ///
 /// # Errors
 /// The markers remain, and a [`Sweep`] finds them.
@@ -142,9 +142,9 @@ impl Owed {
         })
     }
 
-    /// For Dispatch, whose batch `ops` deletes the rows in `going`: also deletes the hooks that owe nothing else, and
-    /// withdraws `markers`, which the batch would have put for those rows. A hook that was not read counts as owing
-    /// nothing else.
+    /// For Dispatch, whose batch `ops` deletes the rows in `going`: also deletes the hooks that have no other obligation,
+    /// and withdraws `markers`, which the batch would have put for those rows. A hook that was not read is assumed to
+    /// have no other obligation.
     pub fn clear(
         &self,
         going: &BTreeSet<DeliveryKey>,
@@ -170,7 +170,7 @@ impl Owed {
         }
     }
 
-    /// Whether the hook owes nothing but the rows in `going`.
+    /// Whether the hook has no obligation other than the rows in `going`.
     fn only(&self, seq: Seq, going: &BTreeSet<DeliveryKey>) -> bool {
         let every = DeliveryKey { seq, sink: 0 }..=DeliveryKey { seq, sink: u16::MAX };
         !self.archive.contains(&seq) && self.rows.range(every).all(|row| going.contains(row))
@@ -210,7 +210,7 @@ async fn with<const SIZE: usize>(
     Ok(seqs.iter().zip(found).filter(|(_, value)| value.is_some()).map(|(seq, _)| *seq).collect())
 }
 
-/// The keys of one kind that these hooks have, and those of some hooks between them. `lowest` is the first a hook can have.
+/// Returns these hooks' keys of one kind, plus those of some hooks between them. `lowest` gives a hook's lowest such key.
 async fn keys_of<const SIZE: usize>(
     store: &StoreHandle,
     cf: Cf,
@@ -229,8 +229,8 @@ async fn keys_of<const SIZE: usize>(
     Ok(keys)
 }
 
-/// The seqs as few spans, none of which holds a large gap. Hooks are delivered about in the order they came, so a batch
-/// is one span or a handful.
+/// Groups the seqs into spans without large gaps. Hooks are delivered roughly in commit order, so a batch is one span or
+/// a handful.
 fn runs(seqs: &BTreeSet<Seq>) -> Vec<(Seq, Seq)> {
     let mut runs: Vec<(Seq, Seq)> = Vec::new();
     for seq in seqs {
@@ -242,7 +242,7 @@ fn runs(seqs: &BTreeSet<Seq>) -> Vec<(Seq, Seq)> {
     runs
 }
 
-/// A pass over every marker in the store, which deletes the marked hooks that owe nothing.
+/// A pass over every marker in the store, which deletes the marked hooks that have no obligation.
 #[derive(Debug, Default)]
 pub struct Sweep {
     /// The key to resume at; `None` when no sweep is in progress.

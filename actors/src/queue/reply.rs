@@ -1,7 +1,8 @@
-//! The answer a caller waits for, in a guard that cannot forget it.
+//! The reply to a commit, in a guard that always sends one.
 //!
-//! Three outcomes, never two: acked, refused, unknown. A hook the Writer has not started can be given up by either side,
-//! and exactly one of them wins; from the start on it is waited out, so a 503 is never followed by a commit.
+//! A commit has three outcomes: acked, rejected or unknown. Until the Writer starts a hook, either side can cancel it,
+//! and exactly one of start and cancellation wins. Once the hook is started, the caller waits for the outcome, so a 503
+//! is never followed by a commit.
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -10,16 +11,16 @@ use crate::model::ids::{HookId, Seq};
 use crate::sync::Arc;
 use crate::sync::atomic::{AtomicU8, Ordering};
 
-/// What became of one hook.
+/// The outcome of committing one hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAnswer {
     /// An fsync that covers it has returned.
     Committed(Seq),
-    /// Its dedupe key is held by this hook, which an fsync has covered. Nothing of it is stored.
+    /// The hook is not stored, because this earlier hook holds its dedupe key. An fsync has covered the earlier hook.
     Duplicate(HookId),
-    /// It is not stored and never will be: refused before it was applied, or fenced durably after.
+    /// The hook is not stored and never will be: it was rejected before the apply, or durably fenced after it.
     Refused(Refusal),
-    /// It may or may not be stored: the connection is closed unanswered.
+    /// The hook may or may not be stored. The connection is closed without a response.
     Unknown,
 }
 
@@ -29,11 +30,11 @@ pub enum Refusal {
     Overload,
     /// The commit failed, the store is closed, or the start deadline passed: 503 `store_unavailable`.
     StoreUnavailable,
-    /// It would be one tenant too many: 503 `tenant_limit`.
+    /// A new tenant would exceed `tenants.max`: 503 `tenant_limit`.
     TenantLimit,
-    /// Its tenant holds its share of the batchers, while others find room: 429 `tenant_overload`.
+    /// The tenant has used up its share of the batcher, while others still have capacity: 429 `tenant_overload`.
     TenantOverload,
-    /// Its dedupe key would be one too many: 503 `dedupe_quota`.
+    /// A new dedupe key would exceed a limit: 503 `dedupe_quota`.
     DedupeQuota,
     /// The dead-letter queue exceeds a configured cap, and nothing can be evicted: 503 `dlq_full`.
     DlqFull,
@@ -43,14 +44,14 @@ const WAITING: u8 = 0;
 const STARTED: u8 = 1;
 const GIVEN_UP: u8 = 2;
 
-/// Held by the side that commits. Dropping it answers: refused while the hook was never applied, unknown after.
+/// The committing side. Dropping it sends a reply: `Refused` if the hook was never started, otherwise `Unknown`.
 #[derive(Debug)]
 pub struct Reply {
     sender: Option<oneshot::Sender<CommitAnswer>>,
     state: Arc<AtomicU8>,
 }
 
-/// Held by the side that waits. Dropping it gives the hook up, if it has not been started.
+/// The waiting side. Dropping it cancels the hook, unless it has been started.
 #[derive(Debug)]
 pub struct Waiting {
     receiver: oneshot::Receiver<CommitAnswer>,
@@ -69,7 +70,7 @@ fn settle(state: &AtomicU8, to: u8) -> bool {
 }
 
 impl Reply {
-    /// Takes the hook on. False when the caller has given up: it must not be committed.
+    /// Starts the commit. Returns false if the caller has cancelled: the hook must not be committed then.
     #[must_use]
     pub fn start(&self) -> bool {
         settle(&self.state, STARTED)
@@ -77,7 +78,7 @@ impl Reply {
 
     pub fn send(mut self, answer: CommitAnswer) {
         if let Some(sender) = self.sender.take() {
-            // The caller may be gone; its hook is committed all the same.
+            // The caller may be gone; that does not change the outcome.
             let _ = sender.send(answer);
         }
     }
@@ -97,7 +98,7 @@ impl Drop for Reply {
 }
 
 impl Waiting {
-    /// Waits for the answer. A hook not started by `deadline` is given up and refused at once.
+    /// Waits for the reply. A hook that is not started by `deadline` is cancelled and rejected immediately.
     pub async fn answer(mut self, deadline: Instant) -> CommitAnswer {
         match timeout_at(deadline, &mut self.receiver).await {
             Ok(answer) => answer.unwrap_or(CommitAnswer::Unknown),

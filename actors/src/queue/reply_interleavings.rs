@@ -1,4 +1,4 @@
-//! The start of a hook against the end of its caller's patience, in thousands of orders.
+//! Races the start of a hook against its caller's deadline, in thousands of interleavings.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use shuttle::{check_random, thread};
@@ -8,7 +8,7 @@ use super::*;
 const ORDERS: usize = 3_000;
 
 impl Waiting {
-    /// The answer that has been given.
+    /// Returns the reply, which must have been sent.
     pub(in crate::queue) fn answered(mut self) -> CommitAnswer {
         self.receiver.try_recv().expect("an answer")
     }

@@ -1,7 +1,8 @@
 //! The recently committed hooks whose only obligation is one delivery row.
 //!
-//! Before Dispatch deletes a hook with a row, it reads what else the hook owes: a seek in every level of `deliveries`.
-//! Obligations only ever clear, so a hook that was committed with a sole row needs no read. Any other hook is read.
+//! Before Dispatch deletes a hook with a row, it reads the hook's other obligations: a seek in every level of
+//! `deliveries`. Obligations are never added, so a hook that was committed with a sole row needs no read. Any other hook
+//! is read.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,7 +32,7 @@ impl SoleRows {
         self.runs.drain(..too_many);
     }
 
-    /// Those of these hooks that may owe more than one row.
+    /// Returns those of `hooks` that may have more obligations than one row.
     pub fn others(&self, hooks: impl IntoIterator<Item = Seq>) -> Vec<Seq> {
         let is_sole = |seq: &Seq| {
             let run = self.runs.get(self.runs.partition_point(|run| run.end <= *seq));

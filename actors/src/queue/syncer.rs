@@ -1,10 +1,10 @@
-//! Makes groups durable and answers their callers: one fsync of the log for every group applied so far.
+//! Makes groups durable and acks their callers: one fsync of the WAL covers every group applied so far.
 //!
-//! While it syncs, the Writer builds and applies the next group, so a group costs the larger of its CPU and its fsync,
-//! not their sum. The answers are sent in one block without an await: a crash cannot fall between two of them.
+//! During the fsync the Writer builds and applies the next group, so a group costs the larger of its CPU time and its
+//! fsync, not their sum. The replies are sent in one block without an await, so a crash cannot fall between two of them.
 //!
-//! * **Owns:** nothing: what is unanswered is in the ledger, how far the log is synced in the mark.
-//! * **Talks to:** the store (sync), the Writer (room, fence), its subscribers (one [`Synced`] per fsync).
+//! * **Owns:** nothing: unacknowledged groups are in the ledger, and the synced position is in the mark.
+//! * **Talks to:** the store (sync), the Writer (wake-up, fence), its subscribers (one [`Synced`] per fsync).
 //! * **Supervised by:** `queue`, one_for_all with the Writer.
 
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Crash for SyncerMsg {
     }
 }
 
-/// How the Writer reaches the Syncer.
+/// The Writer's handle to the Syncer.
 #[derive(Clone)]
 pub struct SyncerHandle {
     slot: Slot<SyncerMsg>,
@@ -70,7 +70,7 @@ pub struct SyncerArgs {
     pub handle: SyncerHandle,
 }
 
-/// Nothing is remembered between fsyncs.
+/// No state is kept between fsyncs.
 pub struct SyncerState {
     args: SyncerArgs,
 }
@@ -87,7 +87,7 @@ impl Actor for Syncer {
         _: ActorRef<SyncerMsg>,
         args: SyncerArgs,
     ) -> Result<SyncerState, ActorProcessingErr> {
-        // Groups a predecessor left are the Writer's to fence: it starts after us.
+        // The Writer, which starts after this actor, fences any groups that a predecessor left.
         args.handle.bell.answered();
         Ok(SyncerState { args })
     }
@@ -107,7 +107,7 @@ impl Actor for Syncer {
 }
 
 impl SyncerState {
-    /// Fsync after fsync, until nothing that is applied is unsynced.
+    /// Fsyncs until every applied group is synced.
     async fn sync_applied(&self) {
         let SyncerArgs { events, store, ledger, writer, handle, .. } = &self.args;
         handle.bell.answered();
@@ -130,7 +130,7 @@ impl SyncerState {
         }
     }
 
-    /// Raises the mark over synced groups, answers their callers and notifies the subscribers.
+    /// Raises the mark over synced groups, replies to their callers and notifies the subscribers.
     fn finish(&self, groups: Vec<Group>) {
         let (Some(oldest), Some(newest)) = (groups.first(), groups.last()) else { return };
         let (first, last, mut hints) = (oldest.first, newest.last, Hints::default());

@@ -1,4 +1,4 @@
-//! Which ordinal a tenant has. The Writer is the only process that gives one out ("Tenants, counters and the active index").
+//! Maps tenants to ordinals. Only the Writer assigns an ordinal.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::model::keys::{META_NEXT_ORD, TenantKey, is_sentinel, read_tolerant};
 use crate::ports::{Direction, KvError, Scan};
 use crate::store::StoreHandle;
 
-/// Rows of the `tenants` family read at a time.
+/// Rows of the `tenants` column family read at a time.
 const CHUNK_ROWS: usize = 10_000;
 
-/// A tenant's ordinal, as a commit sees it.
+/// The result of resolving a tenant's ordinal for a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resolved {
     Known(TenantOrd),
-    /// Given out now: the group must write it.
+    /// Newly assigned: the group must write it.
     New(TenantOrd),
     /// `tenants.max` is reached.
     Full,
@@ -29,7 +29,7 @@ pub(super) struct Tenants {
 }
 
 impl Tenants {
-    /// Reads them all. The next ordinal is above every one in use, whatever the marker says.
+    /// Loads all tenants. The next ordinal is above every one in use, even if the stored marker is lower.
     pub(super) async fn load(store: &StoreHandle) -> Result<Self, KvError> {
         let marker = store.get(Cf::Default, META_NEXT_ORD)?;
         let marker =
@@ -59,7 +59,7 @@ impl Tenants {
         }
     }
 
-    /// These and no others.
+    /// Exactly these tenants.
     #[cfg(test)]
     pub(super) fn of<const N: usize>(ids: [&str; N]) -> Self {
         let mut tenants = Self { by_id: BTreeMap::new(), next: TenantOrd::FIRST.0 };

@@ -1,4 +1,4 @@
-//! The parts of the commit path one by one, where only their insides show what they did.
+//! Unit tests for parts of the commit path whose effects are not visible from outside.
 #![allow(clippy::unwrap_used)]
 
 mod groups;
@@ -30,7 +30,7 @@ use crate::ports::sim::{JournalEvents, SimDisk, SimEngine, SimEntropy};
 use crate::ports::{Engine, Lane};
 use crate::store::{Store, StoreArgs, StoreConfig, StoreHandle};
 
-/// A hook on its way to the Writer, owed to one sink, and its caller.
+/// A commit entry with one delivery row, and its caller.
 fn entry(tenant: &str, body: &str, deadline: Instant) -> (CommitEntry, Waiting) {
     let envelope = Envelope {
         id: HookId::v7(0, 0),
@@ -56,7 +56,7 @@ fn entry(tenant: &str, body: &str, deadline: Instant) -> (CommitEntry, Waiting) 
     (CommitEntry { tenant, value, rows, key: None, reply, permit, deadline }, waiting)
 }
 
-/// These tenants, no key, and no limit that matters.
+/// Writer state with these tenants, no keys and the default limits.
 fn known<const N: usize>(tenants: [&str; N]) -> Known {
     let keys = RecentKeys::new(KeyEpoch::default());
     let quota = KeyQuota::new(DedupeConfig::default());
@@ -77,7 +77,7 @@ async fn open(disk: &Arc<SimDisk>) -> StoreHandle {
     handle
 }
 
-/// Puts rows on a disk that nobody has open, with the stamp of a store.
+/// Writes rows and the format stamp to a disk that is not open.
 async fn put(disk: &Arc<SimDisk>, rows: Batch) {
     let engine = SimEngine::on(disk);
     let kv = engine.open().await.unwrap();

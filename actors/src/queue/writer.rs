@@ -1,12 +1,12 @@
-//! The only process that gives out seqs: builds a group, applies it, hands it to the Syncer.
+//! The only actor that assigns seqs: builds a group, applies it and hands it to the Syncer.
 //!
-//! A group is every batch that waits, up to the caps, as one atomic batch of the store. It is applied without an fsync;
-//! while the Syncer makes it durable the next group is built ("The commit: one synced batch"). A group that fails, or
-//! that a crash left between apply and answer, is fenced: deleted durably, and only then refused.
+//! A group combines all waiting batches, up to the caps, into one atomic store batch. It is applied without an fsync; the
+//! next group is built while the Syncer makes it durable. A group that fails, or that a crash left between apply and ack,
+//! is fenced: deleted durably, and only then rejected.
 //!
-//! * **Owns:** the next seq, the tenant ordinals, the dedupe keys. What it needs of them is read back at the start.
-//! * **Talks to:** the store (apply), the Syncer (through the ledger and its bell).
-//! * **Supervised by:** `queue`, one_for_all with the Syncer: an unanswered group belongs to both.
+//! * **Owns:** the next seq, the tenant ordinals, the dedupe keys. It loads what it needs of them at the start.
+//! * **Talks to:** the store (apply), the Syncer (through the ledger and a wake-up signal).
+//! * **Supervised by:** `queue`, one_for_all with the Syncer: an unacknowledged group belongs to both.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,21 +38,21 @@ use crate::supervision::{Crash, told_to_crash};
 mod collect;
 mod keys;
 
-/// Wait between two attempts to fence, or to read the state back.
+/// The delay between two attempts to fence, or to load the state.
 const FENCE_RETRY: Duration = Duration::from_millis(50);
 
-/// How long after a group its own seqs are noted as synced, if no other group has said so by then.
+/// The delay after a group until the synced mark is written to the WAL, because no later group may follow to record it.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
 
 pub enum WriterMsg {
-    /// There are batches in the inbox, or room for another group.
+    /// There are batches in the inbox, or there is capacity for another group.
     Commit,
-    /// Read the state back, and keep trying until it is read.
+    /// Load the state from the store, and retry until that succeeds.
     ReadBack,
-    /// A failure was seen: fence what is unanswered, and keep trying until it is durable. The store must have been
-    /// reopened after `after_generation`, where a write of the store failed.
+    /// Fence the unacknowledged groups after a failure, and retry until the fence is durable. `after_generation` is the
+    /// store generation in which a write failed: the store must first be reopened after it.
     Fence { after_generation: Option<u64> },
-    /// Say in the log how far it is synced: behind the last group nobody else does.
+    /// Write the synced mark to the WAL. After the last group, nothing else records it.
     NoteSynced,
     /// Panic, for a drill.
     Crash,
@@ -83,16 +83,16 @@ pub struct WriterArgs {
 
 pub struct WriterState {
     args: WriterArgs,
-    /// What ordinals are given out from, and what is known of keys; `None` until the store has been read.
+    /// The tenant ordinals and the dedupe state; `None` until they have been loaded.
     known: Option<Known>,
     rows: RowWriter,
-    /// When the fence in progress began.
+    /// The start of the fence in progress.
     fencing: Option<Instant>,
     next_seq: Seq,
     last_group_hooks: usize,
-    /// What the log says was synced, at least.
+    /// A lower bound of the synced mark recorded in the WAL.
     noted: Seq,
-    /// A `NoteSynced` is on its way.
+    /// A `NoteSynced` is scheduled.
     noting: bool,
 }
 
@@ -122,13 +122,13 @@ impl Actor for Writer {
         if state.args.ledger.is_clean() {
             let read = state.read_back().await;
             let is_boot = !state.args.handle.has_read() && state.args.store.state().open;
-            // State that cannot be read refuses the boot; it is never taken as empty. Later it is waited for.
+            // Unreadable state is never treated as empty. It fails the boot; after the boot, the read is retried.
             if is_boot {
                 read?;
             }
             myself.cast(WriterMsg::ReadBack)?;
         } else {
-            // A predecessor left groups between apply and answer.
+            // A predecessor left groups between apply and ack.
             myself.cast(WriterMsg::Fence { after_generation: None })?;
         }
         Ok(state)
@@ -157,12 +157,12 @@ impl WriterState {
         let marker = store.get(Cf::Default, META_NEXT_SEQ)?;
         let marker = marker.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq);
         let last = last_hook(store, marker).await?.map_or(Seq::FIRST, |seq| seq.plus(1));
-        // A group that was never applied has used up its seqs too, whichever Writer gave them out: the mark is past them,
-        // and what is at or below the mark is taken for synced.
+        // A group that was never applied has used up its seqs too, whichever Writer assigned them: the mark is past them,
+        // and every seq at or below the mark counts as synced.
         let unused = self.args.mark.get().plus(1);
         self.next_seq = self.next_seq.max(marker).max(last).max(unused);
         let tenants = Tenants::load(store).await?;
-        // What the store holds at its open, it holds durably: recovery wrote it into synced files.
+        // Everything in a newly opened store is durable: recovery wrote it into synced files.
         self.args.mark.raise(Seq(self.next_seq.0.saturating_sub(1)));
         let keys = RecentKeys::new(self.args.handle.key_epoch().clone());
         let quota = KeyQuota::new(self.args.dedupe.clone());
@@ -172,7 +172,7 @@ impl WriterState {
         Ok(())
     }
 
-    /// Reads the state back, if that has not been done, and begins to commit. Until then every hook is refused.
+    /// Loads the state if necessary, and starts committing. Until then every hook is rejected.
     async fn begin(&mut self, myself: &ActorRef<WriterMsg>) {
         if self.known.is_none()
             && self.fencing.is_none()
@@ -189,11 +189,11 @@ impl WriterState {
         self.commit_waiting(myself).await;
     }
 
-    /// Group after group, while there are batches and fewer unsynced groups than allowed.
+    /// Commits groups while batches are waiting and the unsynced groups are below their limit.
     async fn commit_waiting(&mut self, myself: &ActorRef<WriterMsg>) {
         self.args.handle.awake();
         loop {
-            // Into a closed store nothing is applied: there is nothing to fence, and nobody has to wait for it.
+            // Apply nothing to a closed store, so that there is nothing to fence and no caller has to wait.
             let is_ready = self.fencing.is_none() && self.known.is_some();
             if !is_ready || !self.args.store.state().open {
                 self.args.handle.refuse_waiting();
@@ -246,12 +246,12 @@ impl WriterState {
         }
     }
 
-    /// Applies a group and hands it to the Syncer. False where it was not applied: it is refused, or being fenced.
+    /// Applies a group and hands it to the Syncer. Returns false if that failed: the group is rejected or being fenced.
     async fn apply(&mut self, group: Group, batch: Batch, myself: &ActorRef<WriterMsg>) -> bool {
         let (last, hooks) = (group.last, group.callers.len());
         if let Err(group) = self.args.ledger.enter(group) {
-            // An fsync failed in between, and its fence is in our mailbox. This group was never applied, and whatever was
-            // remembered of it is wrong: the fence reads it all back.
+            // An fsync has failed meanwhile, and its `Fence` is in the mailbox. This group was never applied, so the
+            // state that includes it is wrong. The fence reloads it.
             self.known = None;
             group.refuse();
             return false;
@@ -278,8 +278,9 @@ impl WriterState {
         }
     }
 
-    /// Every group says how far the log was synced when it was built, so of the last one nothing does, and were it
-    /// damaged later it would pass for a torn tail. A write without an fsync: a power cut may lose it, rot does not.
+    /// Writes the synced mark to the WAL. Every group records the mark at the time it was built, so no record covers the
+    /// last group, and later corruption of that group would look like a torn tail. The write needs no fsync: a power loss
+    /// may lose it, but bit rot does not.
     async fn note_synced(&mut self, myself: &ActorRef<WriterMsg>) {
         self.noting = false;
         let synced = self.args.mark.get();
@@ -288,14 +289,14 @@ impl WriterState {
         } else if synced > self.noted && self.fencing.is_none() && self.args.store.state().open {
             let mut note = Ops::default();
             note.set_synced_through(synced);
-            // No group hangs on it, and the store has been told of the failure.
+            // No group depends on this write, and a failure has already been reported to the Store.
             if self.args.store.apply(note.finish(), Lane::Commit).await.is_ok() {
                 self.noted = synced;
             }
         }
     }
 
-    /// One attempt; tried again until it is durable.
+    /// Makes one attempt to fence, and schedules another unless the fence is durable.
     async fn fence(&mut self, after_generation: Option<u64>, myself: &ActorRef<WriterMsg>) {
         if self.fencing.is_none() && self.args.ledger.is_clean() {
             return;
@@ -314,7 +315,7 @@ impl WriterState {
             Err(not_yet) => {
                 self.args.handle.is_blocked(not_yet.class);
                 self.give_up_callers(since, &not_yet);
-                // Nobody waits for a fence: what came meanwhile is refused by its guards.
+                // New hooks do not wait for a fence: dropping them rejects them.
                 self.args.handle.refuse_waiting();
                 myself.send_after(FENCE_RETRY, || WriterMsg::Fence { after_generation: None });
             }
@@ -333,7 +334,7 @@ impl WriterState {
     }
 
     async fn try_fence(&mut self) -> Result<(), KvError> {
-        // From here on no fsync answers any of them, even one that is under way.
+        // From here on no fsync acks any of these groups, not even one in progress.
         let spans = self.args.ledger.fence();
         canary::before_fence(&self.args.ledger);
         // RocksDB latches an error until it is reopened, and only a reopened store shows what is on the disk.
@@ -341,12 +342,13 @@ impl WriterState {
         if !canary::fences_nothing() {
             fence::delete(&self.args.store, &spans, self.args.mark.get()).await?;
         }
-        // Ordinals and seqs of a group that was lost are read back as the store has them.
+        // Reload the state, which may include ordinals and seqs of a lost group.
         self.read_back().await
     }
 }
 
-/// The highest seq of the hooks family, if it is `from` or above. Below, every hook delivered lately would be stepped over.
+/// Returns the highest seq in the `hooks` column family, if it is at least `from`. A scan below `from` would have to skip
+/// the tombstone of every recently delivered hook.
 async fn last_hook(store: &StoreHandle, from: Seq) -> Result<Option<Seq>, KvError> {
     let page = store
         .scan(Scan {

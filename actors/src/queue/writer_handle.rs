@@ -1,4 +1,4 @@
-//! The way to the Writer: a queue bounded in bytes, and one wake-up for whatever is in it.
+//! The Writer's input: a queue bounded in bytes, and one wake-up for all of its contents.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use crate::model::failure::FailureClass;
 use crate::model::keys::Held;
 use crate::supervision::{Doorbell, Slot};
 
-/// One hook, ready but for its seq and its due time.
+/// One encoded hook, which lacks only its seq and its due time.
 #[derive(Debug)]
 pub struct CommitEntry {
     pub tenant: Cow<'static, str>,
@@ -29,7 +29,7 @@ pub struct CommitEntry {
     pub key: Option<Box<KeyClaim>>,
     pub reply: Reply,
     pub permit: Permit,
-    /// Not to be started after this.
+    /// The commit must not start after this.
     pub deadline: Instant,
 }
 
@@ -43,31 +43,31 @@ impl CommitEntry {
 pub(super) struct CommitBatch {
     pub(super) entries: Vec<CommitEntry>,
     pub(super) bytes: usize,
-    /// Room in the Writer's queue, given back when the group is applied.
+    /// Capacity in the Writer's queue, released once the group is applied.
     pub(super) room: OwnedSemaphorePermit,
 }
 
-/// An entry of the expiry index whose time has come, and what was found under its key.
+/// A due entry of the expiry index, and the result of looking up its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiredKey {
-    /// The entry, as the store has it.
+    /// The encoded entry.
     pub entry: Vec<u8>,
-    /// The key it is for, as the store has it; `None` where the entry cannot be read.
+    /// The encoded dedupe key; `None` if the entry cannot be decoded.
     pub key: Option<Bytes>,
     pub expires_at_ms: u64,
     pub held: Held,
 }
 
-/// What became of expired keys.
+/// The outcome of removing expired keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ended {
-    /// False: they were read too long ago, and nothing was done.
+    /// False if the lookup was too old and nothing was done.
     pub looked: bool,
-    /// Keys that are gone with their entry.
+    /// Keys removed together with their entries.
     pub keys: u64,
-    /// Entries that stood for no key any more.
+    /// Removed entries that no longer had a key.
     pub entries: u64,
-    /// Keys and entries that could not be read, and are gone.
+    /// Removed keys and entries that could not be decoded.
     pub unreadable: u64,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct ExpiredKeys {
     pub(super) reply: oneshot::Sender<Ended>,
 }
 
-/// How the batchers reach the Writer.
+/// The batchers' handle to the Writer.
 #[derive(Clone)]
 pub struct WriterHandle {
     slot: Slot<WriterMsg>,
@@ -92,19 +92,19 @@ pub struct WriterHandle {
     standing: Arc<Mutex<Standing>>,
 }
 
-/// How the Writer stands with the store, over all of its incarnations.
+/// The Writer's status. It survives restarts of the actor.
 #[derive(Clone, Copy, Debug, Default)]
 struct Standing {
-    /// It has read its state once.
+    /// The state has been loaded at least once.
     has_read: bool,
-    /// Why it does not commit: what its last attempt to fence, or to read its state, failed with.
+    /// The error of the last attempt to fence or to load the state, while it blocks commits.
     blocked: Option<FailureClass>,
 }
 
 impl WriterHandle {
     pub fn new(config: &BatcherConfig) -> Self {
         let slot = Slot::default();
-        // One group in hand and one queued behind it.
+        // One group in progress and one queued behind it.
         let room_bytes =
             config.group_commit_max_bytes.saturating_mul(2).min(Semaphore::MAX_PERMITS);
         Self {
@@ -119,7 +119,7 @@ impl WriterHandle {
         }
     }
 
-    /// Why no hook can be committed, though the store may well take writes: the Writer cannot read its state, or cannot
+    /// The failure that blocks commits, even if the store accepts writes: the Writer cannot load its state, or cannot
     /// fence.
     pub fn blocked(&self) -> Option<FailureClass> {
         self.standing().blocked
@@ -145,8 +145,8 @@ impl WriterHandle {
         &self.slot
     }
 
-    /// Hands a batch over once there is room for it. Every caller in it is answered whatever happens: entries that find
-    /// no room or no Writer in time are dropped, and their guards refuse them.
+    /// Queues a batch once there is capacity. Every caller in it gets a reply: if no capacity is free in time or no
+    /// Writer is running, the entries are dropped, which rejects them.
     pub async fn commit(&self, entries: Vec<CommitEntry>) {
         let Some(deadline) = entries.iter().map(|entry| entry.deadline).max() else { return };
         let bytes = entries.iter().map(CommitEntry::bytes).sum::<usize>();
@@ -160,7 +160,7 @@ impl WriterHandle {
         self.bell.ring();
     }
 
-    /// The epoch a look at dedupe keys belongs to that begins now.
+    /// Returns the epoch of a dedupe key lookup that begins now.
     pub fn look_at_keys(&self) -> u64 {
         self.key_epoch.get()
     }
@@ -169,8 +169,8 @@ impl WriterHandle {
         &self.key_epoch
     }
 
-    /// Has the Writer end these keys, which were looked up in the epoch `seen`. Answers once the store has taken it;
-    /// `None` where nobody can: try again later.
+    /// Has the Writer remove these keys, which were looked up in epoch `seen`. Returns once the removal is applied, or
+    /// `None` if the Writer is unavailable or the write failed: retry later.
     pub async fn end_expired(&self, keys: Vec<ExpiredKey>, seen: u64) -> Option<Ended> {
         if !self.slot.is_running() {
             return None;
@@ -185,30 +185,30 @@ impl WriterHandle {
         self.expired.pop_if(|_| true)
     }
 
-    /// The Writer is about to look at what waits.
+    /// Rearms the wake-up signal. The Writer calls it before it reads its inboxes.
     pub(super) fn awake(&self) {
         self.bell.answered();
     }
 
-    /// The next batch, if `fits` says that it may be taken.
+    /// Removes the next batch if `fits` accepts it.
     pub(super) fn take_if(&self, fits: impl FnOnce(&CommitBatch) -> bool) -> Option<CommitBatch> {
         self.inbox.pop_if(fits)
     }
 
-    /// Drops what waits: never started, its guards refuse it.
+    /// Drops everything queued. These hooks were never started, so dropping them rejects them.
     pub(super) fn refuse_waiting(&self) {
         drop(self.inbox.take(usize::MAX));
         drop(self.expired.take(usize::MAX));
     }
 
-    /// There is room for another group.
+    /// Signals that there is capacity for another group.
     pub(super) fn wake(&self) {
         if !self.inbox.is_empty() || !self.expired.is_empty() {
             self.bell.ring();
         }
     }
 
-    /// An fsync failed in this generation of the store.
+    /// Requests a fence, because an fsync failed in this generation of the store.
     pub(super) fn fence(&self, after_generation: u64) {
         self.slot.cast(WriterMsg::Fence { after_generation: Some(after_generation) });
     }

@@ -1,4 +1,4 @@
-//! What a group is built from, and what it leaves out.
+//! The entries that a group includes, and those that it skips.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ fn rows(batch: &Batch) -> Vec<(u64, u64)> {
     puts(batch, Cf::Deliveries).into_iter().map(row).collect()
 }
 
-/// The ordinals the batch gives out.
+/// The ordinals that the batch assigns.
 fn ordinals(batch: &Batch) -> Vec<(u64, String)> {
     let given = |(key, id): (&[u8], &[u8])| {
         Some((TenantKey::decode(key)?.0.0.into(), String::from_utf8(id.to_vec()).unwrap()))

@@ -1,4 +1,4 @@
-//! What dedupe keys do to a group.
+//! Deduplication while a group is built.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn key_of(tenant: &'static str, key: &'static str) -> DedupeKey<'static> {
     DedupeKey::new(tenant, "src", key.as_bytes()).unwrap()
 }
 
-/// A hook of a tenant with a key, under which a look has found `held`.
+/// A hook with a dedupe key, for which a lookup has found `held`.
 fn keyed(tenant: &'static str, key: &'static str, n: u128, held: Held) -> (CommitEntry, Waiting) {
     let (mut entry, waiting) = entry(tenant, "", Instant::now() + Duration::from_secs(2));
     let key = key_of(tenant, key).encode().into();
@@ -69,7 +69,7 @@ async fn told(waiting: Waiting) -> CommitAnswer {
     waiting.answer(Instant::now()).await
 }
 
-/// What a batch does to keys, their expiry and the node's count of them.
+/// The batch's changes to keys, to their expiry entries and to the node's key counter.
 fn moves(built: &Built) -> Vec<String> {
     let batch = &built.new.as_ref().unwrap().batch;
     let key = |key: DedupeKey<'_>| String::from_utf8(key.key().to_vec()).unwrap();
@@ -171,7 +171,7 @@ async fn a_hook_that_is_owed_to_nobody_is_not_stored_and_takes_no_key() {
     assert_eq!(of_group(&build(8, vec![owed], &mut known)), [COMMITTED(8)]);
 }
 
-/// A disk on which acme has so many keys.
+/// A disk on which acme has `of_acme` keys.
 async fn with_keys(of_acme: i64) -> std::sync::Arc<SimDisk> {
     let disk = SimDisk::empty();
     let mut ops = Ops::default();

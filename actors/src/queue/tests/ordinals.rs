@@ -1,4 +1,4 @@
-//! Reading back which tenant has which ordinal.
+//! Loading tenant ordinals from the store.
 
 use super::super::tenants::{Resolved, Tenants};
 use super::{open, put};

@@ -1,4 +1,4 @@
-//! The way to the Writer, which has room for so many bytes and no more.
+//! The byte limit of the Writer's queue.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::super::writer::WriterMsg;
 use super::super::writer_handle::{CommitEntry, WriterHandle};
 use super::entry;
 
-/// In the Writer's place: looks at nothing.
+/// A stand-in for the Writer that ignores every message.
 struct Idle;
 
 impl Actor for Idle {
@@ -27,7 +27,7 @@ impl Actor for Idle {
 
 const REFUSED: CommitAnswer = CommitAnswer::Refused(Refusal::StoreUnavailable);
 
-/// A handle with room for two groups of so many bytes, and somebody behind it.
+/// A handle with capacity for two groups of this size, and an idle actor behind it.
 async fn handle(group_commit_max_bytes: usize) -> WriterHandle {
     let config = BatcherConfig { group_commit_max_bytes, ..BatcherConfig::default() };
     let handle = WriterHandle::new(&config);

@@ -1,4 +1,4 @@
-//! Which batches the Writer takes into its next group.
+//! Selects the batches for the Writer's next group.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::queue::writer_handle::CommitBatch;
 /// A group at least this large makes the next one wait for its callers.
 const LARGE_GROUP_HOOKS: usize = 64;
 
-/// How often a group that lingers looks for more: each look lets the batchers run once.
+/// The most polls of a lingering group for more batches. Each poll lets the batchers run once.
 const LINGER_LOOKS: usize = 8;
 
 impl WriterState {
-    /// Every batch that waits, up to the caps.
+    /// Takes all waiting batches, up to the caps.
     pub(super) async fn collect(&self) -> Vec<CommitBatch> {
         let mut batches = Vec::new();
         let (mut hooks, mut bytes) = (0, 0);
@@ -47,8 +47,8 @@ impl WriterState {
         }
     }
 
-    /// After a large group its callers are on their way back: lets them join this one instead of forming the next,
-    /// for as long as the batchers have something in hand and never longer than `group_commit_delay_ms`.
+    /// The clients of a large group are about to send again. Waits so that their hooks join this group instead of forming
+    /// the next: until it is half as large as the last one, for at most `LINGER_LOOKS` polls and `group_commit_delay_ms`.
     async fn linger(&self, batches: &mut Vec<CommitBatch>, hooks: &mut usize, bytes: &mut usize) {
         let until = Instant::now() + Duration::from_millis(self.args.config.group_commit_delay_ms);
         for _ in 0..LINGER_LOOKS {

@@ -1,4 +1,4 @@
-//! The Writer's part in dedupe keys: it decides by what others have read, and ends what has expired.
+//! The Writer's part in deduplication: it validates the lookups of other actors, and removes expired keys.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +19,8 @@ use crate::queue::recent_keys::KeyClaim;
 use crate::queue::writer_handle::{CommitEntry, Ended, ExpiredKey, ExpiredKeys};
 
 impl WriterState {
-    /// Sees to it that the group can be decided without the store. A hook whose key cannot be is dropped, and its guard
-    /// refuses it: it is never stored without.
+    /// Reads everything needed to build the group without the store. If a read fails, the hooks with keys are dropped,
+    /// which rejects them: a hook is never stored without its key.
     pub(super) async fn ready_keys(&mut self, entries: &mut Vec<CommitEntry>) {
         if entries.iter().all(|entry| entry.key.is_none()) {
             return;
@@ -36,7 +36,7 @@ impl WriterState {
         let is_stale = |claim: &&mut KeyClaim| !keys.completes(claim.seen);
         let claims = entries.iter_mut().filter_map(|entry| entry.key.as_deref_mut());
         let stale: Vec<&mut KeyClaim> = claims.filter(is_stale).collect();
-        // Rare: they were read before something was fenced, or long ago.
+        // Rare: the lookup preceded a fence, or was long ago.
         if !stale.is_empty() {
             let wanted = stale.iter().map(|claim| claim.key.to_vec()).collect();
             let found = self.args.store.multi_get(Cf::Index, wanted).await?;
@@ -49,10 +49,10 @@ impl WriterState {
         quota.read(&self.args.store, whose)
     }
 
-    /// Ends the keys that the sweep hands over, if it does. True where it has.
+    /// Removes one chunk of expired keys submitted by the sweep. Returns false if none was waiting.
     ///
-    /// They are applied as a group without hooks, so that a failure is one of the commit path: until it is known what has
-    /// reached the disk, nothing is decided by what was under those keys.
+    /// The removal is applied as a group without hooks, so a failure is handled like a failed commit: no decision is
+    /// based on these keys until it is known what reached the disk.
     pub(super) async fn end_expired(&mut self, myself: &ActorRef<WriterMsg>) -> bool {
         let Some(ExpiredKeys { keys, seen, reply }) = self.args.handle.take_expired() else {
             return false;
@@ -73,7 +73,7 @@ impl WriterState {
     }
 }
 
-/// The batch that ends what has expired and is still held as it was read.
+/// Builds the batch that removes the expired keys that have not been replaced since they were read.
 fn end(expired: Vec<ExpiredKey>, known: &mut Known, last: Seq) -> (Batch, Ended) {
     let (mut ops, mut ended) = (Ops::default(), Ended { looked: true, ..Ended::default() });
     for ExpiredKey { entry, key, expires_at_ms, held } in expired {
@@ -88,7 +88,7 @@ fn end(expired: Vec<ExpiredKey>, known: &mut Known, last: Seq) -> (Batch, Ended)
         match held {
             Held::By(value) if value.expires_at_ms == expires_at_ms => ended.keys += 1,
             Held::Unreadable => ended.unreadable += 1,
-            // Somebody has taken the key since: it is theirs, and so is another entry.
+            // The key has been removed, or taken by a hook that has its own expiry entry. Delete only this entry.
             Held::By(_) | Held::Nothing => {
                 ops.end_expiry(&entry);
                 ended.entries += u64::from(changed_by.is_none());
