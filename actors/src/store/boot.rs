@@ -1,4 +1,4 @@
-//! What is checked between opening the database and letting anybody in.
+//! The checks that run after the database is opened and before any caller can use it.
 
 use super::OpenNotes;
 use super::recount::{self, Recount};
@@ -7,7 +7,7 @@ use crate::model::keys::{META_FORMAT_VERSION, is_sentinel, read_tolerant};
 use crate::model::ops::{Ops, STORE_FORMAT};
 use crate::ports::{Direction, Events, Kv, KvError, Lane, OpenReport, Scan};
 
-/// Why a database that opened is not used. Nothing in it was changed.
+/// The reason that an opened database is rejected. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     #[error(
@@ -26,10 +26,10 @@ pub enum BootError {
     Kv(#[from] KvError),
 }
 
-/// What is checked between the open and letting anybody in.
+/// Checks a newly opened database, and recounts it if it was not closed cleanly.
 ///
 /// # Errors
-/// The database is not used.
+/// The database must not be used.
 pub(super) async fn look_around(
     kv: &dyn Kv,
     report: OpenReport,
@@ -42,17 +42,17 @@ pub(super) async fn look_around(
     Ok(OpenNotes { closed_cleanly, cut, recount })
 }
 
-/// The format before lanes. A store without lanes is the same in both, so it takes no more than the stamp: from then on
-/// a release that does not know lanes refuses it.
+/// The format before lanes. A store without lanes is identical in both formats, so the upgrade only writes the stamp.
+/// From then on, a release without lanes rejects the store.
 const BEFORE_LANES: u64 = 7;
 
-/// Whether this release may use the store at all.
+/// Checks that this release may use the store.
 pub(super) async fn check(kv: &dyn Kv) -> Result<(), BootError> {
     check_format(kv).await?;
     check_families(kv).await
 }
 
-/// Stamps an empty store and one of the format before, accepts one of our format, refuses every other.
+/// Stamps an empty store or one in the previous format, accepts the current format, and rejects every other.
 async fn check_format(kv: &dyn Kv) -> Result<(), BootError> {
     match kv.get(Cf::Default, META_FORMAT_VERSION)? {
         Some(format) => match read_tolerant(&format) {
@@ -67,8 +67,8 @@ async fn check_format(kv: &dyn Kv) -> Result<(), BootError> {
     }
 }
 
-/// A family that came up empty although another holds rows which stand for rows of it. A hook is deleted with the last
-/// of its obligations, and so are its rows.
+/// Fails if a column family is empty although the rows of another depend on it. A hook and its rows are deleted with its
+/// last obligation, so that can only mean lost data.
 async fn check_families(kv: &dyn Kv) -> Result<(), BootError> {
     let owed = [(Cf::Hooks, Cf::Index), (Cf::Deliveries, Cf::Index), (Cf::Deliveries, Cf::Hooks)];
     for (of, needs) in owed {

@@ -1,4 +1,4 @@
-//! When the store is opened, given up and opened again: the config section `store`.
+//! The config section `store`: the settings for opening, closing and reopening the store.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,32 +6,31 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// An open with no result by then is a failed open, in milliseconds, > 0; a second is added for each GiB of log
-    /// found on the disk. RocksDB replays its log here: too short a deadline refuses to boot after a crash under load,
-    /// too long a one hides an open that spins for ever.
+    /// The timeout of an open, in milliseconds, > 0; one second is added per GiB of WAL on the disk. The open replays the
+    /// WAL: too short a timeout fails the boot after a crash under load, and too long a one hides an open that hangs.
     pub open_deadline_ms: u64,
-    /// The least time between two closes-and-reopens after failed writes, in milliseconds, > 0.
+    /// The minimum time between two reopens after failed writes, in milliseconds, > 0.
     pub reopen_min_interval_ms: u64,
-    /// Wait before the second try of a reopen that failed, in milliseconds, > 0. It doubles with every failure.
+    /// The delay before the first retry of a failed reopen, in milliseconds, > 0. It doubles with every failure.
     pub reopen_backoff_ms: u64,
-    /// The longest of those waits, in milliseconds, >= `reopen_backoff_ms`. A disk with room again is noticed this late.
+    /// The cap on that delay, in milliseconds, >= `reopen_backoff_ms`. Noticing a recovered disk can take this long.
     pub reopen_max_backoff_ms: u64,
-    /// How long a failed group's requests wait for the delete that makes their 503 true, in milliseconds, > 0. After
-    /// it their connections are closed unanswered, and the provider must treat the hook as unknown.
+    /// The time that a failed group's requests wait for the fence that makes their 503 true, in milliseconds, > 0. After
+    /// it their connections are closed without a response, and the provider must treat the outcome as unknown.
     pub fence_deadline_ms: u64,
-    /// How much of the store the background scrub reads in a second, in bytes of keys and values; 0 turns it off. Slow
-    /// finds rot late, fast takes the disk from whoever delivers.
+    /// The read rate of the background scrub, in bytes of keys and values per second; 0 turns it off. A slow scrub
+    /// detects corruption late, and a fast one competes with deliveries for the disk.
     pub scrub_bytes_per_s: u64,
-    /// From the end of a scrub to the beginning of the next, in milliseconds, > 0.
+    /// The time from the end of one scrub to the start of the next, in milliseconds, > 0.
     pub scrub_interval_ms: u64,
-    /// The length of the file that is given up when a full disk would not let the store recover, in bytes; 0 for none.
-    /// Cut to an eighth of the disk. Shorter than the log a crash leaves, it does not help.
+    /// The size of the file that is deleted when a full disk would prevent recovery, in bytes; 0 for none. Capped at an
+    /// eighth of the disk. It does not help if it is smaller than the WAL that a crash leaves.
     pub reserve_bytes: u64,
-    /// With less free beyond the reserve, new hooks are refused with 503 `store_unavailable`, in bytes, >= 0. Cut to a
-    /// sixteenth of the disk. It is what deliveries, flushes and compactions go on with.
+    /// With less free space beyond the reserve, new hooks get 503 `store_unavailable`, in bytes, >= 0. Capped at a
+    /// sixteenth of the disk. This space lets deliveries, flushes and compactions continue.
     pub min_free_bytes: u64,
-    /// With as much free again, hooks are taken again, in bytes, >= `min_free_bytes`. Cut to an eighth of the disk. Close
-    /// to `min_free_bytes`, a disk at its limit goes back and forth.
+    /// With this much free space, hooks are accepted again, in bytes, >= `min_free_bytes`. Capped at an eighth of the
+    /// disk. If it is close to `min_free_bytes`, a nearly full disk flaps between the two states.
     pub resume_free_bytes: u64,
 }
 

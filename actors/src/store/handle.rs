@@ -1,9 +1,9 @@
-//! The door to the database: who may use it, and how it is taken away from them.
+//! Shared access to the database, and its withdrawal for a close.
 //!
-//! The open database is not in the Store's state: it must outlive a crash of that process, and a reopen must wait for
-//! every call in flight. So it hangs here, in a slot made with the tree; each call borrows it as a [`Lease`], and a
-//! close takes it out, waits until the last lease is back, and only then lets the engine close it. RocksDB allows one
-//! open per path, so that order is what makes a reopen possible at all.
+//! The open database is not in the Store's state: it must outlive a crash of that actor, and a reopen must wait for every
+//! call in flight. It is kept here instead, in a slot created with the supervision tree. Each call borrows it as a
+//! [`Lease`]. A close empties the slot, waits until the last lease is dropped, and only then lets the engine close the
+//! database. RocksDB allows one open per path, so a reopen is possible only in that order.
 
 use std::sync::{OnceLock, PoisonError};
 
@@ -22,23 +22,23 @@ use crate::ports::{DiskRoom, Kv, KvError, Lane, Page, Scan, StoreCut, StoreStats
 use crate::supervision::Slot;
 use crate::sync::{Arc, Mutex, MutexGuard, others_may_run};
 
-/// What anyone may know of the store without asking it.
+/// The store's status, readable without a message to the Store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreState {
-    /// Opens so far. A call that failed in one generation has its answer in the next.
+    /// The number of opens so far. The outcome of a write that failed in one generation is known in the next.
     pub generation: u64,
     pub open: bool,
-    /// Why the last failed write failed, until the store has been reopened.
+    /// The cause of the failure that blocks writes, until the store has been reopened.
     pub failing: Option<FailureClass>,
-    /// When `open` last changed.
+    /// The time at which `open` last changed.
     pub since: Option<Instant>,
-    /// Whether there is room for new hooks.
+    /// Whether there is disk space for new hooks.
     pub accepting: bool,
-    /// What failed last, whether or not it still matters.
+    /// The most recent failure, even if it has been resolved.
     pub last_failure: Option<StoreFailure>,
-    /// When it is closed and opened again, if nothing comes in between.
+    /// The scheduled time of the next reopen.
     pub next_attempt: Option<Instant>,
-    /// The disk when it was last looked at; `None` before the first look.
+    /// The last measurement of disk space; `None` before the first.
     pub room: Option<DiskRoom>,
     /// The limits on this disk.
     pub limits: RoomLimits,
@@ -48,7 +48,7 @@ pub struct StoreState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreFailure {
     pub class: FailureClass,
-    /// What was being done: `apply`, `sync`, `open`, `probe` ...
+    /// The operation: `apply`, `sync`, `open`, `probe` ...
     pub op: &'static str,
     pub at: Instant,
 }
@@ -66,31 +66,31 @@ impl StoreState {
         limits: RoomLimits { reserve_bytes: 0, min_free_bytes: 0, resume_free_bytes: 0 },
     };
 
-    /// Whether a hook that comes now is worth queueing.
+    /// Whether a new hook should be queued.
     pub fn takes_hooks(&self) -> bool {
         self.open && self.accepting
     }
 
     fn failed(&mut self, class: FailureClass, op: &'static str) {
         self.last_failure = Some(StoreFailure { class, op, at: Instant::now() });
-        // Until a look says that there is room again, and then with something to spare.
+        // Reject hooks until a disk poll finds `resume_free_bytes` free.
         if class == FailureClass::NoSpace {
             self.accepting = false;
         }
     }
 }
 
-/// What the last open found, for whoever asks.
+/// The findings of the last open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenNotes {
     /// The store had been closed cleanly before.
     pub closed_cleanly: bool,
-    /// What was last cut off the end of its log; later opens that cut nothing leave it standing.
+    /// The last truncation of the WAL's tail. It is kept across later opens that truncate nothing.
     pub cut: Option<StoreCut>,
     pub recount: Recount,
 }
 
-/// Tells the closer that it was the last to hold the database.
+/// Notifies the closing task when the last lease is dropped.
 struct Token(Option<oneshot::Sender<()>>);
 
 impl Drop for Token {
@@ -102,7 +102,7 @@ impl Drop for Token {
     }
 }
 
-/// The database, for the length of one call. Fields drop in order: the handle first, then the token.
+/// The database, borrowed for one call. Fields drop in order: the handle first, then the token.
 pub struct Lease {
     kv: Arc<Box<dyn Kv>>,
     pub(super) sync_failure: Arc<OnceLock<KvError>>,
@@ -119,8 +119,8 @@ impl Lease {
         self.generation
     }
 
-    /// Once an fsync has failed, whoever asked for it, none of this open is believed any more: the kernel may have marked
-    /// the unwritten pages clean, and a later fsync then answers ok and covers nothing of them.
+    /// Fsyncs the WAL. Once any caller's fsync has failed, every later one in this generation fails too: the kernel may
+    /// have marked the unwritten pages clean, and a later fsync would then succeed without writing them.
     async fn sync(&self) -> Result<(), KvError> {
         if self.sync_failure.get().is_none()
             && let Err(error) = self.kv().sync().await
@@ -139,7 +139,7 @@ struct Opened {
     gone: oneshot::Receiver<()>,
 }
 
-/// Made by the tree; outlives every incarnation of the Store.
+/// The gate to the open database. Created with the supervision tree; survives restarts of the Store.
 pub(super) struct Door {
     opened: Mutex<Option<Opened>>,
     notes: Mutex<OpenNotes>,
@@ -151,7 +151,7 @@ impl Door {
         self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets callers in to a freshly opened database.
+    /// Makes a newly opened database available to callers.
     pub(super) fn put(&self, kv: Box<dyn Kv>, notes: OpenNotes) {
         let mut last = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
         let cut = notes.cut.or_else(|| last.cut.take());
@@ -170,7 +170,7 @@ impl Door {
         });
     }
 
-    /// Turns callers away and answers the database once nobody uses it; `None` if there was none.
+    /// Stops issuing leases, and returns the database once the last lease is dropped; `None` if it was not open.
     pub(super) async fn take(&self) -> Option<Box<dyn Kv>> {
         let Opened { kv, sync_failure: _, token, gone } = self.opened().take()?;
         self.state.send_modify(|state| {
@@ -182,7 +182,7 @@ impl Door {
         Arc::into_inner(kv)
     }
 
-    /// The store does not take writes, for the reason that `op` failed with.
+    /// Records that the store cannot accept writes, because `op` failed.
     pub(super) fn failing(&self, class: FailureClass, op: &'static str) {
         self.state.send_modify(|state| {
             state.failing = Some(class);
@@ -190,12 +190,12 @@ impl Door {
         });
     }
 
-    /// `op` failed, which says nothing of the store's writes.
+    /// Records a failure of `op` that does not imply that writes fail.
     pub(super) fn failed(&self, class: FailureClass, op: &'static str) {
         self.state.send_modify(|state| state.failed(class, op));
     }
 
-    /// It has never been open, and from now on that is a fault.
+    /// Starts the unavailability clock of a store that has never been open.
     pub(super) fn stays_closed(&self) {
         self.state.send_modify(|state| {
             state.since.get_or_insert(Instant::now());
@@ -214,8 +214,9 @@ impl Door {
         self.state.send_modify(|state| state.accepting = accepting);
     }
 
-    /// Before the Store gets to know of it: whoever tries again at once sees that it has to wait for the reopen. What
-    /// failed first stays the reason: RocksDB answers later writes to the same file with an error that does not know it.
+    /// Records a failed write before the Store is notified, so that a caller that retries immediately sees that it must
+    /// wait for the reopen. The first failure remains the cause: RocksDB fails later writes to the same file with an
+    /// error that omits it.
     pub(super) fn write_failed(&self, class: FailureClass, op: &'static str, generation: u64) {
         self.state.send_modify(|state| {
             if state.open && state.generation == generation {
@@ -230,7 +231,7 @@ impl Door {
     }
 }
 
-/// How every other process uses the store. Cheap to clone, survives reopens and restarts.
+/// The handle through which every other actor uses the store. Cheap to clone; survives reopens and restarts.
 #[derive(Clone)]
 pub struct StoreHandle {
     pub(super) door: Arc<Door>,
@@ -282,22 +283,22 @@ impl StoreHandle {
         })
     }
 
-    /// Applies a batch; a failure is told to the Store before it is answered.
+    /// Applies a batch. A failure is reported to the Store before it is returned.
     pub async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         let lease = self.lease()?;
         let applied = lease.kv().apply(batch, lane).await;
         self.tell(lease.generation, applied)
     }
 
-    /// One fsync of the log; a failure is told to the Store before it is answered.
+    /// Fsyncs the WAL. A failure is reported to the Store before it is returned.
     pub async fn sync(&self) -> Result<(), KvError> {
         let lease = self.lease()?;
         let synced = lease.sync().await;
         self.tell(lease.generation, synced)
     }
 
-    /// Applies a batch and makes it durable, both in one open of the store: an fsync after a reopen says nothing of what
-    /// was applied before it.
+    /// Applies a batch and fsyncs it within one generation: an fsync after a reopen proves nothing about a write before
+    /// it.
     pub async fn apply_synced(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         let lease = self.lease()?;
         let mut written = lease.kv().apply(batch, lane).await;
@@ -327,13 +328,13 @@ impl StoreHandle {
         self.lease()?.kv().stats().await
     }
 
-    /// Reads rows only to see whether they can be read: [`crate::ports::Kv::verify`].
+    /// Reads rows only to check that they are readable: [`crate::ports::Kv::verify`].
     pub async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
         self.lease()?.kv().verify(cf, from, max_bytes).await
     }
 
-    /// Counts every row against the counters, both as they are at one moment. Takes as long as it takes to read the index
-    /// and to look up each row it names, and gives up, with `not_running`, once the store is to be closed.
+    /// Compares the counters with the rows, in one snapshot. Reads the entire index and looks up each row that it
+    /// references. Aborts with `not_running` when the store is being closed.
     pub async fn recount(&self) -> Result<Recounted, KvError> {
         let lease = self.lease()?;
         let (door, generation) = (Arc::clone(&self.door), lease.generation);
@@ -346,13 +347,13 @@ impl StoreHandle {
         Ok(counted.await?.unwrap_or_default())
     }
 
-    /// Makes counters right that were counted wrong, durably, whatever has moved them since. Once: an error says that it
-    /// may have happened, and only another count says whether it did.
+    /// Durably corrects wrong counters, even if they have changed since the recount. Do not retry: after an error the
+    /// correction may have landed, and only another recount can show whether it did.
     pub async fn correct(&self, wrong: &[Miscount]) -> Result<(), KvError> {
         self.apply_synced(recount::corrections(wrong).finish(), Lane::Background).await
     }
 
-    /// A probe found the store so slow that it counts as failing. A reopen would have to wait for the same disk.
+    /// Records a readiness probe that timed out. It triggers no reopen, which would have to wait for the same disk.
     pub(super) fn probe_timed_out(&self) {
         self.door.failed(FailureClass::Timeout, "probe");
         self.slot.cast(StoreMsg::ProbeTimedOut);
@@ -361,7 +362,7 @@ impl StoreHandle {
     /// Closes and reopens now, for an operator.
     ///
     /// # Errors
-    /// Why the store is not open after it.
+    /// The reason that the reopen failed.
     pub async fn reopen(&self) -> Result<(), String> {
         let store = self.slot.get().ok_or("the store is between incarnations")?;
         match store.call(StoreMsg::Reopen, None).await {

@@ -1,5 +1,5 @@
-//! A close against calls, in thousands of orders: whoever closes gets the database once the last call is over, and not
-//! before, and nobody gets at it after.
+//! Races a close against calls, in thousands of interleavings: the close gets the database only after the last call has
+//! ended, and no call can use it afterwards.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use super::*;
 
 const ORDERS: usize = 3_000;
 
-/// Counts the calls under way.
+/// Counts the calls in progress.
 #[derive(Default)]
 struct Busy {
     calls: AtomicUsize,
@@ -33,7 +33,7 @@ impl Drop for Database {
 impl Kv for Database {
     async fn apply(&self, _: Batch, _: Lane) -> Result<(), KvError> {
         self.0.calls.fetch_add(1, Ordering::Relaxed);
-        // Anything may happen meanwhile.
+        // Let other threads run during the call.
         shuttle::future::yield_now().await;
         self.0.calls.fetch_sub(1, Ordering::Relaxed);
         self.0.done.lock().unwrap().push("applied");

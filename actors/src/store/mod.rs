@@ -1,13 +1,12 @@
 //! Opens the database, keeps it open, and reopens it when a write has failed.
 //!
-//! A disk that is full, slow or failing is not a crash of this process: it stays alive with its database closed, says so
-//! in its state, and tries again. Reopening is what clears a latched write error and what a fence stands on
-//! ("Durability, corruption, full disk").
+//! A full, slow or failing disk does not crash this actor: it stays alive with its database closed, reports that in its
+//! state, and retries. Only a reopen clears a latched write error, and a fence depends on it.
 //!
-//! * **Owns:** the life of the database: opens, closes, generations. The open handle itself hangs in the door of
-//!   [`StoreHandle`], which outlives this process.
-//! * **Talks to:** the engine port; told by every other process (`WriteFailed`).
-//! * **Supervised by:** `core`, rest_for_one: everything that uses the store restarts behind it.
+//! * **Owns:** the lifecycle of the database: opens, closes, generations. The open database itself is kept in
+//!   [`StoreHandle`], which outlives this actor.
+//! * **Talks to:** the engine port. Every other actor reports failed writes to it (`WriteFailed`).
+//! * **Supervised by:** `core`, rest_for_one: everything that uses the store restarts after it.
 
 mod boot;
 mod checkpoint;
@@ -43,15 +42,15 @@ use crate::ports::{Engine, Entropy, Events};
 use crate::supervision::{Crash, told_to_crash};
 
 pub enum StoreMsg {
-    /// A write failed in this generation, whichever process made it.
+    /// A write by any actor failed in this generation.
     WriteFailed { class: FailureClass, op: &'static str, generation: u64 },
-    /// A readiness probe had no answer in time.
+    /// A readiness probe timed out.
     ProbeTimedOut,
-    /// Look again whether the store can be reopened. Only the newest of these counts.
+    /// Try to reopen the store. Only the newest timer counts.
     Wake { turn: u64 },
-    /// See how much room there is.
+    /// Poll the free disk space.
     Look,
-    /// Close and reopen now, asked for by an operator.
+    /// Close and reopen now, at an operator's request.
     Reopen(RpcReplyPort<Result<(), String>>),
     /// Panic, for a drill.
     Crash,
@@ -79,8 +78,8 @@ impl Actor for Store {
     type State = StoreActorState;
     type Arguments = StoreArgs;
 
-    /// Opens the database. On the first boot what cannot be opened refuses the boot, unless it is for want of room; later,
-    /// or then, the store stays closed and is tried again.
+    /// Opens the database. A failure of the first open fails the boot, unless the disk is full. In that case, and after
+    /// any later failure, the store stays closed and the open is retried.
     async fn pre_start(
         &self,
         myself: ActorRef<StoreMsg>,

@@ -1,4 +1,4 @@
-//! Why the store is not open, whoever said so: the engine, or what was looked at before anybody was let in.
+//! The error of a failed open, from either the engine or the boot checks.
 
 use ractor::ActorProcessingErr;
 
@@ -6,7 +6,7 @@ use super::BootError;
 use crate::model::failure::FailureClass;
 use crate::ports::OpenError;
 
-/// Why the database is not open.
+/// The reason that the database is not open.
 pub(super) enum NotOpen {
     Engine(OpenError),
     Boot(BootError),

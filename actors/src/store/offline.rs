@@ -9,20 +9,20 @@ use crate::model::ids::TenantOrd;
 use crate::model::keys::{META_NEXT_SEQ, TenantKey, read_u64};
 use crate::ports::{Engine, Kv, KvError, OpenError};
 
-/// What a recount without a node came to.
+/// The result of an offline recount.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfflineRecount {
     pub counted: Recounted,
-    /// The tenants whose counters were wrong, as far as they have names.
+    /// The names of the tenants whose counters were wrong, where a name is stored.
     pub names: BTreeMap<TenantOrd, String>,
-    /// They say now, durably, what their rows say.
+    /// The counters were durably corrected to match the rows.
     pub repaired: bool,
 }
 
-/// Why there is none.
+/// The reason that an offline operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
-    /// Of class `busy` where a node has the store open.
+    /// The class is `busy` if a node has the store open.
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -35,11 +35,10 @@ impl From<KvError> for OfflineError {
     }
 }
 
-/// Opens the store as a boot does, counts, repairs if that is wanted, and closes it. Without `repair` no row of it
-/// changes.
+/// Opens the store as a boot does, recounts it, repairs it if requested, and closes it. Without `repair` no row changes.
 ///
 /// # Errors
-/// What a boot would refuse it for; a row that cannot be read; a repair of which it is not known whether it landed.
+/// A boot would reject the store, a row cannot be read, or a repair failed and may or may not have landed.
 pub async fn recount_offline(
     engine: &dyn Engine,
     repair: bool,
@@ -48,7 +47,7 @@ pub async fn recount_offline(
     let done = recount(kv.as_ref(), repair).await;
     let leaves_it_wrong = done.as_ref().map_or(true, |done| !done.is_right());
     if leaves_it_wrong && !engine.last_open().closed_cleanly {
-        // Without a seal that says it was closed cleanly: the next boot recounts, as it would have without this one.
+        // Do not seal the store as cleanly closed: the next boot must still recount it.
         drop(kv);
     } else {
         engine.close(kv).await;

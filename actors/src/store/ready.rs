@@ -1,4 +1,4 @@
-//! Whether the store takes a synced write right now: what `/ready` says about it.
+//! The store's part of `/ready`: checks whether it currently accepts a synced write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::model::failure::FailureClass;
 use crate::model::keys::{META_READY_PROBE, u64_value};
 use crate::ports::{Clock, Lane};
 
-/// How long one probe's answer stands.
+/// The time for which a probe's result is cached.
 const CACHED_FOR: Duration = Duration::from_secs(1);
 
-/// A probe that takes longer is a failing store: `/ready` never hangs behind a stalled disk.
+/// A slower probe counts as a failure, so `/ready` never hangs on a stalled disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One probe's answer.
+/// The result of one probe.
 #[derive(Clone, Copy)]
 struct Probed {
     at: Instant,
-    /// Of the store: what was true of another open is no news of this one.
+    /// The store's generation. The result is not valid after a reopen.
     generation: u64,
     failure: Option<FailureClass>,
 }
@@ -40,7 +40,7 @@ impl Readiness {
         Self { store, clock, last: Arc::default() }
     }
 
-    /// `None` when the store is fine, else why it is not.
+    /// Returns the reason that the store is not ready, or `None` if it is.
     pub async fn store_failure(&self) -> Option<FailureClass> {
         let state = self.store.state();
         if let Some(class) = state.failing {

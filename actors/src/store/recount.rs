@@ -1,16 +1,16 @@
-//! The counters against the rows: after a stop that was not clean, before anybody writes; and whenever an operator asks,
-//! of a store that is written meanwhile or of one that no node has open.
+//! Compares the counters with the rows. This runs after an unclean stop, before any write; and at an operator's request,
+//! either during live writes or offline.
 //!
-//! Counters move in the batch of the rows they count, so a crash leaves both or neither, and a miscount means that
-//! something else went wrong. Counters are derived: the rows win. Each repair is logged and counted.
+//! Counters are updated in the same batch as the rows they count, so a crash leaves both or neither, and a miscount means
+//! that something else went wrong. Counters are derived: the rows are authoritative. Each repair is logged and counted.
 //!
-//! Rows and counters are read at one moment. So a counter is wrong by the same amount whatever commits meanwhile, and a
-//! repair adds that amount: a put would undo every move since. Adding it twice would be wrong, so nobody tries again
-//! what may have landed: a new count says what is still missing.
+//! Rows and counters are read from one consistent view. A counter therefore stays wrong by the same amount whatever
+//! commits meanwhile, and a repair adds that amount: a put would undo every update since. Adding it twice would be wrong,
+//! so a repair that may have landed is never retried: a new recount shows what remains.
 //!
-//! A row of the index costs a read and its share of a look-up: 20,000 of them take a quarter of a second of an unoptimized
-//! build on two cores, so a million would take 13 s. So that a boot stays short, a store past a bound is not recounted
-//! there, and says so. Memory is that of a page of rows and of the counters themselves.
+//! Each index row costs a read and its share of a lookup: 20,000 take a quarter of a second in an unoptimized build on
+//! two cores, so a million would take 13 s. To keep the boot short, it skips the recount of a store above a limit, and
+//! logs that. Memory use is one page of rows plus the counters.
 
 use std::collections::BTreeSet;
 
@@ -26,40 +26,40 @@ use crate::model::keys::{CounterKey, DeliveryKey, HookKey, TenantNameKey};
 use crate::model::ops::Ops;
 use crate::ports::{Direction, Event, Events, Kv, KvError, Lane, Look, Moment, Pair, Scan};
 
-/// More rows of hooks, deliveries or index are not counted at a boot.
+/// A boot skips the recount if there are more rows than this in `hooks`, `deliveries` or the index.
 pub const RECOUNT_ROWS_MAX: u64 = 50_000;
 
 /// Rows read at a time.
 const PAGE_ROWS: usize = 1_000;
 const PAGE_BYTES: usize = 1 << 20;
 
-/// Miscounts that are logged one by one.
+/// The most miscounts that are logged individually.
 const TOLD: usize = 20;
 
-/// What a boot found out about its counters.
+/// The result of the recount at boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recount {
     /// The store had been closed cleanly.
     #[default]
     NotNeeded,
-    /// Of so many rows of the index, every counter was right.
+    /// Every counter was correct. `rows` is the number of index rows.
     Right { rows: u64 },
-    /// So many counters were wrong, and say now what their rows say.
+    /// This many counters were wrong, and now match the rows.
     Repaired { rows: u64, counters: u64 },
-    /// There were more rows than a boot counts: the counters are as they were found.
+    /// There were too many rows for a boot. The counters are unchanged.
     Skipped,
 }
 
-/// What a count of all rows came to.
+/// The result of a full recount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recounted {
     /// Rows of the index.
     pub rows: u64,
-    /// The counters that are not what their rows say, in the order of their keys.
+    /// The counters that do not match the rows, in key order.
     pub wrong: Vec<Miscount>,
 }
 
-/// Counts, compares, and puts right what is wrong.
+/// Recounts the rows and repairs wrong counters.
 ///
 /// # Errors
 /// A row cannot be read, or the repair cannot be made durable.
@@ -87,7 +87,7 @@ fn skipped() -> Recount {
     Recount::Skipped
 }
 
-/// Runs `look` over one moment of the store and answers what it does.
+/// Runs `look` on one snapshot of the store and returns its result.
 pub(super) async fn at_one_moment<T: Send + 'static>(
     kv: &dyn Kv,
     look: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
@@ -122,7 +122,7 @@ fn gone(why: &str) -> KvError {
     KvError { class: FailureClass::NotRunning, op: "recount", detail: why.to_owned() }
 }
 
-/// The batch that makes `wrong` right, from whatever moment they were counted at.
+/// Builds the batch that corrects `wrong`. It is valid however old the recount is.
 pub(super) fn corrections(wrong: &[Miscount]) -> Ops {
     let mut ops = Ops::default();
     for (n, miscount) in wrong.iter().enumerate() {
@@ -136,17 +136,17 @@ pub(super) fn corrections(wrong: &[Miscount]) -> Ops {
     ops
 }
 
-/// Durably. Answers how many.
+/// Durably corrects the counters, and returns their number.
 pub(super) async fn put_right(kv: &dyn Kv, wrong: &[Miscount]) -> Result<u64, KvError> {
     kv.apply(corrections(wrong).finish(), Lane::Background).await?;
     kv.sync().await?;
     Ok(u64::try_from(wrong.len()).unwrap_or(u64::MAX))
 }
 
-/// What the index says, against what the counters say; `None` past `rows_max`. Asks after each page whether to go on.
+/// Recounts the index and compares it with the counters. Returns `None` above `rows_max`. Calls `go_on` before each page.
 ///
 /// # Errors
-/// A row cannot be read, or it was not to go on.
+/// A row cannot be read, or `go_on` returned false.
 pub(super) fn count(
     moment: &dyn Moment,
     rows_max: Option<u64>,
@@ -195,7 +195,8 @@ fn count_page(moment: &dyn Moment, index: &[Pair]) -> Result<Counts, KvError> {
     Ok(invariants::recount(&Dump::from_rows(all)))
 }
 
-/// A row that cannot be read stands for the bytes of its hook. There are few of them, and hooks are large.
+/// Reads the hooks of undecodable rows, which are counted with their hook's size. Such rows are rare, and hooks are
+/// large.
 fn hooks_of_unreadable(
     moment: &dyn Moment,
     keys: &[DeliveryKey],
@@ -212,7 +213,7 @@ fn hooks_of_unreadable(
     Ok(hooks)
 }
 
-/// Every counter that this release knows; `None` where it says no number.
+/// Reads every counter that this release knows. The value is `None` if it is not a valid number.
 fn stored(moment: &dyn Moment) -> Result<Vec<(CounterKey, Option<i128>)>, KvError> {
     let mut stored = Vec::new();
     let mut from = Vec::new();

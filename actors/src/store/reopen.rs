@@ -1,14 +1,14 @@
-//! When to close and reopen the store. Pure ("Durability, corruption, full disk").
+//! The timing of reopens. Performs no I/O.
 
 use std::time::Duration;
 
 use super::StoreConfig;
 
-/// Wait before the disk is probed again when it does not take a synced write or has no room: with the reopen behind it,
-/// hooks are taken within two seconds of the end of a fault.
+/// The delay before the next probe of a disk that fails a synced write or is full. Including the reopen, hooks are
+/// accepted within two seconds of the end of a fault.
 pub const PROBE_RETRY: Duration = Duration::from_millis(250);
 
-/// What is remembered between reopens.
+/// The backoff state between reopens.
 #[derive(Debug, Default)]
 pub struct ReopenPlan {
     /// Consecutive opens that failed.
@@ -16,14 +16,14 @@ pub struct ReopenPlan {
 }
 
 impl ReopenPlan {
-    /// How long a reported failure waits for its reopen: at most one reopen per `reopen_min_interval_ms`.
+    /// Returns the delay from a reported failure to its reopen: at most one reopen per `reopen_min_interval_ms`.
     pub fn after_report(config: &StoreConfig, since_last: Option<Duration>) -> Duration {
         let interval = Duration::from_millis(config.reopen_min_interval_ms);
         since_last.map_or(Duration::ZERO, |since| interval.saturating_sub(since))
     }
 
-    /// How long a store that cannot open waits: doubling to the cap, cut by up to a quarter so that a fleet whose
-    /// disks came back together does not replay its logs in step. `unit` is random in `[0, 1)`.
+    /// Returns the delay after a failed open. It doubles up to the cap, less a jitter of up to a quarter, so that nodes
+    /// whose disks recovered together do not replay their WALs simultaneously. `unit` is random in `[0, 1)`.
     pub fn after_failed_open(&mut self, config: &StoreConfig, unit: f64) -> Duration {
         let doubled = config.reopen_backoff_ms.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);

@@ -1,40 +1,41 @@
-//! How much room the store needs: to be recovered, and to take new hooks. Pure ("Durability, corruption, full disk").
+//! The disk space that the store needs to recover and to accept new hooks. Performs no I/O.
 //!
-//! A small file that can be written proves nothing of a recovery, which writes the whole log again, into tables. So a
-//! file is kept that can be given up for it: the reserve. And a disk that has just room for a few hooks more takes none:
-//! they would fill it again, and what deletes old ones needs room itself.
+//! Writing a small file does not prove that a recovery will succeed, because a recovery rewrites the entire WAL into
+//! tables. The node therefore keeps a file that it can delete for that purpose: the reserve. A disk with space for only a
+//! few more hooks accepts none: they would fill it again, and deleting old hooks needs space too.
 
 use super::StoreConfig;
 use crate::ports::DiskRoom;
 
 const MIB: u64 = 1 << 20;
 
-/// Beside what a recovery rewrites: a new manifest, a new log, the filters and indexes of its tables.
+/// The space that a recovery needs in addition to the rewritten WAL: a new manifest, a new WAL, table filters and
+/// indexes.
 const RECOVERY_SPARE_BYTES: u64 = 4 * MIB;
 
-/// On a small disk the limits are cut to a share of it: with the configured ones it might take no hook at all.
+/// The limits are capped at a fraction of the disk. With the configured values, a small disk might accept no hook at all.
 const RESERVE_SHARE: u64 = 8;
 const MIN_FREE_SHARE: u64 = 16;
 const RESUME_FREE_SHARE: u64 = 8;
 
-/// The configured limits, as they apply to the disk there is.
+/// The configured limits, capped for the size of this disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoomLimits {
-    /// How long the reserve is to be, in bytes.
+    /// The target size of the reserve, in bytes.
     pub reserve_bytes: u64,
-    /// Below it new hooks are refused, in bytes.
+    /// New hooks are rejected below this many usable bytes.
     pub min_free_bytes: u64,
-    /// From it on they are taken again, in bytes.
+    /// Hooks are accepted again from this many usable bytes.
     pub resume_free_bytes: u64,
 }
 
-/// Whether a recovery would get through.
+/// Whether there is enough space for a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
     Fits,
-    /// Once the reserve has been given up.
+    /// Only after the reserve is deleted.
     FitsWithReserve,
-    /// It takes this many bytes.
+    /// The recovery does not fit, and needs this many bytes.
     Needs(u64),
 }
 
@@ -49,26 +50,26 @@ impl RoomLimits {
         }
     }
 
-    /// What is free beyond the reserve, whether or not there is one: hooks never get at its bytes.
+    /// The free space beyond the reserve, whether or not the file exists: hooks never use its bytes.
     pub fn usable_bytes(&self, room: &DiskRoom) -> u64 {
         room.free_bytes.saturating_add(room.reserve_bytes).saturating_sub(self.reserve_bytes)
     }
 
-    /// Whether new hooks are taken, given whether they were until now.
+    /// Whether new hooks are accepted. `accepting` is the previous state, for hysteresis.
     pub fn accepts(&self, room: &DiskRoom, accepting: bool) -> bool {
         let floor = if accepting { self.min_free_bytes } else { self.resume_free_bytes };
         self.usable_bytes(room) >= floor
     }
 
-    /// Whether the reserve is to be made now. The room it takes is room that new hooks had no part in.
+    /// Whether to create or resize the reserve now. Its space was already unavailable to new hooks.
     pub fn lacks_reserve(&self, room: &DiskRoom) -> bool {
         room.reserve_bytes != self.reserve_bytes && self.accepts(room, false)
     }
 }
 
 impl Recovery {
-    /// With room for the log and two memtables the reserve is left alone. With less, what counts is whether the log can
-    /// be written again: the rest is only comfort, and a small disk may never have it.
+    /// With space for the WAL and two memtables, the reserve is kept. With less, the only requirement is that the WAL can
+    /// be rewritten: the rest is a margin that a small disk may never have.
     pub fn on(room: &DiskRoom) -> Self {
         let needs = room.wal_bytes.saturating_add(room.wal_bytes / 8 + RECOVERY_SPARE_BYTES);
         let ample = room.wal_bytes.saturating_add(room.memtable_bytes.saturating_mul(2));
@@ -134,7 +135,7 @@ mod tests {
     fn the_bytes_of_the_reserve_are_nobody_elses_while_it_is_gone() {
         let usable = |free, reserve| limits().usable_bytes(&room(free, reserve)) / MIB;
         assert_eq!([usable(100, 64), usable(164, 0), usable(10, 0)], [100, 100, 0]);
-        // One that is longer than it is to be gives back the difference.
+        // The excess of an oversized reserve counts as usable.
         assert_eq!(usable(100, 96), 132);
     }
 
@@ -157,7 +158,7 @@ mod tests {
         assert_eq!(on(80 + 127, 64), Recovery::FitsWithReserve);
         assert_eq!(on(needs - 64, 64), Recovery::FitsWithReserve);
         assert_eq!(on(needs - 65, 64), Recovery::Needs(needs * MIB));
-        // There is none: what there is has to do.
+        // Without a reserve, the free space must suffice.
         assert_eq!(on(needs, 0), Recovery::Fits);
         assert_eq!(on(needs - 1, 0), Recovery::Needs(needs * MIB));
     }

@@ -1,4 +1,4 @@
-//! What the Store does: opens, closes, waits, looks at the disk.
+//! The Store's logic: opens, closes and reopens the database, and polls the disk.
 
 use std::time::Duration;
 
@@ -13,29 +13,29 @@ use super::{OpenNotes, StoreArgs, StoreMsg, boot};
 use crate::model::failure::FailureClass;
 use crate::ports::{DiskRoom, Event, Kv, KvError, ReopenResult};
 
-/// How often the disk is looked at: hooks are refused, and taken again, this soon after its room has changed.
+/// The interval between disk polls. Hooks are rejected, or accepted again, within this time of a change in free space.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A look that takes longer is given up: the Store has better to do than to wait for a disk that hangs.
+/// The timeout of a disk poll, so that a hung disk does not block the Store.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Wait before a reserve that could not be made is tried again.
+/// The delay before a failed creation of the reserve is retried.
 const RESERVE_RETRY: Duration = Duration::from_secs(60);
 
-/// A store that did not open for want of room is tried before its time once there is so much more, in bytes.
+/// An open that failed for lack of space is retried early once this many more bytes are free.
 const WORTH_A_TRY_BYTES: u64 = 1 << 20;
 
 pub struct StoreActorState {
     args: StoreArgs,
     plan: ReopenPlan,
     last_reopen: Option<Instant>,
-    /// The number of the `Wake` that counts, and when it comes.
+    /// The number and the time of the current `Wake`.
     turn: u64,
     wakes_at: Option<Instant>,
-    /// Since when the reopen has been waiting for the disk, and for room.
+    /// Whether the reopen is waiting for the disk, and since when it has lacked space.
     deferred: bool,
     lacks_room_since: Option<Instant>,
-    /// What was free when the last open failed for want of room.
+    /// The free bytes when the last open failed for lack of space.
     free_at_failure: Option<u64>,
     reserve_retry_at: Option<Instant>,
     told_accepting: bool,
@@ -58,12 +58,12 @@ impl StoreActorState {
     }
 
     /// # Errors
-    /// The first boot is refused.
+    /// The first open failed, for a reason other than a full disk.
     pub(super) async fn boot(
         &mut self,
         myself: &ActorRef<StoreMsg>,
     ) -> Result<(), ActorProcessingErr> {
-        // A predecessor that crashed left its database behind the door.
+        // If the previous Store actor crashed, its database is still open in the shared handle. Close it first.
         self.close().await;
         if self.args.handle.state().generation == 0 {
             self.first_open(myself).await?;
@@ -74,7 +74,7 @@ impl StoreActorState {
         Ok(())
     }
 
-    /// Nothing is lost by trying: there is no open database that could still be read.
+    /// Opens without waiting for the disk. A failed attempt costs nothing, because there is no readable database to lose.
     async fn first_open(&mut self, myself: &ActorRef<StoreMsg>) -> Result<(), ActorProcessingErr> {
         if let Some(room) = self.see_room().await
             && Recovery::on(&room) == Recovery::FitsWithReserve
@@ -101,7 +101,7 @@ impl StoreActorState {
     ) {
         self.args.events.emit(&Event::StoreWriteFailed { class });
         let state = self.args.handle.state();
-        // Broken on purpose, for a drill to catch; never in a release.
+        // A canary, for a drill to detect. Never enabled in a release.
         let never = cfg!(feature = "canary-no-reopen-after-eio");
         if never || generation != state.generation || !state.open {
             return;
@@ -120,7 +120,7 @@ impl StoreActorState {
         self.args.events.emit(&Event::StoreWriteFailed { class: FailureClass::Timeout });
     }
 
-    /// One wake-up is enough, and the earlier one counts.
+    /// Schedules a `Wake`, unless an earlier one is scheduled.
     fn wake_after(&mut self, wait: Duration, myself: &ActorRef<StoreMsg>) {
         let at = Instant::now() + wait;
         if self.wakes_at.is_some_and(|planned| planned <= at) {
@@ -151,15 +151,15 @@ impl StoreActorState {
         let _ = self.reopen(myself).await;
     }
 
-    /// Closes and opens, if the disk takes a synced write and has the room a recovery needs; a disk that still fails keeps
-    /// its database open and readable.
+    /// Closes and reopens the database, if the disk accepts a synced write and has space for a recovery. While the disk
+    /// still fails, the database stays open and readable.
     pub(super) async fn reopen(&mut self, myself: &ActorRef<StoreMsg>) -> Result<(), String> {
         let started = Instant::now();
         self.cancel_wake();
         if let Err(error) = self.disk_lets_us().await {
             let took = started.elapsed();
             self.args.events.emit(&Event::StoreReopened { result: ReopenResult::Deferred, took });
-            // Several times a second is too often to say it.
+            // This repeats several times per second, so warn only the first time.
             if self.deferred {
                 debug!(%error, "reopen deferred again");
             } else {
@@ -194,7 +194,7 @@ impl StoreActorState {
         }
     }
 
-    /// It stays closed and is tried again, later and later.
+    /// Reports a failed open, and schedules a retry with backoff.
     fn did_not_open(&mut self, why: NotOpen, myself: &ActorRef<StoreMsg>) -> String {
         let class = why.class();
         let room = self.args.handle.state().room;
@@ -210,7 +210,7 @@ impl StoreActorState {
     }
 
     /// # Errors
-    /// Why a reopen would not get through now.
+    /// The reason that a reopen would fail now.
     async fn disk_lets_us(&mut self) -> Result<(), KvError> {
         if let Some(room) = self.see_room().await {
             match Recovery::on(&room) {
@@ -225,8 +225,9 @@ impl StoreActorState {
         self.args.engine.probe_disk().await
     }
 
-    /// The room of the reserve may be eaten by whoever filled the disk, the reopened store fails again, and the next
-    /// reopen has to wait out its interval. So first the disk gets as long to have room without it.
+    /// Whatever filled the disk may also consume the reserve's space. The reopened store would then fail again, and the
+    /// next reopen would have to wait `reopen_min_interval_ms`. So first wait that long for space to appear without the
+    /// reserve.
     fn wait_before_reserve(&mut self, room: &DiskRoom) -> Result<(), KvError> {
         let DiskRoom { free_bytes, reserve_bytes, .. } = room;
         self.lacks_room_for(self.args.config.reopen_min_interval_ms, || {
@@ -234,7 +235,7 @@ impl StoreActorState {
         })
     }
 
-    /// What a recovery needs is estimated, and on the safe side: in the end it is tried all the same.
+    /// The space for a recovery is a conservative estimate, so the reopen is eventually tried anyway.
     fn wait_for_room(&mut self, room: &DiskRoom, needs_bytes: u64) -> Result<(), KvError> {
         let DiskRoom { free_bytes, reserve_bytes, .. } = room;
         self.lacks_room_for(self.args.config.reopen_max_backoff_ms, || {
@@ -243,7 +244,7 @@ impl StoreActorState {
     }
 
     /// # Errors
-    /// Until the disk has lacked room for `patience_ms`.
+    /// Fails until the disk has lacked space for `patience_ms`.
     fn lacks_room_for(
         &mut self,
         patience_ms: u64,
@@ -267,7 +268,7 @@ impl StoreActorState {
             Ok((kv, notes)) => {
                 self.plan.opened();
                 self.free_at_failure = None;
-                // Before anybody is let in: a disk that is still full takes no hook.
+                // Check the space before callers get access, so that a disk that is still full accepts no hook.
                 self.see_room().await;
                 self.judge_room();
                 self.args.handle.door.put(kv, notes);
@@ -293,7 +294,7 @@ impl StoreActorState {
         }
     }
 
-    /// Looks at the disk, acts on it, and looks again.
+    /// Polls the disk, acts on the result, and schedules the next poll.
     pub(super) async fn look(&mut self, myself: &ActorRef<StoreMsg>) {
         if let Some(room) = self.see_room().await {
             let state = self.args.handle.state();
@@ -307,14 +308,14 @@ impl StoreActorState {
         myself.send_after(LOOK_EVERY, || StoreMsg::Look);
     }
 
-    /// A store that could not open for want of room does not sit its wait out once there is some.
+    /// Whether to skip the backoff, because the open failed for lack of space and space has been freed since.
     fn is_worth_a_try(&self, room: &DiskRoom) -> bool {
         let more = |before: u64| room.free_bytes >= before.saturating_add(WORTH_A_TRY_BYTES);
         let fits = !matches!(Recovery::on(room), Recovery::Needs(_));
         !self.args.handle.state().open && fits && self.free_at_failure.is_some_and(more)
     }
 
-    /// `None` when the disk did not say: then nothing is done on its account.
+    /// Measures the disk space. Returns `None` after an error or a timeout, and callers then take no action.
     async fn see_room(&self) -> Option<DiskRoom> {
         let room = match timeout(LOOK_TIMEOUT, self.args.engine.room()).await {
             Ok(Ok(room)) => room,
@@ -329,11 +330,11 @@ impl StoreActorState {
         Some(room)
     }
 
-    /// Takes new hooks, or no more, by what was seen last.
+    /// Starts or stops accepting hooks, based on the last measurement.
     fn judge_room(&mut self) {
         let state = self.args.handle.state();
         let Some(room) = state.room else {
-            // A disk that does not say is taken at its writes' word.
+            // Without a measurement, only a failed write reveals a full disk.
             self.args.handle.door.accepting(true);
             return self.tell_accepting();
         };
@@ -349,7 +350,7 @@ impl StoreActorState {
         self.told_accepting = state.accepting;
         self.args.events.emit(&Event::StoreAccepting { accepting: state.accepting });
         if !state.accepting && state.failing.is_none() {
-            // Seen before a write has failed of it; whoever watches the failed writes is to know all the same.
+            // No write has failed yet, but an operator who monitors failed writes must still see the full disk.
             self.args.events.emit(&Event::StoreWriteFailed { class: FailureClass::NoSpace });
         }
         let free_bytes = state.room.map(|room| state.limits.usable_bytes(&room));
@@ -369,7 +370,7 @@ impl StoreActorState {
         self.see_room().await;
     }
 
-    /// Makes the reserve where there is none, once there is room for it.
+    /// Creates or resizes the reserve, once there is space for it.
     async fn keep_reserve(&mut self, room: &DiskRoom) {
         let limits = self.args.handle.state().limits;
         let waits = self.reserve_retry_at.is_some_and(|at| Instant::now() < at);
