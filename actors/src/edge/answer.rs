@@ -1,4 +1,4 @@
-//! The complete set of answers to an ingest request: status, JSON body, Retry-After.
+//! Every response to an ingest request: status, JSON body and Retry-After.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::model::handshake::{HandshakeRefusal, Reply, Response};
 use crate::model::ids::HookId;
 
-/// What the client is told. Bodies are the documented ones, to the letter.
+/// A response to the client. The bodies are part of the public API and must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Send {
@@ -14,25 +14,26 @@ pub enum Answer {
         body: String,
         /// Whole seconds.
         retry_after_s: Option<u32>,
-        /// The answer is a promise: it carries `ankusa-durability: fsync`.
+        /// The hook is durable: the response carries `ankusa-durability: fsync`.
         durable: bool,
     },
-    /// What one provider wants to hear. It may be the provider's own words: no browser may take it for more than text.
+    /// A provider-specific response. It may echo the request, so browsers must be prevented from treating it as more than
+    /// text.
     Said {
         status: u16,
         content_type: Bytes,
         body: Bytes,
-        /// As above.
+        /// As in `Send`.
         durable: bool,
     },
-    /// The outcome is unknown, so nothing is said: the connection is closed.
+    /// The outcome is unknown, so the connection is closed without a response.
     CloseUnanswered,
 }
 
-/// What a sender is asked to wait when the store or a queue is in trouble.
+/// The Retry-After for a transient failure of the store or a queue.
 const RETRY_SOON_S: u32 = 1;
 
-/// What a sender is asked to wait when only an operator can help.
+/// The Retry-After for a condition that needs an operator.
 const RETRY_LATER_S: u32 = 60;
 
 impl Answer {
@@ -41,7 +42,7 @@ impl Answer {
         Self::Send { status: 201, body, retry_after_s: None, durable: true }
     }
 
-    /// The hook was taken, in the words that its source was told to use.
+    /// The source's custom response to an accepted hook.
     pub fn said(response: &Response) -> Self {
         let Response { status, content_type, body } = response.clone();
         Self::Said { status, content_type, body, durable: true }
@@ -62,13 +63,13 @@ impl Answer {
         }
     }
 
-    /// It repeats this hook, and nothing of it is stored.
+    /// The hook duplicates `original` and is not stored.
     pub fn duplicate(original: HookId) -> Self {
         let body = format!(r#"{{"id":"{original}","status":"accepted","duplicate":true}}"#);
         Self::Send { status: 201, body, retry_after_s: None, durable: true }
     }
 
-    /// A path or method that is no catch URL.
+    /// The path or method does not match an ingest URL.
     pub fn not_found() -> Self {
         Self::error(404, r#"{"error":"not_found"}"#.to_owned(), None)
     }
@@ -77,7 +78,7 @@ impl Answer {
         Self::error(404, r#"{"error":"unknown_source"}"#.to_owned(), None)
     }
 
-    /// Not from this client.
+    /// The IP rules deny this client.
     pub fn ip_denied() -> Self {
         Self::error(403, r#"{"error":"forbidden"}"#.to_owned(), None)
     }
@@ -91,25 +92,25 @@ impl Answer {
         Self::error(400, body, None)
     }
 
-    /// Names the header, unless its name is what cannot be printed.
+    /// Includes the header's name, unless the name is not printable.
     pub fn invalid_header(name: &[u8]) -> Self {
         let printable = name.iter().all(|byte| (0x21..=0x7e).contains(byte));
         let name = std::str::from_utf8(name).ok().filter(|_| printable);
         Self::error(400, json!({"error": "invalid_header", "header": name}).to_string(), None)
     }
 
-    /// `reason` as term text, e.g. `:no_match`.
+    /// `reason` is Elixir term text, e.g. `:no_match`.
     pub fn verification_failed(reason: &str) -> Self {
         let body = json!({"error": "verification_failed", "reason": reason}).to_string();
         Self::error(401, body, None)
     }
 
-    /// 503: nothing was stored and a retry will be.
+    /// 503: nothing was stored, and the sender should retry.
     pub fn unavailable(error: &str) -> Self {
         Self::error(503, json!({"error": error}).to_string(), Some(RETRY_SOON_S))
     }
 
-    /// 202: the hook is in the quarantine pen, durably. `reason` as term text, e.g. `:no_match`.
+    /// 202: the hook is durably in the quarantine pen. `reason` is Elixir term text, e.g. `:no_match`.
     pub fn quarantined(reason: &str) -> Self {
         let body = json!({"status": "quarantined", "reason": reason}).to_string();
         Self::Send { status: 202, body, retry_after_s: None, durable: true }
@@ -127,7 +128,7 @@ impl Answer {
         Self::too_many("tenant_overload", RETRY_SOON_S)
     }
 
-    /// 503: nothing makes room in the pen but an operator or time.
+    /// 503: only an operator or retention frees space in the pen.
     pub fn quarantine_full() -> Self {
         let body = r#"{"error":"quarantine_full"}"#.to_owned();
         Self::error(503, body, Some(RETRY_LATER_S))
@@ -142,7 +143,7 @@ impl Answer {
         Self::error(503, body, Some(RETRY_LATER_S))
     }
 
-    /// A head that is refused before anything in it is looked at, with this body.
+    /// Rejects a request head before any of its contents are examined.
     pub fn refused_head(status: u16, body: &str) -> Self {
         Self::error(status, body.to_owned(), None)
     }

@@ -1,11 +1,11 @@
-//! Buckets by what they are of, shared by every connection.
+//! Rate-limit buckets by key, shared by every connection.
 //!
-//! A bucket is two atomic numbers, of hooks and of bytes, and what is taken from several is taken from all or from none: a
-//! look first says whether each has enough, so that a denial writes nothing, and whoever loses the last of one to another
-//! thread between the look and the taking gives back what it has taken.
+//! A bucket is two atomics, one for hooks and one for bytes. A hook is charged to all of its buckets or to none. A
+//! read-only check comes first, so a denial normally writes nothing. A thread that loses a race between the check and the
+//! charge refunds what it has already taken.
 //!
-//! There are never more than a bound. A bucket that is full again is the same as none and is dropped when room is needed;
-//! where all are in use, whoever comes shares one bucket with everybody else who finds no room.
+//! The number of buckets is bounded. A refilled bucket is equivalent to none, and is evicted when space is needed. If all
+//! are in use, new keys share an overflow bucket.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,16 +17,16 @@ use crate::model::rate_limit::Limits;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::{Arc, Mutex, MutexGuard};
 
-/// Maps that are locked one by one.
+/// The number of independently locked maps.
 const SHARDS: usize = 16;
 
-/// Buckets in one of them from which on those that are full again are dropped.
+/// The shard size from which refilled buckets are evicted.
 const SWEEP_FROM: usize = 64;
 
-/// The least time between two looks for those.
+/// The minimum time between two sweeps of a shard.
 const SWEEP_EVERY_NS: u64 = 1_000_000_000;
 
-/// One bucket of hooks and one of bytes; their limits are the caller's.
+/// One bucket of hooks and one of bytes. The caller supplies their limits.
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     hooks: AtomicU64,
@@ -45,14 +45,14 @@ impl Cell {
     }
 }
 
-/// What one hook takes from one bucket.
+/// The charge of one hook to one bucket.
 struct Meter<'a> {
     state: &'a AtomicU64,
     limit: Gcra,
     cost_ns: u64,
 }
 
-/// Of one hook: as many as there may be, without an allocation.
+/// All charges of one hook, without an allocation.
 type Meters<'a> = SmallVec<[Meter<'a>; METERS]>;
 
 /// Hooks and bytes of the node, a source, a tenant and a client.
@@ -88,11 +88,10 @@ impl Meter<'_> {
     }
 }
 
-/// Takes one hook of `bytes` from every one of `cells`, each within its limits. `now_ns` is read again where something has
-/// to be given back.
+/// Charges one hook of `bytes` to each of `cells`, within its limits. `now_ns` is read again for a refund.
 ///
 /// # Errors
-/// One of them has not enough, and none has been taken from: how long it takes until all have, in nanoseconds.
+/// A bucket has too little left, and none was charged. The error is the wait until all have enough, in nanoseconds.
 pub(super) fn take_all<'a>(
     cells: impl IntoIterator<Item = (&'a Cell, Limits)>,
     bytes: u64,
@@ -114,7 +113,7 @@ fn meters<'a>(cells: impl IntoIterator<Item = (&'a Cell, Limits)>, bytes: u64) -
     cells.into_iter().flat_map(of_cell).map(meter).collect()
 }
 
-/// After the look: a denial here means that another thread has been faster.
+/// Runs after the check, so a denial here means that another thread won the race.
 fn take_each(meters: &[Meter<'_>], now: u64, now_ns: impl Fn() -> u64) -> Result<(), u64> {
     let mut taken: SmallVec<[(&Meter<'_>, u64); METERS]> = SmallVec::new();
     for meter in meters {
@@ -137,7 +136,7 @@ struct Shard {
     sweep_at_ns: u64,
 }
 
-/// Buckets by key, at most so many.
+/// A bounded map of buckets.
 #[derive(Debug)]
 pub(super) struct Cells {
     shards: [Mutex<Shard>; SHARDS],
@@ -145,12 +144,12 @@ pub(super) struct Cells {
 }
 
 impl Cells {
-    /// At most `max`, rounded up to a multiple of sixteen.
+    /// Holds at most `max` buckets, rounded up to a multiple of sixteen.
     pub(super) fn new(max: usize) -> Self {
         Self { shards: Default::default(), max_in_shard: max.div_ceil(SHARDS) }
     }
 
-    /// The bucket of `key`, or the one that all share who find no room.
+    /// Returns the bucket of `key`, or the shard's overflow bucket if the shard is full.
     pub(super) fn of(&self, key: &[u8], now_ns: u64) -> Arc<Cell> {
         let mut shard = self.shard(key);
         if let Some(cell) = shard.cells.get(key) {
@@ -159,7 +158,7 @@ impl Cells {
         let is_full = shard.cells.len() >= self.max_in_shard;
         if (is_full || shard.cells.len() >= SWEEP_FROM) && now_ns >= shard.sweep_at_ns {
             shard.sweep_at_ns = now_ns.saturating_add(SWEEP_EVERY_NS);
-            // Whoever still holds one got it under this lock and may be about to take from it.
+            // Any other holder got its reference under this lock, and may be about to charge the bucket.
             let is_used = |cell: &Arc<Cell>| Arc::strong_count(cell) > 1 || !cell.is_idle(now_ns);
             shard.cells.retain(|_, cell| is_used(cell));
         }
@@ -171,7 +170,7 @@ impl Cells {
         cell
     }
 
-    /// Fills the bucket of `key`.
+    /// Refills the bucket of `key`.
     pub(super) fn reset(&self, key: &[u8]) {
         if let Some(cell) = self.shard(key).cells.get(key) {
             cell.reset();
@@ -184,7 +183,7 @@ impl Cells {
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Shard> {
-        // FNV-1a: names differ at their ends, and nobody gains by making one shard full.
+        // FNV-1a: names differ at their ends, and an attacker gains nothing by filling one shard.
         let mix = |hash: usize, byte: &u8| (hash ^ usize::from(*byte)).wrapping_mul(0x0100_0193);
         let hash = key.iter().fold(0x811c_9dc5, mix);
         let [first, ..] = &self.shards;
@@ -272,9 +271,9 @@ mod tests {
             denied += u64::from(take_all([(&*cell, limit)], 0, || SECOND).is_err());
         }
         assert_eq!(cells.len(), 64);
-        // One in each bucket, and one in what each shard has for all others.
+        // One hook passes per bucket, and one per overflow bucket.
         assert_eq!(denied, 10_000 - 64 - SHARDS as u64);
-        // Later all of them are full again and make room.
+        // Later all buckets have refilled and can be evicted.
         for ix in 10_000..10_064 {
             let cell = cells.of(&key(ix), 60 * SECOND);
             assert_eq!(take_all([(&*cell, limit)], 0, || 60 * SECOND), Ok(()), "{ix}");
@@ -293,7 +292,7 @@ mod tests {
             cells.of(&key(ix), 0);
         }
         let before = cells.len();
-        // The next of each shard sweeps it.
+        // The next new key in each shard triggers its sweep.
         for ix in 0..SHARDS as u64 * 40 {
             cells.of(&key(1_000_000 + ix), 50 * SECOND);
         }

@@ -1,4 +1,4 @@
-//! Hooks that are charged to several buckets at once, in thousands of orders.
+//! Charges hooks to several buckets concurrently, in thousands of interleavings.
 #![allow(clippy::unwrap_used)]
 
 use shuttle::{check_random, thread};
@@ -17,7 +17,7 @@ fn taken(cell: &Cell) -> u64 {
     cell.hooks.load(Ordering::Acquire).saturating_sub(NOW) / 1_000_000_000
 }
 
-/// Three at once want one of two from each of two buckets, in whatever order these are asked.
+/// Three threads each charge two buckets of capacity two, in different orders.
 #[test]
 fn no_more_pass_than_each_bucket_holds_and_what_is_denied_leaves_no_trace() {
     check_random(
@@ -43,7 +43,7 @@ fn no_more_pass_than_each_bucket_holds_and_what_is_denied_leaves_no_trace() {
     );
 }
 
-/// A bucket is never dropped while somebody is about to take from it.
+/// A bucket is never evicted while a thread is about to charge it.
 #[test]
 fn a_bucket_that_is_being_taken_from_is_not_swept_away() {
     check_random(
@@ -55,7 +55,7 @@ fn a_bucket_that_is_being_taken_from_is_not_swept_away() {
             };
             let others = Arc::clone(&cells);
             let sweeps = thread::spawn(move || {
-                // All keys of one shard, which holds one.
+                // Each shard holds one bucket, so these keys trigger sweeps.
                 for ix in 0_u8..32 {
                     drop(others.of(&[ix], NOW));
                 }
@@ -64,7 +64,7 @@ fn a_bucket_that_is_being_taken_from_is_not_swept_away() {
             let other = thread::spawn(move || charge(&theirs));
             let passed = [charge(&cells), other.join().unwrap()];
             sweeps.join().unwrap();
-            // One in its own bucket, and one where both found no room at different times.
+            // Both may pass: one in the key's own bucket, and one in the overflow bucket.
             assert!(passed.iter().any(|passed| *passed));
         },
         ORDERS / 10,

@@ -1,4 +1,4 @@
-//! What ingest needs to know of the config section `http`, and the sections `rate_limits` and `quarantine`.
+//! The ingest settings of the config section `http`, and the sections `rate_limits` and `quarantine`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,61 +9,61 @@ use crate::model::gcra::{Gcra, Rate};
 use crate::model::network::Network;
 use crate::model::rate_limit::{RateLimit, TenantLimit};
 
-/// How a catch URL names its source: `http.routing`.
+/// The layout of an ingest URL: `http.routing`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Routing {
     /// `POST <prefix>/<source_id>`.
     #[default]
     Path,
-    /// `POST <prefix>/<tenant_id>/<source_id>`; the tenant of the URL wins.
+    /// `POST <prefix>/<tenant_id>/<source_id>`; the tenant in the URL takes precedence.
     TenantPath,
 }
 
-/// The part of section `http` that decides about a request, not about a connection.
+/// The part of section `http` that applies to requests rather than connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IngestConfig {
     pub routing: Routing,
     /// `http.prefix` with a leading and without a trailing slash; empty for none.
     pub prefix: String,
-    /// `http.max_body_bytes`: one byte more is answered 413.
+    /// `http.max_body_bytes`: a larger body gets 413.
     pub max_body_bytes: usize,
-    /// `http.trusted_proxies`: whose word on the client's address counts.
+    /// `http.trusted_proxies`: the peers that are trusted to report the client's address.
     pub trusted_proxies: Arc<[Network]>,
 }
 
-/// Section `rate_limits`: how much verified traffic is taken. Whatever is over is answered 429 and stored nowhere.
+/// Section `rate_limits`: the limits on verified traffic. A hook over a limit gets 429 and is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimitsConfig {
-    /// Of every tenant that has none of its own; `null` for no limit.
+    /// The limit of each tenant that has none of its own; `null` for no limit.
     pub default: Option<RateLimit>,
-    /// Of single tenants, by their ids.
+    /// The limits of individual tenants, by id.
     pub tenants: BTreeMap<String, TenantLimit>,
-    /// Of each client address, of IPv6 each /64; `null` for no limit.
+    /// The limit of each client address, or of each /64 for IPv6; `null` for no limit.
     pub client_ip: Option<RateLimit>,
-    /// Of all that this node takes; `null` for no limit.
+    /// The limit of the entire node; `null` for no limit.
     pub node: Option<RateLimit>,
 }
 
-/// Section `quarantine`: how many hooks that did not verify are kept, and for how long.
+/// Section `quarantine`: the limits and retention for hooks that fail verification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuarantineConfig {
-    /// Hooks of one source at once that are held, or stored although they did not verify, > 0. One more is answered 429
+    /// The burst size per source for unverified hooks, quarantined or flagged, > 0. Further hooks get 429
     /// `quarantine_rate_limited`.
     pub burst: u64,
-    /// How many of those come back a second, > 0.
+    /// The refill rate of that burst, in hooks per second, > 0.
     pub rate: Rate,
-    /// Bytes the pen holds, of all sources together, > 0. A hook that would be over is answered 503 `quarantine_full`; none
-    /// that is held makes room for it.
+    /// The capacity of the pen across all sources, in bytes, > 0. A hook that does not fit gets 503 `quarantine_full`;
+    /// nothing is evicted for it.
     pub max_bytes: u64,
-    /// Days after which a held hook is deleted, > 0; `null` keeps it for ever.
+    /// Days after which a quarantined hook is deleted, > 0; `null` keeps it forever.
     pub retention_days: Option<u64>,
 }
 
 impl QuarantineConfig {
-    /// The bucket of each source. One that cannot be is a hook a second: the configuration has been checked.
+    /// The limit of each source's bucket. An invalid one, which config validation rules out, falls back to `Rate::MIN`.
     pub(super) fn limit(&self) -> Gcra {
         let least = || Gcra::of_ones(Rate::MIN, 1);
         let limit = Gcra::of_ones(self.rate, self.burst).or_else(least);

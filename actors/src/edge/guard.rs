@@ -1,7 +1,7 @@
-//! The route guard at the edge: asked before anything else of a request is looked at, and denies what no route takes.
+//! The route guard: the first check of a request. It denies every request that no route matches.
 //!
-//! It reads the routes as the route store published them last. While their rows cannot be read a request is neither
-//! allowed nor denied: it is answered 503, because a provider takes 404 for good.
+//! It reads the routes that the route store last published. While unreadable rows leave the decision uncertain, the
+//! request gets 503, because a provider treats 404 as permanent.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,30 +21,30 @@ use crate::ports::RefusedReason;
 /// Bytes of a path that a log line shows.
 const LOGGED_PATH_BYTES: usize = 256;
 
-/// Section `routes`, checked.
+/// Section `routes`, validated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RoutesSettings {
-    /// Routes at once; one more is refused.
+    /// The maximum number of routes.
     pub max_routes: usize,
-    /// Of so many denials one is logged; 0 for none.
+    /// One in this many denials is logged; 0 for none.
     pub log_sample: u64,
-    /// What a client hears that the IP rules deny: 403 or 404.
+    /// The status for a client that the IP rules deny: 403 or 404.
     pub ip_denied_status: u16,
-    /// Whose word on the client's address counts.
+    /// The peers that are trusted to report the client's address.
     pub trusted_proxies: Arc<[Network]>,
     /// The global rules until the API writes others.
     pub rules: IpRules,
-    /// By id; made at a start where there is no such route.
+    /// Routes by id, created at the node's start if they do not exist.
     pub seed: BTreeMap<String, RouteSpec>,
 }
 
-/// The routes at one moment, and what of them cannot be read.
+/// A snapshot of the routes, including those that cannot be read.
 #[derive(Debug, Default)]
 pub struct RoutesNow {
     pub set: Arc<RouteSet>,
-    /// Ids whose rows cannot be read, and why: such routes exist, and nobody knows what they take.
+    /// The ids of unreadable rows, with the errors. These routes exist, but it is unknown which requests they match.
     pub unreadable: BTreeMap<String, String>,
-    /// Why the global rules cannot be read.
+    /// The error, if the global rules cannot be read.
     pub rules_unreadable: Option<String>,
     /// The rows have not been read yet.
     pub is_loading: bool,
@@ -55,7 +55,7 @@ impl RoutesNow {
         Self { is_loading: true, ..Self::default() }
     }
 
-    /// Whether a denial may be one that a row which cannot be read would not have made, or the other way round.
+    /// Whether rows that are unreadable or not yet loaded could change this decision.
     pub fn is_unsure(&self, reason: Reason) -> bool {
         let of_path = match reason {
             Reason::NoRoute | Reason::Method => !self.unreadable.is_empty(),
@@ -65,7 +65,7 @@ impl RoutesNow {
     }
 }
 
-/// The routes as they are now. Made with the tree, so it survives whoever writes it. Cheap to clone.
+/// The current routes. Created with the supervision tree, so it outlives the route store. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct RouteTable(Arc<ArcSwap<RoutesNow>>);
 
@@ -85,7 +85,7 @@ impl RouteTable {
     }
 }
 
-/// Decides about requests by the routes. Shared by every connection.
+/// Checks requests against the routes. Shared by every connection.
 pub struct Guard {
     table: RouteTable,
     trusted_proxies: Arc<[Network]>,
@@ -106,7 +106,7 @@ impl Guard {
     }
 
     /// # Errors
-    /// The request is denied, or nobody can tell.
+    /// The request is denied, or the decision is uncertain.
     pub(super) fn check(&self, head: &RequestHead) -> Result<(), (RefusedReason, Answer)> {
         let now = self.table.0.load();
         let client = head.remote.and_then(|peer| self.client(peer, head));
@@ -115,7 +115,7 @@ impl Guard {
             let answer = Answer::unavailable("store_unavailable");
             return Err((RefusedReason::StoreUnavailable, answer));
         }
-        // What is heard where there is nothing, guard or not: nothing can be probed.
+        // The same response as for an unknown URL without a guard, so that clients cannot probe for routes.
         let is_hook = head.method == "POST";
         let nothing = || if is_hook { Answer::unknown_source() } else { Answer::not_found() };
         let refused = match reason {
@@ -131,7 +131,7 @@ impl Guard {
         Err(refused)
     }
 
-    /// Nothing where a trusted proxy says what nobody can read: then no rule can let the client through.
+    /// Returns `None` if a trusted proxy's header cannot be parsed: no rule can then match the client.
     fn client(&self, peer: IpAddr, head: &RequestHead) -> Option<IpAddr> {
         let named = head.headers.iter();
         let named = named.filter(|(name, _)| name.eq_ignore_ascii_case(b"x-forwarded-for"));

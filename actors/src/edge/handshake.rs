@@ -1,4 +1,4 @@
-//! Handshakes at the edge: what a provider asks before it sends hooks, answered without a store.
+//! Handshakes: the requests with which a provider checks an endpoint before it sends hooks. They do not touch the store.
 
 use tokio::time::Instant;
 
@@ -10,7 +10,7 @@ use crate::ports::{Event, IngestOutcome, RefusedReason};
 use crate::sources::Source;
 
 impl Ingest {
-    /// Answers a GET of a catch URL: only of a source whose provider asks that way, any other is not found.
+    /// Handles a GET of an ingest URL. Returns 404 unless the source's provider uses a GET handshake.
     pub fn get(&self, head: &RequestHead) -> Answer {
         let started = Instant::now();
         if let Err(denied) = self.guard(head) {
@@ -33,7 +33,7 @@ impl Ingest {
         }
     }
 
-    /// Answers a POST that is a handshake by its query; none if it is a hook.
+    /// Responds to a POST whose query marks it as a handshake. Returns `None` for a hook.
     pub(super) fn post_handshake(
         &self,
         source: &Source,
@@ -60,16 +60,16 @@ impl Ingest {
     }
 }
 
-/// Whether the signature of a hook proves anything, though the source signs what it is asked to.
+/// Rejects a body that the source's own handshake may have signed: its signature proves nothing.
 pub(super) fn is_no_forgery(source: &Source, body: &[u8]) -> Result<(), Reason> {
     let handshake = source.answers.handshake.as_ref();
     let may_be_one = handshake.is_some_and(|handshake| handshake.may_have_signed(body));
     if may_be_one { Err(Reason::NoMatch) } else { Ok(()) }
 }
 
-/// What the provider hears of a hook that was taken: what its source was told to say, if it was.
+/// Replaces the response to an accepted hook with the source's custom response, if it has one.
 pub(super) fn in_its_words(source: &Source, outcome: IngestOutcome, answer: Answer) -> Answer {
-    // A hook that was stored before is as good as one that was stored now.
+    // A duplicate gets the same response as a new hook.
     let is_taken = matches!(outcome, IngestOutcome::Committed | IngestOutcome::Duplicate);
     match &source.answers.response {
         Some(response) if is_taken => Answer::said(response),
@@ -77,7 +77,7 @@ pub(super) fn in_its_words(source: &Source, outcome: IngestOutcome, answer: Answ
     }
 }
 
-/// Answers a hook that has verified and is a handshake.
+/// Responds to a verified request whose body is a handshake.
 pub(super) fn of_hook(source: &Source, body: &[u8]) -> Option<Answer> {
     let reply = source.answers.handshake.as_ref()?.on_verified(body)?;
     Some(Answer::handshake(Ok(reply)))

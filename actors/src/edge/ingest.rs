@@ -1,8 +1,8 @@
-//! From a request to an answer: the order of checks, and every status and body a provider can see.
+//! The path from a request to its response: the order of checks, and every status and body that a provider can see.
 //!
-//! Two halves around the body, because the body is read only for a request that has passed the first: [`Ingest::admit`]
-//! needs the head alone, [`Ingest::accept`] verifies the exact bytes and waits for the commit. An internal fault is
-//! always a 5xx with a Retry-After: several senders never retry a 4xx.
+//! It has two halves, so that a body is read only for a request that has passed the first: [`Ingest::admit`] needs only
+//! the head, and [`Ingest::accept`] verifies the exact bytes and waits for the commit. An internal fault is always a 5xx
+//! with a Retry-After, because several senders never retry a 4xx.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::ports::{Clock, Entropy, Event, Events, IngestOutcome, RefusedReason};
 use crate::queue::{BatcherHandle, CommitAnswer, NewHook, Refusal};
 use crate::sources::{Found, Source, SourceTable};
 
-/// Everything of a request but its body.
+/// A request without its body.
 #[derive(Clone, Debug)]
 pub struct RequestHead {
     pub method: String,
@@ -39,13 +39,13 @@ pub struct RequestHead {
     pub headers: Vec<(Bytes, Bytes)>,
     /// The one parseable Content-Length, if there is one.
     pub content_length: Option<u64>,
-    /// The address of whoever opened the connection, where it has one.
+    /// The address of the connection's peer, if it has one.
     pub remote: Option<IpAddr>,
-    /// Whose verified certificate the connection has; never what a header says.
+    /// The identity in the connection's verified client certificate. Never taken from a header.
     pub peer: Option<Arc<PeerIdentity>>,
 }
 
-/// How a request ends, for the metrics and for its sender.
+/// The outcome of a request for the metrics, and its response.
 pub(super) type Decided = (IngestOutcome, Answer);
 
 /// A request whose body may be read.
@@ -56,7 +56,7 @@ pub struct Admitted {
     started: Instant,
 }
 
-/// Why a body did not arrive.
+/// The reason that a body did not arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFailure {
     TooLarge,
@@ -64,14 +64,14 @@ pub enum BodyFailure {
     Disconnected,
     /// It did not arrive within `http.body_timeout_ms`.
     Timeout,
-    /// The head says in two ways where it ends, or is written so that two parsers read it differently.
+    /// The head specifies the body's length in two ways, or could be read differently by two parsers.
     Ambiguous,
 }
 
 /// The edge's part of one node. Shared by every connection.
 pub struct Ingest {
     pub config: IngestConfig,
-    /// Nothing where every request may come in.
+    /// `None` if the route guard is off.
     pub guard: Option<Guard>,
     pub sources: SourceTable,
     pub batchers: Arc<[BatcherHandle]>,
@@ -85,10 +85,10 @@ pub struct Ingest {
 }
 
 impl Ingest {
-    /// The checks before the body, in the documented order: route, URL, declared length, source, header bytes.
+    /// Runs the checks that precede the body, in this order: route, URL, declared length, source, header bytes.
     ///
     /// # Errors
-    /// The answer to give without reading the body.
+    /// The response to send without reading the body.
     pub fn admit(&self, head: &RequestHead) -> Result<Admitted, Answer> {
         let started = Instant::now();
         self.guard(head)?;
@@ -111,7 +111,7 @@ impl Ingest {
             Ok(source) => source,
             Err(refused) => return refuse(refused.0, refused.1),
         };
-        // Unknown and not of this tenant are one answer: nothing can be probed.
+        // An unknown source and another tenant's source get the same response, so that clients cannot probe for sources.
         let Some(tenant) = source.tenant_of(url_tenant) else {
             return refuse(RefusedReason::UnknownSource, Answer::unknown_source());
         };
@@ -125,7 +125,7 @@ impl Ingest {
         Ok(Admitted { source, tenant_id, started })
     }
 
-    /// What the route guard says, where there is one.
+    /// Applies the route guard, if there is one.
     pub(super) fn guard(&self, head: &RequestHead) -> Result<(), Answer> {
         let Some(guard) = &self.guard else { return Ok(()) };
         guard.check(head).map_err(|(reason, answer)| {
@@ -134,7 +134,7 @@ impl Ingest {
         })
     }
 
-    /// The source as it is now; a request that has begun stays with it.
+    /// Returns the current version of the source. A request uses that version until it ends.
     pub(super) fn source(&self, id: &str) -> Result<Arc<Source>, (RefusedReason, Answer)> {
         self.sources.look(|set| match set.find(id) {
             Found::Source(source) if !source.switches.is_off => Ok(Arc::clone(source)),
@@ -148,7 +148,7 @@ impl Ingest {
         })
     }
 
-    /// The body did not arrive whole: nothing was stored.
+    /// The response to an incomplete body. Nothing was stored.
     pub fn body_failed(&self, failure: BodyFailure) -> Answer {
         let (reason, answer) = match failure {
             BodyFailure::TooLarge => {
@@ -168,7 +168,7 @@ impl Ingest {
         answer
     }
 
-    /// There is no memory for its body: an overload that has not reached the batchers yet.
+    /// The response when there is no memory for the body: an overload that has not reached the batchers yet.
     pub fn no_room(&self, admitted: Admitted) -> Answer {
         self.events.emit(&Event::LoadShed);
         let Admitted { source, tenant_id: _, started } = admitted;
@@ -212,7 +212,7 @@ impl Ingest {
                 (verification.encode().into(), Some(place))
             }
         };
-        // A hook that did not verify never gets a key: whoever forged it could keep the real one away.
+        // An unverified hook never gets a dedupe key: a forgery could otherwise suppress the real hook.
         let rule = source.dedupe.as_ref().filter(|_| checked.is_ok());
         let dedupe_key = rule.and_then(|rule| rule.key(&head.headers, &body));
         let id = HookId::v7(now_ms, self.entropy.bits());
@@ -301,7 +301,7 @@ impl Ingest {
     }
 }
 
-/// A request as verification sees it.
+/// The verifier's view of a request.
 fn seen<'a>(head: &'a RequestHead, body: &'a [u8]) -> Request<'a, Bytes, Bytes> {
     Request {
         method: &head.method,
@@ -313,7 +313,7 @@ fn seen<'a>(head: &'a RequestHead, body: &'a [u8]) -> Request<'a, Bytes, Bytes> 
     }
 }
 
-/// Visible ASCII, and in values space and tab.
+/// Whether the header contains only visible ASCII, plus space and tab in the value.
 fn is_clean(name: &[u8], value: &[u8]) -> bool {
     let visible = |byte: &u8| (0x21..=0x7e).contains(byte);
     name.iter().all(visible)

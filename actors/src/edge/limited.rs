@@ -1,4 +1,4 @@
-//! What ingest asks of the limits and of the quarantine pen.
+//! Ingest's use of the rate limits and of the quarantine pen.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ use crate::queue::CommitAnswer;
 use crate::sources::Source;
 
 impl Ingest {
-    /// Charges a hook that has verified to all it is limited by.
+    /// Charges a verified hook to every limit that applies to it.
     pub(super) fn charge(
         &self,
         source: &Source,
@@ -35,7 +35,7 @@ impl Ingest {
         })
     }
 
-    /// Whose request it is. Where trusted proxies leave that unclear, whoever passed it on is charged.
+    /// Returns the client's address. If a trusted proxy's header cannot be parsed, the peer is charged.
     fn client(&self, head: &RequestHead) -> Option<IpAddr> {
         let is_forwarded = |name: &Bytes| name.eq_ignore_ascii_case(b"x-forwarded-for");
         let forwarded: Vec<&Bytes> = head
@@ -48,8 +48,8 @@ impl Ingest {
         Some(client_ip(remote, &forwarded, &self.config.trusted_proxies).unwrap_or(remote))
     }
 
-    /// What becomes of a hook that did not verify: a refusal, or a place among those of its source that are held or
-    /// flagged. It uses up nobody's limits.
+    /// Handles a hook that failed verification: rejects it, or reserves a token in its source's bucket of quarantined and
+    /// flagged hooks. It is not charged to any other rate limit.
     pub(super) fn unverified(
         &self,
         source: &Source,
@@ -76,7 +76,7 @@ impl Ingest {
         Ok((verification, place))
     }
 
-    /// Puts a hook into the pen and waits until it is there for good.
+    /// Puts a hook into the pen and waits until it is durable.
     pub(super) async fn hold(
         &self,
         envelope: &Envelope,
@@ -91,7 +91,7 @@ impl Ingest {
             Err(PenRefusal::Unavailable(refusal)) => CommitAnswer::Refused(refusal),
         };
         match answer {
-            // Nothing in the pen is a duplicate of anything.
+            // The pen does not deduplicate, so `Duplicate` never occurs.
             CommitAnswer::Committed(_) | CommitAnswer::Duplicate(_) => {
                 (IngestOutcome::Quarantined, Answer::quarantined(reason.as_term_text()))
             }

@@ -1,8 +1,8 @@
-//! How much is taken of whom: the limits of the configuration, those an operator has set since, and what has been taken.
+//! Rate limits: the configured limits, the overrides set by an operator, and the buckets.
 //!
-//! A hook is charged once it has verified, so that whoever forges one neither uses anybody's limit up nor makes a bucket.
-//! It is charged to its node, source, tenant and client together, or to none of them. Everything here is memory of this
-//! process: after a restart all buckets are full. Where nothing is limited, nothing is looked up.
+//! A hook is charged only after verification, so a forged hook neither consumes a limit nor creates a bucket. It is
+//! charged to its node, source, tenant and client together, or to none of them. The buckets are in memory only: after a
+//! restart of the node all are full. If no limit applies, no bucket is looked up.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,25 +19,25 @@ use crate::model::gcra::retry_after_s;
 use crate::model::rate_limit::{Limits, RateLimit, TenantLimit};
 use crate::supervision::Slot;
 
-/// Buckets of tenants: more than a node has tenants that send at once.
+/// The most tenant buckets: more than the tenants that send to one node concurrently.
 const MAX_TENANT_CELLS: usize = 100_000;
 
-/// Buckets of sources likewise.
+/// The most source buckets.
 const MAX_SOURCE_CELLS: usize = 16_384;
 
-/// Buckets of client addresses. Together with the other two they take some tens of megabytes when all are in use.
+/// The most client address buckets. When all are in use, the three kinds together take some tens of megabytes.
 const MAX_CLIENT_CELLS: usize = 65_536;
 
-/// Where the limit of a tenant is from.
+/// The origin of a tenant's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitSource {
-    /// An operator has set it while the node ran.
+    /// Set by an operator at runtime.
     Override,
     /// `rate_limits.tenants`.
     Config,
     /// `rate_limits.default`.
     Default,
-    /// There is none.
+    /// The tenant has no limit.
     None,
 }
 
@@ -52,18 +52,18 @@ impl LimitSource {
     }
 }
 
-/// Who sends a hook that has verified.
+/// The sender of a verified hook.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender<'a> {
     pub tenant: &'a str,
     pub source_id: &'a str,
     /// The limits of its source.
     pub source: Limits,
-    /// Where it is from, if that is known.
+    /// The client's address, if known.
     pub client: Option<IpAddr>,
 }
 
-/// A tenant's limit, as it is written and as it is worked with.
+/// A tenant's limit, as written and in the form that the buckets use.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     written: TenantLimit,
@@ -89,7 +89,7 @@ struct Shared {
     since: Instant,
 }
 
-/// The limits, as everybody uses them. Cheap to clone; survives restarts of the process that keeps the overrides.
+/// The shared handle to the limits. Cheap to clone; survives restarts of the actor that stores the overrides.
 #[derive(Clone)]
 pub struct LimitsHandle {
     slot: Slot<RateLimiterMsg>,
@@ -103,7 +103,7 @@ impl Default for LimitsHandle {
 }
 
 impl LimitsHandle {
-    /// A limit of the configuration that cannot be is none: the configuration has been checked.
+    /// An invalid limit, which config validation rules out, is treated as no limit.
     pub fn new(config: &RateLimitsConfig, max_body_bytes: usize) -> Self {
         let max_body_bytes = u64::try_from(max_body_bytes).unwrap_or(u64::MAX);
         let limits = |written: Option<RateLimit>| {
@@ -136,20 +136,20 @@ impl LimitsHandle {
         &self.slot
     }
 
-    /// `http.max_body_bytes`, below which no limit of bytes may be.
+    /// `http.max_body_bytes`, the minimum for any byte limit.
     pub fn max_body_bytes(&self) -> u64 {
         self.shared.max_body_bytes
     }
 
-    /// Whether it matters where a hook is from.
+    /// Whether there is a limit per client address.
     pub fn limits_clients(&self) -> bool {
         !self.shared.client_ip.is_none()
     }
 
-    /// Takes a hook of `bytes` from everything it is limited by.
+    /// Charges a hook of `bytes` to every limit that applies to it.
     ///
     /// # Errors
-    /// One of these has not enough, and nothing was taken anywhere: the whole seconds to wait, at least one.
+    /// A limit is exceeded, and nothing was charged. The error is the wait in seconds, at least one.
     pub fn charge(&self, sender: Sender<'_>, bytes: usize) -> Result<(), u32> {
         let shared = &*self.shared;
         let tenant = self.limits_of(sender.tenant);
@@ -173,14 +173,14 @@ impl LimitsHandle {
         take_all(cells, bytes, || shared.now_ns()).map_err(retry_after_s)
     }
 
-    /// What a tenant may have of the room in the batchers that others leave, in percent, where it has a share of its own.
+    /// The tenant's own share of the batcher capacity that others leave, in percent, if one is set.
     pub fn share_percent(&self, tenant: &str) -> Option<u32> {
         let own = |known: &Known| known.written.overload_share_percent;
         let set = self.overridden(tenant).as_ref().and_then(own);
         set.or_else(|| self.shared.tenants.get(tenant).and_then(own))
     }
 
-    /// The limit of a tenant as it is written, and where it is from.
+    /// The limit of a tenant as written, and its origin.
     pub fn of_tenant(&self, tenant: &str) -> (TenantLimit, LimitSource) {
         if let Some(known) = self.overridden(tenant) {
             return (known.written, LimitSource::Override);
@@ -209,16 +209,16 @@ impl LimitsHandle {
         all
     }
 
-    /// Buckets there are of tenants, sources and clients.
+    /// The current numbers of tenant, source and client buckets.
     pub fn cells(&self) -> [usize; 3] {
         let Shared { tenant_cells, source_cells, client_cells, .. } = &*self.shared;
         [tenant_cells, source_cells, client_cells].map(Cells::len)
     }
 
-    /// These are the overrides from now on, and the buckets of those that changed are full.
+    /// Replaces the overrides, and refills the buckets of the tenants whose limit changed.
     pub(super) fn set_overrides(&self, written: &BTreeMap<String, TenantLimit>) {
         let known = |(tenant, written): (&String, &TenantLimit)| {
-            // One that was written under a smaller `http.max_body_bytes` stays in force.
+            // An override that was written under a smaller `http.max_body_bytes` remains effective.
             let limits = written.limits(0).unwrap_or_default();
             (tenant.clone(), Known { written: *written, limits })
         };
@@ -235,12 +235,12 @@ impl LimitsHandle {
         }
     }
 
-    /// Whether the overrides have ever been read here.
+    /// Whether the overrides have been read since the node started.
     pub(super) fn has_read(&self) -> bool {
         self.shared.has_read.load(Ordering::Acquire)
     }
 
-    /// Fills the bucket of a tenant.
+    /// Refills the bucket of a tenant.
     pub(super) fn reset(&self, tenant: &str) {
         self.shared.tenant_cells.reset(tenant.as_bytes());
     }
@@ -267,7 +267,7 @@ impl Shared {
     }
 }
 
-/// Whoever has one IPv6 address has the /64 around it.
+/// IPv6 clients are keyed by /64, because the holder of one address usually has the entire prefix.
 fn client_key(client: IpAddr) -> SmallVec<[u8; 8]> {
     match client.to_canonical() {
         IpAddr::V4(address) => address.octets().into_iter().collect(),

@@ -1,4 +1,4 @@
-//! What stands between a request and the queue.
+//! The edge: everything between a request and the queue.
 
 mod answer;
 mod cells;

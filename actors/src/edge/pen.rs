@@ -1,8 +1,7 @@
-//! The quarantine pen, as the edge sees it: who may put a hook in, how much room there is, and the way to the process that
-//! writes it.
+//! The edge's handle to the quarantine pen: its rate limit, its capacity, and the queue to the actor that writes it.
 //!
-//! A source has a bucket of hooks that did not verify. A place in it is promised before anything is written, and taken only
-//! once the hook is held: whoever is answered 503 has used nothing up. So with the room: it is set aside first.
+//! Each source has a bucket for unverified hooks. A token is reserved before anything is written, and consumed only once
+//! the hook is stored, so a request that gets 503 has consumed nothing. Space in the pen is reserved in the same way.
 
 mod places;
 
@@ -31,21 +30,21 @@ use crate::queue::{Inbox, Refusal, Waiting, reply};
 use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Slot};
 
-/// Buckets from which on those that are full again are dropped.
+/// The number of buckets from which refilled ones are evicted.
 const SWEEP_FROM: usize = 1_024;
 
-/// Hooks that wait for the pen to be written, of all sources together.
+/// The most hooks that may wait to be written to the pen, across all sources.
 const MAX_WAITING: usize = 1_000;
 
 /// Summaries read, and hooks deleted, at a time.
 const CHUNK_ROWS: usize = 500;
 
-/// Why a hook is not put into the pen.
+/// The reason that a hook is not put into the pen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PenRefusal {
-    /// It would be over `quarantine.max_bytes`.
+    /// The hook would exceed `quarantine.max_bytes`.
     Full,
-    /// Nobody can write it now.
+    /// The pen cannot be written now.
     Unavailable(Refusal),
 }
 
@@ -62,7 +61,7 @@ pub struct QuarantineHandle {
 }
 
 impl QuarantineHandle {
-    /// A limit that cannot be is one hook a second: the configuration has been checked.
+    /// An invalid limit, which config validation rules out, falls back to the minimum rate.
     pub fn new(
         config: &QuarantineConfig,
         start_deadline: Duration,
@@ -94,16 +93,16 @@ impl QuarantineHandle {
         &self.slot
     }
 
-    /// What the pen holds; `None` while it is being counted.
+    /// The size of the pen; `None` while it is being counted.
     pub fn size(&self) -> Option<PenSize> {
         let room = self.shared.room();
         room.is_counted.then_some(room.held)
     }
 
-    /// A place in the bucket of `source_id`, for a hook that did not verify and is to be held, or stored all the same.
+    /// Reserves a token in the bucket of `source_id`, for an unverified hook that will be quarantined or flagged.
     ///
     /// # Errors
-    /// The bucket is empty: the whole seconds to wait, at least one.
+    /// The bucket is empty. The error is the wait in seconds, at least one.
     pub fn promise(&self, source_id: &str) -> Result<Promise, u32> {
         let (shared, now_ns) = (&self.shared, self.shared.now_ns());
         let mut buckets = shared.buckets();
@@ -119,10 +118,10 @@ impl QuarantineHandle {
         Ok(Promise { shared, source_id: source_id.to_owned(), is_open: true })
     }
 
-    /// Queues a hook for the pen, or refuses it at once. `Committed` is answered once it is durable there.
+    /// Queues a hook for the pen, or rejects it immediately. The reply is `Committed` once the hook is durable.
     ///
     /// # Errors
-    /// See [`PenRefusal`]; nothing is used up then.
+    /// See [`PenRefusal`]. No token or space is consumed.
     pub fn submit(
         &self,
         envelope: &Envelope,
@@ -169,11 +168,11 @@ impl QuarantineHandle {
         Ok(SetAside { shared: Arc::clone(&self.shared), bytes })
     }
 
-    /// Deletes up to `limit` of the held hooks that `filter` takes, the oldest first, and answers how many they were and
-    /// what they took. What it says is gone is gone for good.
+    /// Deletes up to `limit` quarantined hooks that match `filter`, oldest first, and returns their number and size. The
+    /// reported deletes are durable.
     ///
     /// # Errors
-    /// The store's; what was deleted until then is gone, or will be.
+    /// The store failed. The deletes before the failure still take effect.
     pub async fn purge(&self, filter: &HeldFilter, limit: usize) -> Result<PenSize, KvError> {
         let (since, until) = (filter.since_ms.unwrap_or(0), filter.until_ms.unwrap_or(u64::MAX));
         let mut range = QuarantineKey::between(QuarantinePart::Summary, since, until);
@@ -204,10 +203,10 @@ impl QuarantineHandle {
         Ok(gone)
     }
 
-    /// Counts what is held, and answers what had been taken for it before, and what it is. From now on that is its size.
+    /// Recounts the pen and adopts the result. Returns the previous size and the counted one.
     ///
     /// # Errors
-    /// The store's, or `not_running`.
+    /// The store's error, or `not_running`.
     pub async fn recount(&self) -> Result<(PenSize, PenSize), KvError> {
         let pen = self.slot.get().ok_or_else(ended)?;
         match pen.call(|reply| QuarantineMsg::Recount { reply }, None).await {
@@ -217,7 +216,7 @@ impl QuarantineHandle {
     }
 
     /// Waits for the batch being written, and returns false if a failed one is still being rolled back. If the actor is not
-    /// running, none of its writes can still be answered 503.
+    /// running, none of its writes can still get a 503.
     pub async fn barrier(&self) -> bool {
         let Some(actor) = self.slot().get() else { return true };
         matches!(actor.call(QuarantineMsg::Barrier, None).await, Ok(CallResult::Success(true)))
@@ -231,7 +230,7 @@ impl QuarantineHandle {
         }
     }
 
-    /// The process looks for work now. Answers whether another has done so here before.
+    /// Rearms the wake-up signal when the actor starts. Returns whether the actor has run before.
     pub(super) fn starts(&self) -> bool {
         self.bell.answered();
         self.shared.has_run.swap(true, Ordering::AcqRel)
@@ -249,7 +248,7 @@ impl QuarantineHandle {
         self.shared.is_blocked.store(is_blocked, Ordering::Release);
     }
 
-    /// What is held is not known any more.
+    /// Marks the pen's size as unknown.
     pub(super) fn forget_size(&self) {
         self.shared.room().is_counted = false;
     }
@@ -265,7 +264,7 @@ impl QuarantineHandle {
         room.held.bytes = room.held.bytes.saturating_sub(gone.bytes);
     }
 
-    /// Gives up whatever waits: their guards answer them.
+    /// Drops every queued hook, which rejects it.
     pub(super) fn refuse_waiting(&self) {
         while !self.inbox.is_empty() {
             drop(self.inbox.take(MAX_WAITING));
@@ -281,7 +280,7 @@ fn ended() -> KvError {
     }
 }
 
-/// The key of a held hook that a filter takes.
+/// Returns the key of a quarantined hook if it matches the filter.
 fn wanted(filter: &HeldFilter, key: &[u8], value: &[u8]) -> Option<HeldKey> {
     if is_sentinel(Cf::Quarantine, key, value) {
         return None;
@@ -294,7 +293,7 @@ fn wanted(filter: &HeldFilter, key: &[u8], value: &[u8]) -> Option<HeldKey> {
     takes.then(|| HeldKey { received_at_ms: key.received_at_ms, id: key.id.to_vec() })
 }
 
-/// What these summary rows take.
+/// The number and size of the hooks that these summary rows describe.
 pub(super) fn size_of_rows<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> PenSize {
     let real = rows.into_iter().filter(|(key, value)| !is_sentinel(Cf::Quarantine, key, value));
     real.fold(PenSize::default(), |size, (_, value)| PenSize {

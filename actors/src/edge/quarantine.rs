@@ -1,16 +1,16 @@
-//! Writes hooks that did not verify into the pen, and deletes them from it.
+//! Writes unverified hooks to the quarantine pen, and deletes them from it.
 //!
-//! Whatever waits is written as one batch and made durable by one fsync, and only then answered 202. A batch that failed
-//! may be there all the same after the next open of the store; its senders are told 503 and send again, and what they were
-//! refused must not be released one day. So it is deleted first, durably, once the store has been reopened: the fence.
-//! Those that would have to wait too long for it are told nothing.
+//! Waiting hooks are written as one batch with one fsync, and only then get 202. A failed batch may still appear after
+//! the next open of the store. Its senders get 503 and retry, so a rejected hook must never be released later. The batch
+//! is therefore fenced first: deleted durably, once the store has been reopened. If that takes too long, the connections
+//! are closed without a response.
 //!
-//! Here and not in the Writer, because anybody can make work for it: a flood of forged hooks takes no turn of the hooks
-//! that verify, and its fsyncs are its own.
+//! This is separate from the Writer because any client can create work for it: a flood of forged hooks does not queue
+//! ahead of verified ones, and has its own fsyncs.
 //!
-//! * **Owns:** the quarantine family, and the number of its entries and bytes, which it counts at its start.
+//! * **Owns:** the `quarantine` column family, and its number of entries and bytes, which it counts at its start.
 //! * **Talks to:** the store.
-//! * **Supervised by:** `services`, one_for_one: hooks for the pen are answered 503 while it is down.
+//! * **Supervised by:** `services`, one_for_one: hooks for the pen get 503 while it is down.
 
 mod counting;
 
@@ -39,25 +39,25 @@ const BATCH_HOOKS: usize = 256;
 /// Bytes of one batch; a single hook may be larger.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Pages counted before a boot goes on; the rest is counted beside it.
+/// Pages counted before the boot continues; the rest are counted in the background.
 const PAGES_AT_BOOT: usize = 20;
 
-/// Wait between two attempts to fence, or to count.
+/// The delay between two attempts to fence, or to count.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// A held hook has no seq: the first is 1.
+/// A quarantined hook has no seq. Real seqs start at 1.
 const HELD: CommitAnswer = CommitAnswer::Committed(Seq(0));
 
 pub enum QuarantineMsg {
     /// There are hooks in the inbox.
     Flush,
-    /// Clear away what failed writes may have left, and keep trying until that is durable.
+    /// Delete what a failed write may have left, and retry until that is durable.
     Fence,
-    /// Count on, and keep trying until all is counted.
+    /// Continue the count, and retry until it is complete.
     Count,
-    /// Delete these, if they are there: answers how many were and what they took.
+    /// Delete these hooks. Replies with the number and size of those that existed.
     Remove { keys: Vec<HeldKey>, reply: RpcReplyPort<Result<PenSize, KvError>> },
-    /// Count what is held, now: answers what had been taken for it, and what it is.
+    /// Recount the pen now. Replies with the previous size and the counted one.
     Recount { reply: RpcReplyPort<Result<(PenSize, PenSize), KvError>> },
     /// Replies, after the batch being written, whether no fence is in progress.
     Barrier(RpcReplyPort<bool>),
@@ -78,20 +78,20 @@ pub struct QuarantineArgs {
     pub handle: QuarantineHandle,
 }
 
-/// A failed write.
+/// The fence of a failed write.
 struct Fencing {
     since: Instant,
     keys: Vec<HeldKey>,
-    /// Refused once their keys are gone.
+    /// Rejected once their keys are durably deleted.
     callers: Vec<Held>,
-    /// What is held has to be counted again: it is not known what of a deletion happened.
+    /// The pen must be recounted, because the outcome of a delete is unknown.
     recount: bool,
 }
 
 pub struct QuarantineState {
     args: QuarantineArgs,
     writer: RowWriter,
-    /// The open of the store whose rows were counted. What failed in an earlier one may show up in a later.
+    /// The store generation that was counted. A write that failed in one generation may appear in a later one.
     counted_in: u64,
     fencing: Option<Fencing>,
     counting: Option<Counting>,
@@ -117,7 +117,7 @@ impl Actor for Quarantine {
         state.begin_count(needs_barrier);
         for _ in 0..PAGES_AT_BOOT {
             match state.count_page().await {
-                // A pen that cannot be read refuses the boot; it is never taken for an empty one.
+                // An unreadable pen fails the boot; it is never treated as empty.
                 Err(error) if !needs_barrier && state.args.store.state().open => {
                     return Err(error.into());
                 }
@@ -158,14 +158,14 @@ impl Actor for Quarantine {
         _: ActorRef<QuarantineMsg>,
         state: &mut QuarantineState,
     ) -> Result<(), ActorProcessingErr> {
-        // What waited for a count is not woken any more.
+        // Nothing will wake the hooks that were waiting for a count.
         state.args.handle.refuse_waiting();
         Ok(())
     }
 }
 
 impl QuarantineState {
-    /// Batch after batch, until nothing waits.
+    /// Writes batches until the inbox is empty.
     async fn flush(&mut self, myself: &ActorRef<QuarantineMsg>) {
         self.args.handle.awake();
         loop {
@@ -174,7 +174,7 @@ impl QuarantineState {
                 return;
             }
             if !self.is_settled(myself) {
-                // What waits is looked at again once that is done.
+                // The end of the count triggers another flush.
                 return;
             }
             let held = self.collect();
@@ -185,18 +185,18 @@ impl QuarantineState {
         }
     }
 
-    /// Whether what is held is known. If the store has been opened since it was counted, a count begins.
+    /// Whether the pen's size is known. Starts a count if the store has been reopened since the last one.
     fn is_settled(&mut self, myself: &ActorRef<QuarantineMsg>) -> bool {
         let is_known = self.fencing.is_none() && self.counting.is_none();
         if is_known && self.args.store.state().generation != self.counted_in {
-            // Meanwhile what was counted last is near enough.
+            // The previous size is close enough until the count ends.
             self.counting = Some(Counting::begin(false));
             let _ = myself.cast(QuarantineMsg::Count);
         }
         is_known && self.counting.is_none()
     }
 
-    /// What waits, up to the caps, without those whose callers have given up.
+    /// Takes waiting hooks up to the caps, and skips those whose callers have cancelled.
     fn collect(&self) -> Vec<Held> {
         let mut bytes = 0;
         let mut held: Vec<Held> = Vec::new();
@@ -216,7 +216,7 @@ impl QuarantineState {
         for one in &held {
             one.key.put(&one.summary, one.envelope.clone(), &mut batch);
         }
-        // Broken on purpose, for a drill to catch; never in a release.
+        // A canary, for a drill to detect. Never enabled in a release.
         let written = if cfg!(feature = "canary-held-unsynced") {
             self.writer.apply_on(batch, Lane::Commit).await
         } else {
@@ -245,7 +245,7 @@ impl QuarantineState {
         myself.send_after(RETRY, || QuarantineMsg::Fence);
     }
 
-    /// One attempt; tried again until it is durable.
+    /// Makes one attempt to fence, and schedules another unless the fence is durable.
     async fn fence(&mut self, myself: &ActorRef<QuarantineMsg>) {
         let Some(mut fencing) = self.fencing.take() else { return };
         self.args.handle.refuse_waiting();
@@ -267,7 +267,7 @@ impl QuarantineState {
                 if fencing.since.elapsed() >= deadline && !fencing.callers.is_empty() {
                     let callers = fencing.callers.len();
                     error!(callers, reason = %not_yet, "the fence of the quarantine is not durable in time; closing unanswered");
-                    // Dropped after the start: their outcome is unknown.
+                    // Dropping a started reply reports the outcome as unknown.
                     fencing.callers.clear();
                 }
                 self.fencing = Some(fencing);
@@ -287,7 +287,7 @@ impl QuarantineState {
         Ok(())
     }
 
-    /// The size and the rows: nothing else changes either meanwhile.
+    /// Returns the tracked size and the counted size. Nothing else can change either during the count.
     async fn recount(
         &mut self,
         myself: &ActorRef<QuarantineMsg>,
@@ -303,7 +303,7 @@ impl QuarantineState {
         Ok((before, counted))
     }
 
-    /// Waits until what is held is known.
+    /// Waits until the pen's size is known.
     async fn settle(&mut self, myself: &ActorRef<QuarantineMsg>) -> Result<(), KvError> {
         if self.fencing.is_some() {
             return Err(not_yet("a failed write is being cleared away"));
@@ -349,7 +349,7 @@ impl QuarantineState {
         self.counting = Some(Counting::begin(needs_barrier));
     }
 
-    /// Page after page: between two of them others have their turn.
+    /// Counts one page per message, so that other messages are handled in between.
     async fn count(&mut self, myself: &ActorRef<QuarantineMsg>) {
         if self.fencing.is_some() {
             return;
@@ -364,7 +364,7 @@ impl QuarantineState {
         } else if self.counting.is_some() {
             let _ = myself.cast(QuarantineMsg::Count);
         } else {
-            // What waits has waited for this.
+            // Queued hooks have been waiting for the count.
             self.args.handle.wake();
         }
     }

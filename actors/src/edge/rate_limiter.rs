@@ -1,11 +1,11 @@
-//! Keeps the limits that operators set while the node runs.
+//! Stores the rate limits that operators set at runtime.
 //!
-//! A limit is in force once it is durable, and before whoever set it hears of it. Where a write fails nobody knows whether
-//! it will be there after the next open of the store; until that has been looked up, what was in force stays so.
+//! A limit takes effect once it is durable, and before the operator gets a response. A failed write may or may not appear
+//! after the next open of the store; until the rows have been reread, the previous limits remain effective.
 //!
-//! * **Owns:** the rows under `r:`, and what of them is in force.
+//! * **Owns:** the rows under `r:`, and the effective overrides.
 //! * **Talks to:** the store.
-//! * **Supervised by:** `services`, one_for_one: the limits stay in force while it is down.
+//! * **Supervised by:** `services`, one_for_one: the limits remain effective while it is down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use crate::ports::{Direction, Event, Events, KvError, Lane, Scan};
 use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
-/// Tenants that can have a limit of their own set; the ones in the configuration do not count.
+/// The most tenants with an override. Limits in the configuration do not count.
 pub const MAX_OVERRIDES: usize = 10_000;
 
-/// Wait before rows that could not be read are read again.
+/// The delay before a failed read of the rows is retried.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Why a limit was not set.
+/// The reason that a limit was not set.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SetError {
-    /// It may have been written all the same; it is in force once that has been looked up.
+    /// The limit may have been written anyway. If so, it takes effect once the rows have been reread.
     #[error(transparent)]
     Store(#[from] KvError),
     /// There are [`MAX_OVERRIDES`] already.
@@ -43,9 +43,9 @@ pub enum SetError {
 }
 
 pub enum RateLimiterMsg {
-    /// Give a tenant a limit, or take it away: answers whether it had one.
+    /// Set or remove a tenant's override. Replies whether it had one.
     Set { tenant: String, limit: Option<TenantLimit>, reply: RpcReplyPort<Result<bool, SetError>> },
-    /// Read the rows back, and keep trying until they are read.
+    /// Reread the rows, and retry until that succeeds.
     ReadBack,
     /// Panic, for a drill.
     Crash,
@@ -66,7 +66,7 @@ pub struct RateLimiterArgs {
 
 pub struct RateLimiterState {
     args: RateLimiterArgs,
-    /// What the rows say; `None` while that is not known.
+    /// The stored overrides; `None` while they are unknown.
     rows: Option<BTreeMap<String, TenantLimit>>,
     writer: RowWriter,
 }
@@ -86,7 +86,7 @@ impl Actor for RateLimiter {
         let writer = RowWriter::new(args.store.clone());
         let mut state = RateLimiterState { args, rows: None, writer };
         if let Err(error) = state.read_back().await {
-            // Limits that cannot be read refuse the boot; they are never taken for none. Later they are waited for.
+            // Unreadable limits are never treated as absent. They fail the boot; after the boot, the read is retried.
             if state.writer.can_settle() && !state.args.handle.has_read() {
                 return Err(error.into());
             }
@@ -128,7 +128,7 @@ impl RateLimiterState {
             None if !had_one => return Ok(false),
             Some(_) if !had_one && rows.len() >= MAX_OVERRIDES => return Err(SetError::TooMany),
             None => batch.delete(Cf::Default, &key),
-            // A limit always is JSON.
+            // Serializing a limit cannot fail.
             Some(limit) => {
                 batch.put(Cf::Default, &key, &serde_json::to_vec(limit).unwrap_or_default());
             }
@@ -185,7 +185,7 @@ async fn read(store: &StoreHandle) -> Result<BTreeMap<String, TenantLimit>, KvEr
         cf: Cf::Default,
         range: RateLimitKey::all(),
         direction: Direction::Forward,
-        // A store that another node has written may hold more than this one would.
+        // A store written by another node may hold more overrides than this node allows.
         max_rows: MAX_OVERRIDES * 10,
         max_bytes: usize::MAX,
     };
@@ -210,7 +210,7 @@ fn unknown() -> KvError {
 }
 
 impl LimitsHandle {
-    /// Gives a tenant a limit, at once and for good, or takes it away: answers whether it had one.
+    /// Durably sets or removes a tenant's override, effective immediately. Returns whether it had one.
     ///
     /// # Errors
     /// See [`SetError`].

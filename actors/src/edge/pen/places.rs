@@ -1,5 +1,5 @@
-//! What is promised of the pen before anything is written: a place in the bucket of a source, and room. Both are guards that
-//! give back what came to nothing.
+//! The reservations made before a hook is written to the pen: a token in its source's bucket, and space. Both are guards
+//! that release an unused reservation on drop.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -12,7 +12,7 @@ use crate::model::gcra::{Bucket, Gcra};
 use crate::model::quarantine::HeldKey;
 use crate::queue::Reply;
 
-/// What the pen holds.
+/// The size of the pen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PenSize {
     pub entries: u64,
@@ -22,10 +22,10 @@ pub struct PenSize {
 #[derive(Debug, Default)]
 pub(super) struct Room {
     pub(super) held: PenSize,
-    /// For hooks on their way.
+    /// Reserved for hooks that are not written yet.
     pub(super) set_aside_bytes: u64,
     pub(super) waiting: usize,
-    /// What is held is known.
+    /// Whether `held` is known.
     pub(super) is_counted: bool,
 }
 
@@ -34,9 +34,9 @@ pub(super) struct Shared {
     pub(super) max_bytes: u64,
     pub(super) buckets: Mutex<BTreeMap<String, Bucket>>,
     pub(super) room: Mutex<Room>,
-    /// A failure has been seen and what it left is not cleared away yet.
+    /// A write has failed, and its fence is not complete.
     pub(super) is_blocked: AtomicBool,
-    /// An incarnation of the process has run here before.
+    /// The actor has started at least once.
     pub(super) has_run: AtomicBool,
     pub(super) since: Instant,
 }
@@ -55,7 +55,7 @@ impl Shared {
     }
 }
 
-/// A place in a source's bucket. Dropped, it was never taken.
+/// A reserved token in a source's bucket. Dropping it releases the token.
 pub struct Promise {
     pub(super) shared: Arc<Shared>,
     pub(super) source_id: String,
@@ -63,7 +63,7 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// The hook is held, or stored.
+    /// Consumes the token: the hook is quarantined or stored.
     pub fn keep(mut self) {
         self.is_open = false;
         let now_ns = self.shared.now_ns();
@@ -83,14 +83,14 @@ impl Drop for Promise {
     }
 }
 
-/// Room for one hook. Dropped, it is there for others again.
+/// Space reserved for one hook. Dropping it releases the reservation.
 pub(in crate::edge) struct SetAside {
     pub(super) shared: Arc<Shared>,
     pub(super) bytes: u64,
 }
 
 impl SetAside {
-    /// The hook is held.
+    /// Adds the written hook to the pen's size.
     fn fill(self) {
         let mut room = self.shared.room();
         room.held.entries += 1;
@@ -117,7 +117,7 @@ pub(in crate::edge) struct Held {
 }
 
 impl Held {
-    /// It is durable. Its caller is to be answered with what this gives back.
+    /// Consumes the reservations once the hook is durable, and returns its reply.
     pub(in crate::edge) fn into_reply(self) -> Reply {
         self.room.fill();
         self.promise.keep();

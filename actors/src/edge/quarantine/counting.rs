@@ -1,4 +1,4 @@
-//! Counts what the pen holds, page after page of its summaries.
+//! Counts the pen's size from its summaries, one page at a time.
 
 use super::super::pen::{PenSize, size_of_rows};
 use crate::model::batch::Batch;
@@ -10,11 +10,11 @@ use crate::store::StoreHandle;
 /// Summaries counted at a time.
 const PAGE_ROWS: usize = 1_000;
 
-/// A count under way.
+/// A count in progress.
 pub(super) struct Counting {
     from: Vec<u8>,
     so_far: PenSize,
-    /// A predecessor may have left a batch on its way: one behind it has to land first.
+    /// A predecessor may have left a batch in flight, so a later write must land before the count starts.
     needs_barrier: bool,
 }
 
@@ -24,7 +24,7 @@ impl Counting {
         Self { from, so_far: PenSize::default(), needs_barrier }
     }
 
-    /// Counts a page; after the last one, answers what is held.
+    /// Counts one page. Returns the total after the last one.
     pub(super) async fn page(&mut self, store: &StoreHandle) -> Result<Option<PenSize>, KvError> {
         if self.needs_barrier {
             let mut barrier = Batch::default();

@@ -1,4 +1,4 @@
-//! How others read and change the routes.
+//! The interface for reading and changing routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +11,15 @@ use crate::model::route::{Invalid, IpRules, Route, RoutePatch, RouteSpec};
 use crate::ports::KvError;
 use crate::supervision::Slot;
 
-/// One change that is asked for.
+/// A requested change.
 #[derive(Debug)]
 pub enum RouteChange {
-    /// A new one; an id is made unless it has one.
+    /// Create a route. An id is generated if none is given.
     Create {
         id: Option<String>,
         spec: Box<RouteSpec>,
     },
-    /// A new one, or another under an id that is taken.
+    /// Create or replace the route with this id.
     Put {
         id: String,
         spec: Box<RouteSpec>,
@@ -31,26 +31,26 @@ pub enum RouteChange {
     Delete {
         id: String,
     },
-    /// Other global rules.
+    /// Replace the global rules.
     Rules(IpRules),
 }
 
-/// Why nothing was changed, or it is not known.
+/// The reason that a change failed, or that its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteStoreError {
     #[error("not_found")]
     NotFound,
-    /// Its id is taken, or another enabled route takes one of its methods of its path.
+    /// The id is in use, or another enabled route has the same path and one of the same methods.
     #[error("duplicate_route")]
     Duplicate { conflicting_id: String },
     #[error("too_many_routes")]
     TooMany { max_routes: usize },
     #[error("invalid_route")]
     Invalid(Invalid),
-    /// There is one, and its row cannot be read. Put or delete it.
+    /// The route exists, but its row cannot be read. Put or delete it.
     #[error("corrupt_value")]
     Unreadable { id: String, reason: String },
-    /// Asked for again, it is seen whether it was made.
+    /// The change may have been applied. Repeat the request to find out.
     #[error("store_unavailable")]
     Unavailable(String),
 }
@@ -66,7 +66,7 @@ impl From<KvError> for RouteStoreError {
 pub struct RouteStoreHandle {
     slot: Slot<RouteStoreMsg>,
     table: RouteTable,
-    /// The seed is for a start of the node: a route that is deleted while it runs stays away.
+    /// The seed is applied once per start of the node, so a restart of the actor does not restore a deleted route.
     seeded: Arc<AtomicBool>,
 }
 
@@ -75,7 +75,7 @@ impl RouteStoreHandle {
         &self.slot
     }
 
-    /// What everybody reads.
+    /// The published routes.
     pub fn table(&self) -> &RouteTable {
         &self.table
     }
@@ -88,11 +88,11 @@ impl RouteStoreHandle {
         self.seeded.store(true, Ordering::Release);
     }
 
-    /// Durable once it is answered, and seen by every reader. Answers the route as it is now; `None` where there is
-    /// none to show.
+    /// Applies a change. On success it is durable and visible to every reader. Returns the resulting route, or `None` for
+    /// a delete or a change of the rules.
     ///
     /// # Errors
-    /// After [`RouteStoreError::Unavailable`] it may have been made.
+    /// After [`RouteStoreError::Unavailable`] the change may have been applied.
     pub async fn change(&self, change: RouteChange) -> Result<Option<Arc<Route>>, RouteStoreError> {
         let ended = || RouteStoreError::Unavailable("the route store is not running".to_owned());
         let store = self.slot.get().ok_or_else(ended)?;

@@ -1,9 +1,9 @@
-//! Keeps the routes of the guard: their rows in the store, and the set that every request is held against.
+//! Maintains the guard's routes: their rows in the store, and the set that every request is checked against.
 //!
-//! A change is durable before anybody sees it, and counts for every request before it is answered. A write that failed
-//! may have landed all the same: the rows are then read again, after the store has been reopened.
+//! A change is durable before it is visible, and applies to every request before the caller gets a reply. A failed write
+//! may still have landed, so the rows are reread after the store has been reopened.
 //!
-//! * **Owns:** nothing but what its rows say. Without it the guard goes on with the routes as they were last.
+//! * **Owns:** no state other than its rows. While it is down, the guard uses the last published routes.
 //! * **Talks to:** the store.
 //! * **Supervised by:** `services`, one_for_one.
 
@@ -28,10 +28,10 @@ use crate::ports::{Clock, Entropy, KvError, Lane};
 use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
-/// Wait before rows that could not be read, or that may have changed under a failed write, are read again.
+/// The delay before the rows are reread after a failed read or write.
 const LOAD_AGAIN: Duration = Duration::from_secs(1);
 
-/// `None` where there is no route to show.
+/// `None` for a delete or a change of the rules.
 type Changed = Result<Option<Arc<Route>>, RouteStoreError>;
 
 pub enum RouteStoreMsg {
@@ -59,7 +59,7 @@ pub struct RouteStoreArgs {
 
 pub struct RouteStoreState {
     args: RouteStoreArgs,
-    /// The same as published.
+    /// The published set.
     set: Arc<RouteSet>,
     unreadable: BTreeMap<String, String>,
     rules_unreadable: Option<String>,
@@ -86,7 +86,7 @@ impl Actor for RouteStore {
             unreadable: BTreeMap::new(),
             rules_unreadable: None,
         };
-        // A store that is closed is no reason not to start: until it is open, every request is answered 503.
+        // Start even if the store is closed: until the routes are loaded, every request gets 503.
         state.load_or_later(&myself).await;
         Ok(state)
     }
@@ -116,7 +116,7 @@ impl RouteStoreState {
         }
     }
 
-    /// Reads every row, unless what is known is what the store holds.
+    /// Reads every row, unless the state is known to match the store.
     async fn load(&mut self) -> Result<(), KvError> {
         if self.writer.is_settled() {
             return Ok(());
@@ -149,7 +149,7 @@ impl RouteStoreState {
         Ok(())
     }
 
-    /// Makes those of the configuration that are not there.
+    /// Creates the configured seed routes that do not exist.
     async fn seed(&mut self) -> Result<(), KvError> {
         let mut batch = Batch::default();
         let mut set = RouteSet::new(self.set.routes().clone(), Arc::clone(self.set.rules()));
@@ -214,7 +214,7 @@ impl RouteStoreState {
         self.set.routes().get(id).cloned().ok_or(RouteStoreError::NotFound)
     }
 
-    /// Whether `set` can have such a route.
+    /// Checks that the route conflicts with no other in `set`, and does not exceed `max_routes`.
     fn has_room(&self, set: &RouteSet, spec: &RouteSpec, id: &str) -> Result<(), RouteStoreError> {
         if let Some(other) = set.conflicting(spec, id) {
             return Err(RouteStoreError::Duplicate { conflicting_id: other.id.clone() });

@@ -1,4 +1,4 @@
-//! Reads what the store holds of routes.
+//! Reads the stored routes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +13,15 @@ use crate::store::StoreHandle;
 
 /// Rows read at a time.
 const PAGE_ROWS: usize = 500;
-/// Bytes read at a time, and one row.
+/// Bytes read at a time; a page may exceed this by one row.
 const PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     pub(super) routes: BTreeMap<String, Arc<Route>>,
-    /// Ids whose routes cannot be read, and why.
+    /// The ids of unreadable routes, with the errors.
     pub(super) unreadable: BTreeMap<String, String>,
-    /// None where they were never written.
+    /// `None` if the rules were never written.
     pub(super) rules: Option<Result<IpRules, String>>,
 }
 

@@ -1,4 +1,4 @@
-//! How others read and change the sources.
+//! The interface for reading and changing sources.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::ports::KvError;
 use crate::sources::{SourceTable, StoredSource};
 use crate::supervision::Slot;
 
-/// One change that is asked for. `expected` is the revision that whoever asks has seen.
+/// A requested change. `expected` is the revision that the caller last saw.
 #[derive(Debug)]
 pub enum SourceChange {
     Create { name: SourceName, spec: Box<SourceSpec> },
@@ -19,7 +19,7 @@ pub enum SourceChange {
     Delete { name: SourceName, expected: Option<u64> },
 }
 
-/// Why nothing was changed, or it is not known.
+/// The reason that a change failed, or that its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceStoreError {
     #[error("source_store_read_only")]
@@ -28,7 +28,7 @@ pub enum SourceStoreError {
     Exists,
     #[error("source_not_found")]
     NotFound,
-    /// It was changed since.
+    /// The source has changed since the expected revision.
     #[error("revision_mismatch")]
     RevisionMismatch { revision: u64 },
     #[error("too_many_sources")]
@@ -36,7 +36,7 @@ pub enum SourceStoreError {
     /// Its sinks or its verifier cannot be built.
     #[error("invalid_source")]
     Invalid(String),
-    /// Asked for again, it is seen whether it was made.
+    /// The change may have been applied. Repeat the request to find out.
     #[error("store_unavailable")]
     Unavailable(String),
 }
@@ -64,21 +64,21 @@ impl SourceStoreHandle {
         &self.slot
     }
 
-    /// What everybody reads.
+    /// The published sources.
     pub fn table(&self) -> &SourceTable {
         &self.table
     }
 
-    /// Whether there are sources besides those of the config.
+    /// Whether the API may manage sources in addition to the configured ones.
     pub fn takes_changes(&self) -> bool {
         self.takes_changes
     }
 
-    /// Durable once it is answered, and seen by every reader. Answers the source as it is now, or as it was before it
-    /// was deleted; `None` where that could not be read.
+    /// Applies a change. On success it is durable and visible to every reader. Returns the resulting source, or the
+    /// deleted one; `None` if the deleted source was unreadable.
     ///
     /// # Errors
-    /// After [`SourceStoreError::Unavailable`] it may have been made.
+    /// After [`SourceStoreError::Unavailable`] the change may have been applied.
     pub async fn change(
         &self,
         change: SourceChange,

@@ -1,13 +1,12 @@
-//! Keeps the sources of the API: their rows in the store, and the set that everybody reads.
+//! Maintains the sources managed through the API: their rows in the store, and the published set.
 //!
-//! A change is durable before anybody sees it, and seen by everybody before it is answered. A write that failed may have
-//! landed all the same: the rows are then read again, after the store has been reopened.
+//! A change is durable before it is visible, and visible to every reader before the caller gets a reply. A failed write
+//! may still have landed, so the rows are reread after the store has been reopened.
 //!
-//! Rows that cannot be read stay where they are. Their names are taken, their sources answer that they are unavailable,
-//! and a change of the API replaces or removes them.
+//! Unreadable rows are kept. Their names stay in use and their hooks get 503, until the API replaces or deletes them.
 //!
-//! * **Owns:** nothing but what its rows say. Without it sources go on as they were last.
-//! * **Talks to:** the store; wakes dispatch.
+//! * **Owns:** no state other than its rows. While it is down, the last published sources remain in use.
+//! * **Talks to:** the store; wakes Dispatch.
 //! * **Supervised by:** `services`, one_for_one.
 
 mod handle;
@@ -33,10 +32,10 @@ use crate::sources::{BuildSource, SourceSet, Sources, StoreSetup, StoredSource};
 use crate::store::{RowWriter, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
-/// Wait before rows that could not be read, or that may have changed under a failed write, are read again.
+/// The delay before the rows are reread after a failed read or write.
 const LOAD_AGAIN: Duration = Duration::from_secs(1);
 
-/// `None` where a source was deleted whose row could not be read.
+/// `None` if the deleted source was unreadable.
 type Changed = Result<Option<Arc<StoredSource>>, SourceStoreError>;
 
 pub enum SourceStoreMsg {
@@ -67,7 +66,7 @@ pub struct SourceStoreState {
     args: SourceStoreArgs,
     stored: BTreeMap<SourceName, Arc<StoredSource>>,
     unreadable: BTreeMap<SourceName, String>,
-    /// Of every name there ever was.
+    /// The last revision of every name, including deleted ones.
     revisions: BTreeMap<SourceName, u64>,
     /// Settled while the fields above match what the store holds durably.
     writer: RowWriter,
@@ -92,7 +91,7 @@ impl Actor for SourceStore {
             unreadable: BTreeMap::new(),
             revisions: BTreeMap::new(),
         };
-        // A store that is closed is no reason not to start: until it is open, hooks of these sources are refused.
+        // Start even if the store is closed: until the rows are loaded, hooks for these sources are rejected.
         state.load_or_later(&myself).await;
         Ok(state)
     }
@@ -122,7 +121,7 @@ impl SourceStoreState {
         }
     }
 
-    /// Reads every row, unless what is known is what the store holds.
+    /// Reads every row, unless the state is known to match the store.
     async fn load(&mut self) -> Result<(), KvError> {
         if self.writer.is_settled() {
             return Ok(());
@@ -156,7 +155,7 @@ impl SourceStoreState {
         let set = SourceSet::new(&self.args.configured, stored, unreadable);
         let ids: Vec<String> = self.stored.keys().map(SourceName::source_id).collect();
         let unreadable = self.unreadable.len();
-        // Before any hook can be counted for them.
+        // Emit first, so that the metrics know these sources before any hook is counted for them.
         self.args.events.emit(&Event::Sources { ids: &ids, unreadable });
         self.args.handle.table().publish(set);
         self.args.dispatch.wake();
@@ -186,13 +185,13 @@ impl SourceStoreState {
         }
     }
 
-    /// The last of whatever had this name; 0 if nothing ever had.
+    /// The last revision under this name; 0 if the name was never used.
     fn revision(&self, name: &SourceName) -> u64 {
         let is_there = self.stored.contains_key(name) || self.unreadable.contains_key(name);
         self.revisions.get(name).copied().unwrap_or(u64::from(is_there))
     }
 
-    /// There is such a source, readable or not, at the revision that is expected.
+    /// Checks that the source exists, readable or not, and is at the expected revision.
     fn must_be(&self, name: &SourceName, expected: Option<u64>) -> Result<(), SourceStoreError> {
         if !self.stored.contains_key(name) && !self.unreadable.contains_key(name) {
             return Err(SourceStoreError::NotFound);
@@ -235,7 +234,7 @@ impl SourceStoreState {
         let mut batch = Batch::default();
         let (tenant, of) = (name.tenant.as_str(), name.name.as_str());
         batch.delete(Cf::Default, &SourceKey { tenant, name: of }.encode());
-        // Stays, so that whoever has this name next goes on counting.
+        // Keep the revision, so that a later source with this name continues from it.
         let revision = self.revision(&name);
         let revision_key = SourceRevisionKey { tenant, name: of }.encode();
         batch.put(Cf::Default, &revision_key, &u64_value(revision));

@@ -1,4 +1,4 @@
-//! Reads what the store holds of sources.
+//! Reads the stored sources.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,13 +14,13 @@ use crate::store::StoreHandle;
 
 /// Rows read at a time.
 const PAGE_ROWS: usize = 500;
-/// Bytes read at a time, and one row.
+/// Bytes read at a time; a page may exceed this by one row.
 const PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     pub(super) specs: BTreeMap<SourceName, SourceSpec>,
-    /// Names whose specs cannot be read, and why.
+    /// The names of unreadable specs, with the errors.
     pub(super) unreadable: BTreeMap<SourceName, String>,
     pub(super) revisions: BTreeMap<SourceName, u64>,
 }
@@ -43,7 +43,7 @@ pub(super) async fn read(store: &StoreHandle) -> Result<Rows, KvError> {
             let name = SourceKey::decode(key).and_then(|key| SourceName::new(key.tenant, key.name));
             match name {
                 Some(name) => drop(rows.unreadable.insert(name, error.to_string())),
-                // No hook can be for it.
+                // The key is not a valid name, so no hook can address this source.
                 None => warn!(key = %key.escape_ascii(), %error, "a stored source is passed over"),
             }
         }
