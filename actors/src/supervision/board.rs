@@ -1,22 +1,22 @@
-//! What the tree looks like right now, for whoever asks: states, restart counts, last failures.
+//! The current status of the supervision tree: states, restart counts and last failures.
 //!
-//! Written by the supervisors, read by `ctl tree`, the metrics and the tests. Reading it never waits for an actor, so a
-//! supervisor in the middle of a restart can still be looked at.
+//! Written by the supervisors, read by `ctl tree`, the metrics and the tests. A read never waits for an actor, so a
+//! supervisor can be inspected in the middle of a restart.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-/// Where a child stands.
+/// The state of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChildState {
-    /// Not started yet, or between incarnations.
+    /// Not started yet, or restarting.
     Starting,
     Running,
     /// Stopped on purpose.
     Stopped,
-    /// Its restart budget is spent; it is tried again later.
+    /// Its restart budget is exhausted; it will be retried later.
     Down,
 }
 
@@ -35,17 +35,17 @@ impl ChildState {
 #[derive(Clone, Debug)]
 pub struct ChildReport {
     pub id: Arc<str>,
-    /// The supervisor it hangs from; empty for the root's own children.
+    /// The id of its supervisor; empty for the root's own children.
     pub parent: Arc<str>,
-    /// What a supervisor does with its children; empty for a worker.
+    /// A supervisor's restart strategy; empty for a worker.
     pub strategy: &'static str,
     pub state: ChildState,
     /// Starts after the first.
     pub restarts: u64,
-    /// Times its restart budget was spent.
+    /// The number of times its restart budget was exhausted.
     pub downs: u64,
     pub last_failure: Option<String>,
-    /// When it got into `state`.
+    /// The time at which it entered `state`.
     pub since: Instant,
 }
 
@@ -75,7 +75,7 @@ impl Board {
         reports.map(|row| row.report.clone()).collect()
     }
 
-    /// Makes a child panic in its own handler. False when there is no such child, or none running.
+    /// Makes a child panic in its own handler. Returns false if the child does not exist or is not running.
     pub fn crash(&self, id: &str) -> bool {
         self.rows().by_id.get(id).and_then(|row| row.crash.as_ref()).is_some_and(|crash| crash())
     }
@@ -147,7 +147,7 @@ impl Board {
 }
 
 impl Rows {
-    /// Behind everything that already hangs, at any depth, from `parent`.
+    /// The index after all existing descendants of `parent`.
     fn place_below(&self, parent: &Arc<str>) -> usize {
         let Some(parent_at) = self.order.iter().position(|id| id == parent) else {
             return self.order.len();

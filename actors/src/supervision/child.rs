@@ -1,4 +1,4 @@
-//! One row of a supervisor's table: how a child is started, asked to leave, and made to crash.
+//! The specification of a supervisor's child: how to start it, stop it and crash it.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -11,10 +11,10 @@ use tokio::runtime::Handle;
 
 use super::{Slot, Supervisor, SupervisorArgs, SupervisorMsg};
 
-/// How a child is asked to leave before it is killed.
+/// The way a child is stopped, and the timeout after which it is killed.
 #[derive(Clone, Copy, Debug)]
 pub enum Shutdown {
-    /// Finish the message in hand, drop the rest of the mailbox.
+    /// Finish the current message, and drop the rest of the mailbox.
     Stop(Duration),
     /// Work through the mailbox first.
     Drain(Duration),
@@ -27,12 +27,12 @@ impl Shutdown {
     }
 }
 
-/// A message that makes its actor panic: what `ctl crash` and the drills send.
+/// A message that makes its actor panic. Sent by `ctl crash` and the drills.
 pub trait Crash {
     fn crash() -> Self;
 }
 
-/// What a worker does with its [`Crash`] message: a panic like any other, through its handler.
+/// Handles a worker's [`Crash`] message with an ordinary panic in its handler.
 #[expect(clippy::panic, reason = "this is what it is for")]
 pub fn told_to_crash() -> ! {
     panic!("told to crash")
@@ -57,7 +57,7 @@ pub struct ChildSpec {
 }
 
 impl ChildSpec {
-    /// A child built afresh by `make` at every start, and published in `slot`.
+    /// A child that `make` builds at every start, and that is published in `slot`.
     pub fn new<A>(
         id: &str,
         shutdown: Shutdown,
@@ -71,7 +71,7 @@ impl ChildSpec {
         Self::build(id, shutdown, "", slot, make)
     }
 
-    /// A supervisor as a child. `make` lists its children afresh at every start.
+    /// A supervisor as a child. `make` lists its children at every start.
     pub fn supervisor(
         id: &str,
         shutdown: Shutdown,
@@ -88,13 +88,13 @@ impl ChildSpec {
         Self::supervisor(id, Shutdown::Stop(make().stop_limit()), make)
     }
 
-    /// Has the child, and all it spawns, run on that runtime; with `None`, on its supervisor's.
+    /// Runs the child, and every task it spawns, on `runtime`; with `None`, on its supervisor's.
     #[must_use]
     pub fn on(self, runtime: Option<Handle>) -> Self {
         let Some(runtime) = runtime else { return self };
         let start = move |supervisor| -> StartFuture {
             let (mut starting, runtime) = ((self.start)(supervisor), runtime.clone());
-            // Entered, not spawned there: a start ends with the supervisor that waits for it.
+            // Enter the runtime instead of spawning on it, so that the start is cancelled with the waiting supervisor.
             Box::pin(poll_fn(move |context| {
                 let _entered = runtime.enter();
                 starting.as_mut().poll(context)

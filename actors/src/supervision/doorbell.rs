@@ -1,7 +1,7 @@
-//! A wake-up that never piles up.
+//! A coalescing wake-up signal.
 //!
-//! Mailboxes are unbounded, so work waits in queues of its own and the mailbox carries at most one message saying that
-//! there is some: however often the bell is rung, it rings once until it is answered.
+//! Mailboxes are unbounded, so work waits in separate queues and the mailbox carries at most one wake-up for it: repeated
+//! calls of `ring` send one message until the actor calls `answered`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,15 +21,15 @@ impl<M: Message> Doorbell<M> {
         Self { slot: slot.clone(), rung: Arc::default(), message }
     }
 
-    /// Sends the wake-up, unless one is already under way.
+    /// Sends the wake-up, unless one is already pending.
     pub fn ring(&self) {
         if !self.rung.swap(true, Ordering::AcqRel) && !self.slot.cast((self.message)()) {
             self.rung.store(false, Ordering::Release);
         }
     }
 
-    /// Called by the owner before it looks for work, and when it starts: a predecessor may have died with the wake-up
-    /// unread.
+    /// Rearms the signal. The actor calls it before it checks for work, and when it starts, because a predecessor may
+    /// have died with the wake-up unread.
     pub fn answered(&self) {
         self.rung.store(false, Ordering::Release);
     }
@@ -49,7 +49,7 @@ mod tests {
 
     use super::*;
 
-    /// Passes on every wake-up that reaches it.
+    /// Forwards every wake-up that it receives.
     struct Sleeper;
 
     impl Actor for Sleeper {

@@ -1,4 +1,4 @@
-//! Incarnations that follow each other against callers who look for one, in thousands of orders.
+//! Races actor restarts against slot lookups, in thousands of interleavings.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use shuttle::{check_random, thread};
@@ -10,13 +10,13 @@ const ORDERS: usize = 3_000;
 
 const INCARNATIONS: usize = 3;
 
-/// An actor as far as a slot is concerned: who it is, and whether it has ended.
+/// A mock actor: its number, and whether it has ended.
 struct Incarnation {
     number: usize,
     ended: Arc<AtomicBool>,
 }
 
-/// Everything a caller gets by looking so often.
+/// Returns the running incarnations that `times` lookups find.
 fn look(current: &Current<Incarnation>, times: usize) -> Vec<usize> {
     let running =
         |actor: &Incarnation| (!actor.ended.load(Ordering::Acquire)).then_some(actor.number);
