@@ -1,7 +1,7 @@
-//! Changes that land together or not at all.
+//! An atomic write batch.
 //!
-//! Keys and small values live in one arena, so a group of hundreds of rows is a handful of allocations; a hook's value
-//! is shared, never copied, until RocksDB takes it.
+//! Keys and small values share one arena, so a group of hundreds of rows needs only a few allocations. A hook's value is
+//! shared, and is not copied until it is passed to RocksDB.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ enum Op {
     Merge { cf: Cf, key: Range<usize>, operand: Range<usize> },
 }
 
-/// One change, as an adapter applies it.
+/// One change, borrowed from the batch for an adapter to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
     Put {
@@ -34,7 +34,7 @@ pub enum Change<'a> {
         cf: Cf,
         key: &'a [u8],
     },
-    /// An operand for the family's merge operator; only the counters have one.
+    /// An operand for the column family's merge operator. Only the counters have one.
     Merge {
         cf: Cf,
         key: &'a [u8],
@@ -42,7 +42,7 @@ pub enum Change<'a> {
     },
 }
 
-/// An atomic batch, applied in the order it was written.
+/// An atomic batch. Changes are applied in insertion order.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     arena: Vec<u8>,
@@ -60,14 +60,14 @@ impl Batch {
         self.ops.push(Op::Put { cf, key, value: Value::Inline(value) });
     }
 
-    /// A put whose value is already encoded and shared.
+    /// Puts an encoded value without copying it.
     pub fn put_shared(&mut self, cf: Cf, key: &[u8], value: Bytes) {
         let key = self.keep(key);
         self.shared_bytes += value.len();
         self.ops.push(Op::Put { cf, key, value: Value::Shared(value) });
     }
 
-    /// A put whose value `write` appends in place, to save a copy.
+    /// Puts a value that `write` appends directly to the arena, to save a copy.
     pub(in crate::model) fn put_written(
         &mut self,
         cf: Cf,
@@ -86,7 +86,7 @@ impl Batch {
         self.ops.push(Op::Delete { cf, key });
     }
 
-    /// Counters move only through the op builders of [`super::ops`].
+    /// Adds a merge operand. Counters change only through the op builders of [`super::ops`].
     pub(in crate::model) fn merge(&mut self, cf: Cf, key: &[u8], operand: &[u8]) {
         let (key, operand) = (self.keep(key), self.keep(operand));
         self.ops.push(Op::Merge { cf, key, operand });
@@ -98,7 +98,7 @@ impl Batch {
         start..self.arena.len()
     }
 
-    /// For the broken build a drill must catch: the hooks in a batch of their own, before everything else.
+    /// Splits the batch in two: the hooks, then everything else. Used by a canary that a drill must catch.
     pub(crate) fn split_off_hooks(self) -> [Self; 2] {
         let is_hook = |op: &Op| matches!(op, Op::Put { cf: Cf::Hooks, .. });
         let (hooks, others) = self.ops.into_iter().partition(is_hook);
@@ -114,13 +114,13 @@ impl Batch {
         self.ops.len()
     }
 
-    /// Bytes of all keys and values.
+    /// Returns the total size of all keys and values.
     pub fn bytes(&self) -> usize {
         self.arena.len() + self.shared_bytes
     }
 
     pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
-        // The ranges were made by `keep` on this very arena, which only grows.
+        // `keep` created these ranges in this arena, which only grows, so they are in bounds.
         let at = |range: &Range<usize>| self.arena.get(range.clone()).unwrap_or_default();
         self.ops.iter().map(move |op| match op {
             Op::Put { cf, key, value: Value::Inline(value) } => {

@@ -1,9 +1,9 @@
-//! The column families of the one database ("Ankusa.Store and Ankusa.Queue").
+//! The column families of the store.
 
-/// A column family. The order is the order of a dump.
+/// A column family. A dump lists them in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cf {
-    /// The next-seq marker, the format stamp and other single facts.
+    /// The next-seq marker, the format stamp and other singleton values.
     Default,
     /// Each committed hook, keyed by its seq.
     Hooks,
@@ -36,7 +36,7 @@ impl Cf {
         Self::Counters,
     ];
 
-    /// The name RocksDB knows it by.
+    /// Returns its name in RocksDB.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -51,7 +51,7 @@ impl Cf {
         }
     }
 
-    /// Its place in [`Cf::ALL`].
+    /// Returns its index in [`Cf::ALL`].
     pub const fn index(self) -> usize {
         self as usize
     }

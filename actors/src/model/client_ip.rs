@@ -1,24 +1,23 @@
-//! Whose request it is: the address of the peer, or what proxies that are trusted say of it.
+//! Determines a request's client address: the peer's, or the one that trusted proxies report.
 //!
-//! `X-Forwarded-For` is data of whoever sent the request, but for what a trusted proxy put at its end. So it is read from
-//! the right, and only as far as each step was written by somebody who is trusted: the first address that is not is the
-//! client. What stands left of it proves nothing and is not looked at.
+//! The sender controls `X-Forwarded-For`, except for the entries that trusted proxies appended. The header is therefore
+//! read from the right, and the first untrusted address is the client. Entries to its left may be forged and are ignored.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::network::Network;
 
-/// An address in the chain that cannot be read, behind a trusted proxy: nobody knows whose request this is.
+/// A trusted proxy forwarded an invalid address, so the client is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an entry of x-forwarded-for is no address")]
 pub struct Unreadable;
 
-/// The address of the client. `forwarded_for` are the values of all `X-Forwarded-For` headers in the order they came;
-/// they count only where `peer` is in `trusted`. Where every address is a trusted one, the leftmost is the client.
-/// IPv4-mapped IPv6 comes out as the IPv4 address it stands for.
+/// Returns the client address. `forwarded_for` holds the values of all `X-Forwarded-For` headers in arrival order; they are
+/// used only if `peer` is in `trusted`. If every address is trusted, the leftmost is the client. An IPv4-mapped IPv6
+/// address is returned as IPv4.
 ///
 /// # Errors
-/// An entry that had to be read is no address. A guard refuses such a request; a limit is charged to the peer.
+/// A required entry is not a valid address. A guard rejects such a request; a rate limit charges it to the peer.
 pub fn client_ip<V: AsRef<[u8]>>(
     peer: IpAddr,
     forwarded_for: &[V],
@@ -35,7 +34,7 @@ pub fn client_ip<V: AsRef<[u8]>>(
     Ok(client)
 }
 
-/// `192.0.2.1`, `2001:db8::1`, and both with a port: some proxies write one.
+/// Parses `192.0.2.1` or `2001:db8::1`, with an optional port because some proxies add one.
 fn address(entry: &[u8]) -> Result<IpAddr, Unreadable> {
     let text = std::str::from_utf8(entry).map_err(|_| Unreadable)?.trim_matches([' ', '\t']);
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
@@ -100,7 +99,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever stands left of what the last trusted proxy wrote changes nothing.
+        /// Entries to the left of those that trusted proxies wrote do not affect the result.
         #[test]
         fn what_the_client_wrote_itself_never_names_it(
             forged in proptest::collection::vec(any::<u8>(), 0..64),

@@ -1,26 +1,27 @@
-//! The queue's counters: per tenant and for the node, moved only by merge operands in the batch of the rows they count.
+//! Queue counters, per tenant and per node. They change only by merge operands, in the same batch as the rows they count.
 //!
-//! A value is the term of an integer; an operand is the term `{int_add, N}`. Both are what the documented system's
-//! merge operator reads and writes, and either may also be ASCII decimal, which its other operator uses. The fold cannot
-//! fail, or the key would become unreadable: what it cannot read counts as 0 and is reported. It is associative, since
-//! the database folds operands among themselves and in any grouping: sums are 128 bits wide, which no chain of 64-bit
-//! deltas fills.
+//! A value is an Erlang integer term and an operand is the term `{int_add, N}`, for compatibility with the merge operator
+//! of the Elixir implementation. Either may also be ASCII decimal, which its other operator uses.
+//!
+//! The fold must not fail, or the key would become unreadable: invalid input counts as 0 and is reported. The fold must
+//! also be associative, because RocksDB merges operands in any grouping. Sums are therefore 128 bits wide, which no chain
+//! of 64-bit deltas can overflow.
 
-/// The name the operator is registered under, and so recorded in the database's options.
+/// The merge operator's name, which RocksDB records in the database's options.
 pub const OPERATOR_NAME: &str = "ErlangMergeOperator";
 
-/// What is counted.
+/// The quantity that a counter tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field {
-    /// First attempts waiting.
+    /// Rows waiting for their first attempt.
     Pending,
-    /// Retries waiting; one whose backoff has ended counts here until it is claimed.
+    /// Rows waiting for a retry. A row whose backoff has ended counts here until it is claimed.
     Scheduled,
     /// Rows claimed by dispatch.
     Inflight,
     /// Dead rows.
     Dead,
-    /// Stored bytes of every delivery row: a hook of three sinks counts three times.
+    /// Stored bytes of every delivery row. A hook with three sinks counts three times.
     Bytes,
     /// Archive obligations.
     ArchivePending,
@@ -56,7 +57,7 @@ impl Field {
         Self::LaneMembers,
     ];
 
-    /// Its number in the key. Of these 7, 8 and 9 are documented; the others follow the order they are listed in.
+    /// Returns its number in the key. The Elixir implementation documents 7, 8 and 9; the others follow its listed order.
     pub const fn number(self) -> u8 {
         match self {
             Self::Pending => 1,
@@ -78,7 +79,7 @@ impl Field {
         Self::ALL.into_iter().find(|field| field.number() == number)
     }
 
-    /// Its documented name.
+    /// Returns its public name.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -96,7 +97,7 @@ impl Field {
         }
     }
 
-    /// Its place in [`Field::ALL`].
+    /// Returns its index in [`Field::ALL`].
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -106,47 +107,47 @@ const VERSION: u8 = 131;
 const SMALL_INTEGER: u8 = 97;
 const INTEGER: u8 = 98;
 const SMALL_BIG: u8 = 110;
-/// Version, a 2-tuple, a small atom of 7 bytes.
+/// The operand prefix: the version byte, a 2-tuple and a small atom of 7 bytes.
 const INT_ADD: &[u8] = b"\x83\x68\x02\x77\x07int_add";
-/// The same with the atom tags of older virtual machines.
+/// The same prefix with the atom tags of older Erlang VMs.
 const INT_ADD_OLD: [&[u8]; 2] =
     [b"\x83\x68\x02\x64\x00\x07int_add", b"\x83\x68\x02\x73\x07int_add"];
 
-/// The operand that adds `delta`.
+/// Encodes an operand that adds `delta`.
 pub fn operand(delta: i64) -> Vec<u8> {
     wide_operand(i128::from(delta))
 }
 
-/// The operand that makes a counter which said `stored` say `counted`, whatever is added to it before or behind. What is
-/// no number counts as 0, as it does in a fold.
+/// Encodes an operand that corrects a counter from `stored` to `counted`, preserving deltas merged before or after it. An
+/// invalid stored value counts as 0, as in a fold.
 pub fn correction(stored: Option<i128>, counted: i64) -> Vec<u8> {
     wide_operand(i128::from(counted).saturating_sub(stored.unwrap_or(0)))
 }
 
-/// The stored value `count`.
+/// Encodes `count` as a stored value.
 pub fn value(count: i64) -> Vec<u8> {
     wide_value(i128::from(count))
 }
 
-/// What a stored counter says; `None` where it says no number. Out of range is clamped.
+/// Decodes a stored counter, clamped to `i64`. Returns `None` if it is not a number.
 pub fn read(stored: &[u8]) -> Option<i64> {
     number(stored).map(clamped)
 }
 
-/// `number`, or the nearest there is.
+/// Clamps `number` to `i64`.
 pub fn clamped(number: i128) -> i64 {
     i64::try_from(number).unwrap_or(if number < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// What a fold came to.
+/// The result of a fold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folded {
     pub bytes: Vec<u8>,
-    /// How many of the inputs were no number, and counted as 0. Above 0, the counter is to be recounted.
+    /// The number of invalid inputs, each counted as 0. If above 0, the counter needs a recount.
     pub unreadable: usize,
 }
 
-/// The value of a counter that held `existing` once `operands` are added.
+/// Adds `operands` to the `existing` value (a full merge).
 pub fn fold<'a>(existing: Option<&[u8]>, operands: impl IntoIterator<Item = &'a [u8]>) -> Folded {
     let (start, unreadable) = match existing.map(number) {
         None => (0, 0),
@@ -157,7 +158,7 @@ pub fn fold<'a>(existing: Option<&[u8]>, operands: impl IntoIterator<Item = &'a 
     Folded { bytes: wide_value(start.saturating_add(sum)), unreadable: unreadable + more }
 }
 
-/// One operand that does what `operands` do in turn.
+/// Combines `operands` into one equivalent operand (a partial merge).
 pub fn fold_operands<'a>(operands: impl IntoIterator<Item = &'a [u8]>) -> Folded {
     let (sum, unreadable) = sum(operands);
     Folded { bytes: wide_operand(sum), unreadable }
@@ -170,7 +171,7 @@ fn sum<'a>(operands: impl IntoIterator<Item = &'a [u8]>) -> (i128, usize) {
     })
 }
 
-/// The number in an operand or a value, in any of the documented forms.
+/// Decodes the number in an operand or a value, in any supported encoding.
 pub fn number(bytes: &[u8]) -> Option<i128> {
     let tail =
         std::iter::once(INT_ADD).chain(INT_ADD_OLD).find_map(|head| bytes.strip_prefix(head));
@@ -181,7 +182,7 @@ pub fn number(bytes: &[u8]) -> Option<i128> {
     }
 }
 
-/// The whole of `tail` as the term of one integer of up to 16 bytes.
+/// Decodes all of `tail` as one integer term of up to 16 bytes.
 fn integer(tail: &[u8]) -> Option<i128> {
     match tail {
         [SMALL_INTEGER, value] => Some(i128::from(*value)),
@@ -204,7 +205,7 @@ fn integer(tail: &[u8]) -> Option<i128> {
 }
 
 fn ascii(bytes: &[u8]) -> Option<i128> {
-    // `parse` also takes a plus sign and refuses an empty text and one that overflows.
+    // `parse` also accepts a plus sign, and rejects empty text and overflow.
     std::str::from_utf8(bytes).ok()?.parse().ok()
 }
 

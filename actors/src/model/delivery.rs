@@ -1,4 +1,4 @@
-//! A delivery row: what is owed to one sink of one hook.
+//! The delivery row: the state of one hook's delivery to one sink.
 
 use std::borrow::Cow;
 use std::iter::Peekable;
@@ -7,10 +7,10 @@ use std::slice;
 use super::etf::{EtfError, MapWriter, Reader, Term, TermWriter};
 use super::value_version::{ValueVersion, Versioned};
 
-/// The letters of a row with a version.
+/// The type prefix of a versioned row.
 const KIND: [u8; 2] = *b"AD";
 
-/// Where a row stands.
+/// The stored state of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowState {
     Pending,
@@ -26,30 +26,30 @@ impl RowState {
     }
 }
 
-/// The row stored under `(seq, sink)` ("Encoding and versions").
+/// The row stored under `(seq, sink)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryRow {
     /// The sink's module atom, e.g. `Elixir.Ankusa.Sink.Http`; bound at ack time.
     pub module: Option<String>,
     pub state: RowState,
     pub attempts: u32,
-    /// Unix milliseconds: when it is due while pending, when it died once dead.
+    /// Unix milliseconds: the due time if pending, or the time it was dead-lettered.
     pub at_ms: u64,
-    /// The last failure, for a person to read.
+    /// The last failure, as human-readable text.
     pub error: Option<String>,
-    /// The lane it keeps its place in, where its sink is ordered.
+    /// The row's lane, if its sink is ordered.
     pub lane: Option<u128>,
     /// Bytes of the stored hook value.
     pub size: u32,
     pub source_id: Option<String>,
-    /// The replay job that revived it.
+    /// The replay job that requeued it.
     pub replay: Option<String>,
-    /// Keys this release does not know, as encoded terms `(key, value)`: kept when the row is written again.
-    /// Sorted by name, keys that are no atoms last, so that all keys of the written row rise.
+    /// Keys unknown to this release, as encoded `(key, value)` terms, preserved when the row is rewritten. Sorted by name,
+    /// with non-atom keys last, so that all keys are written in ascending order.
     pub unknown: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Why bytes are no delivery row.
+/// An error decoding a delivery row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeliveryRowError {
     #[error("delivery row version {0} is not known to this release")]
@@ -59,7 +59,7 @@ pub enum DeliveryRowError {
 }
 
 impl DeliveryRowError {
-    /// The documented word.
+    /// Returns the error code.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::UnsupportedDeliveryRowVersion(_) => "unsupported_delivery_row_version",
@@ -69,7 +69,7 @@ impl DeliveryRowError {
 }
 
 impl DeliveryRow {
-    /// A row as it is first committed.
+    /// Creates a row in its initial state.
     pub fn pending(module: &str, source_id: &str, size: u32, at_ms: u64) -> Self {
         Self {
             module: Some(module.to_owned()),
@@ -85,15 +85,15 @@ impl DeliveryRow {
         }
     }
 
-    /// The stored value, keys in alphabetical order. The same row always gives the same bytes.
+    /// Encodes the row deterministically, with keys in alphabetical order.
     pub fn encode(&self, version: ValueVersion) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         self.encode_into(version, &mut out);
         out
     }
 
-    /// Appends the stored value to `out`. A row that was never replayed has no `replay`, one outside every lane no `lane`,
-    /// and one whose source is not known no `source_id`: that is how rows without them were always written.
+    /// Appends the encoded row to `out`. `replay`, `lane` and `source_id` are omitted when absent, so such rows keep the
+    /// encoding that they have always had.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
         let fields = RowFields {
             module: self.module.as_deref(),
@@ -110,10 +110,10 @@ impl DeliveryRow {
         fields.encode_into(version, out);
     }
 
-    /// Reads a stored value.
+    /// Decodes a stored value.
     ///
     /// # Errors
-    /// A version this release does not know, or bytes that are no row.
+    /// The version is unknown to this release, or the bytes are not a valid row.
     pub fn decode(value: &[u8]) -> Result<Self, DeliveryRowError> {
         match Versioned::of(KIND, value) {
             Versioned::Term(term) => Ok(Fields::read(term)?.row()?),
@@ -124,7 +124,7 @@ impl DeliveryRow {
     }
 }
 
-/// A row about to be written, wherever its texts are kept.
+/// The borrowed fields of a row, for encoding.
 struct RowFields<'a> {
     module: Option<&'a str>,
     state: RowState,
@@ -165,7 +165,7 @@ impl RowFields<'_> {
     }
 }
 
-/// Puts the unknown keys where they belong between the known ones.
+/// Writes the unknown keys in sorted order among the known ones.
 struct Keys<'m, 'w, 'b, 'k> {
     map: &'m mut MapWriter<'w, 'b, 'k>,
     unknown: Peekable<slice::Iter<'k, (Vec<u8>, Vec<u8>)>>,
@@ -185,12 +185,12 @@ impl<'b> Keys<'_, '_, 'b, '_> {
     }
 }
 
-/// The name of an encoded key, unless it is no atom.
+/// Returns the name of an encoded key, or `None` if it is not an atom.
 fn atom_name(key: &[u8]) -> Option<Cow<'_, str>> {
     Reader::bare(key).atom().ok()
 }
 
-/// The keys as they come, in any order.
+/// Collects the fields during decoding, in any order.
 #[derive(Default)]
 struct Fields {
     module: Option<String>,
@@ -211,7 +211,7 @@ impl Fields {
         let mut reader = Reader::versioned(term)?;
         reader.map(|key, value| fields.take(key, value))?;
         reader.end()?;
-        // `None` sorts first, so its absence is asked for first.
+        // `None` sorts first, so compare `is_none` first to put non-atom keys last.
         fields.unknown.sort_by(|(one, _), (other, _)| {
             let place = |key| (atom_name(key).is_none(), atom_name(key));
             place(one).cmp(&place(other))
@@ -220,7 +220,7 @@ impl Fields {
     }
 
     fn take(&mut self, key: &Term<'_>, value: &mut Reader<'_>) -> Result<(), EtfError> {
-        // No known key is the empty atom.
+        // A non-atom key maps to the empty name, which matches no known key.
         match key.as_atom().unwrap_or_default() {
             "at" => self.at_ms = Some(value.uint()?),
             "attempts" => self.attempts = Some(value.uint32()?),
@@ -228,7 +228,7 @@ impl Fields {
             "lane" => {
                 let raw = value.raw()?;
                 self.lane = lane(raw);
-                // Another release may mean something else by it.
+                // Preserve a value of another form: another release may give it a different meaning.
                 if self.lane.is_none() {
                     self.unknown.push((key.canonical(), raw.to_vec()));
                 }
@@ -267,23 +267,23 @@ impl Fields {
     }
 }
 
-/// A lane, from its encoded term.
+/// Decodes a lane from its term.
 fn lane(raw: &[u8]) -> Option<u128> {
     let bytes = Reader::bare(raw).binary().ok()?;
     bytes.try_into().ok().map(u128::from_be_bytes)
 }
 
-/// The text of an error, which cuts foreign bytes at any place.
+/// Decodes error text lossily: it may contain external bytes, truncated in the middle of a character.
 fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A new row, encoded before it is known when it is committed and so due.
+/// A new row, encoded before its commit time (and therefore its due time) is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRow {
-    /// Due at the time zero.
+    /// The row, encoded with a due time of zero.
     encoded: Vec<u8>,
-    /// Where in it the value of `at` begins, a row's first key.
+    /// The offset in `encoded` of the value of `at`, the row's first key.
     at: usize,
     lane: Option<u128>,
 }
@@ -293,7 +293,7 @@ impl PendingRow {
         Self::in_lane(None, module, source_id, size, version)
     }
 
-    /// Of an ordered sink, where there is a lane.
+    /// Creates a row in `lane`, which is set if the sink is ordered.
     pub fn in_lane(
         lane: Option<u128>,
         module: &str,
@@ -303,7 +303,7 @@ impl PendingRow {
     ) -> Self {
         /// The version byte, the map's tag and count, and the key.
         const AT_VALUE: usize = 1 + 5 + 2 + "at".len();
-        /// All but the two names: keys, tags, lengths and numbers.
+        /// Space for everything except the two names: keys, tags, lengths and numbers.
         const FIXED: usize = 128;
         let mut encoded = Vec::with_capacity(FIXED + module.len() + source_id.len());
         let row = RowFields {
@@ -322,27 +322,27 @@ impl PendingRow {
         Self { encoded, at: version.prefix_bytes() + AT_VALUE, lane }
     }
 
-    /// The lane it waits in.
+    /// Returns the row's lane.
     pub const fn lane(&self) -> Option<u128> {
         self.lane
     }
 
-    /// The encoded row up to the value of `at`, and from behind it.
+    /// Returns the encoded bytes before and after the value of `at`.
     fn around_at(&self) -> (&[u8], &[u8]) {
-        /// A time of zero, as an integer of one byte.
+        /// The encoded size of zero: a tag and one byte.
         const AT_ZERO: usize = 2;
         let (before, rest) = self.encoded.split_at_checked(self.at).unwrap_or_default();
         (before, rest.get(AT_ZERO..).unwrap_or_default())
     }
 
-    /// What [`DeliveryRow::encode`] gives for the row due at `at_ms`.
+    /// Returns the same bytes as [`DeliveryRow::encode`] for the row due at `at_ms`.
     pub fn bytes(&self, at_ms: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.encoded.len() + 16);
         self.write_stamped(at_ms, &mut out);
         out
     }
 
-    /// Appends what [`DeliveryRow::encode`] gives for the row due at `at_ms`.
+    /// Appends the same bytes as [`DeliveryRow::encode`] for the row due at `at_ms`.
     pub fn write_stamped(&self, at_ms: u64, out: &mut Vec<u8>) {
         let (before, after) = self.around_at();
         out.extend_from_slice(before);

@@ -1,13 +1,13 @@
-//! SHA-256 as text, the way headers and messages carry it.
+//! Hex-encoded SHA-256, as used in headers and messages.
 
 use sha2::{Digest, Sha256};
 
-/// 64 lowercase hex digits.
+/// Returns the SHA-256 as 64 lowercase hex digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes))
 }
 
-/// Two lowercase hex digits per byte.
+/// Encodes each byte as two lowercase hex digits.
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {

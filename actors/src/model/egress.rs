@@ -1,8 +1,8 @@
-//! Where the node may connect to on somebody else's word: a sink's URL is data, and the data must not reach the
-//! operator's own network.
+//! The egress guard, which prevents server-side request forgery (SSRF). A sink's URL is untrusted input and must not reach
+//! the operator's own network.
 //!
-//! Addresses are judged, never names: a name means whatever its owner says at the moment it is asked for. Whoever
-//! connects must therefore connect to the very address that was judged here.
+//! The guard checks addresses, never host names, because a name can resolve differently on each lookup. The caller must
+//! therefore connect to the exact address that was checked.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 
 use super::network::Network;
 
-/// Section `egress`: what sinks may reach beyond public addresses over TLS.
+/// The config section `egress`: destinations that sinks may use in addition to public addresses over TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EgressConfig {
-    /// Whether `http://` URLs are permitted. Default false: bodies would travel in clear.
+    /// Whether `http://` URLs are permitted. Default false, because bodies would be sent unencrypted.
     pub allow_http: bool,
-    /// Whether private, loopback and carrier-grade NAT addresses are permitted. Default false: whoever writes a
-    /// source could reach what is inside. Link-local and metadata addresses stay closed unless [`Self::allow`] names
-    /// them.
+    /// Whether private, loopback and carrier-grade NAT addresses are permitted. Default false, because anyone who can write
+    /// a source could reach the internal network. Link-local and metadata addresses stay blocked unless [`Self::allow`]
+    /// lists them.
     pub allow_private: bool,
-    /// Networks permitted whatever they are, as `10.1.0.0/16`, `fd12::/48` or a single address. Default none.
+    /// Networks permitted regardless of kind, such as `10.1.0.0/16`, `fd12::/48` or a single address. Default empty.
     pub allow: Vec<String>,
 }
 
-/// An entry of `egress.allow` that is no network.
+/// An entry of `egress.allow` that is not a valid network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("allow[{index}] `{entry}` {problem}")]
 pub struct EgressConfigError {
@@ -35,7 +35,7 @@ pub struct EgressConfigError {
     pub problem: &'static str,
 }
 
-/// The guard, ready to judge. Cheap to clone.
+/// The guard, built from a validated configuration. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Egress {
     allow_http: bool,
@@ -43,7 +43,7 @@ pub struct Egress {
     allow: Arc<[Network]>,
 }
 
-/// An address the guard does not let through.
+/// An address that the guard blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{address} ({kind})")]
 pub struct Denied {
@@ -54,7 +54,7 @@ pub struct Denied {
 impl Egress {
     /// # Errors
     ///
-    /// The first entry of `allow` that is not a network in its plainest form.
+    /// The first entry of `allow` that is not a network in canonical form.
     pub fn new(config: &EgressConfig) -> Result<Self, EgressConfigError> {
         let network = |(index, entry): (usize, &String)| {
             Network::parse(entry).map_err(|problem| EgressConfigError {
@@ -72,11 +72,11 @@ impl Egress {
         self.allow_http
     }
 
-    /// Whether a connection to `address` may be made.
+    /// Checks whether a connection to `address` is permitted.
     ///
     /// # Errors
     ///
-    /// What kind of address it is, when it may not.
+    /// The address is blocked. The error contains its kind.
     pub fn check(&self, address: IpAddr) -> Result<(), Denied> {
         let kind = AddressKind::new(address);
         if self.permits_kind(kind) || self.allow.iter().any(|network| network.contains(address)) {
@@ -103,10 +103,10 @@ impl Egress {
     }
 }
 
-/// What an address is for.
+/// The class of an IP address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressKind {
-    /// Meant for the internet.
+    /// Routable on the internet.
     Public,
     /// RFC 1918, unique local, site local.
     Private,
@@ -114,7 +114,7 @@ pub enum AddressKind {
     /// Carrier-grade NAT, RFC 6598.
     Shared,
     LinkLocal,
-    /// Where a cloud keeps the machine's credentials.
+    /// A cloud metadata service, which serves the machine's credentials.
     Metadata,
     /// `0.0.0.0/8` and `::`, which connect to this machine.
     Unspecified,
@@ -123,7 +123,7 @@ pub enum AddressKind {
     Documentation,
     /// IPv6 that a translator or a tunnel would turn into an IPv4 address that is not public.
     Embedding,
-    /// Everything else that nobody is reached at.
+    /// Any other address that is not routable.
     Reserved,
 }
 
@@ -147,7 +147,7 @@ impl fmt::Display for AddressKind {
 }
 
 impl AddressKind {
-    /// Judges an address. IPv4-mapped IPv6 is the IPv4 address it stands for: the kernel connects to that.
+    /// Classifies an address. IPv4-mapped IPv6 is classified as IPv4, because the kernel connects to that address.
     pub fn new(address: IpAddr) -> Self {
         match address.to_canonical() {
             IpAddr::V4(address) => Self::of_v4(address),
@@ -175,7 +175,7 @@ impl AddressKind {
     }
 }
 
-/// The IPv4 address a translator (NAT64) or a tunnel (6to4, ISATAP) would make of it. Teredo is closed altogether.
+/// Returns the IPv4 address that a translator (NAT64) or a tunnel (6to4, ISATAP) would use. Teredo is always blocked.
 fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let join = |high: u16, low: u16| Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low));
     match address.segments() {
@@ -188,8 +188,8 @@ fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
 
 const GLOBAL_UNICAST: Network = Network::v6(Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0), 3);
 
-/// IPv4 that is not for the internet; the first match counts. After IANA's special-purpose registry and what the clouds
-/// document of their metadata services.
+/// Non-public IPv4 ranges; the first match wins. Based on IANA's special-purpose registry and the cloud providers'
+/// documentation of their metadata services.
 const V4_KINDS: [(Network, AddressKind); 21] = [
     (Network::v4(0, 0, 0, 0, 8), AddressKind::Unspecified),
     (Network::v4(10, 0, 0, 0, 8), AddressKind::Private),
@@ -208,7 +208,7 @@ const V4_KINDS: [(Network, AddressKind); 21] = [
     (Network::v4(192, 0, 0, 192, 32), AddressKind::Metadata),
     (Network::v4(192, 0, 0, 0, 24), AddressKind::Reserved),
     (Network::v4(192, 0, 2, 0, 24), AddressKind::Documentation),
-    // 6to4 relays, given up.
+    // 6to4 relays, deprecated.
     (Network::v4(192, 88, 99, 0, 24), AddressKind::Reserved),
     (Network::v4(192, 168, 0, 0, 16), AddressKind::Private),
     (Network::v4(198, 18, 0, 0, 15), AddressKind::Benchmarking),
@@ -219,11 +219,11 @@ const V4_KINDS: [(Network, AddressKind); 21] = [
     (Network::v4(240, 0, 0, 0, 4), AddressKind::Reserved),
 ];
 
-/// IPv6 with a name; what is in none of these and not in `2000::/3` either is reserved.
+/// Special-purpose IPv6 ranges. An address outside these and outside `2000::/3` is reserved, unless it embeds IPv4.
 const V6_KINDS: [(Network, AddressKind); 13] = [
     (Network::v6(Ipv6Addr::UNSPECIFIED, 128), AddressKind::Unspecified),
     (Network::v6(Ipv6Addr::LOCALHOST, 128), AddressKind::Loopback),
-    // IPv4-compatible, given up.
+    // IPv4-compatible, deprecated.
     (Network::v6(Ipv6Addr::UNSPECIFIED, 96), AddressKind::Reserved),
     // AWS, then Google Cloud, inside unique local.
     (Network::v6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254), 128), AddressKind::Metadata),
@@ -233,7 +233,7 @@ const V6_KINDS: [(Network, AddressKind); 13] = [
     (Network::v6(Ipv6Addr::new(0xfec0, 0, 0, 0, 0, 0, 0, 0), 10), AddressKind::Private),
     (Network::v6(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8), AddressKind::Multicast),
     (Network::v6(Ipv6Addr::new(0x2001, 0x2, 0, 0, 0, 0, 0, 0), 48), AddressKind::Benchmarking),
-    // IETF protocol assignments, Teredo among them: tunnels, no places.
+    // IETF protocol assignments, including Teredo: tunnels rather than destinations.
     (Network::v6(Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0), 23), AddressKind::Reserved),
     (Network::v6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32), AddressKind::Documentation),
     (Network::v6(Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 0), 20), AddressKind::Documentation),

@@ -1,4 +1,4 @@
-//! A hook as it is stored and delivered: the exact bytes received and what was decided about them on receipt.
+//! The envelope: a hook as it is stored and delivered, with the exact bytes received and the decisions made at ingest.
 
 mod verification;
 
@@ -10,10 +10,10 @@ use super::value_version::{ValueVersion, Versioned};
 
 pub use self::verification::{VerificationStatus, VerificationTerm};
 
-/// The letters of an envelope with a version.
+/// The type prefix of a versioned envelope.
 const KIND: [u8; 2] = *b"AE";
 
-/// What the edge knows of one hook ("Encoding and versions"; the fields are the documented ones).
+/// One hook as the edge received it. The stored fields must stay compatible with the Elixir implementation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     pub id: HookId,
@@ -26,17 +26,17 @@ pub struct Envelope {
     pub path: String,
     /// The query string, without the question mark and without dropped parameters.
     pub query: Option<String>,
-    /// Arrival order and duplicates kept, names and values as received, subject to `store_headers`.
+    /// Names and values as received, in arrival order and with duplicates, subject to `store_headers`.
     pub headers: Vec<(Bytes, Bytes)>,
     pub content_type: Option<Bytes>,
     pub body: Bytes,
     pub dedupe_key: Option<Bytes>,
-    /// The verification result as the bytes of its term, without a version byte, so that any reason survives:
-    /// see [`VerificationTerm`].
+    /// The verification result as a raw term without a version byte, so that a reason of any shape is preserved. See
+    /// [`VerificationTerm`].
     pub verification: Option<Bytes>,
 }
 
-/// Why bytes are no envelope.
+/// An error decoding an envelope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
     #[error("envelope version {0} is not known to this release")]
@@ -46,7 +46,7 @@ pub enum EnvelopeError {
 }
 
 impl EnvelopeError {
-    /// The documented word.
+    /// Returns the error code.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::UnsupportedEnvelopeVersion(_) => "unsupported_envelope_version",
@@ -56,31 +56,31 @@ impl EnvelopeError {
 }
 
 impl Envelope {
-    /// The tenant it is stored under.
+    /// Returns the tenant that the hook is stored under.
     pub fn tenant(&self) -> &str {
         self.tenant_id.as_deref().unwrap_or(DEFAULT_TENANT)
     }
 
-    /// The first value of a header, by name in any case.
+    /// Returns the first value of a header. The name is case-insensitive.
     pub fn header(&self, name: &str) -> Option<&Bytes> {
         let named = |(key, _): &&(Bytes, Bytes)| key.eq_ignore_ascii_case(name.as_bytes());
         self.headers.iter().find(named).map(|(_, value)| value)
     }
 
-    /// What a receiver recognises a repeated delivery by: `tenant:source:dedupe_key`, or the id of a hook without a
-    /// dedupe key. Not always UTF-8, because the provider chose the key.
+    /// Returns the key that a receiver uses to detect a repeated delivery: `tenant:source:dedupe_key`, or the hook id if
+    /// there is no dedupe key. It may not be UTF-8, because the provider chooses the dedupe key.
     pub fn idempotency_key(&self) -> Bytes {
         super::idempotency::idempotency_key(self).into()
     }
 
-    /// The stored value. The same envelope always gives the same bytes.
+    /// Encodes the envelope deterministically.
     pub fn encode(&self, version: ValueVersion) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint());
         self.encode_into(version, &mut out);
         out
     }
 
-    /// Appends the stored value to `out`.
+    /// Appends the encoded envelope to `out`.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
         version.begin(KIND, out);
         TermWriter::versioned(out).map(13 + usize::from(self.query.is_some()), |map| {
@@ -100,7 +100,7 @@ impl Envelope {
                 map.key("query").text(query);
             }
             map.key("received_at").uint(self.received_at_ms);
-            // The key it is stored under carries the seq.
+            // The seq is in the storage key.
             map.key("seq").nil();
             map.key("size").uint(self.body.len() as u64);
             map.key("source_id").text(&self.source_id);
@@ -112,7 +112,7 @@ impl Envelope {
         });
     }
 
-    /// At least the bytes of the stored value, so that writing it never moves the buffer.
+    /// Returns an upper bound of the encoded size, so that encoding never reallocates.
     fn size_hint(&self) -> usize {
         /// Keys, tags, lengths, the id and the numbers.
         const FIXED: usize = 288;
@@ -130,19 +130,19 @@ impl Envelope {
         FIXED + self.body.len() + headers + texts + optional + tenant + length(&self.verification)
     }
 
-    /// Reads a stored value, copying it once: see [`Envelope::decode_shared`].
+    /// Decodes a stored value, copying it once. See [`Envelope::decode_shared`].
     ///
     /// # Errors
-    /// A version this release does not know, or bytes that are no envelope.
+    /// The version is unknown to this release, or the bytes are not a valid envelope.
     pub fn decode(value: &[u8]) -> Result<Self, EnvelopeError> {
         Self::decode_shared(&Bytes::copy_from_slice(value))
     }
 
-    /// Reads a stored value; body, headers and the other binaries share its memory. Keys this release does not know
-    /// are dropped, as are `seq` and `size`, which the stored key and the body tell.
+    /// Decodes a stored value. The body, headers and other binaries share its memory. Unknown keys are dropped, as are
+    /// `seq` and `size`, which follow from the storage key and the body.
     ///
     /// # Errors
-    /// A version this release does not know, or bytes that are no envelope.
+    /// The version is unknown to this release, or the bytes are not a valid envelope.
     pub fn decode_shared(value: &Bytes) -> Result<Self, EnvelopeError> {
         let term = match Versioned::of(KIND, value) {
             Versioned::Term(term) => term,
@@ -154,7 +154,7 @@ impl Envelope {
     }
 }
 
-/// The keys as they come, in any order.
+/// Collects the fields during decoding, in any order.
 #[derive(Default)]
 struct Fields<'a> {
     id: Option<HookId>,
@@ -173,7 +173,7 @@ struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     fn read(term: &'a [u8], memory: &Bytes) -> Result<Self, EtfError> {
-        /// Room for the headers of most providers.
+        /// Enough capacity for the headers of most providers.
         const HEADERS: usize = 12;
         let mut fields = Self { headers: Vec::with_capacity(HEADERS), ..Self::default() };
         let mut reader = Reader::versioned(term)?;
@@ -201,7 +201,7 @@ impl<'a> Fields<'a> {
                 self.id = Some(id.ok_or_else(|| value.unexpected("a UUIDv7"))?);
             }
             "method" => self.method = Some(value.text()?),
-            // Nothing forbids other bytes in a request line, and a hook is worth more than its path.
+            // A request line may contain invalid UTF-8. Decode the path lossily rather than lose the hook.
             "path" => self.path = Some(String::from_utf8_lossy(value.binary()?).into_owned()),
             "query" => {
                 let query = value.optional_binary()?;
@@ -237,7 +237,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Whether a raw term is the atom `nil`, in whichever encoding of an atom.
+/// Whether a raw term is the atom `nil`, in any atom encoding.
 fn is_nil(term: &[u8]) -> bool {
     matches!(Reader::bare(term).optional_atom(), Ok(None))
 }

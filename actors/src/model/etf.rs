@@ -1,15 +1,15 @@
-//! Erlang external terms: what every stored value is made of.
+//! A codec for the Erlang external term format (ETF), the encoding of stored values.
 //!
-//! Our own codec, because the stored bytes must come out the same every time (map keys in a fixed order) and because
-//! damaged bytes must come back as an error: lengths are checked against what is left before anything is allocated,
-//! nesting is bounded, duplicate map keys are refused, and nothing may follow the term.
+//! The codec is custom for two reasons. Encoding must be deterministic, with map keys in a fixed order. And corrupt input
+//! must return an error: lengths are checked against the remaining input before any allocation, nesting is bounded, and
+//! duplicate map keys and trailing bytes are rejected.
 //!
-//! * [`Reader`] walks a term of a known shape without building it, and gives the raw bytes of what it skips.
-//! * [`Term`] is a term of any shape as a tree, for what may hold anything, such as a verification's reason.
+//! * [`Reader`] reads a term of a known shape without building a tree, and can return the raw bytes of a skipped term.
+//! * [`Term`] is a tree for a term of any shape, such as a verification's reason.
 //! * [`TermWriter`] appends terms to a buffer, in one pass.
 //!
-//! Not read, because nothing we store has it: compressed terms, atom cache references, local terms and the functions of
-//! releases before R8.
+//! Compressed terms, atom cache references, local terms and functions from before Erlang R8 are not supported, because no
+//! stored value contains them.
 
 mod reader;
 mod shape;
@@ -22,13 +22,13 @@ use std::collections::BTreeSet;
 pub use self::reader::Reader;
 pub use self::writer::{MapWriter, TermWriter};
 
-/// The first byte of a term that stands alone.
+/// The first byte of a top-level term.
 pub const VERSION: u8 = 131;
 
-/// Containers inside containers, at most.
+/// The maximum nesting depth of containers.
 pub const MAX_DEPTH: usize = 64;
 
-/// Characters in an atom, at most.
+/// The maximum number of characters in an atom.
 pub const MAX_ATOM_CHARS: usize = 255;
 
 mod tag {
@@ -62,7 +62,7 @@ mod tag {
     pub(super) const V4_PORT: u8 = 120;
 }
 
-/// Why bytes are no term, or not the term that was expected. Offsets count from the byte after the version.
+/// A decoding error: an invalid or unexpected term. Offsets start at the byte after the version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EtfError {
     #[error("not an external term: it does not start with 131")]
@@ -71,7 +71,7 @@ pub enum EtfError {
     Truncated { at: usize },
     #[error("unknown tag {tag} at byte {at}")]
     UnknownTag { tag: u8, at: usize },
-    /// The tag is known, what it holds is not allowed.
+    /// The tag is known, but its content is invalid.
     #[error("malformed {what} before byte {at}")]
     Malformed { what: &'static str, at: usize },
     #[error("nested deeper than {MAX_DEPTH} at byte {at}")]
@@ -89,13 +89,13 @@ pub enum EtfError {
 
 /// A term as a tree that borrows its bytes.
 ///
-/// A tree costs up to the size of this enum for each input byte: read large values of a known shape with [`Reader`].
-/// Comparison with `==` minds the order of map keys; [`Term::canonical`] does not.
+/// A tree can use the size of this enum per input byte, so use [`Reader`] for large values of a known shape. `==` depends
+/// on the order of map keys; [`Term::canonical`] does not.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Term<'a> {
-    /// Every integer that fits, however it was encoded.
+    /// Any integer that fits in `i64`, regardless of its encoding.
     Int(i64),
-    /// An integer that does not fit: its magnitude, least significant byte first, no zero at the end.
+    /// An integer outside `i64`. The magnitude is little-endian, without trailing zero bytes.
     BigInt {
         negative: bool,
         magnitude: &'a [u8],
@@ -104,26 +104,26 @@ pub enum Term<'a> {
     Float(f64),
     Atom(Cow<'a, str>),
     Binary(&'a [u8]),
-    /// A bitstring: `bits` (1 to 7) high bits of the last byte count.
+    /// A bitstring. Only the `bits` (1 to 7) high bits of the last byte are used.
     Bits {
         bytes: &'a [u8],
         bits: u8,
     },
     List(Vec<Term<'a>>),
-    /// The items and what stands where the empty list should.
+    /// The items, and a tail that is not a list.
     ImproperList(Box<(Vec<Term<'a>>, Term<'a>)>),
     Tuple(Vec<Term<'a>>),
     /// Pairs in the order they were stored.
     Map(Vec<(Term<'a>, Term<'a>)>),
-    /// A pid, port, reference or function, as its raw bytes: measured, not looked into.
+    /// The raw bytes of a pid, port, reference or function. Only its length is parsed.
     Opaque(&'a [u8]),
 }
 
 impl<'a> Term<'a> {
-    /// Reads a whole value: the version byte, one term, nothing else.
+    /// Decodes a complete value: the version byte and exactly one term.
     ///
     /// # Errors
-    /// Anything that is not exactly that.
+    /// The input is not exactly one valid, versioned term.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, EtfError> {
         let mut reader = Reader::versioned(bytes)?;
         let term = reader.term()?;
@@ -139,7 +139,7 @@ impl<'a> Term<'a> {
         if let Self::Binary(bytes) = self { Some(bytes) } else { None }
     }
 
-    /// A non-negative integer up to 2^64 - 1.
+    /// Returns the value of an integer from 0 to 2^64 - 1.
     pub fn as_u64(&self) -> Option<u64> {
         if let Self::BigInt { negative: false, magnitude } = self {
             return le_u64(magnitude);
@@ -147,14 +147,14 @@ impl<'a> Term<'a> {
         if let Self::Int(value) = self { u64::try_from(*value).ok() } else { None }
     }
 
-    /// The value of an atom key, if this is a map that has it.
+    /// Returns the value of an atom key, if this is a map that contains it.
     pub fn get(&self, key: &str) -> Option<&Term<'a>> {
         let Self::Map(pairs) = self else { return None };
         pairs.iter().find(|(name, _)| name.as_atom() == Some(key)).map(|(_, value)| value)
     }
 
-    /// Bytes that two terms share exactly when they are the same value: one encoding for each number, atom and list,
-    /// and map keys in one order (of their own canonical bytes, which is not the documented order).
+    /// Returns bytes that are equal exactly when two terms have the same value. Each number, atom and list has one
+    /// encoding, and map keys are sorted by their canonical bytes (which differs from the order in stored values).
     pub fn canonical(&self) -> Vec<u8> {
         let mut out = Vec::new();
         writer::write_canonical(self, &mut out);
@@ -162,15 +162,15 @@ impl<'a> Term<'a> {
     }
 }
 
-/// The value of at most eight bytes, least significant first.
+/// Decodes up to eight little-endian bytes.
 fn le_u64(bytes: &[u8]) -> Option<u64> {
     let mut wide = [0; 8];
     wide.get_mut(..bytes.len())?.copy_from_slice(bytes);
     Some(u64::from_le_bytes(wide))
 }
 
-/// Whether two of `keys` are the same value. Never quadratic: the keys are foreign. Keys that rise, as we write them,
-/// cost one pass.
+/// Whether two of `keys` are equal. Never quadratic, because the keys are untrusted. Ascending keys, as this codec writes
+/// them, need one pass.
 fn has_duplicates<'k, 'a: 'k>(keys: impl Iterator<Item = &'k Term<'a>> + Clone) -> bool {
     let atom = |key: &'k Term<'a>| key.as_atom().map(str::as_bytes);
     let binary = |key: &'k Term<'a>| key.as_binary();
@@ -186,7 +186,7 @@ fn has_duplicates<'k, 'a: 'k>(keys: impl Iterator<Item = &'k Term<'a>> + Clone) 
     !keys.map(Term::canonical).all(|key| seen.insert(key))
 }
 
-/// Whether all are there, each greater than the one before. One alone always is.
+/// Whether all names are `Some` and strictly ascending. Always true for a single item.
 fn rising<'k>(names: impl Iterator<Item = Option<&'k [u8]>>) -> bool {
     names.is_sorted_by(|one, next| one.is_some() && one < next)
 }

@@ -10,7 +10,7 @@ fn ascii_text(number: i64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
-/// A delta as an operand, in either documented form.
+/// An operand in either encoding.
 fn any_operand() -> impl Strategy<Value = Vec<u8>> {
     (any::<i64>(), any::<bool>())
         .prop_map(|(delta, text)| if text { ascii_text(delta) } else { operand(delta) })
@@ -131,12 +131,12 @@ proptest! {
         let start = start.as_deref();
         let flat: Vec<_> = groups.concat();
         let whole = fold(start, slices(&flat));
-        // Operands folded among themselves first, as a compaction does.
+        // Merge the operands with each other first, as a compaction does.
         let partial: Vec<_> = groups.iter().map(|group| fold_operands(slices(group)).bytes).collect();
         prop_assert_eq!(&fold(start, slices(&partial)), &whole);
         let again = fold_operands(slices(&partial)).bytes;
         prop_assert_eq!(&fold(start, [again.as_slice()]), &whole);
-        // Or the value made in steps.
+        // Or build the value one group at a time.
         let stepwise = groups.iter().fold(start.map(<[u8]>::to_vec), |value, group| {
             Some(fold(value.as_deref(), slices(group)).bytes)
         });

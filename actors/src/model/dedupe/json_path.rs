@@ -1,25 +1,25 @@
-//! One text or whole number out of a JSON body, without building the rest of it.
+//! Extracts one string or integer from a JSON body without building a tree.
 
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-/// Steps of the longest path. The walk is as deep as the path, whatever the body is.
+/// The maximum number of steps in a path. Recursion depth is bounded by the path, regardless of the body.
 const MAX_STEPS: usize = 32;
 
-/// Bytes of the longest path.
+/// The maximum length of a path, in bytes.
 const MAX_PATH_BYTES: usize = 256;
 
-/// Every path there is.
+/// Describes a valid path, for error messages.
 pub const PATH_EXPECTED: &str =
     "names of objects with dots between them as data.object.id, at most 32 and 256 bytes";
 
-/// A way through the objects of a JSON body. A name with a dot in it cannot be written.
+/// A path through the objects of a JSON body. It cannot express a name that contains a dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonPath(Vec<String>);
 
 impl JsonPath {
-    /// Reads `a.b.c`; `None` where a name is empty, or there is too much of it.
+    /// Parses `a.b.c`. Returns `None` if a name is empty or the path is too long.
     pub fn parse(path: &str) -> Option<Self> {
         if path.len() > MAX_PATH_BYTES {
             return None;
@@ -33,11 +33,11 @@ impl JsonPath {
         Self(steps.map(str::to_owned).to_vec())
     }
 
-    /// What is at its end: a text as it is, a whole number in decimal whatever its size, and nothing for anything else or
-    /// for the empty text.
+    /// Returns the value at the path: a string unchanged, or an integer of any size in decimal. Returns `None` for an empty
+    /// string or any other type.
     ///
-    /// The body has to be one JSON value and nothing behind it. Of two members of an object with one name the last one
-    /// counts, as for most readers of JSON, even where it leads nowhere. Arrays are not entered. Any bytes may be given.
+    /// The body must be exactly one JSON value. If an object has duplicate names, the last wins, as in most JSON parsers,
+    /// even if the rest of the path is not found in it. Arrays are not entered. Safe to call on arbitrary bytes.
     pub fn find(&self, body: &[u8]) -> Option<String> {
         let mut json = serde_json::Deserializer::from_slice(body);
         let found = Walk(&self.0).deserialize(&mut json).ok()?;
@@ -46,12 +46,12 @@ impl JsonPath {
     }
 }
 
-/// `raw` is one JSON value.
+/// Converts a string or an integer to text. `raw` must be one JSON value.
 fn scalar(raw: &str) -> Option<String> {
     let text = match raw.as_bytes().first()? {
         b'"' => serde_json::from_str(raw).ok()?,
         b'-' | b'0'..=b'9' if raw.bytes().skip(1).all(|byte| byte.is_ascii_digit()) => {
-            // It is the number 0.
+            // Normalize negative zero.
             if raw == "-0" { "0".to_owned() } else { raw.to_owned() }
         }
         _other => return None,
@@ -59,7 +59,7 @@ fn scalar(raw: &str) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// Looks for what is at the end of these steps.
+/// Finds the value at the remaining steps of a path.
 struct Walk<'p>(&'p [String]);
 
 impl<'de> DeserializeSeed<'de> for Walk<'_> {
@@ -123,7 +123,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 }
 
-/// Whether a member has this name. Names that are no text at all are of no interest either.
+/// Compares a member's name with this one. It compares bytes, so a name with invalid UTF-8 is not an error.
 struct Name<'p>(&'p str);
 
 impl<'de> DeserializeSeed<'de> for Name<'_> {

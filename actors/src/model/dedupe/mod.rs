@@ -1,7 +1,7 @@
-//! By which key the retries of one provider's event are told from new ones ("Dedupe").
+//! Extracts dedupe keys, which distinguish a provider's retries from new events.
 //!
-//! A source says where its provider puts the key and how long it is remembered. The key of a hook is scoped to its tenant
-//! and source. Whether a hook may have one (only one that was verified may) is the edge's to know.
+//! A source configures the key's location and TTL. Keys are scoped to a tenant and source. Only a verified hook may have a
+//! key; the edge enforces that.
 
 mod json_path;
 
@@ -16,16 +16,16 @@ pub use json_path::{JsonPath, PATH_EXPECTED};
 
 use super::digest::sha256_hex;
 
-/// How long a key is remembered unless the source says otherwise: three days, as long as most providers retry.
+/// The default TTL of a key: three days, the retry period of most providers.
 pub const DEFAULT_TTL_SECONDS: u64 = 259_200;
 
-/// The longest a key can be remembered: a leap year.
+/// The maximum TTL of a key: a leap year.
 pub const MAX_TTL_SECONDS: u64 = 366 * 86_400;
 
-/// A longer key is remembered by its digest, in bytes.
+/// The maximum length of a key, in bytes. A longer key is stored as its digest.
 pub const MAX_KEY_BYTES: usize = 200;
 
-/// Where a well-known provider puts its key.
+/// The key location of a well-known provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DedupePreset {
@@ -40,7 +40,7 @@ impl DedupePreset {
     pub const ALL: [Self; 5] =
         [Self::Github, Self::StandardWebhooks, Self::Svix, Self::Shopify, Self::Stripe];
 
-    /// Its word in a configuration.
+    /// Returns its name in the configuration.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Github => "github",
@@ -63,30 +63,30 @@ impl DedupePreset {
     }
 }
 
-/// Where the key of a hook is, as it is written.
+/// The configured location of a hook's key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DedupeBy {
     Preset(DedupePreset),
     /// The first value of this header.
     Header(String),
-    /// The text or whole number at the end of this path through the objects of a JSON body: `data.object.id`.
+    /// The string or integer at this path in a JSON body, such as `data.object.id`.
     Json(String),
 }
 
-/// The value of `sources.<id>.dedupe`: a preset by its word, or a mapping.
+/// The value of `sources.<id>.dedupe`: a preset name or a mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DedupeSpec {
     pub by: DedupeBy,
-    /// How long a key is remembered, in seconds, 1 to [`MAX_TTL_SECONDS`]. A retry does not make it longer. Too short and
-    /// a late retry is stored again; every key costs some 200 bytes of disk until it expires.
+    /// The TTL of a key in seconds, 1 to [`MAX_TTL_SECONDS`]. A retry does not extend it. If it is too short, a late retry
+    /// is stored again. Each key uses about 200 bytes of disk until it expires.
     pub ttl_seconds: u64,
 }
 
-/// Every way to write it.
+/// Describes the valid forms, for error messages.
 pub const EXPECTED: &str = "a preset (github, standard_webhooks, svix, shopify, stripe) or a mapping with exactly one of \
                             preset, header and json, and perhaps ttl_seconds";
 
-/// As the mapping is written.
+/// The mapping form of a [`DedupeSpec`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Mapping {
@@ -151,20 +151,20 @@ impl<'de> Visitor<'de> for SpecVisitor {
     }
 }
 
-/// A spec that no key can be found by.
+/// An invalid dedupe spec.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {sentence}")]
 pub struct DedupeSpecError {
-    /// Below `dedupe`.
+    /// The configuration key, relative to `dedupe`.
     pub key: &'static str,
     pub sentence: String,
 }
 
 impl DedupeSpec {
-    /// The rule it stands for.
+    /// Validates the spec and builds its rule.
     ///
     /// # Errors
-    /// The key below `dedupe`, and what is wrong with it.
+    /// The invalid key under `dedupe`, and the reason.
     pub fn build(&self) -> Result<DedupeRule, DedupeSpecError> {
         let wrong = |key, must: &str, got: String| {
             Err(DedupeSpecError { key, sentence: format!("must be {must}, got {got}") })
@@ -199,7 +199,7 @@ enum Place {
     Json(JsonPath),
 }
 
-/// How a source finds the keys of its hooks.
+/// A source's rule for extracting dedupe keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DedupeRule {
     place: Place,
@@ -207,13 +207,13 @@ pub struct DedupeRule {
 }
 
 impl DedupeRule {
-    /// How long a key lives from the commit of its hook, in milliseconds.
+    /// Returns the TTL of a key in milliseconds, measured from its hook's commit.
     pub const fn ttl_ms(&self) -> u64 {
         self.ttl_ms
     }
 
-    /// The key of a hook; `None` where there is none or it is empty, and the hook is stored without. At most
-    /// [`MAX_KEY_BYTES`] bytes.
+    /// Returns a hook's key, of at most [`MAX_KEY_BYTES`] bytes. Returns `None` if the key is missing or empty; the hook is
+    /// then stored without one.
     pub fn key(&self, headers: &[(Bytes, Bytes)], body: &[u8]) -> Option<Bytes> {
         let key = match &self.place {
             Place::Header(name) => {
@@ -226,7 +226,7 @@ impl DedupeRule {
     }
 }
 
-/// A key as it is stored: a long one as its digest.
+/// Returns the stored form of a key: the key itself, or its digest if it is too long.
 fn bounded(key: Bytes) -> Bytes {
     if key.len() <= MAX_KEY_BYTES {
         return key;

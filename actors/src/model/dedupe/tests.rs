@@ -177,7 +177,7 @@ fn a_body_that_is_not_one_json_value_has_no_key() {
     }
     let broken: &[u8] = b"{\"a\":\"\xff\"}";
     assert_eq!(JsonPath::parse("a").unwrap().find(broken), None);
-    // What is wrong only in a text that nobody asked for does not matter.
+    // Invalid UTF-8 in a string outside the path is ignored.
     let elsewhere: &[u8] = b"{\"\xff\":\"\xff\",\"a\":1}";
     assert_eq!(JsonPath::parse("a").unwrap().find(elsewhere).as_deref(), Some("1"));
 }
@@ -188,7 +188,7 @@ fn a_body_nested_deeper_than_any_stack_is_walked_without_one() {
     assert_eq!(at("a", &deep).as_deref(), Some("1"));
 }
 
-/// JSON with few names, so that paths often lead somewhere.
+/// JSON with few distinct names, so that paths often match.
 fn arb_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
@@ -207,7 +207,7 @@ fn arb_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The same by way of the whole tree.
+/// The reference implementation, which uses the full tree.
 fn by_tree(path: &str, json: &Value) -> Option<String> {
     let end = path.split('.').try_fold(json, |at, name| at.as_object()?.get(name))?;
     let text = match end {

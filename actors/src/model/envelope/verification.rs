@@ -1,19 +1,19 @@
-//! What the check of a hook's signature answered, as it travels with the hook.
+//! The result of signature verification, as stored in the envelope.
 
 use crate::model::etf::{EtfError, MAX_ATOM_CHARS, Reader, Term, TermWriter};
 
 const STRUCT: &str = "Elixir.Ankusa.Verification";
 
-/// Bytes of a foreign reason that are shown to a person.
+/// The maximum length in bytes of a non-atom reason rendered as text.
 const MAX_REASON_BYTES: usize = 1024;
 
-/// How the check ended.
+/// The outcome of verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerificationStatus {
     Ok,
-    /// Only seen on a hook that was accepted all the same, flagged.
+    /// Occurs only on a hook that was flagged and accepted despite the failure.
     Failed,
-    /// The source checks nothing.
+    /// The source does not verify hooks.
     Skipped,
 }
 
@@ -37,14 +37,14 @@ pub struct VerificationTerm {
     pub provider: Option<String>,
     /// The signature scheme, e.g. `github`.
     pub scheme: Option<String>,
-    /// Why it failed. Written as an atom of this name; when read, any other term becomes its text.
+    /// The failure reason. Written as an atom; on read, any other term is rendered as text.
     pub reason_text: Option<String>,
     /// Whether the hook was accepted despite a failed check.
     pub flagged: bool,
 }
 
 impl VerificationTerm {
-    /// The bytes of [`super::Envelope::verification`]: the term, without a version byte.
+    /// Encodes the term without a version byte, for [`super::Envelope::verification`].
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(160);
         TermWriter::bare(&mut out).map(6, |map| {
@@ -52,7 +52,7 @@ impl VerificationTerm {
             map.key("flagged").bool(self.flagged);
             map.key("provider").optional_atom(self.provider.as_deref());
             match self.reason_text.as_deref() {
-                // No atom is that long.
+                // Too long for an atom.
                 Some(text) if text.chars().nth(MAX_ATOM_CHARS).is_some() => {
                     map.key("reason").text(text);
                 }
@@ -64,10 +64,10 @@ impl VerificationTerm {
         out
     }
 
-    /// Reads the bytes of [`super::Envelope::verification`]. Missing keys are nil, except the status.
+    /// Decodes [`super::Envelope::verification`]. The status is required; other missing keys default to nil.
     ///
     /// # Errors
-    /// A term of another shape.
+    /// The term is invalid or has another shape.
     pub fn decode(term: &[u8]) -> Result<Self, EtfError> {
         let (mut status, mut provider, mut scheme) = (None, None, None);
         let (mut reason_text, mut flagged) = (None, false);

@@ -1,16 +1,16 @@
-//! Reads terms, and refuses what is not one.
+//! Decodes and validates terms.
 
 use std::borrow::Cow;
 
 use super::shape::Shape;
 use super::{EtfError, MAX_DEPTH, Term, VERSION, has_duplicates};
 
-/// Items a container makes room for before it has read any: a count is only a claim.
+/// The maximum initial capacity of a container. Its declared count is untrusted.
 const FIRST_CAPACITY: usize = 16;
 
 /// A cursor over one term.
 ///
-/// Each method consumes one whole term or fails; after an error the position means nothing.
+/// Each method consumes one complete term or fails. After an error, the position is unspecified.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     pub(super) whole: &'a [u8],
@@ -19,10 +19,10 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Over a value that starts with the version byte.
+    /// Creates a reader over a value that starts with the version byte.
     ///
     /// # Errors
-    /// [`EtfError::NoVersion`] if it does not.
+    /// [`EtfError::NoVersion`] if the version byte is missing.
     pub fn versioned(bytes: &'a [u8]) -> Result<Self, EtfError> {
         match bytes.split_first() {
             Some((&VERSION, term)) => Ok(Self::bare(term)),
@@ -30,12 +30,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Over a term without the version byte, such as [`Reader::raw`] gives.
+    /// Creates a reader over a term without the version byte, such as one from [`Reader::raw`].
     pub fn bare(bytes: &'a [u8]) -> Self {
         Self { whole: bytes, rest: bytes, depth: 0 }
     }
 
-    /// Ends the reading.
+    /// Checks that all input has been consumed.
     ///
     /// # Errors
     /// [`EtfError::Trailing`] if bytes are left.
@@ -46,10 +46,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Any term, as a tree.
+    /// Reads any term as a tree.
     ///
     /// # Errors
-    /// Anything that is not a term.
+    /// The term is invalid.
     #[inline]
     pub fn term(&mut self) -> Result<Term<'a>, EtfError> {
         if let Some(name) = self.plain_atom() {
@@ -59,29 +59,29 @@ impl<'a> Reader<'a> {
         self.build(shape)
     }
 
-    /// Passes over any term, as strictly as [`Reader::term`] but without a tree.
+    /// Skips any term. Validates it as strictly as [`Reader::term`], but builds no tree.
     ///
     /// # Errors
-    /// Anything that is not a term.
+    /// The term is invalid.
     pub fn skip(&mut self) -> Result<(), EtfError> {
         let shape = self.shape()?;
         self.pass(shape)
     }
 
-    /// Passes over any term and gives its bytes, without a version byte.
+    /// Skips any term and returns its bytes, without a version byte.
     ///
     /// # Errors
-    /// Anything that is not a term.
+    /// The term is invalid.
     pub fn raw(&mut self) -> Result<&'a [u8], EtfError> {
         let start = self.at();
         self.skip()?;
         Ok(self.since(start))
     }
 
-    /// An atom's name.
+    /// Reads an atom's name.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or has another type.
     pub fn atom(&mut self) -> Result<Cow<'a, str>, EtfError> {
         if let Shape::Leaf(Term::Atom(name)) = self.shape()? {
             Ok(name)
@@ -90,24 +90,24 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// An atom's name, `None` for the atom `nil`.
+    /// Reads an atom's name, or `None` for the atom `nil`.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or has another type.
     pub fn optional_atom(&mut self) -> Result<Option<Cow<'a, str>>, EtfError> {
         self.atom().map(|name| (name != "nil").then_some(name))
     }
 
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or has another type.
     pub fn binary(&mut self) -> Result<&'a [u8], EtfError> {
         self.optional_binary()?.ok_or_else(|| self.unexpected("a binary"))
     }
 
-    /// A binary, `None` for the atom `nil`.
+    /// Reads a binary, or `None` for the atom `nil`.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or has another type.
     #[inline]
     pub fn optional_binary(&mut self) -> Result<Option<&'a [u8]>, EtfError> {
         if let Some(bytes) = self.plain_binary() {
@@ -121,18 +121,18 @@ impl<'a> Reader<'a> {
         if is_nil { Ok(None) } else { Err(self.unexpected("a binary")) }
     }
 
-    /// A binary of UTF-8.
+    /// Reads a UTF-8 binary.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or is not a UTF-8 binary.
     pub fn text(&mut self) -> Result<&'a str, EtfError> {
         self.optional_text()?.ok_or_else(|| self.unexpected("a text"))
     }
 
-    /// A binary of UTF-8, `None` for the atom `nil`.
+    /// Reads a UTF-8 binary, or `None` for the atom `nil`.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid, or is neither a UTF-8 binary nor `nil`.
     pub fn optional_text(&mut self) -> Result<Option<&'a str>, EtfError> {
         let bytes = self.optional_binary()?;
         let text = bytes.map(std::str::from_utf8).transpose();
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
     }
 
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or is not a boolean.
     pub fn bool(&mut self) -> Result<bool, EtfError> {
         match self.atom()?.as_ref() {
             "true" => Ok(true),
@@ -149,25 +149,25 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A non-negative integer up to 2^64 - 1.
+    /// Reads an integer from 0 to 2^64 - 1.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid, has another type or is out of range.
     pub fn uint(&mut self) -> Result<u64, EtfError> {
         let value = if let Shape::Leaf(term) = self.shape()? { term.as_u64() } else { None };
         value.ok_or_else(|| self.unexpected("a non-negative integer"))
     }
 
-    /// A non-negative integer up to 2^32 - 1.
+    /// Reads an integer from 0 to 2^32 - 1.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid, has another type or is out of range.
     pub fn uint32(&mut self) -> Result<u32, EtfError> {
         u32::try_from(self.uint()?).map_err(|_| self.unexpected("an integer below 2^32"))
     }
 
     /// # Errors
-    /// Any other term, an integer that does not fit, or none.
+    /// The term is invalid, has another type or is out of range.
     pub fn int(&mut self) -> Result<i64, EtfError> {
         if let Shape::Leaf(Term::Int(value)) = self.shape()? {
             Ok(value)
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
     /// Enters a tuple: its `arity` elements are the next terms.
     ///
     /// # Errors
-    /// Any other term, or none.
+    /// The term is invalid or is not a tuple of this arity.
     pub fn tuple(&mut self, arity: usize) -> Result<(), EtfError> {
         if matches!(self.shape()?, Shape::Tuple(found) if found == arity) {
             Ok(())
@@ -188,11 +188,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Calls `item` at each item of a proper list; it must consume exactly that. A list stored as a string of small
-    /// integers is refused unless it is empty.
+    /// Calls `item` for each item of a proper list; it must consume exactly that item. A list encoded as a string of small
+    /// integers is rejected unless it is empty.
     ///
     /// # Errors
-    /// Any other term, or what `item` answers.
+    /// The term is invalid or has another type, or `item` fails.
     pub fn list<E: From<EtfError>>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<(), E>,
@@ -215,10 +215,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Calls `pair` with each key of a map, at its value; it must consume exactly that.
+    /// Calls `pair` with each key of a map and the reader positioned at its value; it must consume exactly that value.
     ///
     /// # Errors
-    /// Any other term, a key that occurs twice, or what `pair` answers.
+    /// The term is invalid or has another type, a key occurs twice, or `pair` fails.
     pub fn map<E: From<EtfError>>(
         &mut self,
         mut pair: impl FnMut(&Term<'a>, &mut Self) -> Result<(), E>,
@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A tail that is a list itself makes one longer list.
+    /// Builds a list. A tail that is itself a list is flattened into it.
     fn build_list(&mut self, mut count: usize) -> Result<Term<'a>, EtfError> {
         let mut items = Vec::with_capacity(count.min(FIRST_CAPACITY));
         self.enter()?;
@@ -349,7 +349,7 @@ impl<'a> Reader<'a> {
         self.depth -= 1;
     }
 
-    /// A well-formed term that is not what the caller needs.
+    /// Returns the error for a well-formed term that the caller did not expect.
     pub fn unexpected(&self, wanted: &'static str) -> EtfError {
         EtfError::Unexpected { wanted, at: self.at() }
     }
