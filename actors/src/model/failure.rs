@@ -1,4 +1,4 @@
-//! Why a store call failed, in the documented eight words ("Durability, corruption, full disk").
+//! The eight classes of store failure.
 
 /// The closed set that `/ready`, the metrics and the logs share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -10,7 +10,7 @@ pub enum FailureClass {
     Corruption,
     Busy,
     Timeout,
-    /// The database is closed: reopening, restoring, or between incarnations.
+    /// The database is closed: reopening, restoring, or between restarts of the Store actor.
     NotRunning,
     Other,
 }

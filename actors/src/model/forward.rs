@@ -1,4 +1,4 @@
-//! Which of the provider's headers a sink is told ("Sources": `forward_headers`).
+//! Selects the provider headers that are forwarded to a sink (`forward_headers`).
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::envelope::Envelope;
 
-/// Never forwarded, whatever a source lists: credentials, and what belongs to one connection or one body.
+/// Headers that are never forwarded, even if a source lists them: credentials, hop-by-hop headers and body metadata.
 const EXCLUDED: [&str; 14] = [
     "authorization",
     "proxy-authorization",
@@ -24,24 +24,24 @@ const EXCLUDED: [&str; 14] = [
     "expect",
 ];
 
-/// The node's own names: a provider cannot set them.
+/// The prefix of the node's own headers, which a provider cannot set.
 const OWN_PREFIX: &str = "x-ankusa-";
 
-/// What stands between the values of a repeated header.
+/// The separator between the values of a repeated header.
 const JOINT: &[u8] = b", ";
 
-/// Which headers a source forwards. The exclusions hold for both.
+/// The headers that a source forwards. The exclusions apply to both variants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ForwardPolicy {
-    /// All that are not excluded.
+    /// All headers that are not excluded.
     #[default]
     All,
-    /// Those named, in lowercase.
+    /// Only these headers, named in lowercase.
     Only(BTreeSet<String>),
 }
 
 impl ForwardPolicy {
-    /// The policy of a source's `forward_headers`: names in any case, or absent for the default set.
+    /// Builds the policy from a source's `forward_headers`: case-insensitive names, or `None` for the default set.
     pub fn new(forward_headers: Option<&[String]>) -> Self {
         match forward_headers {
             None => Self::All,
@@ -59,10 +59,10 @@ impl ForwardPolicy {
     }
 }
 
-/// The headers to forward: lowercase names in the order they first came, the values of a repeated one joined by `, `. What
-/// need not be changed is not copied.
+/// Returns the headers to forward, with lowercase names, in order of first occurrence. The values of a repeated header are
+/// joined by `, `. Unchanged names and values are not copied.
 ///
-/// A name that is no HTTP token is left out.
+/// A header whose name is not an HTTP token is omitted.
 pub fn headers(envelope: &Envelope, policy: &ForwardPolicy) -> Vec<(Bytes, Bytes)> {
     let mut forwarded: Vec<(Bytes, Bytes)> = Vec::with_capacity(envelope.headers.len());
     for (name, value) in &envelope.headers {
@@ -75,7 +75,7 @@ pub fn headers(envelope: &Envelope, policy: &ForwardPolicy) -> Vec<(Bytes, Bytes
     forwarded
 }
 
-/// The name in lowercase, if HTTP has such names.
+/// Returns the name in lowercase, or `None` if it is not an HTTP token.
 fn token(name: &Bytes) -> Option<Bytes> {
     let usual = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';
     let legal = |byte: &u8| usual(byte) || b"!#$%&'*+.^_`|~".contains(byte);

@@ -1,40 +1,42 @@
-//! The generic cell rate algorithm: a rate and a burst as one number that only time takes down.
+//! Rate limiting with the generic cell rate algorithm (GCRA), whose state is a single timestamp.
 //!
-//! The number is the time at which the bucket is full again. What is taken moves it on by its cost; it may be ahead of
-//! now by the cost of a whole burst and no more. So a bucket nobody uses is a number in the past, which is the same as no
-//! bucket at all, and nothing ever has to be refilled. Times are those of a clock that nobody sets; one that is read a
-//! little late by one of two threads gives nothing away, as every bound holds between the readings themselves.
+//! The state is the time at which the bucket will be full again. Each request advances it by its cost, up to the cost of
+//! one burst ahead of now. An unused bucket is therefore a time in the past, which is equivalent to no bucket, and nothing
+//! needs refilling.
+//!
+//! Times come from a monotonic clock. A slightly stale reading by one of two threads admits nothing extra, because every
+//! bound holds between the readings themselves.
 
 use std::num::NonZeroU64;
 
 /// Nanoseconds in a second.
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// How long a burst may take to be there again: what is longer is a quota, and a number of nanoseconds too large to add.
+/// The maximum time to refill a burst. A longer one would be a quota, and could overflow nanosecond sums.
 pub const MAX_FILL_NS: u64 = 366 * 86_400 * SECOND_NS;
 
-/// A rate of at least a millionth a second, in millionths.
+/// A rate per second, in millionths. At least one millionth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rate(NonZeroU64);
 
 impl Rate {
     const PARTS: u64 = 1_000_000;
 
-    /// One millionth a second.
+    /// One millionth per second.
     pub const MIN: Self = Self(NonZeroU64::MIN);
 
     pub fn from_millionths(millionths: u64) -> Option<Self> {
         NonZeroU64::new(millionths).map(Self)
     }
 
-    /// `None` for what is not at least one millionth, or larger than a `u64` of them.
+    /// Returns `None` if the rate rounds to less than one millionth or exceeds 9e9.
     pub fn from_f64(per_second: f64) -> Option<Self> {
-        /// Past this, millionths have no exact `f64`: no rate anybody means.
+        /// Above this, millionths have no exact `f64`. No realistic rate is that high.
         const MAX: f64 = 9e9;
         if !per_second.is_finite() || !(0.0..=MAX).contains(&per_second) {
             return None;
         }
-        // Of a number between 0 and 9e15 without a fraction the text is exact, and the cast nobody may write.
+        // Convert through text, which is exact for integers from 0 to 9e15, because the lints forbid the cast.
         format!("{:.0}", per_second * 1e6).parse().ok().and_then(Self::from_millionths)
     }
 
@@ -42,26 +44,26 @@ impl Rate {
         per_second.checked_mul(Self::PARTS).and_then(Self::from_millionths)
     }
 
-    /// The same number a second, if it has no fraction.
+    /// Returns the rate per second, if it is an integer.
     pub fn as_whole(self) -> Option<u64> {
         (self.0.get().is_multiple_of(Self::PARTS)).then(|| self.0.get() / Self::PARTS)
     }
 
-    /// Exact below nine thousand million a second.
+    /// Returns the rate per second. Exact below 9e9.
     pub fn as_f64(self) -> f64 {
-        // Six digits behind the point are always read back as the same millionths.
+        // Six decimal places always parse back to the same millionths.
         let (whole, parts) = (self.0.get() / Self::PARTS, self.0.get() % Self::PARTS);
         format!("{whole}.{parts:06}").parse().unwrap_or(f64::MAX)
     }
 
-    /// How long `units` of it take, in nanoseconds, rounded up; as much as there is where it is more.
+    /// Returns the time for `units` at this rate, in nanoseconds, rounded up and saturating.
     fn time_ns(self, units: u64) -> u64 {
         let parts = u128::from(units) * u128::from(Self::PARTS) * u128::from(SECOND_NS);
         u64::try_from(parts.div_ceil(u128::from(self.0.get()))).unwrap_or(u64::MAX)
     }
 }
 
-/// One limit. The state it works on is the caller's: a `u64`, 0 to begin with.
+/// One rate limit. The caller keeps the state: a `u64`, initially 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gcra {
     rate: Rate,
@@ -71,11 +73,11 @@ pub struct Gcra {
 }
 
 impl Gcra {
-    /// Lets nothing pass.
+    /// A limit that rejects everything.
     pub const CLOSED: Self = Self { rate: Rate::MIN, unit_ns: 1, burst_ns: 0 };
 
-    /// `burst` units at once, each of which comes back at `rate`; for units that come one by one, such as hooks.
-    /// `None` where a burst is nothing, or takes longer than [`MAX_FILL_NS`] to be there again.
+    /// Creates a limit for units that arrive singly, such as hooks: a burst of `burst`, refilled at `rate`. Returns `None`
+    /// if the burst is zero or takes longer than [`MAX_FILL_NS`] to refill.
     pub fn of_ones(rate: Rate, burst: u64) -> Option<Self> {
         let unit_ns = rate.time_ns(1);
         let burst_ns =
@@ -83,27 +85,27 @@ impl Gcra {
         Some(Self { rate, unit_ns, burst_ns })
     }
 
-    /// The same for units of which many come at once, such as bytes: what is taken is rounded up to a whole nanosecond
-    /// and not each unit of it.
+    /// Like [`Gcra::of_ones`], for units that arrive in bulk, such as bytes. The total cost is rounded up to a nanosecond,
+    /// rather than the cost of each unit.
     pub fn of_many(rate: Rate, burst: u64) -> Option<Self> {
         let (unit_ns, burst_ns) = (rate.time_ns(1), rate.time_ns(burst));
         (1..=MAX_FILL_NS).contains(&burst_ns).then_some(Self { rate, unit_ns, burst_ns })
     }
 
-    /// What one unit costs.
+    /// Returns the cost of one unit.
     pub const fn one(&self) -> u64 {
         self.unit_ns
     }
 
-    /// What `units` cost that come at once.
+    /// Returns the cost of `units` that arrive together.
     pub fn many(&self, units: u64) -> u64 {
         self.rate.time_ns(units)
     }
 
-    /// Takes `cost` at `now`: what the state is then.
+    /// Charges `cost_ns` at `now_ns` and returns the new state.
     ///
     /// # Errors
-    /// There is not as much: how long it takes until there is. The state stays as it is.
+    /// The limit is exceeded. The error is the wait in nanoseconds until the charge would succeed; the state is unchanged.
     pub fn take(&self, state: u64, now_ns: u64, cost_ns: u64) -> Result<u64, u64> {
         let after = state.max(now_ns).saturating_add(cost_ns);
         let latest = now_ns.saturating_add(self.burst_ns);
@@ -111,21 +113,21 @@ impl Gcra {
     }
 }
 
-/// Gives back what was taken in vain. `taken` is what [`Gcra::take`] answered; others may have taken more since.
+/// Refunds an unused charge. `taken` is the state that [`Gcra::take`] returned; other charges may have followed.
 ///
-/// While `now` is before that, nothing taken since can have been taken from a bucket that was full, so that the cost is
-/// simply too much in it. Afterwards time has given it back already.
+/// Until `taken`, the bucket cannot have been full since the charge, so the state still includes the cost and it can be
+/// subtracted. After `taken`, elapsed time has already refunded it.
 pub fn give_back(state: u64, taken: u64, now_ns: u64, cost_ns: u64) -> u64 {
     if now_ns <= taken { state.saturating_sub(cost_ns) } else { state }
 }
 
-/// What may be told to wait, in whole seconds, rounded up and at least one.
+/// Converts a wait to a `Retry-After` value: seconds, rounded up and at least 1.
 pub fn retry_after_s(wait_ns: u64) -> u32 {
     u32::try_from(wait_ns.div_ceil(SECOND_NS)).unwrap_or(u32::MAX).max(1)
 }
 
-/// A bucket of single units that are promised first and taken later, or not at all: what is promised counts as taken, and
-/// what comes to nothing has never been taken.
+/// A bucket of single units that are first reserved ("promised") and later charged or released. A reservation counts
+/// against the limit, and a released one costs nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {
     state: u64,
@@ -133,8 +135,10 @@ pub struct Bucket {
 }
 
 impl Bucket {
+    /// Reserves one unit.
+    ///
     /// # Errors
-    /// There is none left: how long it takes until there is, unless a promise comes to nothing.
+    /// No unit is available. The error is the wait in nanoseconds, assuming that no reservation is released.
     pub fn promise(&mut self, limit: &Gcra, now_ns: u64) -> Result<(), u64> {
         let cost = limit.unit_ns.saturating_mul(self.promised.saturating_add(1));
         limit.take(self.state, now_ns, cost)?;
@@ -142,18 +146,18 @@ impl Bucket {
         Ok(())
     }
 
-    /// A promise is kept.
+    /// Charges a reserved unit.
     pub fn keep(&mut self, limit: &Gcra, now_ns: u64) {
         self.release();
         self.state = self.state.max(now_ns).saturating_add(limit.unit_ns);
     }
 
-    /// A promise came to nothing.
+    /// Releases a reserved unit without charging it.
     pub fn release(&mut self) {
         self.promised = self.promised.saturating_sub(1);
     }
 
-    /// Nothing is promised and it is full: the same as one that was never used.
+    /// Whether the bucket is full and has no reservations, and so equals a new one.
     pub const fn is_idle(&self, now_ns: u64) -> bool {
         self.promised == 0 && self.state <= now_ns
     }

@@ -1,12 +1,12 @@
-//! What a worker's answer means for the delivery ("HTTP sink": status map).
+//! Maps a worker's HTTP response to the outcome of a delivery attempt.
 
-/// What becomes of the attempt.
+/// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Delivered,
     /// The same request can never succeed.
     Permanent,
-    /// The worker named its time: not before this many milliseconds from now, > 0.
+    /// The worker sent `Retry-After`: retry no sooner than this many milliseconds from now, > 0.
     RetryAfter {
         ms: u64,
     },
@@ -14,8 +14,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Judges a status and the first `Retry-After` that came with it. A redirect is never followed, so it is a failure
-    /// like any other; so is every status nobody has thought of.
+    /// Classifies a status and the response's first `Retry-After`. Redirects are never followed, so they are retried like
+    /// any other failure, as is every unlisted status.
     pub fn new(status: u16, retry_after: Option<&[u8]>, now_ms: u64) -> Self {
         match status {
             200..=299 => Self::Delivered,
@@ -31,12 +31,12 @@ impl Verdict {
     }
 }
 
-/// A `Retry-After` in milliseconds from now: a positive number of seconds, or an IMF-date that is still to come.
-/// Anything else says nothing.
+/// Parses a `Retry-After` into milliseconds from now. Accepts a positive number of seconds or a future IMF date, and
+/// returns `None` for anything else.
 pub fn retry_after_ms(value: &[u8], now_ms: u64) -> Option<u64> {
     let text = std::str::from_utf8(value).ok()?.trim_matches([' ', '\t']);
     let ms = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        // A number too large for a u64 is "never": the policy caps it.
+        // A number too large for a u64 saturates; the retry policy caps it.
         text.parse::<u64>().unwrap_or(u64::MAX).saturating_mul(1_000)
     } else {
         imf_date_s(text)?.saturating_mul(1_000).saturating_sub(now_ms)
@@ -48,7 +48,7 @@ const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT` in Unix seconds, from 1970 on. The day of the week is read, not checked.
+/// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into Unix seconds, from 1970 on. The weekday is not checked against the date.
 fn imf_date_s(text: &str) -> Option<u64> {
     let (day_name, rest) = text.split_once(", ")?;
     if !DAYS.contains(&day_name) || rest.len() != "06 Nov 1994 08:49:37 GMT".len() {
@@ -76,7 +76,7 @@ fn imf_date_s(text: &str) -> Option<u64> {
     Some(days * 86_400 + hour * 3_600 + minute * 60 + second)
 }
 
-/// Exactly that many digits.
+/// Parses a number of exactly `digits` digits.
 fn number(text: &str, digits: usize) -> Option<u64> {
     (text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit()))
         .then(|| text.parse().ok())?
@@ -86,7 +86,7 @@ fn is_leap(year: u64) -> bool {
     year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
 }
 
-/// Days of a month, January being 0.
+/// Returns the number of days in a month; January is 0.
 fn days_in(year: u64, month: u64) -> u64 {
     match month {
         1 if is_leap(year) => 29,

@@ -1,11 +1,11 @@
-//! The key by which a receiver recognises a hook it has had before ("Envelope": idempotency key).
+//! The idempotency key, which lets a receiver detect a hook that it has already received.
 
 use std::borrow::Cow;
 
 use super::digest::sha256_hex;
 use super::envelope::Envelope;
 
-/// `tenant:source:dedupe key` where the hook has a dedupe key, else its id. The same for every attempt, replay and sink.
+/// Returns `tenant:source:dedupe key`, or the hook id without a dedupe key. Identical for every attempt, replay and sink.
 pub fn idempotency_key(envelope: &Envelope) -> Vec<u8> {
     match dedupe_key(envelope) {
         Some(dedupe_key) => scoped(envelope, dedupe_key),
@@ -13,7 +13,7 @@ pub fn idempotency_key(envelope: &Envelope) -> Vec<u8> {
     }
 }
 
-/// The same where only header text can go: see [`header_form`].
+/// Returns the idempotency key in a form that is safe in an HTTP header. See [`header_form`].
 pub fn idempotency_key_header(envelope: &Envelope) -> Vec<u8> {
     match dedupe_key(envelope) {
         Some(dedupe_key) => scoped(envelope, &header_form(dedupe_key)),
@@ -21,13 +21,13 @@ pub fn idempotency_key_header(envelope: &Envelope) -> Vec<u8> {
     }
 }
 
-/// The hook's dedupe key, if it has one that says anything.
+/// Returns the hook's dedupe key, unless it is missing or empty.
 pub fn dedupe_key(envelope: &Envelope) -> Option<&[u8]> {
     envelope.dedupe_key.as_deref().filter(|key| !key.is_empty())
 }
 
-/// A dedupe key as a header can carry it: itself, or its digest (the documented form of a key that is too long) where
-/// a control character or blanks at an end would be lost on the way, and two different hooks would look the same.
+/// Returns a dedupe key in a form that is safe in a header. A control character or leading or trailing whitespace would be
+/// lost in transit and could make two keys equal, so such a key is replaced by its digest, as an overlong key is.
 pub fn header_form(dedupe_key: &[u8]) -> Cow<'_, [u8]> {
     let blank = |byte: Option<&u8>| matches!(byte, None | Some(b' ' | b'\t'));
     let legal = |byte: &u8| *byte == b'\t' || (*byte >= b' ' && *byte != 0x7f);

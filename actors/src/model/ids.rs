@@ -1,4 +1,4 @@
-//! The identities everything else is keyed by.
+//! Identifiers: seqs, tenant ordinals and hook ids.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ pub struct Seq(pub u64);
 impl Seq {
     pub const FIRST: Self = Self(1);
 
-    /// The seq `n` places after this one. Saturates: 2^64 hooks never happen.
+    /// Adds `n`. Saturates, because 2^64 hooks are unreachable in practice.
     #[must_use]
     pub const fn plus(self, n: u64) -> Self {
         Self(self.0.saturating_add(n))
@@ -27,16 +27,16 @@ impl fmt::Display for Seq {
 pub struct TenantOrd(pub u32);
 
 impl TenantOrd {
-    /// The node's own aggregate, in the counters.
+    /// The ordinal of the node-wide totals in the counters.
     pub const NODE: Self = Self(0);
-    /// The first a tenant can get.
+    /// The first ordinal assigned to a tenant.
     pub const FIRST: Self = Self(1);
 }
 
-/// The tenant of a hook that names none.
+/// The tenant of a hook that does not specify one.
 pub const DEFAULT_TENANT: &str = "default";
 
-/// A source that no configuration may take.
+/// A reserved source id, which no configuration may use.
 pub const LIFECYCLE_SOURCE: &str = "ankusa:lifecycle";
 
 /// Whether `name` can be a tenant id or a source name: `[A-Za-z0-9_-]{1,64}`.
@@ -45,14 +45,14 @@ pub fn is_name(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-')
 }
 
-/// A hook's id: a lowercase, hyphenated UUIDv7, made on receipt and stable over retries and replays.
+/// A hook's id: a lowercase, hyphenated UUIDv7, generated on receipt and stable across retries and replays.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HookId([u8; Self::SIZE]);
 
 impl HookId {
     pub const SIZE: usize = 36;
 
-    /// `u48 ms, u4 7, u12 random, u2 0b10, u62 random`; of `random` the low 74 bits are used.
+    /// Builds an id with the layout `u48 ms, u4 7, u12 random, u2 0b10, u62 random`, from the low 74 bits of `random`.
     pub fn v7(at_ms: u64, random: u128) -> Self {
         let ms = u128::from(at_ms & 0xffff_ffff_ffff) << 80;
         let rand_a = (random >> 62 & 0xfff) << 64;
@@ -75,7 +75,7 @@ impl HookId {
         Self(text)
     }
 
-    /// Lowercase only, version 7, variant 8, 9, a or b; anything else is `None`.
+    /// Parses a lowercase UUID of version 7 and variant 8, 9, a or b. Returns `None` for anything else.
     pub fn parse(text: &str) -> Option<Self> {
         let bytes: [u8; Self::SIZE] = text.as_bytes().try_into().ok()?;
         let well_formed = bytes.iter().enumerate().all(|(at, byte)| match at {
@@ -92,14 +92,14 @@ impl HookId {
         Self::parse(&text.trim().to_ascii_lowercase())
     }
 
-    /// When the hook was received, in Unix milliseconds.
+    /// Returns the time the hook was received, in Unix milliseconds.
     pub fn at_ms(&self) -> u64 {
         let digits = self.0[..8].iter().chain(&self.0[9..13]);
         digits.fold(0, |ms, byte| ms << 4 | u64::from((*byte as char).to_digit(16).unwrap_or(0)))
     }
 
     pub fn as_str(&self) -> &str {
-        // Only ASCII ever gets in.
+        // The bytes are always ASCII.
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 }

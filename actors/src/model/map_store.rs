@@ -1,4 +1,4 @@
-//! For the tests of this module: a store that is a map, and batches as text.
+//! Test helpers: a store backed by a map, and a text form of batches.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ impl MapStore {
         self.rows.get(&(cf, key.to_vec())).map(Vec::as_slice)
     }
 
-    /// The keys of a family that decode.
+    /// Returns the keys of a column family that `decode` accepts, with their values.
     pub(super) fn keys<'s, K: 's>(
         &'s self,
         cf: Cf,
@@ -60,7 +60,7 @@ impl MapStore {
     }
 }
 
-/// A batch as lines, one a change.
+/// Formats a batch, one line per change.
 pub(super) fn lines(batch: &Batch) -> Vec<String> {
     let line = |change| match change {
         Change::Put { cf, key, value } => {

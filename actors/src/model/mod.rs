@@ -1,4 +1,4 @@
-//! Values and rules. Nothing here is async, nothing here does IO.
+//! Data types and pure logic, without async code or I/O.
 
 pub mod archive;
 pub mod backup;

@@ -1,8 +1,8 @@
-//! Networks by their prefix: what an address is held against, whoever asks.
+//! IP networks in CIDR notation, for matching addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A network: the addresses that share its leading bits. IPv4 is kept as `::ffff:0:0/96`, which no IPv6 network covers.
+/// The addresses that share a prefix. IPv4 is stored within `::ffff:0:0/96`, and never matches an IPv6 network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     bits: u128,
@@ -19,7 +19,7 @@ impl Network {
         Self { bits: address.to_bits(), mask: u128::MAX << (128 - prefix_bits) }
     }
 
-    /// Whether `address` is in it. IPv4-mapped IPv6 is the IPv4 address it stands for.
+    /// Whether the network contains `address`. IPv4-mapped IPv6 is treated as IPv4.
     pub const fn contains(&self, address: IpAddr) -> bool {
         let bits = match address {
             IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -28,10 +28,10 @@ impl Network {
         bits & self.mask == self.bits && is_v4(bits) == is_v4(self.bits)
     }
 
-    /// Reads `10.1.0.0/16`, `fd12::/48` or a single address.
+    /// Parses `10.1.0.0/16`, `fd12::/48` or a single address.
     ///
     /// # Errors
-    /// What is wrong with it, as it goes on after the entry in a sentence.
+    /// The entry is invalid. The message is worded to follow the entry in a sentence.
     pub fn parse(entry: &str) -> Result<Self, &'static str> {
         let (address, prefix) = match entry.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
@@ -57,7 +57,7 @@ impl Network {
         if prefix_bits > width_bits {
             return Err("has no prefix length between 0 and the address's own");
         }
-        // A shift by the whole width leaves nothing of the mask.
+        // A shift by the full width gives an empty mask.
         let mask = u128::MAX.checked_shl(width_bits - prefix_bits).unwrap_or(0);
         if bits & !mask != 0 {
             return Err("has bits set after its prefix");

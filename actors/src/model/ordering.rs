@@ -1,8 +1,7 @@
-//! Which lane a hook is in, for a sink that takes hooks in order.
+//! Assigns hooks to lanes for ordered sinks.
 //!
-//! A lane is what must stay in order: everything of one source for one sink, or everything that agrees in a header or in
-//! a value of the body. It is taken when the hook comes in and stored with the row, so that a changed configuration
-//! never moves a row that waits.
+//! A lane is a sequence that must stay in order: all hooks of one source for one sink, or those that share a header or body
+//! value. The lane is computed at ingest and stored with the row, so a configuration change never moves a waiting row.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,19 +14,19 @@ use sha2::{Digest, Sha256};
 
 use super::sink_spec::SinkSpecError;
 
-/// What hooks must agree in to be delivered in order.
+/// The value that hooks must share to be delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OrderBy {
-    /// Nothing more than source and tenant.
+    /// Only the source and tenant.
     Source,
-    /// The value of this header. Hooks without it, or with an empty one, are in one lane.
+    /// The value of this header. Hooks where it is missing or empty share one lane.
     Header(String),
-    /// The text, number or boolean this JSON pointer finds in the body. Hooks where it finds none are in one lane.
+    /// The string, number or boolean at this JSON pointer in the body. Hooks without one share one lane.
     Json(String),
 }
 
-/// As `{by: ...}` is written.
+/// The `{by: ...}` form.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Spec<T> {
@@ -37,7 +36,7 @@ struct Spec<T> {
 /// Reads `true`, `false` or `{by: ...}`.
 ///
 /// # Errors
-/// Anything else.
+/// The value has any other form.
 pub fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<OrderBy>, D::Error> {
@@ -47,7 +46,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(
 /// Writes `false` or `{by: ...}`.
 ///
 /// # Errors
-/// The serializer's.
+/// The serializer fails.
 pub fn serialize<S: serde::Serializer>(
     ordered: &Option<OrderBy>,
     serializer: S,
@@ -76,15 +75,15 @@ impl<'de> Visitor<'de> for SpecVisitor {
     }
 }
 
-/// Every way to write it.
+/// Describes the valid forms, for error messages.
 pub const EXPECTED: &str =
     "true, false, {by: source}, {by: {header: NAME}} or {by: {json: /pointer}}";
 
 impl OrderBy {
-    /// Whether a hook can have a key by it.
+    /// Validates the header name or JSON pointer.
     ///
     /// # Errors
-    /// The key below the sink, and what is wrong.
+    /// The invalid key, relative to the sink, and the reason.
     pub fn check(&self) -> Result<(), SinkSpecError> {
         match self {
             Self::Source => Ok(()),
@@ -103,7 +102,7 @@ impl OrderBy {
         }
     }
 
-    /// What hooks of one lane agree in; empty where there is nothing.
+    /// Returns the hook's ordering key, or an empty one if it has none.
     fn key<'h>(&self, headers: &'h [(Bytes, Bytes)], body: &[u8]) -> Cow<'h, [u8]> {
         match self {
             Self::Source => Cow::default(),
@@ -116,7 +115,7 @@ impl OrderBy {
     }
 }
 
-/// What the sinks of one source are ordered by, in their order.
+/// The ordering rule of each sink of one source, in sink order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaneRules(Vec<Option<OrderBy>>);
 
@@ -130,7 +129,7 @@ impl LaneRules {
         self.0.iter().any(Option::is_some)
     }
 
-    /// The lane of a hook for each sink, in the order of the sinks; empty where none is ordered.
+    /// Returns a hook's lane for each sink, in sink order. Empty if no sink is ordered.
     pub fn lanes(
         &self,
         source_id: &str,
@@ -147,7 +146,7 @@ impl LaneRules {
     }
 }
 
-/// The first 16 bytes of the SHA-256 of source id, 00, place of the sink, 00 and key: no two sinks share a lane.
+/// Returns the first 16 bytes of the SHA-256 of source id, 00, sink index, 00 and key, so no two sinks share a lane.
 pub fn lane(source_id: &str, sink: u16, key: &[u8]) -> u128 {
     let mut hash = Sha256::new();
     hash.update(source_id);
@@ -164,7 +163,7 @@ pub(super) fn is_header_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_token)
 }
 
-/// Repeats joined, as a sink is told them.
+/// Returns a header's value. Repeated values are joined as they are when forwarded to a sink.
 fn header<'h>(headers: &'h [(Bytes, Bytes)], name: &str) -> Cow<'h, [u8]> {
     let mut found = headers.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name.as_bytes()));
     let mut joined = found.next().map_or(Cow::default(), |(_, value)| Cow::Borrowed(&**value));
@@ -176,7 +175,7 @@ fn header<'h>(headers: &'h [(Bytes, Bytes)], name: &str) -> Cow<'h, [u8]> {
     joined
 }
 
-/// The steps of a JSON pointer (RFC 6901); `None` if it is none.
+/// Splits a JSON pointer (RFC 6901) into tokens. Returns `None` if it is invalid.
 fn tokens(pointer: &str) -> Option<Vec<String>> {
     if pointer.is_empty() {
         return Some(Vec::new());
@@ -199,7 +198,7 @@ fn token(escaped: &str) -> Option<String> {
     Some(token)
 }
 
-/// The text, number or boolean there, as JSON writes it. Nothing else of the body is kept in memory.
+/// Returns the string, number or boolean at `tokens`, as JSON text. The rest of the body is not kept in memory.
 fn scalar_at(body: &[u8], tokens: &[String]) -> Option<String> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let found = At(tokens).deserialize(&mut json).ok()?;
@@ -207,7 +206,7 @@ fn scalar_at(body: &[u8], tokens: &[String]) -> Option<String> {
     found
 }
 
-/// Looks for what is at the end of these steps.
+/// Finds the value at the remaining tokens of a pointer.
 struct At<'t>(&'t [String]);
 
 impl<'de> DeserializeSeed<'de> for At<'_> {
@@ -259,7 +258,7 @@ impl<'de> Visitor<'de> for At<'_> {
         Ok(None)
     }
 
-    /// Of two values with one name the last one counts, as for most readers of JSON.
+    /// If an object has duplicate names, the last wins, as in most JSON parsers.
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut found = None;
         while let Some(name) = map.next_key::<Cow<'_, str>>()? {
@@ -293,7 +292,7 @@ impl<'de> Visitor<'de> for At<'_> {
     }
 }
 
-/// A place in a list: digits without a leading zero.
+/// Parses an array index: digits without a leading zero.
 fn place(token: &str) -> Option<usize> {
     let is_plain = token == "0" || !token.starts_with(['0', '+']);
     token.parse().ok().filter(|_| is_plain)

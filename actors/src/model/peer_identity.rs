@@ -1,4 +1,4 @@
-//! Who the other end of a connection proved to be.
+//! The authenticated identity of a TLS client.
 
 use std::net::IpAddr;
 
@@ -6,30 +6,30 @@ use sha2::{Digest, Sha256};
 
 use super::certificate::{BadCertificate, Certificate};
 
-/// What the certificate says that a client showed in its TLS handshake, and that a configured authority has signed. A
-/// client without one has no identity, and one whose certificate is not good has no connection.
+/// The identity in a client certificate that a configured CA has signed. A client without a certificate has no identity,
+/// and one with an invalid certificate fails the TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerIdentity {
     /// The distinguished name as text, the most specific part first: `CN=billing,O=Acme`.
     pub subject: String,
-    /// Of the subject, in their order.
+    /// The subject's common names, in order.
     pub common_names: Vec<String>,
-    /// The names of the extension subjectAltName, by their kind.
+    /// The subjectAltName entries, by kind.
     pub dns_names: Vec<String>,
     pub emails: Vec<String>,
     pub uris: Vec<String>,
     pub ips: Vec<IpAddr>,
-    /// Of the whole certificate as it was sent.
+    /// The digest of the complete certificate as it was sent.
     pub certificate_sha256: [u8; 32],
-    /// Of its SubjectPublicKeyInfo, which stays the same when a certificate is renewed for the same key.
+    /// The digest of its SubjectPublicKeyInfo, which is unchanged when a certificate is renewed with the same key.
     pub public_key_sha256: [u8; 32],
 }
 
 impl PeerIdentity {
-    /// Of a verified leaf certificate in DER.
+    /// Extracts the identity from a verified leaf certificate in DER.
     ///
     /// # Errors
-    /// What of it cannot be read.
+    /// The certificate cannot be parsed.
     pub fn from_certificate(der: &[u8]) -> Result<Self, BadCertificate> {
         let certificate = Certificate::from_der(der)?;
         Ok(Self {

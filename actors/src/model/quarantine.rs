@@ -1,6 +1,6 @@
-//! A hook that did not verify and is kept: a summary to list it by, and the envelope as it would have been stored.
+//! The stored form of a hook that failed verification and was quarantined: a summary for listing, and its usual envelope.
 //!
-//! Both rows are written and deleted together. No counter counts them: the summaries say how large the pen is.
+//! Both rows are written and deleted together. No counter tracks them: the pen's size is the sum of the summaries' sizes.
 
 use bytes::Bytes;
 
@@ -9,10 +9,10 @@ use super::cf::Cf;
 use super::etf::{EtfError, Reader, TermWriter};
 use super::keys::{QuarantineKey, QuarantinePart};
 
-/// Bytes of a foreign reason that are shown to a person.
+/// The maximum length in bytes of a stored reason rendered as text.
 const MAX_REASON_BYTES: usize = 1_024;
 
-/// The summary of a held hook, without its size.
+/// The summary of a quarantined hook, without its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     pub id: String,
@@ -21,7 +21,7 @@ pub struct Summary {
     pub tenant_id: Option<String>,
     /// Unix milliseconds.
     pub received_at_ms: u64,
-    /// Why it did not verify. Written as an atom of this name.
+    /// The reason that verification failed. Written as an atom.
     pub reason: &'static str,
 }
 
@@ -32,13 +32,13 @@ pub struct StoredSummary {
     pub source_id: String,
     pub tenant_id: Option<String>,
     pub received_at_ms: u64,
-    /// As a printed term, as in `:no_match`.
+    /// The reason as a formatted term, such as `:no_match`.
     pub reason: String,
-    /// What the hook takes in the pen: see [`Summary::encode`].
+    /// The hook's size in the pen. See [`Summary::encode`].
     pub size: u64,
 }
 
-/// Which held hook.
+/// The key of a quarantined hook.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeldKey {
     pub received_at_ms: u64,
@@ -68,8 +68,8 @@ impl Summary {
         HeldKey { received_at_ms: self.received_at_ms, id: self.id.as_bytes().to_vec() }
     }
 
-    /// The stored summary of a hook whose envelope takes `envelope_bytes`, and its size: the bytes of the summary without
-    /// it, and those of the envelope.
+    /// Returns the encoded summary and the hook's size in the pen: the summary without its size field, plus
+    /// `envelope_bytes`.
     pub fn encode(&self, envelope_bytes: usize) -> (Vec<u8>, u64) {
         let bare = self.write(None).len().saturating_add(envelope_bytes);
         let size = u64::try_from(bare).unwrap_or(u64::MAX);
@@ -96,7 +96,7 @@ impl StoredSummary {
     /// Reads a stored summary; keys this release does not know are dropped.
     ///
     /// # Errors
-    /// Bytes that are no summary.
+    /// The bytes are not a valid summary.
     pub fn decode(value: &[u8]) -> Result<Self, EtfError> {
         let (mut id, mut source_id, mut tenant_id) = (None, None, None);
         let (mut received_at_ms, mut reason, mut size) = (None, None, None);
@@ -126,7 +126,7 @@ impl StoredSummary {
     }
 }
 
-/// Whether the size that a summary says is that of the rest of it and of an envelope of so many bytes.
+/// Whether a summary's size field equals the size of the rest of the summary plus `envelope_bytes`.
 pub fn says_its_size(value: &[u8], envelope_bytes: usize) -> bool {
     let Ok(summary) = StoredSummary::decode(value) else { return false };
     let mut field = Vec::new();
@@ -137,20 +137,20 @@ pub fn says_its_size(value: &[u8], envelope_bytes: usize) -> bool {
     u64::try_from(bare) == Ok(summary.size)
 }
 
-/// What a summary row takes in the pen: what it says, or what can be seen of one that cannot be read.
+/// Returns a hook's size in the pen: the summary's size field, or the summary's own length if it is unreadable.
 pub fn size_of(value: &[u8]) -> u64 {
     let seen = u64::try_from(value.len()).unwrap_or(u64::MAX);
     StoredSummary::decode(value).map_or(seen, |summary| summary.size)
 }
 
-/// Which held hooks; the default is all.
+/// Selects quarantined hooks. The default matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldFilter {
     pub source_id: Option<String>,
     pub id: Option<String>,
-    /// Received then or later, in Unix milliseconds.
+    /// The earliest receive time, inclusive, in Unix milliseconds.
     pub since_ms: Option<u64>,
-    /// Received then or earlier.
+    /// The latest receive time, inclusive.
     pub until_ms: Option<u64>,
 }
 
@@ -163,7 +163,7 @@ impl HeldFilter {
             && until_ms.is_none_or(|until| summary.received_at_ms <= until)
     }
 
-    /// Whether it looks at no more than the time: then a summary that cannot be read is taken too.
+    /// Whether it filters only by time. Such a filter also matches unreadable summaries.
     pub const fn is_by_time(&self) -> bool {
         self.source_id.is_none() && self.id.is_none()
     }

@@ -1,4 +1,4 @@
-//! What limits of hooks are written as: in the configuration, over the API and in the store, always the same mapping.
+//! Rate limit settings. The configuration, the API and the store all use the same mapping.
 
 use std::fmt;
 
@@ -7,43 +7,43 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::gcra::{Gcra, MAX_FILL_NS, Rate};
 
-/// The most hooks a second, and hooks in a burst, that a limit can name.
+/// The maximum rate (per second) and burst size, in hooks.
 pub const MAX_HOOKS: u64 = 1_000_000_000;
-/// The most body bytes a second.
+/// The maximum rate in body bytes per second.
 pub const MAX_BYTES_RATE: u64 = 1_000_000_000;
-/// The most body bytes in a burst.
+/// The maximum burst size in body bytes.
 pub const MAX_BYTES_BURST: u64 = 1 << 40;
 
-/// Hooks and body bytes that may come: each a rate a second and a burst, of which either none is given or both.
+/// Limits on hooks and on body bytes. Each has a rate and a burst size, which must be set together or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimit {
-    /// Hooks a second, more than 0 and at most [`MAX_HOOKS`]; fractions down to a millionth.
+    /// Hooks per second, above 0 and at most [`MAX_HOOKS`], with a resolution of one millionth.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<Rate>,
-    /// Hooks at once, 1 to [`MAX_HOOKS`].
+    /// The burst size in hooks, 1 to [`MAX_HOOKS`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<u64>,
-    /// Body bytes a second, 1 to [`MAX_BYTES_RATE`].
+    /// Body bytes per second, 1 to [`MAX_BYTES_RATE`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_rate: Option<u64>,
-    /// Body bytes at once, at least the largest body there may be and at most [`MAX_BYTES_BURST`].
+    /// The burst size in body bytes, from the maximum body size to [`MAX_BYTES_BURST`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_burst: Option<u64>,
 }
 
-/// A tenant's own: the limit and its share of the batchers.
+/// A tenant's own rate limit and its share of batcher capacity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TenantLimit {
     #[serde(flatten)]
     pub limit: RateLimit,
-    /// Of the room in the batchers that others leave, what this tenant may have, in percent, 1 to 100; `None` for
+    /// The percentage, 1 to 100, that this tenant may use of the batcher capacity that others leave free. `None` uses
     /// `batcher.tenant_share_percent`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload_share_percent: Option<u32>,
 }
 
-/// What a limit comes to.
+/// The validated limiters of a [`RateLimit`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     pub hooks: Option<Gcra>,
@@ -62,11 +62,11 @@ impl RateLimit {
         rate.is_none() && burst.is_none() && bytes_rate.is_none() && bytes_burst.is_none()
     }
 
-    /// The limits it stands for. A largest body of `max_body_bytes` must be able to pass a bucket that is full, or it
-    /// would be refused for ever with an answer that promises otherwise.
+    /// Validates the settings and builds the limiters. A body of `max_body_bytes` must fit in a full bucket, or it would
+    /// always be rejected with a response that invites a retry.
     ///
     /// # Errors
-    /// The field that is wrong and what is wrong with it, as it goes on after the field's name in a sentence.
+    /// The invalid field, and a message worded to follow the field's name.
     pub fn limits(&self, max_body_bytes: u64) -> Result<Limits, LimitError> {
         let Self { rate, burst, bytes_rate, bytes_burst } = *self;
         let hooks = match (rate, burst) {
@@ -128,7 +128,7 @@ impl TenantLimit {
         self.limit.is_none() && self.overload_share_percent.is_none()
     }
 
-    /// Reads a stored row: fields this release does not know are passed over, as a newer one may have written them.
+    /// Decodes a stored row. Unknown fields are skipped, because a newer release may have written them.
     pub fn stored(value: &[u8]) -> Option<Self> {
         let serde_json::Value::Object(mut fields) = serde_json::from_slice(value).ok()? else {
             return None;
@@ -140,7 +140,7 @@ impl TenantLimit {
     /// See [`RateLimit::limits`].
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The invalid field and the reason.
     pub fn limits(&self, max_body_bytes: u64) -> Result<Limits, LimitError> {
         if let Some(percent) = self.overload_share_percent {
             whole("overload_share_percent", u64::from(percent), 1, 100)?;
@@ -150,7 +150,7 @@ impl TenantLimit {
 }
 
 impl<'de> Deserialize<'de> for TenantLimit {
-    /// By hand: serde cannot refuse unknown fields of a mapping that is flattened.
+    /// Handwritten because serde cannot reject unknown fields together with `flatten`.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -168,7 +168,7 @@ impl<'de> Deserialize<'de> for TenantLimit {
     }
 }
 
-/// A field that is wrong.
+/// An invalid field of a rate limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} {text}")]
 pub struct LimitError {

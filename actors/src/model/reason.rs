@@ -1,28 +1,28 @@
-//! Why rows are dead, in as few words as an operator sorts them by.
+//! Classifies dead-letter reasons, so that operators can filter by them.
 //!
-//! A dead row keeps a sentence for a person. Its class is told from that, so rows of any age and of the documented
-//! system's have one.
+//! A dead row stores a human-readable message. The class is derived from that message, so it also works for rows written by
+//! earlier releases or by the Elixir implementation.
 
 /// A class of reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReasonClass {
-    /// Its source is not configured any more.
+    /// The source is no longer configured.
     SourceGone,
-    /// Its source has no sink any more that it could be for.
+    /// The source no longer has a matching sink.
     SinkGone,
-    /// Its source or its sink is switched off.
+    /// The source or the sink is disabled.
     Disabled,
     /// The hook or the row cannot be read, or is missing.
     Unreadable,
-    /// Its last attempt took too long.
+    /// The last attempt timed out.
     Timeout,
-    /// Its sink crashed.
+    /// The sink panicked.
     Panicked,
-    /// Whatever the sink said.
+    /// Any other error from the sink.
     Sink,
 }
 
-/// How the sentences of each class begin, in our words and in the documented system's terms.
+/// The message prefixes of each class, as written by this implementation and by the Elixir one.
 const BEGINNINGS: [(ReasonClass, &[&str]); 6] = [
     (ReasonClass::SourceGone, &["source gone: ", "{:source_gone,"]),
     (ReasonClass::SinkGone, &["sink gone: ", "{:sink_gone,"]),
@@ -70,7 +70,7 @@ impl ReasonClass {
         Self::ALL.into_iter().find(|class| class.as_str() == name)
     }
 
-    /// The class of what a dead row says.
+    /// Classifies the stored reason of a dead row.
     pub fn of(reason: &str) -> Self {
         let begins = |(_, with): &(Self, &[&str])| with.iter().any(|text| reason.starts_with(text));
         BEGINNINGS.into_iter().find(begins).map_or(Self::Sink, |(class, _)| class)

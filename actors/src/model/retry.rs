@@ -1,15 +1,15 @@
-//! When a failed delivery is tried again.
+//! The retry schedule of failed deliveries.
 
-/// The longest a receiver can put a delivery off with Retry-After, in milliseconds.
+/// The maximum delay that a receiver can request with Retry-After, in milliseconds.
 pub const RETRY_AFTER_MAX_MS: u64 = 3_600_000;
 
-/// Exponential backoff: the wait after attempt n is `base_ms` doubled n - 1 times, at most `max_ms`, and with `jitter`
-/// a random part of it between a half and the whole.
+/// Exponential backoff: the wait after attempt n is `base_ms` doubled n - 1 times, capped at `max_ms`. With `jitter`, it is
+/// scaled by a random factor from 0.5 to 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
     pub base_ms: u64,
     pub max_ms: u64,
-    /// The attempt after which the delivery is dead.
+    /// The number of failed attempts after which the delivery is dead-lettered.
     pub max_attempts: u32,
     pub jitter: bool,
 }
@@ -20,17 +20,17 @@ impl Default for RetryPolicy {
     }
 }
 
-/// What follows a failed attempt.
+/// The next step after a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Try again after so many milliseconds.
+    /// Retry after this many milliseconds.
     RetryIn(u64),
-    /// Dead: the attempts are used up.
+    /// Dead-letter the delivery: the attempts are exhausted.
     GiveUp,
 }
 
 impl RetryPolicy {
-    /// What follows failed attempt number `attempt`, the first being 1. `unit` is chance, uniform in `[0, 1)`.
+    /// Returns the next step after failed attempt number `attempt`, counted from 1. `unit` is uniformly random in `[0, 1)`.
     pub fn after(&self, attempt: u32, unit: f64) -> Next {
         if attempt >= self.max_attempts {
             return Next::GiveUp;
@@ -41,8 +41,8 @@ impl RetryPolicy {
         Next::RetryIn(if self.jitter { jittered(wait_ms, unit) } else { wait_ms })
     }
 
-    /// The same when the receiver asked for a wait of `asked_ms`: the longer of the two, where asking counts for an hour
-    /// at most.
+    /// Like [`RetryPolicy::after`], when the receiver requested a wait of `asked_ms`. Uses the longer of the backoff and
+    /// the request, which is capped at one hour.
     pub fn after_asked(&self, attempt: u32, unit: f64, asked_ms: u64) -> Next {
         match self.after(attempt, unit) {
             Next::RetryIn(wait_ms) => Next::RetryIn(wait_ms.max(asked_ms.min(RETRY_AFTER_MAX_MS))),
@@ -51,11 +51,11 @@ impl RetryPolicy {
     }
 }
 
-/// Between a half and the whole of `wait_ms`, rounded.
+/// Returns a wait between half and all of `wait_ms`, rounded.
 fn jittered(wait_ms: u64, unit: f64) -> u64 {
     let factor = 0.5 + unit.clamp(0.0, 1.0) / 2.0;
     let wait = (wait_ms as f64 * factor).round();
-    // A float beyond the range saturates, and there is none: the factor is at most 1.
+    // The cast saturates, and the value is in range anyway because the factor is at most 1.
     #[expect(clippy::cast_possible_truncation, reason = "rounded just above, and saturating")]
     let wait_ms = wait as u64;
     wait_ms

@@ -1,4 +1,4 @@
-//! What a source says of one sink: the mapping under `sources.<id>.sinks[n]`.
+//! The configuration of one sink: the mapping under `sources.<id>.sinks[n]`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,13 +9,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::ordering::{self, OrderBy};
 use super::standard_webhooks::Signer;
 
-/// How many secrets a sink may sign with: each signs every delivery.
+/// The maximum number of signing secrets per sink. Each signs every delivery.
 pub const MAX_SECRETS: usize = 8;
-/// How many headers a sink may add.
+/// The maximum number of headers that a sink may add.
 pub const MAX_HEADERS: usize = 64;
-/// The longest attempt a sink may ask for, in milliseconds. `dispatch.attempt_timeout_ms` cuts it off earlier.
+/// The maximum of a sink's timeout, in milliseconds. `dispatch.attempt_timeout_ms` may end an attempt earlier.
 pub const MAX_TIMEOUT_MS: u64 = 600_000;
-/// The most of an answer a sink may ask to be read, in bytes.
+/// The maximum of a sink's `max_response_bytes`.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// A sink, by its `type`.
@@ -34,7 +34,7 @@ impl SinkSpec {
         }
     }
 
-    /// What its hooks are kept in order by; `None` where any two may be delivered in any order.
+    /// Returns the sink's ordering rule, or `None` if hooks may be delivered in any order.
     pub const fn ordered(&self) -> Option<&OrderBy> {
         match self {
             Self::Log(spec) => spec.ordered.as_ref(),
@@ -53,7 +53,7 @@ pub(super) const fn is_on(enabled: &bool) -> bool {
     *enabled
 }
 
-/// A line in the node's own log. Not durable.
+/// A sink that writes a line to the node's log. Not durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogSinkSpec {
@@ -71,37 +71,39 @@ impl Default for LogSinkSpec {
     }
 }
 
-/// A request to a worker.
+/// A sink that sends an HTTP request to a worker.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSinkSpec {
-    /// `https://`, or `http://` where `egress.allow_http` says so. Credentials in it are sent as `authorization`.
+    /// An `https://` URL, or `http://` if `egress.allow_http` is set. Credentials in it are sent as `authorization`.
     pub url: String,
-    /// False: it is left alone, and whatever is for it ends in the dead letters, to be replayed once it is enabled again.
+    /// If false, the sink is not called and its deliveries are dead-lettered. Replay them after enabling it again.
     #[serde(default = "on", skip_serializing_if = "is_on")]
     pub enabled: bool,
     #[serde(default)]
     pub method: HttpSinkMethod,
-    /// At most [`MAX_HEADERS`], sent with every delivery; they win over forwarded headers of the same name, and over `content-type`.
+    /// Up to [`MAX_HEADERS`] headers sent with every delivery. They override `content-type` and forwarded headers of the
+    /// same name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// The whole attempt, from the first look-up to the last byte of the answer, in milliseconds, 1 to
-    /// [`MAX_TIMEOUT_MS`]. Too short, and a slow worker gets the same hook again and again; too long, and it holds a
-    /// slot of `dispatch.concurrency`.
+    /// The timeout of an attempt, from the DNS lookup to the last byte of the response, in milliseconds, 1 to
+    /// [`MAX_TIMEOUT_MS`]. If it is too short, a slow worker receives the same hook repeatedly; if too long, the worker
+    /// occupies a slot of `dispatch.concurrency`.
     #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u64,
-    /// One secret, or a list of 1 to [`MAX_SECRETS`], newest first. `whsec_` and base64, or any other text as it is.
+    /// One secret, or a list of 1 to [`MAX_SECRETS`], newest first. Each is `whsec_` and base64, or other text used
+    /// verbatim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<SinkSecret>,
-    /// Whether deliveries may go out without a signature. Default false: the worker could not tell them from anyone's.
+    /// Whether deliveries may be sent unsigned. Default false, because the worker could not authenticate them.
     #[serde(default)]
     pub allow_unsigned: bool,
-    /// How much of an answer is read before the connection is closed, in bytes, at most [`MAX_RESPONSE_BYTES`]. An
-    /// answer read to its end leaves the connection open for the next delivery.
+    /// The number of response bytes to read before closing the connection, at most [`MAX_RESPONSE_BYTES`]. If the response
+    /// is read completely, the connection stays open for the next delivery.
     #[serde(default = "default_max_response_bytes")]
     pub max_response_bytes: usize,
-    /// A hook is delivered once the one before it in its lane was, or was given up: `true` for one lane a source and
-    /// tenant, `{by: ...}` for one a header or a value of the body. One that fails holds its lane up, no other.
+    /// Delivers a hook only after its predecessor in the lane was delivered or dead-lettered. `true` uses one lane per
+    /// source and tenant; `{by: ...}` uses one per header or body value. A failing hook blocks only its own lane.
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
     pub ordered: Option<OrderBy>,
 }
@@ -123,13 +125,13 @@ const fn default_max_response_bytes() -> usize {
     64 << 10
 }
 
-/// A sink that cannot be built as it is written.
+/// An invalid sink configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {problem}")]
 pub struct SinkSpecError {
-    /// Below the sink: `url`, `headers.x-a`, `secret[1]`.
+    /// The key relative to the sink, such as `url`, `headers.x-a` or `secret[1]`.
     pub key: String,
-    /// A sentence with the way out.
+    /// A description of the problem and how to fix it.
     pub problem: String,
 }
 
@@ -140,7 +142,7 @@ impl SinkSpecError {
 }
 
 impl HttpSinkSpec {
-    /// The spec of a sink that says no more than this.
+    /// Creates a spec with this URL and default settings.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
@@ -155,7 +157,7 @@ impl HttpSinkSpec {
         }
     }
 
-    /// Holds the numbers against their bounds. The URL and the headers are read by whoever sends them.
+    /// Checks the numeric bounds. The HTTP sink validates the URL and the headers.
     ///
     /// # Errors
     ///
@@ -176,11 +178,11 @@ impl HttpSinkSpec {
         Ok(())
     }
 
-    /// What signs its deliveries; none where it may send unsigned.
+    /// Builds the signer for the sink's deliveries. Returns `None` if it has no secret and may send unsigned.
     ///
     /// # Errors
     ///
-    /// No secret without `allow_unsigned`, too many, or the first that cannot sign.
+    /// There is no secret and `allow_unsigned` is false, the list is empty or too long, or a secret is unusable.
     pub fn signer(&self) -> Result<Option<Signer>, SinkSpecError> {
         let Some(secret) = &self.secret else {
             if self.allow_unsigned {
@@ -204,7 +206,7 @@ impl HttpSinkSpec {
 }
 
 impl fmt::Debug for HttpSinkSpec {
-    /// Without what must not be logged: secrets, header values, and a URL that may carry credentials.
+    /// Omits values that must not be logged: secrets, header values, and the URL, which may contain credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpSinkSpec")
             .field("enabled", &self.enabled)
@@ -219,7 +221,7 @@ impl fmt::Debug for HttpSinkSpec {
     }
 }
 
-/// One secret or several, as they were written.
+/// One secret or a list, in the form that was configured.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SinkSecret {
     One([String; 1]),
@@ -238,7 +240,7 @@ impl SinkSecret {
         }
     }
 
-    /// The key under which the secret at `index` stands.
+    /// Returns the configuration key of the secret at `index`.
     fn key(&self, index: usize) -> String {
         match self {
             Self::One(_) => "secret".into(),

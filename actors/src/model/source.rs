@@ -1,4 +1,4 @@
-//! What the node knows of a source: who may send to it, how that is proven, and where its hooks go.
+//! The configuration of a source: who may send to it, how senders are verified, and where its hooks are delivered.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,46 +10,46 @@ use super::sink_spec::{self, SinkSpec};
 use super::stored_headers::StoreHeadersSpec;
 use super::verify::{Verifier, VerifySpec, VerifySpecError, VerifyType};
 
-/// The mapping under `sources.<id>` ("Sources").
+/// The mapping under `sources.<id>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SourceSpec {
-    /// A source of the tenant `default` is shared: it answers the URLs of every tenant, and its hooks are stored under
-    /// the tenant of the URL. Any other answers only URLs of its own tenant.
+    /// A source of the tenant `default` is shared: it serves the URLs of every tenant, and its hooks are stored under the
+    /// tenant in the URL. Any other source serves only the URLs of its own tenant.
     #[serde(default = "default_tenant")]
     pub tenant: String,
-    /// False: its URL is answered like one that nobody has. What it still owes ends in the dead letters.
+    /// If false, its URL responds like an unknown source, and its pending deliveries are dead-lettered.
     #[serde(default = "sink_spec::on", skip_serializing_if = "sink_spec::is_on")]
     pub enabled: bool,
-    /// How a hook proves where it is from. Default: not at all.
+    /// The verification of incoming hooks. Default: none.
     #[serde(default)]
     pub verify: VerifySpec,
     #[serde(default)]
     pub on_verify_failure: OnVerifyFailure,
-    /// What the provider asks of the URL before it sends hooks there. Default: nothing.
+    /// The handshake that the provider performs before it sends hooks to the URL. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handshake: Option<HandshakeSpec>,
-    /// What the provider hears when a hook was taken. Default: 201, and the id in JSON.
+    /// The response to an accepted hook. Default: 201, with the id in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseSpec>,
-    /// Where its hooks are delivered, at least one. A delivery is bound to its place in this list: put new sinks last.
+    /// The destinations of its hooks, at least one. A delivery refers to its sink by index, so add new sinks at the end.
     #[serde(default)]
     pub sinks: Vec<SinkSpec>,
-    /// By which key a provider's retries are told from new hooks. Absent, each of them is a hook of its own.
+    /// The key that distinguishes a provider's retries from new hooks. If absent, each retry is stored as a new hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dedupe: Option<DedupeSpec>,
-    /// Which of the provider's headers sinks are told; absent for all but credentials and what belongs to one
-    /// connection. Those are never told, listed or not.
+    /// The provider headers that are forwarded to sinks; all if absent. Credentials and hop-by-hop headers are never
+    /// forwarded, even if listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forward_headers: Option<Vec<String>>,
     /// Headers and query parameters that are not stored. Default: the lists of `http.store_headers`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_headers: Option<StoreHeadersSpec>,
-    /// Must be said of a shared source that verifies nothing once tenants are named by URLs: whoever knows the URL can
-    /// then put hooks into any tenant.
+    /// Required for a shared source without verification if URLs name the tenant, because anyone who knows the URL can then
+    /// store hooks in any tenant.
     #[serde(default)]
     pub trust_url_tenant: bool,
-    /// How many of its verified hooks are taken; absent for no limit.
+    /// The rate limit on its verified hooks. If absent, there is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
 }
@@ -58,36 +58,36 @@ fn default_tenant() -> String {
     DEFAULT_TENANT.to_owned()
 }
 
-/// What becomes of a hook that does not verify.
+/// The action for a hook that fails verification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnVerifyFailure {
-    /// It is answered 401 and not stored.
+    /// Respond with 401 and do not store it.
     #[default]
     Reject,
-    /// It is kept in the quarantine pen and answered 202, up to the limits of section `quarantine`.
+    /// Store it in the quarantine pen and respond with 202, within the limits of the section `quarantine`.
     Quarantine,
-    /// It is stored and delivered, flagged, up to the same limits.
+    /// Flag, store and deliver it, within the same limits.
     AcceptFlag,
 }
 
-/// How a source speaks with its provider.
+/// A source's protocol with its provider: verification and responses.
 #[derive(Clone, Debug)]
 pub struct Protocol {
     pub verifier: Verifier,
     pub answers: Answers,
 }
 
-/// What a provider hears that is not the same for all; the default is nothing of the kind.
+/// Provider-specific responses. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct Answers {
     pub handshake: Option<Handshake>,
-    /// What is said instead of 201 when a hook was taken.
+    /// The response to an accepted hook, instead of 201.
     pub response: Option<Response>,
 }
 
 impl SourceSpec {
-    /// A source of the tenant `default` that verifies nothing.
+    /// Creates a source of the tenant `default` without verification.
     pub fn open(sinks: Vec<SinkSpec>) -> Self {
         Self {
             tenant: default_tenant(),
@@ -105,8 +105,8 @@ impl SourceSpec {
         }
     }
 
-    /// Builds what stands between a request and the queue: the one check of a source's secrets and keys, at boot and
-    /// wherever else a source comes from.
+    /// Builds the source's verifier and responses. This is the only validation of a source's secrets and keys, both at boot
+    /// and for sources that are added in other ways.
     ///
     /// # Errors
     ///
@@ -128,12 +128,12 @@ impl SourceSpec {
         Ok(Protocol { verifier, answers })
     }
 
-    /// Whether the URL of any tenant reaches it.
+    /// Whether the source is reachable through any tenant's URL.
     pub fn is_shared(&self) -> bool {
         self.tenant == DEFAULT_TENANT
     }
 
-    /// Whether anybody who knows its URL can send to it.
+    /// Whether anyone who knows the source's URL can send to it.
     pub fn verifies_nothing(&self) -> bool {
         self.verify.kind == VerifyType::None
     }

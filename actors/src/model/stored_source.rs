@@ -1,7 +1,7 @@
-//! A source as the API keeps it: the row under `s:`, and the id its hooks carry.
+//! The stored form of a source managed by the API: its row under `s:`, and the source id of its hooks.
 //!
-//! The value is the JSON object of the spec, compact, its keys in the order of the spec and without `tenant` and `name`:
-//! the key says those. Secrets are in it as they were given.
+//! The value is the spec as compact JSON, with keys in the spec's order. It omits `tenant` and `name`, which are in the
+//! row's key. Secrets are stored verbatim.
 
 use serde_json::Value;
 
@@ -9,10 +9,10 @@ use super::ids::is_name;
 use super::keys::SourceKey;
 use super::source::SourceSpec;
 
-/// The largest value that is read, in bytes: the API takes no body of a sixteenth of that.
+/// The maximum size of a value that is decoded, in bytes. The API limits request bodies to at most a sixteenth of this.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// Who a source of the API is.
+/// The identity of an API-managed source.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceName {
     pub tenant: String,
@@ -20,19 +20,19 @@ pub struct SourceName {
 }
 
 impl SourceName {
-    /// `None` unless both are 1 to 64 of `A-Z a-z 0-9 _ -`.
+    /// Returns `None` unless both are 1 to 64 characters of `A-Z a-z 0-9 _ -`.
     pub fn new(tenant: &str, name: &str) -> Option<Self> {
         let both = is_name(tenant) && is_name(name);
         both.then(|| Self { tenant: tenant.to_owned(), name: name.to_owned() })
     }
 
-    /// What catch URLs and hooks call it. No id of the config has a dot.
+    /// Returns the id used in catch URLs and hooks. It cannot collide with an id from the config, which has no dot.
     pub fn source_id(&self) -> String {
         format!("{}.{}", self.tenant, self.name)
     }
 }
 
-/// Why a row is no source.
+/// An error decoding a stored source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoredSourceError {
     #[error("a key that names no source")]
@@ -43,9 +43,9 @@ pub enum StoredSourceError {
     Spec(String),
 }
 
-/// The value of a row.
+/// Encodes a spec as a row's value.
 pub fn encode(spec: &SourceSpec) -> Vec<u8> {
-    // A spec has text keys and no floats: it always is JSON.
+    // A spec has only string keys and finite numbers, so serialization cannot fail.
     let mut json = serde_json::to_value(spec).unwrap_or_default();
     if let Value::Object(keys) = &mut json {
         keys.shift_remove("tenant");
@@ -53,10 +53,10 @@ pub fn encode(spec: &SourceSpec) -> Vec<u8> {
     json.to_string().into_bytes()
 }
 
-/// What a row stands for.
+/// Decodes a row into the source's name and spec.
 ///
 /// # Errors
-/// What is wrong with it. Never repeats what a secret could be in.
+/// The key or value is invalid. The error never quotes the value, which may contain secrets.
 pub fn decode(key: &[u8], value: &[u8]) -> Result<(SourceName, SourceSpec), StoredSourceError> {
     let name = SourceKey::decode(key).and_then(|key| SourceName::new(key.tenant, key.name));
     let name = name.ok_or(StoredSourceError::Key)?;
@@ -65,7 +65,7 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<(SourceName, SourceSpec), Stor
     }
     let unreadable = |error: serde_json::Error| {
         let what = match error.classify() {
-            // The parser's own sentence can repeat a value.
+            // The parser's own message can quote a value.
             serde_json::error::Category::Data => "its spec is not one of this release",
             serde_json::error::Category::Io
             | serde_json::error::Category::Syntax

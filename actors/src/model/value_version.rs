@@ -1,17 +1,17 @@
-//! The version a stored hook or delivery row carries ("Encoding and versions").
+//! The version prefix of a stored hook or delivery row.
 
-/// How a value is written. Readers take both.
+/// The encoding of a written value. Readers accept both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ValueVersion {
     /// The bare term.
     #[default]
     V0,
-    /// Two letters for the kind, a version byte, the same term.
+    /// A two-letter type prefix, a version byte, then the same term.
     V1,
 }
 
 impl ValueVersion {
-    /// Starts a value in `out`; the term, with its own version byte, comes next.
+    /// Appends the prefix to `out`. The term follows, with its own version byte.
     pub(super) fn begin(self, kind: [u8; 2], out: &mut Vec<u8>) {
         match self {
             Self::V0 => {}
@@ -22,7 +22,7 @@ impl ValueVersion {
         }
     }
 
-    /// Bytes before the term.
+    /// Returns the number of bytes before the term.
     pub(super) const fn prefix_bytes(self) -> usize {
         match self {
             Self::V0 => 0,
@@ -31,10 +31,10 @@ impl ValueVersion {
     }
 }
 
-/// What a value's first bytes say about the rest.
+/// A value, classified by its prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Versioned<'a> {
-    /// The term, or what has to be one.
+    /// The term's bytes, not yet validated.
     Term(&'a [u8]),
     /// A version that only a newer release knows.
     Unsupported(u8),
@@ -45,7 +45,7 @@ impl<'a> Versioned<'a> {
         match value.strip_prefix(&kind).and_then(<[u8]>::split_first) {
             Some((1, term)) => Self::Term(term),
             Some((version, _)) => Self::Unsupported(*version),
-            // No version at all: a bare term, whose own first byte no kind shares, or nothing of ours.
+            // No prefix: either a bare term, whose first byte differs from every type prefix, or invalid data.
             None => Self::Term(value),
         }
     }

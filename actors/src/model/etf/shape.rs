@@ -1,25 +1,25 @@
-//! The encodings of a term, tag by tag.
+//! Decodes the encoding of each term tag.
 
 use std::borrow::Cow;
 
 use super::reader::Reader;
 use super::{EtfError, MAX_ATOM_CHARS, Term, le_u64, tag};
 
-/// What a tag and the fixed part after it announce.
+/// A term's header: its tag and the fixed part after it.
 pub(super) enum Shape<'a> {
     Leaf(Term<'a>),
     /// A list of small integers; empty for the empty list.
     Bytes(&'a [u8]),
-    /// This many items, then a tail.
+    /// The number of items, which are followed by a tail.
     List(usize),
     Tuple(usize),
-    /// This many pairs.
+    /// The number of pairs.
     Map(usize),
 }
 
 impl<'a> Reader<'a> {
-    /// Takes a whole binary if one is next. Most of a stored value is these and short atoms, and a [`Shape`] costs more than
-    /// reading them; whatever is wrong with one is for [`Reader::shape`] to say.
+    /// Consumes a binary if a complete one is next. This is a fast path: stored values consist mostly of binaries and short
+    /// atoms, and building a [`Shape`] costs more than reading them. Errors are left for [`Reader::shape`] to report.
     #[inline]
     pub(super) fn plain_binary(&mut self) -> Option<&'a [u8]> {
         let (length, rest) = self.rest.strip_prefix(&[tag::BINARY])?.split_first_chunk()?;
@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
         Some(bytes)
     }
 
-    /// Likewise a short atom.
+    /// The same fast path for a short atom.
     #[inline]
     pub(super) fn plain_atom(&mut self) -> Option<&'a str> {
         let (length, rest) = self.rest.strip_prefix(&[tag::SMALL_ATOM_UTF8])?.split_first()?;
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
                     return Ok(Shape::Bytes(self.take(bytes)?));
                 }
                 tag::LIST => match self.count(1, 1)? {
-                    // A list of no items is its tail.
+                    // A list without items equals its tail.
                     0 => continue,
                     items => return Ok(Shape::List(items)),
                 },
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Values that mean something only to the machine that made them, measured.
+    /// Consumes a value that has meaning only in the Erlang VM that created it, parsing only its length.
     fn opaque(&mut self, tag: u8, at: usize) -> Result<Term<'a>, EtfError> {
         let after_node = match tag {
             tag::PID => 9,
@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
             tag::NEWER_REFERENCE => 4 + 4 * usize::from(self.u16()?),
             tag::EXPORT => {
                 self.atom()?;
-                // The arity follows the two names, as an integer of one byte.
+                // The arity follows the two names, as a small integer.
                 2
             }
             tag::NEW_FUN => return self.function(at),
@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         Ok(Term::Opaque(self.since(at)))
     }
 
-    /// A function tells its own size, the size field included.
+    /// Consumes a function. Its size field includes the field itself.
     fn function(&mut self, at: usize) -> Result<Term<'a>, EtfError> {
         const SIZE_FIELD: usize = 4;
         let size = self.length()?;
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         Ok(Term::Opaque(self.since(at)))
     }
 
-    /// The bytes from `at`, where this reader was before.
+    /// Returns the bytes consumed since offset `at`.
     pub(super) fn since(&self, at: usize) -> &'a [u8] {
         self.whole.get(at..self.at()).unwrap_or_default()
     }
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
         if value.is_finite() { Ok(Term::Float(value)) } else { Err(self.malformed("float")) }
     }
 
-    /// A float as digits, padded with zero bytes: how the oldest releases stored one.
+    /// Reads a float in the oldest encoding: decimal text padded with zero bytes.
     fn printed_float(&mut self) -> Result<Term<'a>, EtfError> {
         const SIZE: usize = 31;
         let field = self.take(SIZE)?;
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A count of items that take at least `each` bytes, with at least `after` bytes behind them.
+    /// Reads an item count, and checks that the input can hold `each` bytes per item plus `after` bytes.
     fn count(&mut self, each: usize, after: usize) -> Result<usize, EtfError> {
         let count = self.length()?;
         self.fitting(count, each, after)
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// `[+-]digits[.,]digits` and maybe `[eE][+-]digits`: Rust alone would also take `inf`, `1.` and `1`.
+/// Matches `[+-]digits[.,]digits` with an optional `[eE][+-]digits`. Rust's parser would also accept `inf`, `1.` and `1`.
 fn is_printed_float(text: &str) -> bool {
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let signed = |text: &str| digits(text.strip_prefix(['+', '-']).unwrap_or(text));

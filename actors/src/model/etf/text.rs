@@ -1,14 +1,14 @@
-//! Terms as a person reads them, in the notation the documented system's own texts use.
+//! Formats terms as human-readable text, in Elixir notation.
 
 use std::fmt::{self, Write};
 
 use super::Term;
 
 impl Term<'_> {
-    /// The term as text, cut off after `max_bytes` (at a whole character) with an ellipsis.
+    /// Formats the term. Text beyond `max_bytes` is cut at a character boundary and replaced by an ellipsis.
     pub fn text(&self, max_bytes: usize) -> String {
         let mut out = Bounded { text: String::new(), max_bytes };
-        // The only error is that the bound was reached, and then the rest is not even walked.
+        // The only possible error is reaching the bound, which also stops the traversal.
         if write!(out, "{self}").is_err() {
             out.text.push('…');
         }
@@ -36,7 +36,7 @@ impl fmt::Display for Term<'_> {
         match self {
             Self::Int(value) => write!(f, "{value}"),
             Self::BigInt { negative, magnitude } => big(f, *negative, magnitude),
-            // Debug, because it keeps the point of a whole number.
+            // `Debug` keeps the decimal point of an integral value.
             Self::Float(value) => write!(f, "{value:?}"),
             Self::Atom(name) => atom(f, name),
             Self::Binary(bytes) => binary(f, bytes),
@@ -78,7 +78,7 @@ fn joined(
     Ok(())
 }
 
-/// Decimal as far as a machine integer goes, then hexadecimal: dividing a foreign number of megabytes takes for ever.
+/// Writes decimal up to 128 bits, and hexadecimal above: dividing an untrusted number of megabytes would be too slow.
 fn big(f: &mut fmt::Formatter<'_>, negative: bool, magnitude: &[u8]) -> fmt::Result {
     f.write_str(if negative { "-" } else { "" })?;
     let mut wide = [0; 16];
@@ -126,7 +126,7 @@ fn bitstring(f: &mut fmt::Formatter<'_>, bytes: &[u8], bits: u8) -> fmt::Result 
     write!(f, "{}::size({bits})>>", last >> (8 - bits))
 }
 
-/// A list of printable characters is the text that an Erlang function answered.
+/// Writes a list. Printable ASCII is shown as a charlist, because Erlang functions return strings in that form.
 fn list(f: &mut fmt::Formatter<'_>, items: &[Term<'_>]) -> fmt::Result {
     let printable = |item: &Term<'_>| {
         let code = if let Term::Int(code) = item { u8::try_from(*code).ok() } else { None };

@@ -1,10 +1,10 @@
-//! Writes terms, in one pass and always the same way.
+//! Encodes terms deterministically, in one pass.
 
 use super::{MAX_ATOM_CHARS, Term, VERSION, tag};
 
 /// Appends terms to a buffer.
 ///
-/// Sizes that the format cannot hold (a binary of 4 GiB, an atom of 256 characters) are bugs of the caller and panic.
+/// Panics on a size that the format cannot hold (a binary of 4 GiB, an atom of 256 characters), which is a caller bug.
 #[derive(Debug)]
 pub struct TermWriter<'b> {
     out: &'b mut Vec<u8>,
@@ -17,7 +17,7 @@ impl<'b> TermWriter<'b> {
         Self { out }
     }
 
-    /// For a term inside another.
+    /// Starts a term without a version byte, for nesting in another.
     pub fn bare(out: &'b mut Vec<u8>) -> Self {
         Self { out }
     }
@@ -53,7 +53,7 @@ impl<'b> TermWriter<'b> {
         self.binary(text.as_bytes());
     }
 
-    /// A binary, or the atom `nil`.
+    /// Writes a binary, or the atom `nil`.
     #[inline]
     pub fn optional_binary(&mut self, bytes: Option<&[u8]>) {
         match bytes {
@@ -62,12 +62,12 @@ impl<'b> TermWriter<'b> {
         }
     }
 
-    /// A binary, or the atom `nil`.
+    /// Writes text as a binary, or the atom `nil`.
     pub fn optional_text(&mut self, text: Option<&str>) {
         self.optional_binary(text.map(str::as_bytes));
     }
 
-    /// An atom, `nil` for none.
+    /// Writes an atom, or `nil` for `None`.
     pub fn optional_atom(&mut self, name: Option<&str>) {
         self.atom(name.unwrap_or("nil"));
     }
@@ -90,7 +90,7 @@ impl<'b> TermWriter<'b> {
         }
     }
 
-    /// `magnitude` least significant byte first; zeros at its end are dropped.
+    /// Writes a big integer. `magnitude` is little-endian; trailing zero bytes are dropped.
     fn big(&mut self, negative: bool, magnitude: &[u8]) {
         let used = magnitude.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         match u8::try_from(used) {
@@ -106,7 +106,7 @@ impl<'b> TermWriter<'b> {
         self.out.extend_from_slice(&[tag::SMALL_TUPLE, arity]);
     }
 
-    /// A proper list of what `write` writes for each item, which must be one term.
+    /// Writes a proper list. `write` must write exactly one term per item.
     pub fn list<I: ExactSizeIterator>(
         &mut self,
         items: I,
@@ -119,7 +119,7 @@ impl<'b> TermWriter<'b> {
         self.out.push(tag::NIL);
     }
 
-    /// A map of exactly `pairs` pairs, written by `write` in rising order of their keys.
+    /// Writes a map. `write` must write exactly `pairs` pairs, in ascending key order.
     pub fn map<'k>(&mut self, pairs: usize, write: impl FnOnce(&mut MapWriter<'_, 'b, 'k>)) {
         self.counted(tag::MAP, pairs);
         let mut map = MapWriter { writer: self, written: 0, last: None };
@@ -127,7 +127,7 @@ impl<'b> TermWriter<'b> {
         debug_assert_eq!(map.written, pairs, "a map holds as many pairs as it announced");
     }
 
-    /// A term that is already encoded, without a version byte.
+    /// Appends an encoded term, which must not have a version byte.
     pub fn raw(&mut self, term: &[u8]) {
         self.out.extend_from_slice(term);
     }
@@ -141,7 +141,7 @@ impl<'b> TermWriter<'b> {
     }
 }
 
-/// Writes the pairs of one map: a key, then one term with the writer it answers.
+/// Writes the pairs of one map. Each key method returns the writer for that key's value.
 #[derive(Debug)]
 pub struct MapWriter<'w, 'b, 'k> {
     writer: &'w mut TermWriter<'b>,
@@ -150,7 +150,7 @@ pub struct MapWriter<'w, 'b, 'k> {
 }
 
 impl<'b, 'k> MapWriter<'_, 'b, 'k> {
-    /// A pair whose key is an atom.
+    /// Starts a pair with an atom key.
     #[inline]
     pub fn key(&mut self, name: &'k str) -> &mut TermWriter<'b> {
         self.rising(name.as_bytes());
@@ -158,14 +158,14 @@ impl<'b, 'k> MapWriter<'_, 'b, 'k> {
         self.writer
     }
 
-    /// A pair whose key is a binary.
+    /// Starts a pair with a binary key.
     pub fn binary_key(&mut self, name: &'k [u8]) -> &mut TermWriter<'b> {
         self.rising(name);
         self.writer.binary(name);
         self.writer
     }
 
-    /// A pair that is already encoded. The caller answers for its place.
+    /// Appends an encoded pair. The caller is responsible for key order.
     pub fn raw_pair(&mut self, key: &[u8], value: &[u8]) {
         self.written += 1;
         self.writer.raw(key);

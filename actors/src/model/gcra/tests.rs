@@ -107,7 +107,7 @@ fn promises_count_until_they_come_to_nothing() {
     assert_eq!(bucket, Bucket { state: 2 * SECOND_NS, promised: 0 }, "as if it had never been");
 }
 
-/// Of those that passed at these readings of the clock, at most so many between any two.
+/// Asserts that the units admitted between any two clock readings are within the burst plus the rate.
 fn assert_bounded(passed: &[(u64, u64)], per_second: f64, burst: u64) -> Result<(), TestCaseError> {
     for (ix, (from, _)) in passed.iter().enumerate() {
         let mut sum = 0;
@@ -127,7 +127,7 @@ fn rates() -> impl Strategy<Value = f64> {
 }
 
 proptest! {
-    /// However the clock goes back and forth: a window that ends before it began holds less than a burst.
+    /// Holds even if the clock goes backwards: a window of negative length admits less than a burst.
     #[test]
     fn never_more_than_a_burst_and_the_rate_in_any_window(
         per_second in rates(), burst in 1_u64..50,
@@ -164,7 +164,7 @@ proptest! {
         assert_bounded(&passed, per_second as f64, burst + 1)?;
     }
 
-    /// Whoever is told to wait and does so passes, if nobody else came; and not a nanosecond sooner.
+    /// Without competing requests, a request passes after exactly the returned wait, and not a nanosecond sooner.
     #[test]
     fn the_wait_that_is_told_is_exact(per_second in rates(), burst in 1_u64..50, now in 0_u64..1 << 50) {
         let limit = Gcra::of_ones(rate(per_second), burst).unwrap();
@@ -174,7 +174,7 @@ proptest! {
         prop_assert_eq!(limit.take(state, now + wait - 1, limit.one()), Err(1));
     }
 
-    /// A clock that was set back neither gives nor takes: once it is where it was, all is as if it had not been.
+    /// Setting the clock back has no effect on the state once the clock has caught up.
     #[test]
     fn a_clock_that_goes_back_changes_nothing(
         per_second in rates(), burst in 1_u64..50, taken in 0_u64..50, back in 0_u64..1 << 40,
@@ -189,7 +189,7 @@ proptest! {
         }
     }
 
-    /// Promises kept, however late and in whatever order, are bounded as if each had been taken when it was kept.
+    /// Reservations are bounded as if each were made when it was charged, regardless of delay and order.
     #[test]
     fn promises_kept_are_never_more_than_a_burst_and_the_rate(
         per_second in rates(), burst in 1_u64..20,
@@ -216,7 +216,7 @@ proptest! {
         assert_bounded(&kept, per_second, burst)?;
     }
 
-    /// Taken and given back while nobody looked: as if it had never been.
+    /// A prompt refund leaves the state as if the charge had never happened.
     #[test]
     fn what_is_given_back_at_once_leaves_no_trace(
         per_second in rates(), burst in 2_u64..50, before in 0_u64..10, between in 0_u64..10, late in 0_u64..1_000_000,
@@ -229,7 +229,7 @@ proptest! {
         let with = (0..between).fold(taken, |state, _| take(state, now));
         let later = now + late;
         let back = give_back(with, taken, later, one);
-        // Never more than without, and exactly that while it has not come back by itself.
+        // The refund never leaves more capacity than no charge would, and exactly as much before `taken`.
         let passed_between = (with - taken) / one;
         let without = (0..passed_between).fold(start, |state, _| take(state, now));
         prop_assert!(back.max(later) >= without.max(later));

@@ -1,4 +1,4 @@
-//! Every row of a store, read.
+//! A decoded snapshot of every row in a store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,15 +10,15 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::*;
 use crate::model::quarantine::StoredSummary;
 
-/// A committed hook, as far as the invariants look.
+/// The fields of a committed hook that the invariants need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hook {
     pub(super) size: u32,
-    /// The tenant its envelope names, if the value is an envelope.
+    /// The envelope's tenant, or `None` if the value is not a valid envelope.
     pub(super) tenant: Option<String>,
 }
 
-/// A delivery row, as far as the invariants look.
+/// The fields of a delivery row that the invariants need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) state: RowState,
@@ -30,11 +30,11 @@ pub(super) struct Row {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dump {
     pub(super) hooks: BTreeMap<Seq, Hook>,
-    /// `None` where the value is no row.
+    /// `None` if the value is not a valid row.
     pub(super) rows: BTreeMap<DeliveryKey, Option<Row>>,
     pub(super) due: BTreeMap<DueKey, DueValue>,
     pub(super) claimed: BTreeMap<ClaimedKey, SizeValue>,
-    /// With the ordinal the value names, if it does.
+    /// Each dead key, with the tenant ordinal in its value if there is one.
     pub(super) dead: BTreeMap<DeadKey, Option<TenantOrd>>,
     pub(super) dead_by_tenant: BTreeSet<DeadByTenantKey>,
     pub(super) active: BTreeSet<ActiveKey>,
@@ -44,16 +44,16 @@ pub struct Dump {
     pub(super) lane_members: BTreeMap<LaneMemberKey, SizeValue>,
     pub(super) lane_heads: BTreeMap<LaneHeadKey, LaneHeadValue>,
     pub(super) lane_markers: BTreeSet<LaneMarkerKey>,
-    /// Dedupe keys, and leases, of each tenant.
+    /// The number of dedupe keys and of leases per tenant.
     pub(super) dedupe: BTreeMap<String, i64>,
     pub(super) leases: BTreeMap<String, i64>,
-    /// When each dedupe key that can be read expires, by the key without its tag.
+    /// The expiry time of each readable dedupe key, indexed by the key without its tag.
     pub(super) key_expires: BTreeMap<Vec<u8>, u64>,
-    /// The entries of the expiry index: key without tag, and when.
+    /// The entries of the expiry index: the key without its tag, and the expiry time.
     pub(super) expiries: BTreeSet<(Vec<u8>, u64)>,
     pub(super) tenants: BTreeMap<TenantOrd, String>,
     pub(super) names: BTreeMap<String, TenantOrd>,
-    /// Held hooks, by when and who they are: their summaries, and the bytes of their envelopes.
+    /// Quarantined hooks by receive time and id: their summaries, and the sizes of their envelopes.
     pub(super) held: BTreeMap<(u64, Vec<u8>), Vec<u8>>,
     pub(super) held_envelopes: BTreeMap<(u64, Vec<u8>), usize>,
     pub(super) counters: BTreeMap<CounterKey, i64>,
@@ -63,8 +63,8 @@ pub struct Dump {
 }
 
 impl Dump {
-    /// Reads rows in any order. Sentinels are passed over, and so is what no invariant is about: the archive's
-    /// catalogue, the audit trail, and the single facts other than the two markers.
+    /// Reads rows in any order. Skips sentinels and rows that no invariant covers: the archive catalogue, the audit trail,
+    /// and all of the `default` column family except the next seq and the next ordinal.
     pub fn from_rows<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         rows: impl IntoIterator<Item = (Cf, K, V)>,
     ) -> Self {
@@ -198,7 +198,7 @@ impl Dump {
     }
 }
 
-/// `?o`, the audit outbox: its layout is not documented, and nothing of ours writes it.
+/// `?o`, the audit outbox. Its layout is unspecified, and this implementation never writes it.
 const OUTBOX_TAG: u8 = b'o';
 
 fn untagged(key: DedupeKey<'_>) -> Vec<u8> {

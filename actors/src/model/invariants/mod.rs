@@ -1,8 +1,8 @@
-//! What is true of a store at every moment, whatever crashed: predicates over all its rows. Tests, the simulation and a
-//! recount on request call these.
+//! The store's invariants: predicates over all its rows that hold at every moment, including after any crash. Tests, the
+//! simulation and an on-demand recount use them.
 //!
-//! The rows alone are judged here. What only answers can tell (an acked hook is there, a refused one is not) is for
-//! whoever kept the answers.
+//! Only the rows are checked here. Properties that depend on responses (an acked hook is stored, a rejected one is not)
+//! must be checked by the caller that recorded the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ mod rows;
 pub use dump::Dump;
 pub use recount::{Counts, Miscount, named_tenant, recount, row_of};
 
-/// One thing that is not as it must be.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     #[error("{} holds a row that cannot be read, under {key:02x?}", cf.name())]
@@ -52,7 +52,7 @@ pub enum Violation {
     DeadWithoutRow(DeadKey),
     #[error("{0:?} has no row")]
     DeadByTenantWithoutRow(DeadByTenantKey),
-    /// A pending row has one key that says where it waits, and a dead one has one of each kind of dead key.
+    /// A pending row must have exactly one due, claimed or lane member key, and a dead row one dead key of each kind.
     #[error(
         "{row:?} is {state:?} and has {waiting} waiting, {dead} dead, {by_tenant} dead-by-tenant keys"
     )]
@@ -103,7 +103,7 @@ pub enum Violation {
     NextSeq { stored: Option<Seq>, last: Seq },
 }
 
-/// What says a hook's size.
+/// A location that records a hook's size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SizeOf {
     Row(u16),
@@ -122,7 +122,7 @@ impl std::fmt::Display for SizeOf {
     }
 }
 
-/// Everything that is wrong, in a fixed order; empty for a sound store.
+/// Returns all violations in a fixed order; empty for a consistent store.
 pub fn check(dump: &Dump) -> Vec<Violation> {
     let mut found = Vec::new();
     let unreadable = dump.unreadable.iter();
@@ -182,7 +182,7 @@ fn check_held(dump: &Dump, found: &mut Vec<Violation>) {
     orphans.for_each(|held| wrong(held, "has no summary"));
 }
 
-/// A dedupe key and its entry in the expiry index are there together, and say the same. Keys are told without their tag.
+/// Checks that each dedupe key has a matching entry in the expiry index, and vice versa. Keys are reported without a tag.
 fn check_keys(dump: &Dump, found: &mut Vec<Violation>) {
     for (key, expires_at_ms) in &dump.key_expires {
         if !dump.expiries.contains(&(key.clone(), *expires_at_ms)) {
@@ -218,7 +218,7 @@ fn check_tenants(dump: &Dump, found: &mut Vec<Violation>) {
             found.push(Violation::NameNotBack { id, tenant: *tenant, back });
         }
     }
-    // Before the first tenant there is no marker, or it is still at the first ordinal.
+    // Before the first tenant, the marker is absent or still holds the first ordinal.
     let stored = dump.next_ord;
     let first = u64::from(TenantOrd::FIRST.0);
     let last = dump.tenants.last_key_value().map_or(TenantOrd::NODE, |(last, _)| *last);

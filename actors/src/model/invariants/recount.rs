@@ -1,4 +1,4 @@
-//! The counters, from the rows.
+//! Recomputes the counters from the rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,22 +10,22 @@ use crate::model::keys::{
     LaneMemberKey, LeaseKey,
 };
 
-/// What every counter should say.
+/// The correct value of every counter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// By tenant, [`TenantOrd::NODE`] being the sum of all; in the order of [`Field::ALL`].
+    /// Counts per tenant, in the order of [`Field::ALL`]. [`TenantOrd::NODE`] holds the totals.
     pub counts: BTreeMap<TenantOrd, [i64; Field::COUNT]>,
-    /// Every ordinal that rows are filed under.
+    /// Every ordinal that rows are stored under.
     pub filed: BTreeSet<TenantOrd>,
-    /// Tenants that hold rows by name and have no ordinal. The node counts them all the same.
+    /// Tenants that have rows keyed by name but no ordinal. Their rows still count in the node's totals.
     pub nameless: BTreeSet<String>,
 }
 
-/// A counter that does not say what its rows say.
+/// A counter that disagrees with its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Miscount {
     pub key: CounterKey,
-    /// `None` where it says no number. A damaged counter can say more than any count comes to.
+    /// `None` if the value is not a number. It is 128 bits wide because a corrupt counter can exceed any real count.
     pub stored: Option<i128>,
     pub recounted: i64,
 }
@@ -42,7 +42,7 @@ impl Counts {
         self.nameless.extend(other.nameless);
     }
 
-    /// The counters of `stored` that are wrong, and those that are missing, in the order of their keys.
+    /// Returns the counters that are wrong in `stored` or missing from it, in key order.
     pub fn miscounts(
         &self,
         stored: impl IntoIterator<Item = (CounterKey, Option<i128>)>,
@@ -74,8 +74,8 @@ impl Counts {
     }
 }
 
-/// The delivery row that a key of the index family is about, if it is about one. Counts of a part of the index are those
-/// of its keys and of these rows.
+/// Returns the delivery row that an index key refers to, if any. Counting a part of the index requires its keys and these
+/// rows.
 pub fn row_of(index_key: &[u8]) -> Option<DeliveryKey> {
     match *index_key.first()? {
         DueKey::TAG => Some(DueKey::decode(index_key)?.row()),
@@ -86,7 +86,7 @@ pub fn row_of(index_key: &[u8]) -> Option<DeliveryKey> {
     }
 }
 
-/// The tenant that a key of the index family names, if it names one.
+/// Returns the tenant name in an index key, if it has one.
 pub fn named_tenant(index_key: &[u8]) -> Option<&str> {
     match *index_key.first()? {
         DedupeKey::TAG => DedupeKey::decode(index_key).map(|key| key.tenant()),
@@ -121,7 +121,7 @@ pub fn recount(dump: &Dump) -> Counts {
         let key = dead.dead().row();
         let size = dump.rows.get(&key).map(|row| match row {
             Some(row) => row.size,
-            // It died with the size of its hook.
+            // An unreadable row was dead-lettered with the size of its hook.
             None => dump.hooks.get(&key.seq).map_or(0, |hook| hook.size),
         });
         let size = size.unwrap_or(0).into();
@@ -139,8 +139,8 @@ pub fn recount(dump: &Dump) -> Counts {
     counts
 }
 
-/// The bytes of a row that waits: what the row says, or the index where the row cannot be read. An index key without a
-/// row stands for no bytes.
+/// Counts the bytes of a pending row: the size in the row, or in the index if the row is unreadable. An index key without a
+/// row counts no bytes.
 fn row_bytes(dump: &Dump, counts: &mut Counts, tenant: TenantOrd, row: DeliveryKey, indexed: u32) {
     if let Some(row) = dump.rows.get(&row) {
         let size = row.map_or(indexed, |row| row.size);

@@ -1,4 +1,4 @@
-//! Hooks and what they owe, rows and where they stand.
+//! Invariants between hooks, their obligations, delivery rows and index keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::model::delivery::RowState;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DeadByTenantKey, DeadKey, DeliveryKey};
 
-/// The index keys that name one row.
+/// The index keys that refer to one row.
 #[derive(Default)]
 struct Places {
     /// Tenant and size of each due, claimed and lane member key.
@@ -29,7 +29,7 @@ pub(super) fn check(dump: &Dump, found: &mut Vec<Violation>) {
     found.extend(unmarked.map(|due| Violation::DueWithoutMarker(*due)));
 }
 
-/// A hook is there exactly while something is owed, or about to be looked at.
+/// Checks that a hook exists exactly while it has an obligation or a cleared marker.
 fn check_hooks(dump: &Dump, found: &mut Vec<Violation>) {
     let mut owing: BTreeSet<Seq> = dump.rows.keys().map(|row| row.seq).collect();
     owing.extend(dump.archive.keys());
@@ -53,7 +53,7 @@ fn check_hooks(dump: &Dump, found: &mut Vec<Violation>) {
     }
 }
 
-/// Nothing in the index names a row that is not there.
+/// Checks that no index key refers to a missing row.
 fn check_index(dump: &Dump, found: &mut Vec<Violation>) {
     let gone = |row: DeliveryKey| !dump.rows.contains_key(&row);
     let due = dump.due.keys().filter(|key| gone(key.row()));
@@ -130,7 +130,7 @@ fn check_size(dump: &Dump, seq: Seq, of: SizeOf, says: u32, found: &mut Vec<Viol
     }
 }
 
-/// The tenant a hook is filed under is the one it names. An ordinal without a tenant is another violation.
+/// Checks that a hook is stored under its envelope's tenant. An ordinal without a tenant is a separate violation.
 fn check_tenant(dump: &Dump, seq: Seq, filed: TenantOrd, found: &mut Vec<Violation>) {
     let named = dump.hooks.get(&seq).and_then(|hook| hook.tenant.as_ref());
     if let (Some(named), Some(id)) = (named, dump.tenants.get(&filed))

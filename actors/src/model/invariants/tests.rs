@@ -1,4 +1,4 @@
-//! A sound store has no violation, and each violation is found in a store damaged by hand.
+//! A consistent store has no violations, and each violation is detected in a deliberately corrupted store.
 
 use bytes::Bytes;
 
@@ -58,8 +58,8 @@ fn claimed(seq: u64, sink: u16) -> ClaimedKey {
 
 const DEAD: DeadKey = DeadKey { at_ms: 8_000, seq: Seq(2), sink: 0 };
 
-/// Hook 1 is due to sink 0, claimed for sink 1 and owed to the archive; hook 2 is dead; hook 3 is delivered and not yet
-/// reclaimed.
+/// Hook 1 is due for sink 0, claimed for sink 1 and has an archive obligation. Hook 2 is dead. Hook 3 is delivered but not
+/// yet reclaimed.
 fn sound() -> MapStore {
     let mut ops = Ops::default();
     ops.stamp_format();
@@ -92,7 +92,7 @@ fn sound() -> MapStore {
     store
 }
 
-/// A dedupe key that expires at one moment, and its entry at another.
+/// Puts a dedupe key and its expiry entry, each with its own expiry time.
 fn put_key(store: &mut MapStore, tenant: &str, expires_at_ms: u64, entry_ms: u64) {
     let dedupe = DedupeKey::new(tenant, "github", b"d1").unwrap();
     let value = DedupeValue { expires_at_ms, original: HookId::v7(NOW_MS, 0) };
@@ -100,7 +100,7 @@ fn put_key(store: &mut MapStore, tenant: &str, expires_at_ms: u64, entry_ms: u64
     store.put(Cf::Index, &ExpiryKey { expires_at_ms: entry_ms, dedupe }.encode(), b"");
 }
 
-/// What is wrong with the sound store after `damage`, the counters aside.
+/// Returns the violations after `damage` is applied to a consistent store, ignoring counters.
 fn after(damage: impl FnOnce(&mut MapStore)) -> Vec<Violation> {
     let mut store = sound();
     damage(&mut store);
@@ -193,7 +193,7 @@ fn what_cannot_be_read_is_told() {
 fn a_row_that_cannot_be_read_still_has_its_place() {
     let key = row_key(1, 0).encode();
     let mut expected = vec![Violation::Unreadable { cf: Cf::Deliveries, key: key.to_vec() }];
-    // Its bytes are counted as the index has them, so no counter is off either.
+    // Its bytes are counted from the index, so the counters are still correct.
     let mut store = sound();
     store.put(Cf::Deliveries, &key, b"junk");
     assert_eq!(store.violations(), expected);
@@ -281,7 +281,7 @@ fn a_key_of_the_index_has_its_row() {
         store.put(Cf::Index, &member.encode(), &SizeValue(size()).encode());
         let marker = LaneMarkerKey { tenant: ACME, lane: LANE };
         store.put(Cf::Index, &marker.encode(), b"");
-        // Still owed to the archive, and marked.
+        // The hook still has an archive obligation and a cleared marker.
         store.put(Cf::Index, &ClearedKey::delivery(Seq(2), 0).encode(), b"");
     });
     assert_eq!(
@@ -312,7 +312,7 @@ fn a_pending_row_waits_in_exactly_one_place() {
     assert_eq!(found, misplaced(row_key(1, 1), 0, 0, 0));
     let found = after(|store| store.put(Cf::Index, &claimed(1, 0).encode(), &size));
     assert_eq!(found, misplaced(row_key(1, 0), 2, 0, 0));
-    // Twice due is two places as well.
+    // Two due keys for one row are also a violation.
     let again = DueKey { at_ms: NOW_MS + 1, ..due(1, 0) };
     let value = DueValue { size: stored_size(&envelope("acme")), kind: DueKind::Retry };
     let found = after(|store| store.put(Cf::Index, &again.encode(), &value.encode()));
@@ -323,7 +323,7 @@ fn a_pending_row_waits_in_exactly_one_place() {
         store.put(Cf::Index, &key.encode(), &value.encode());
     });
     assert_eq!(found, misplaced(row_key(1, 0), 1, 1, 0));
-    // A row waiting in a lane is in place.
+    // A row that waits in a lane is valid.
     let found = after(|store| {
         store.delete(Cf::Index, &claimed(1, 1).encode());
         let member = LaneMemberKey { tenant: ACME, lane: LANE, seq: Seq(1), sink: 1 };
@@ -354,7 +354,7 @@ fn the_two_dead_keys_and_the_row_agree() {
     let value = |tenant| DeadValue { source_id: "github", hook_id: "id", tenant }.encode();
     let found = after(|store| store.put(Cf::Index, &DEAD.encode(), &value(Some(OTHER))));
     assert_eq!(found, differ);
-    // The first formats named no ordinal.
+    // Early store formats had no ordinal in the value.
     let found = after(|store| store.put(Cf::Index, &DEAD.encode(), &value(None)));
     assert_eq!(found, []);
     let found = after(|store| {

@@ -1,4 +1,4 @@
-//! Dead letters, twice: in the node's time order and by tenant.
+//! The two indexes of dead letters: node-wide by time, and by tenant.
 
 use std::ops::Range;
 
@@ -8,10 +8,10 @@ use super::{after_all, starting_with};
 use crate::model::etf::{Reader, TermWriter};
 use crate::model::ids::{Seq, TenantOrd};
 
-/// `?x`: a dead row, in the node-wide order of dying. The value names its hook.
+/// `?x`: a dead row, ordered node-wide by the time it was dead-lettered. The value identifies its hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeadKey {
-    /// Unix milliseconds: when it died.
+    /// The time it was dead-lettered, in Unix milliseconds.
     pub at_ms: u64,
     pub seq: Seq,
     pub sink: u16,
@@ -35,7 +35,7 @@ impl DeadKey {
         starting_with(&[Self::TAG], Self::SIZE)
     }
 
-    /// Rows that died from `from_ms` up to and including `until_ms`.
+    /// Rows dead-lettered from `from_ms` up to and including `until_ms`.
     pub fn died_between(from_ms: u64, until_ms: u64) -> Range<Vec<u8>> {
         let time = |at_ms| Fields::<9>::tagged(Self::TAG).u64(at_ms).done();
         time(from_ms).to_vec()..after_all(&time(until_ms), Self::SIZE)
@@ -54,7 +54,7 @@ impl DeadKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeadByTenantKey {
     pub tenant: TenantOrd,
-    /// Unix milliseconds: when it died.
+    /// The time it was dead-lettered, in Unix milliseconds.
     pub at_ms: u64,
     pub seq: Seq,
     pub sink: u16,
@@ -92,7 +92,7 @@ impl DeadByTenantKey {
         starting_with(&Fields::<5>::tagged(Self::TAG).tenant(tenant).done(), Self::SIZE)
     }
 
-    /// A tenant's rows that died from `from_ms` up to and including `until_ms`.
+    /// A tenant's rows dead-lettered from `from_ms` up to and including `until_ms`.
     pub fn died_between(tenant: TenantOrd, from_ms: u64, until_ms: u64) -> Range<Vec<u8>> {
         let time = |at_ms| Fields::<13>::tagged(Self::TAG).tenant(tenant).u64(at_ms).done();
         time(from_ms).to_vec()..after_all(&time(until_ms), Self::SIZE)
@@ -103,7 +103,7 @@ impl DeadByTenantKey {
     }
 }
 
-/// The value of `?x`: the term `{source_id, id, ordinal}`. The first formats wrote it without the ordinal.
+/// The value of `?x`: the term `{source_id, id, ordinal}`. Early store formats omit the ordinal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadValue<'a> {
     pub source_id: &'a str,
@@ -124,7 +124,7 @@ impl<'a> DeadValue<'a> {
         out
     }
 
-    /// Takes both forms.
+    /// Decodes the value, with or without the ordinal.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         Self::read(bytes, 3).or_else(|| Self::read(bytes, 2))
     }

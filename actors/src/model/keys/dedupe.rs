@@ -1,4 +1,4 @@
-//! Ingest dedupe: a provider's event key, and when it expires.
+//! Dedupe keys and their expiry index.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use super::raw::{Fields, Reader};
 use super::{after_all, starting_with};
 use crate::model::ids::HookId;
 
-/// `?u`: a provider's event key, in its source and tenant.
+/// `?u`: a dedupe key, scoped to its tenant and source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DedupeKey<'a> {
     tenant: &'a str,
@@ -17,8 +17,8 @@ pub struct DedupeKey<'a> {
 impl<'a> DedupeKey<'a> {
     pub const TAG: u8 = b'u';
 
-    /// `None` where the bytes could not be told apart again: a tenant with a NUL, a source id past 65,535 bytes. Such a
-    /// hook is not deduplicated.
+    /// Returns `None` if the encoding would be ambiguous: the tenant contains a NUL, or the source id exceeds 65,535 bytes.
+    /// Such a hook is not deduplicated.
     pub fn new(tenant: &'a str, source_id: &'a str, key: &'a [u8]) -> Option<Self> {
         let separable = !tenant.contains('\0') && u16::try_from(source_id.len()).is_ok();
         separable.then_some(Self { tenant, source_id, key })
@@ -51,7 +51,7 @@ impl<'a> DedupeKey<'a> {
         starting_with(&[Self::TAG], 0)
     }
 
-    /// Bytes of [`Self::write`].
+    /// Returns the number of bytes that [`Self::write`] appends.
     fn len(&self) -> usize {
         self.tenant.len() + 1 + 2 + self.source_id.len() + self.key.len()
     }
@@ -79,7 +79,7 @@ impl<'a> DedupeKey<'a> {
 pub struct DedupeValue {
     /// Unix milliseconds; the key is live while this is in the future.
     pub expires_at_ms: u64,
-    /// The hook that came first.
+    /// The first hook with this key.
     pub original: HookId,
 }
 
@@ -98,17 +98,17 @@ impl DedupeValue {
     }
 }
 
-/// What stands under a dedupe key.
+/// The stored state of a dedupe key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Held {
     Nothing,
-    /// A value that is none: whoever comes next takes its place.
+    /// An invalid value. The next hook with this key replaces it.
     Unreadable,
     By(DedupeValue),
 }
 
 impl Held {
-    /// What a read of the key has answered.
+    /// Decodes the result of reading the key.
     pub fn read(value: Option<&[u8]>) -> Self {
         match value {
             None => Self::Nothing,
@@ -116,7 +116,7 @@ impl Held {
         }
     }
 
-    /// The value, if it is live at this moment.
+    /// Returns the value if it has not expired at `now_ms`.
     pub fn live_at(self, now_ms: u64) -> Option<DedupeValue> {
         match self {
             Self::By(value) if value.expires_at_ms > now_ms => Some(value),
@@ -125,7 +125,7 @@ impl Held {
     }
 }
 
-/// `?e`: when a dedupe key expires. The value is empty.
+/// `?e`: the expiry time of a dedupe key. The value is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiryKey<'a> {
     /// Unix milliseconds.

@@ -1,20 +1,21 @@
-//! The `default` family: single facts under `m:`, and what the APIs keep (sources, rate limits, replay jobs).
+//! The `default` column family: metadata under `m:`, and the state of the APIs (sources, rate limits, replay jobs).
 
 use std::ops::Range;
 
 use super::raw::{Fields, Reader};
 use super::starting_with;
 
-/// u64: the seq the next hook gets.
+/// u64: the seq of the next hook.
 pub const META_NEXT_SEQ: &[u8] = b"m:next_seq";
-/// The ordinal the next new tenant gets. Written as u32; read with [`read_tolerant`].
+/// The ordinal of the next new tenant. Written as u32; read with [`read_tolerant`].
 pub const META_NEXT_ORD: &[u8] = b"m:next_ord";
-/// The store format. Its bytes are not documented: we write u64, like the seq, and read with [`read_tolerant`].
+/// The store format. The Elixir implementation's encoding is unspecified, so it is written as u64, like the seq, and read
+/// with [`read_tolerant`].
 pub const META_FORMAT_VERSION: &[u8] = b"m:format_version";
-/// u64: the last seq known to be synced when the group that carries this was built. Ours: it tells a torn tail of the
-/// write-ahead log from a rotten one.
+/// u64: the last seq known to be synced when the group that carries this key was built. It distinguishes a torn WAL tail
+/// from corruption. Not in the Elixir implementation.
 pub const META_SYNCED_THROUGH: &[u8] = b"m:synced_through";
-/// 16 characters of lowercase base32: which store this is, for the backups.
+/// The store's identity in backups: 16 characters of lowercase base32.
 pub const META_STORE_ID: &[u8] = b"m:store_id";
 /// u64, Unix milliseconds: the last write of the readiness probe.
 pub const META_READY_PROBE: &[u8] = b"m:ready_probe";
@@ -27,25 +28,27 @@ pub const META_INCARNATION: &[u8] = b"m:incarnation";
 pub const META_INCARNATION_PENDING: &[u8] = b"m:incarnation_pending";
 pub const META_LIFECYCLE_CURSOR: &[u8] = b"m:lifecycle_cursor";
 
-/// The key of the segment that the Compactor is uploading, until its catalogue row is written. Ours.
+/// The key of the segment that the Compactor is uploading, until its catalogue row is written. Not in the Elixir
+/// implementation.
 pub const META_ARCHIVE_UPLOAD: &[u8] = b"m:archive_upload";
-/// Present until the segments of this node's predecessor have been catalogued. The value is `pending`. Ours.
+/// Present, with the value `pending`, until the segments of this node's predecessor have been catalogued. Not in the Elixir
+/// implementation.
 pub const META_ARCHIVE_RECONCILE: &[u8] = b"m:archive_reconcile";
 
-/// The global IP rules of the route guard, once the API has written them. The value is JSON. Ours.
+/// The route guard's global IP rules as JSON, once the API has written them. Not in the Elixir implementation.
 pub const META_ROUTE_RULES: &[u8] = b"m:route_ip_rules";
 
-/// Says `done` once one artifact of a 0.3 node was imported: sources, rate_limits, quarantine, wal, dlq or index.
+/// Holds `done` once one artifact of a 0.3 node was imported: sources, rate_limits, quarantine, wal, dlq or index.
 pub fn imported_key(artifact: &str) -> Vec<u8> {
     [b"m:imported:", artifact.as_bytes()].concat()
 }
 
-/// How far the erase of a tenant has come.
+/// The progress of a tenant's erasure.
 pub fn erase_progress_key(tenant: &str) -> Vec<u8> {
     [b"m:erase:", tenant.as_bytes()].concat()
 }
 
-/// u64, Unix milliseconds: hooks of the tenant received up to then are gone.
+/// u64, Unix milliseconds: the tenant's hooks received up to this time have been erased.
 pub fn erased_key(tenant: &str) -> Vec<u8> {
     [b"m:erased:", tenant.as_bytes()].concat()
 }
@@ -58,16 +61,16 @@ pub fn u32_value(value: u32) -> [u8; 4] {
     Fields::new().u32(value).done()
 }
 
-/// Exactly eight bytes.
+/// Decodes a big-endian u64 from exactly eight bytes.
 pub fn read_u64(bytes: &[u8]) -> Option<u64> {
     let mut fields = Reader::new(bytes);
     let value = fields.u64()?;
     fields.done(value)
 }
 
-/// A number whose bytes the documented system leaves open: 1, 2, 4 or 8 bytes big-endian, ASCII decimal, or an integer
-/// term. Text and terms are tried first: the numbers kept this way are small, and as a plain number either would be
-/// enormous.
+/// Decodes a number whose encoding the Elixir implementation leaves unspecified: 1, 2, 4 or 8 bytes big-endian, ASCII
+/// decimal, or an integer term. Text and terms are tried first: these numbers are small, and either form would be
+/// implausibly large if read as big-endian.
 pub fn read_tolerant(bytes: &[u8]) -> Option<u64> {
     if let Some(number) = crate::model::counters::number(bytes) {
         return u64::try_from(number).ok();
@@ -83,7 +86,7 @@ pub fn read_tolerant(bytes: &[u8]) -> Option<u64> {
     Some(value)
 }
 
-/// `s:`: a source kept by the API. The value is its JSON.
+/// `s:`: a source managed by the API. The value is its JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceKey<'a> {
     pub tenant: &'a str,
@@ -107,8 +110,8 @@ impl<'a> SourceKey<'a> {
     }
 }
 
-/// `v:`: the revision of a source, kept when the source goes. The layout is not documented; ours is that of `s:`, with a
-/// u64 value.
+/// `v:`: the revision of a source, retained after the source is deleted. The Elixir implementation's layout is unspecified;
+/// this one uses that of `s:`, with a u64 value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceRevisionKey<'a> {
     pub tenant: &'a str,
@@ -152,7 +155,7 @@ impl<'a> RateLimitKey<'a> {
     }
 }
 
-/// `R:`: a route of the guard, by its id. The value is JSON. Ours: the documented system keeps routes elsewhere.
+/// `R:`: a route of the guard, by its id. The value is JSON. The Elixir implementation stores routes elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteKey<'a>(pub &'a str);
 
@@ -196,7 +199,7 @@ fn named(prefix: &[u8], tenant: &str, name: &str) -> Vec<u8> {
     [prefix, tenant.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
-/// Tenant and name, split at the first 00.
+/// Splits a key into tenant and name at the first NUL.
 fn read_named<'a>(prefix: &[u8], bytes: &'a [u8]) -> Option<(&'a str, &'a str)> {
     let mut fields = Reader::new(bytes.strip_prefix(prefix)?);
     let tenant = fields.text_to_nul()?;

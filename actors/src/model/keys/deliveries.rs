@@ -1,4 +1,4 @@
-//! Hooks, delivery rows, and where a pending row stands: due or claimed, with its tenant's active marker.
+//! Keys of hooks and delivery rows, and the indexes of pending rows: due keys, claimed keys and active markers.
 
 use std::ops::Range;
 
@@ -38,11 +38,11 @@ impl HookKey {
     }
 }
 
-/// What is owed to one sink of one hook, in `deliveries`. The value is the encoded row.
+/// The delivery of one hook to one sink, in `deliveries`. The value is the encoded row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryKey {
     pub seq: Seq,
-    /// The sink's place in its source's list when the hook was acked.
+    /// The sink's index in its source's list when the hook was acked.
     pub sink: u16,
 }
 
@@ -121,7 +121,7 @@ impl DueKey {
         Self::due_between(tenant, 0, until_ms)
     }
 
-    /// The rows an active marker stands for: due in its second.
+    /// The rows that an active marker covers: those due in its second.
     pub fn of_active(active: ActiveKey) -> Range<Vec<u8>> {
         let from_ms = active.second.saturating_mul(1000);
         Self::due_between(active.tenant, from_ms, from_ms.saturating_add(999))
@@ -141,7 +141,7 @@ impl DueKey {
     }
 }
 
-/// What kind of wait a due key ends.
+/// The kind of attempt that a due key schedules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DueKind {
     First,
@@ -153,17 +153,17 @@ pub enum DueKind {
 impl DueKind {
     pub const ALL: [Self; 4] = [Self::First, Self::Retry, Self::LaneHeadFirst, Self::LaneHeadRetry];
 
-    /// The kind of a row outside any lane that has been tried `attempts` times.
+    /// Returns the kind for a row outside any lane after `attempts` attempts.
     pub const fn after_attempts(attempts: u32) -> Self {
         if attempts == 0 { Self::First } else { Self::Retry }
     }
 
-    /// Likewise, of one that is put back, and that is the head of a lane where `is_head`: it holds its lane up then.
+    /// Returns the kind for a requeued row. A lane head (`is_head`) then counts as blocking its lane.
     pub const fn put_back(is_head: bool, attempts: u32) -> Self {
         if is_head { Self::LaneHeadRetry } else { Self::after_attempts(attempts) }
     }
 
-    /// Likewise, of a row that is tried again because nobody knows how its last attempt ended.
+    /// Returns the kind for a row that is retried because the outcome of its last attempt is unknown.
     pub const fn recovered(is_head: bool, attempts: u32) -> Self {
         match (is_head, attempts) {
             (true, 0) => Self::LaneHeadFirst,

@@ -1,16 +1,16 @@
-//! The quarantine pen and the audit trail: families of their own.
+//! Keys of the quarantine pen and the audit trail, each in its own column family.
 
 use std::ops::Range;
 
 use super::raw::{Fields, Reader};
 use super::{after_all, starting_with};
 
-/// The two rows of a held envelope.
+/// The two rows of a quarantined hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuarantinePart {
-    /// `?b`: what was held.
+    /// `?b`: the envelope.
     Body,
-    /// `?s`: who, when, why and how large.
+    /// `?s`: the hook's identity, receive time, failure reason and size.
     Summary,
 }
 
@@ -23,7 +23,7 @@ impl QuarantinePart {
     }
 }
 
-/// A held envelope, in `quarantine`.
+/// A row of a quarantined hook, in `quarantine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuarantineKey<'a> {
     pub part: QuarantinePart,
@@ -57,7 +57,7 @@ impl<'a> QuarantineKey<'a> {
     }
 }
 
-/// `?a` of the `audit` family: one change, in commit order.
+/// `?a` in `audit`: one change, in commit order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuditKey {
     pub audit_seq: u64,
@@ -84,7 +84,7 @@ impl AuditKey {
     }
 }
 
-/// `?p` of the `audit` family: a change still in flight.
+/// `?p` in `audit`: a change still in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuditPendingKey {
     pub audit_seq: u64,

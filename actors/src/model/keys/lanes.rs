@@ -1,4 +1,4 @@
-//! Ordering lanes: one row of a lane is due or claimed, the others wait in seq order.
+//! Keys of ordering lanes. One row of a lane is due or claimed; the others wait in seq order.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ impl LaneKey {
         LaneMarkerKey { tenant: self.tenant, lane: self.lane }
     }
 
-    /// Its members from `seq` on, in the order they will be tried.
+    /// The lane's members from `seq` on, in delivery order.
     pub fn members_from(self, seq: Seq) -> Range<Vec<u8>> {
         let Self { tenant, lane } = self;
         let first = LaneMemberKey { tenant, lane, seq, sink: 0 }.encode().to_vec();
@@ -31,7 +31,7 @@ impl LaneKey {
     }
 }
 
-/// `?O`: a pending row that waits its turn, and has no due key. The value is a [`super::SizeValue`].
+/// `?O`: a pending row that waits in a lane and has no due key. The value is a [`super::SizeValue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LaneMemberKey {
     pub tenant: TenantOrd,
@@ -72,7 +72,7 @@ impl LaneMemberKey {
         starting_with(&Fields::<5>::tagged(Self::TAG).tenant(tenant).done(), Self::SIZE)
     }
 
-    /// The members of one lane, in the order they will be tried.
+    /// The members of one lane, in delivery order.
     pub fn of_lane(tenant: TenantOrd, lane: u128) -> Range<Vec<u8>> {
         let prefix = Fields::<21>::tagged(Self::TAG).tenant(tenant).u128(lane).done();
         starting_with(&prefix, Self::SIZE)
@@ -82,13 +82,13 @@ impl LaneMemberKey {
         DeliveryKey { seq: self.seq, sink: self.sink }
     }
 
-    /// The lane it is in.
+    /// Returns the member's lane.
     pub const fn of(self) -> LaneKey {
         LaneKey { tenant: self.tenant, lane: self.lane }
     }
 }
 
-/// `?H`: the lane is busy; the value names its one row that is due or claimed.
+/// `?H`: the lane is busy. The value identifies its head, the one row that is due or claimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LaneHeadKey {
     pub tenant: TenantOrd,
@@ -99,7 +99,7 @@ impl LaneHeadKey {
     pub const TAG: u8 = b'H';
     pub const SIZE: usize = 1 + 4 + 16;
 
-    /// The lane it is of.
+    /// Returns the head's lane.
     pub const fn of(self) -> LaneKey {
         LaneKey { tenant: self.tenant, lane: self.lane }
     }
@@ -159,7 +159,7 @@ impl LaneMarkerKey {
     pub const TAG: u8 = b'P';
     pub const SIZE: usize = 1 + 4 + 16;
 
-    /// The lane it is of.
+    /// Returns the marker's lane.
     pub const fn of(self) -> LaneKey {
         LaneKey { tenant: self.tenant, lane: self.lane }
     }

@@ -1,10 +1,10 @@
-//! Every key of store format 8, and the values of fixed width beside it. A key is a struct; its bytes exist only
-//! between here and the database.
+//! The keys of store format 8, and their fixed-width values. Each key is a struct; its encoded form is used only between
+//! this module and the database.
 //!
-//! 1. Integers are big-endian and unsigned, so byte order is field order: that must remain like this.
-//! 2. A key of fixed width encodes into an array and never allocates; its width is asserted when this compiles.
-//! 3. A tag once given is never reused.
-//! 4. A decoder answers `None` for any other width or tag, and never panics.
+//! 1. Integers are big-endian and unsigned, so keys sort by their fields. This must not change.
+//! 2. A fixed-width key encodes into an array and never allocates. Its width is asserted at compile time.
+//! 3. A tag is never reused.
+//! 4. A decoder returns `None` for any other width or tag, and never panics.
 
 use std::ops::Range;
 
@@ -41,12 +41,12 @@ pub use obligations::{
 pub use sentinel::is_sentinel;
 pub use tenants::{CounterKey, TenantKey, TenantNameKey};
 
-/// Every key that starts with `prefix`, which is followed by at most `width` bytes.
+/// Returns the range of keys that consist of `prefix` and at most `width` more bytes.
 fn starting_with(prefix: &[u8], width: usize) -> Range<Vec<u8>> {
     prefix.to_vec()..after_all(prefix, width)
 }
 
-/// The smallest key that is above everything starting with `prefix`.
+/// Returns an exclusive upper bound for the keys that start with `prefix`.
 fn after_all(prefix: &[u8], width: usize) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -55,7 +55,7 @@ fn after_all(prefix: &[u8], width: usize) -> Vec<u8> {
             return end;
         }
     }
-    // Only FFs: one byte more than the longest key is above them all.
+    // The prefix is all FFs, so use a key that is one byte longer than the longest real key.
     vec![0xff; prefix.len() + width + 1]
 }
 

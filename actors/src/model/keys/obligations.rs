@@ -1,5 +1,5 @@
-//! What keeps a hook besides its rows (the archive obligation), what records that something was cleared, and what hangs
-//! on the hook: its claim-check reference, the lease of its pack, the segment that holds it.
+//! Keys of archive obligations, cleared markers and a hook's related records: its claim-check reference, the lease of its
+//! pack and its segment.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::raw::{Fields, Reader};
 use super::{after_all, starting_with};
 use crate::model::ids::{Seq, TenantOrd};
 
-/// `?a`: the hook is owed to the archive.
+/// `?a`: the hook has not been archived yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ArchiveKey(pub Seq);
 
@@ -58,7 +58,7 @@ impl ArchiveValue {
     }
 }
 
-/// Which obligation a marker says is cleared.
+/// The kind of obligation that was cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClearedKind {
     Delivery,
@@ -75,7 +75,7 @@ impl ClearedKind {
     }
 }
 
-/// `?c`: an obligation of the hook was cleared, and the hook is to be looked at. The value is empty.
+/// `?c`: an obligation was cleared, so the hook must be checked for reclamation. The value is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClearedKey {
     pub seq: Seq,
@@ -121,8 +121,8 @@ impl ClearedKey {
     }
 }
 
-/// `?k`: where the body of the hook lies, if it is held outside. The value is a term. This release writes none, and
-/// looks for none when a hook goes that it has committed with a sole row.
+/// `?k`: the location of a hook's body, if it is stored externally. The value is a term. This release never writes the key,
+/// and skips the lookup when it reclaims a hook that it committed with a single row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimRefKey(pub Seq);
 
@@ -145,14 +145,14 @@ impl ClaimRefKey {
     }
 }
 
-/// Characters of a claim pack's id.
+/// The length of a claim pack's id, in characters.
 const PACK_ID_SIZE: usize = 26;
 
-/// `?l`: a hook holds a pack of claims. The value is a u64: 0 while the hook lives, then the end of its grace in Unix
-/// milliseconds.
+/// `?l`: a hook's lease on a claim pack. The value is a u64: 0 while the hook exists, then the end of its grace period in
+/// Unix milliseconds.
 ///
-/// The documented system names the row and not its bytes, so the layout is ours: tenant, 00, the 26 characters of the
-/// pack id, seq. All leases of one pack are one range.
+/// The Elixir implementation's layout is unspecified. This one is tenant, 00, the 26 characters of the pack id, seq, so the
+/// leases of one pack form one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseKey<'a> {
     pub tenant: &'a str,
@@ -190,7 +190,7 @@ impl<'a> LeaseKey<'a> {
     }
 }
 
-/// `?S` of the `archive` family: a segment, by its first seq. The value is a term.
+/// `?S` in `archive`: a segment, by its first seq. The value is a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentKey(pub Seq);
 
@@ -213,7 +213,7 @@ impl SegmentKey {
     }
 }
 
-/// `?L` of the `archive` family: where a 0.3 node's archive holds an event. The value is a term.
+/// `?L` in `archive`: the location of an event in a 0.3 node's archive. The value is a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LegacyLocationKey<'a>(pub &'a [u8]);
 

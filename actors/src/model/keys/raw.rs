@@ -1,4 +1,4 @@
-//! Big-endian fields, one after the other.
+//! Writes and reads sequences of big-endian fields.
 
 use crate::model::ids::{Seq, TenantOrd};
 
@@ -62,7 +62,7 @@ impl<const N: usize> Fields<N> {
     }
 }
 
-/// Reads fields back; `None` once the bytes run out.
+/// Reads fields in order. Methods return `None` if the input is too short.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// The fields after `tag`, or `None` where another tag stands.
+    /// Creates a reader for the fields after `tag`. Returns `None` if the tag differs.
     pub(super) fn tagged(bytes: &'a [u8], tag: u8) -> Option<Self> {
         let (first, rest) = bytes.split_first()?;
         (*first == tag).then_some(Self { rest })
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
         Some(field)
     }
 
-    /// Text up to the next 00, which is consumed.
+    /// Reads text up to the next NUL, and consumes the NUL.
     pub(super) fn text_to_nul(&mut self) -> Option<&'a str> {
         let len = self.rest.iter().position(|byte| *byte == 0)?;
         let field = std::str::from_utf8(self.take(len)?).ok()?;
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.rest)
     }
 
-    /// `value`, if nothing is left over.
+    /// Returns `value` if all input has been consumed.
     pub(super) fn done<T>(&self, value: T) -> Option<T> {
         self.rest.is_empty().then_some(value)
     }

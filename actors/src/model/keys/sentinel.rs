@@ -1,14 +1,14 @@
-//! Rows that are none. The documented system puts an empty value at a low and a high key of every family it scans, on
-//! every open, so that a scan can prove it reached its end. A store that came from there holds them: they are never
-//! handed to a caller, counted or parsed.
+//! Detects sentinel rows. On every open, the Elixir implementation writes an empty value at a low and a high key of every
+//! key range that it scans, so that a scan can prove that it reached the end. A store created by it contains these rows.
+//! They must never be returned to a caller, counted or parsed.
 
 use crate::model::cf::Cf;
 
-/// Whether a row is a sentinel: an empty value under a key that is nothing but its family's prefix and then 00s or FFs,
-/// or too short to be a real key of it.
+/// Whether a row is a sentinel: an empty value whose key is a prefix followed only by 00s or only by FFs, or is too short
+/// to be a real key with that prefix.
 ///
-/// The first formats wrote exactly the prefix and the prefix with FFs; the bytes of the later families are not
-/// documented, hence the wider rule. No real row is caught: seqs and ordinals start at 1, names are text.
+/// Early formats wrote exactly the prefix, and the prefix with FFs. The sentinels of later key ranges are unspecified,
+/// hence the wider rule. No real row matches: seqs and ordinals start at 1, and names are text.
 pub fn is_sentinel(cf: Cf, key: &[u8], value: &[u8]) -> bool {
     if !value.is_empty() {
         return false;
@@ -19,7 +19,7 @@ pub fn is_sentinel(cf: Cf, key: &[u8], value: &[u8]) -> bool {
     rest.len() < rest_len_min || only(0x00) || only(0xff)
 }
 
-/// How long the prefix of this key's kind is, and how many bytes a real key has after it at least.
+/// Returns the prefix length for this kind of key, and the minimum number of bytes that follow it in a real key.
 fn shape(cf: Cf, key: &[u8]) -> (usize, usize) {
     match cf {
         Cf::Hooks => (0, 8),

@@ -1,4 +1,4 @@
-//! Tenant ordinals, both ways, and the counters kept for each.
+//! Keys that map tenant ids to ordinals and back, and the keys of per-tenant counters.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use super::starting_with;
 use crate::model::counters::Field;
 use crate::model::ids::TenantOrd;
 
-/// `?t` of the `tenants` family: an ordinal. The value is the tenant's id.
+/// `?t` in `tenants`: an ordinal. The value is the tenant's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TenantKey(pub TenantOrd);
 
@@ -30,7 +30,7 @@ impl TenantKey {
     }
 }
 
-/// `?n` of the `tenants` family: a tenant's id. The value is its ordinal.
+/// `?n` in `tenants`: a tenant's id. The value is its ordinal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TenantNameKey<'a>(pub &'a str);
 
@@ -62,7 +62,7 @@ impl<'a> TenantNameKey<'a> {
     }
 }
 
-/// A counter of a tenant, or of the node under [`TenantOrd::NODE`]; the key of the `counters` family.
+/// A key in `counters`: a counter of a tenant, or of the node under [`TenantOrd::NODE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CounterKey {
     pub tenant: TenantOrd,
@@ -76,7 +76,7 @@ impl CounterKey {
         Fields::new().tenant(self.tenant).u8(self.field.number()).done()
     }
 
-    /// `None` also for a field this release does not know.
+    /// Decodes the key. Also returns `None` for a field unknown to this release.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = Reader::new(bytes);
         let key = Self { tenant: fields.tenant()?, field: Field::from_number(fields.u8()?)? };

@@ -8,7 +8,7 @@ use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::ids::{HookId, Seq, TenantOrd};
 
-/// Numbers that collide and that carry: small ones, the largest, and any.
+/// Numbers biased towards collisions and carries: small, near a byte boundary, near the maximum, or arbitrary.
 fn number(max: u64) -> impl Strategy<Value = u64> {
     prop_oneof![0..4_u64, 254..258_u64, max - 2..=max, 0..=max]
 }
@@ -68,7 +68,7 @@ fn field() -> impl Strategy<Value = Field> {
     Union::new(Field::ALL.map(Just))
 }
 
-/// Order, round trip and width of a key of fixed width, for any two values of it.
+/// Checks the ordering, round trip and width of a fixed-width key, for two values.
 fn holds<T: Ord + Copy + Debug, const N: usize>(
     (a, b): (T, T),
     encode: impl Fn(T) -> [u8; N],
@@ -158,7 +158,7 @@ proptest! {
         let bytes: Vec<_> = std::iter::once(tag).chain(colon).chain(body).collect();
         for bytes in [bytes.as_slice(), &bytes[cut.min(bytes.len())..]] {
             prop_assert!(rewritten(bytes).iter().flatten().all(|again| again == bytes));
-            // None of these may panic, whatever they make of it.
+            // None of these may panic on any input.
             let _ = (is_sentinel(Cf::Index, bytes, &[]), read_tolerant(bytes), read_u64(bytes));
             let _ = (DeadValue::decode(bytes), TenantNameKey::read_value(bytes));
         }
@@ -299,7 +299,7 @@ proptest! {
 
     #[test]
     fn no_real_row_is_taken_for_a_sentinel(key in due(), member in lane_member(), cleared in cleared()) {
-        // Of those whose value is empty. Seqs and ordinals start at 1, and neither reaches its end.
+        // Covers keys with empty values. Seqs and ordinals start at 1, and neither reaches its maximum.
         let tenant = TenantOrd(key.tenant.0.clamp(1, u32::MAX - 1));
         let seq = Seq(key.seq.0.clamp(1, u64::MAX - 1));
         let active = ActiveKey { second: key.at_ms, tenant };
@@ -315,7 +315,7 @@ proptest! {
     }
 }
 
-/// What each decoder that takes `bytes` would write again.
+/// Re-encodes `bytes` with each decoder that accepts them.
 fn rewritten(bytes: &[u8]) -> Vec<Option<Vec<u8>>> {
     vec![
         HookKey::decode(bytes).map(|key| key.encode().to_vec()),
@@ -458,7 +458,7 @@ fn the_sentinels_of_a_store_that_came_from_elsewhere_are_known() {
         (Cf::Default, b"s:", 1),
         (Cf::Default, b"r:", 1),
         (Cf::Default, b"j:", 1),
-        // By the same rule, for the families that came later.
+        // The same rule applies to the key ranges of later formats.
         (Cf::Index, b"D", 22),
         (Cf::Index, b"F", 14),
         (Cf::Index, b"X", 22),

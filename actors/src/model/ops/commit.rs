@@ -1,5 +1,5 @@
-//! What the Writer writes: hooks with all they owe, tenants it saw for the first time, its own markers; and the exact
-//! inverse of a hook, for the fence after a failed sync.
+//! The Writer's changes: hooks with their obligations, new tenants and its own markers. Also the exact inverse of a hook's
+//! commit, for the fence after a failed fsync.
 
 use bytes::Bytes;
 
@@ -18,17 +18,17 @@ use crate::model::keys::{
 /// The store format this release reads and writes.
 pub const STORE_FORMAT: u64 = 8;
 
-/// The size of a hook value as the index keeps it. A value never comes near the 4 GiB where this would saturate.
+/// Returns the size of a hook value as stored in the index. It saturates at 4 GiB, far above any real value.
 pub fn stored_size(value: &[u8]) -> u32 {
     u32::try_from(value.len()).unwrap_or(u32::MAX)
 }
 
-/// A row as [`Ops::commit_hook`] takes it.
+/// A row for [`Ops::commit_hook`].
 pub trait NewRow {
-    /// Appends the encoded row, due at `at_ms` where that is not settled yet.
+    /// Appends the encoded row, due at `at_ms` unless its due time is already set.
     fn write(&self, at_ms: u64, out: &mut Vec<u8>);
 
-    /// The lane it waits in instead of being due.
+    /// Returns the row's lane. A row in a lane gets a member key instead of a due key.
     fn lane(&self) -> Option<u128> {
         None
     }
@@ -56,42 +56,42 @@ impl<T: AsRef<[u8]>> NewRow for T {
 pub struct NewHook<'a, R> {
     pub seq: Seq,
     pub tenant: TenantOrd,
-    /// When its rows are due, in Unix milliseconds: the Writer's stamp, which never goes back.
+    /// The due time of its rows, in Unix milliseconds: the Writer's timestamp, which never decreases.
     pub at_ms: u64,
     /// The encoded envelope.
     pub value: Bytes,
-    /// Sink and row, one per sink of its source.
+    /// The sink index and row for each sink of its source.
     pub rows: &'a [(u16, R)],
-    /// Whether it owes itself to the archive.
+    /// Whether it gets an archive obligation.
     pub archive: bool,
 }
 
-/// A hook to take back whole: applied, never synced, so nothing outside has relied on it.
+/// A hook to roll back. It was applied but never synced, so nothing external depends on it.
 #[derive(Clone, Copy, Debug)]
 pub struct FencedHook<'a> {
     pub seq: Seq,
     pub tenant: TenantOrd,
     /// Bytes of the stored hook value.
     pub size: u32,
-    /// All still waiting for their first attempt.
+    /// Its rows, all still waiting for their first attempt.
     pub rows: &'a [FencedRow],
     /// Whether it has an archive obligation.
     pub archive: bool,
 }
 
-/// Where a row to take back waits.
+/// The index position of a row to roll back.
 #[derive(Clone, Copy, Debug)]
 pub struct FencedRow {
     pub sink: u16,
-    /// When it is due.
+    /// The due time.
     pub at_ms: u64,
-    /// The lane it waits in instead.
+    /// The row's lane, if it has a member key instead of a due key.
     pub lane: Option<u128>,
 }
 
 impl Ops {
-    /// A hook, a pending row and a due key per sink, and its archive obligation. The row of an ordered sink is a member
-    /// of its lane instead of being due: what else is in the lane is not known here. A hook that owes nothing is not
+    /// Writes a hook, a pending row and a due key per sink, and its archive obligation. The row of an ordered sink becomes
+    /// a lane member instead of being due, because the lane's state is not known here. A hook without obligations is not
     /// stored.
     pub fn commit_hook<R: NewRow>(&mut self, hook: NewHook<'_, R>) {
         let NewHook { seq, tenant, at_ms, value, rows, archive } = hook;
@@ -120,8 +120,8 @@ impl Ops {
         self.count_hook(tenant, size, [rows.len(), members], archive, 1);
     }
 
-    /// The exact inverse of [`Ops::commit_hook`]; the markers of seconds and lanes stay, and dispatch removes them in
-    /// their time.
+    /// Writes the exact inverse of [`Ops::commit_hook`], except that active markers and lane markers remain. Dispatch
+    /// removes those later.
     pub fn fence_hook(&mut self, hook: &FencedHook<'_>) {
         let FencedHook { seq, tenant, size, rows, archive } = *hook;
         if rows.is_empty() && !archive {
@@ -144,7 +144,7 @@ impl Ops {
         self.count_hook(tenant, size, [rows.len(), members], archive, -1);
     }
 
-    /// `rows` in all, and how many of them are members of lanes.
+    /// Updates the counters for one hook. `rows` holds the total number of rows, and how many are lane members.
     fn count_hook(
         &mut self,
         tenant: TenantOrd,
@@ -153,7 +153,7 @@ impl Ops {
         archive: bool,
         by: i64,
     ) {
-        // A row has a 16-bit sink, so there are few.
+        // The sink index has 16 bits, so the counts are small.
         let [rows, members] =
             rows.map(|count| i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(by));
         self.count(
@@ -167,19 +167,19 @@ impl Ops {
         );
     }
 
-    /// A tenant's ordinal, both ways, and the ordinal the next new tenant gets.
+    /// Writes the mapping between a tenant and its ordinal in both directions, and the next free ordinal.
     pub fn new_tenant(&mut self, tenant: TenantOrd, id: &str, next: TenantOrd) {
         self.batch.put(Cf::Tenants, &TenantKey(tenant).encode(), id.as_bytes());
         self.batch.put(Cf::Tenants, &TenantNameKey(id).encode(), &TenantNameKey::value(tenant));
         self.batch.put(Cf::Default, META_NEXT_ORD, &u32_value(next.0));
     }
 
-    /// The seq the next hook gets.
+    /// Records the seq of the next hook.
     pub fn set_next_seq(&mut self, next: Seq) {
         self.batch.put(Cf::Default, META_NEXT_SEQ, &u64_value(next.0));
     }
 
-    /// The last seq known to be synced.
+    /// Records the last seq known to be synced.
     pub fn set_synced_through(&mut self, seq: Seq) {
         self.batch.put(Cf::Default, META_SYNCED_THROUGH, &u64_value(seq.0));
     }
@@ -189,8 +189,8 @@ impl Ops {
         self.batch.put(Cf::Default, META_FORMAT_VERSION, &u64_value(STORE_FORMAT));
     }
 
-    /// Adds to a counter what it was short of at the moment it was counted. Moves that come between the count and this
-    /// stay: they moved a counter that was wrong by as much. Not to be written twice.
+    /// Corrects a counter by the error that a recount measured. Deltas merged since the recount are preserved, because they
+    /// do not change the error. Not idempotent: the correction must be written only once.
     pub fn correct_counter(&mut self, wrong: &Miscount) {
         let Miscount { key, stored, recounted } = *wrong;
         self.batch.merge(Cf::Counters, &key.encode(), &counters::correction(stored, recounted));

@@ -1,6 +1,7 @@
-//! Dedupe keys: taken by the hook that comes first, ended by time. The key and its expiry always change together.
+//! Dedupe keys: the first hook sets a key, and it is deleted after it expires. A key and its expiry entry always change
+//! together.
 //!
-//! A key counts for as long as something stands under it, readable or not, expired or not.
+//! A key is counted as long as it has a value, even an unreadable or expired one.
 
 use super::Ops;
 use crate::model::cf::Cf;
@@ -9,7 +10,7 @@ use crate::model::ids::TenantOrd;
 use crate::model::keys::{DedupeKey, DedupeValue, ExpiryKey, Held};
 
 impl Ops {
-    /// Puts `value` under a key, in place of what is `held` there and is not live any more.
+    /// Writes `value` under a key, replacing `held`, which must not be live.
     pub fn take_key(
         &mut self,
         tenant: TenantOrd,
@@ -19,7 +20,7 @@ impl Ops {
     ) {
         match held {
             Held::Nothing => self.count(tenant, &[(Field::Dedupe, 1)]),
-            // When it would have expired is not known: the sweep ends that entry in its time.
+            // The old expiry time is unknown, so the sweep deletes that entry when it expires.
             Held::Unreadable => {}
             Held::By(before) => self.delete_expiry(key, before.expires_at_ms),
         }
@@ -28,8 +29,8 @@ impl Ops {
         self.batch.put(Cf::Index, &expiry.encode(), &[]);
     }
 
-    /// Removes a key under which something stands, and its entry for `expires_at_ms`. A key of a tenant without an ordinal
-    /// is in nobody's count but the node's, which only a recount puts right.
+    /// Deletes an existing key and its entry for `expires_at_ms`. If the tenant has no ordinal, the key is counted only in
+    /// the node's total, which only a recount corrects.
     pub fn end_key(&mut self, tenant: Option<TenantOrd>, key: DedupeKey<'_>, expires_at_ms: u64) {
         self.batch.delete(Cf::Index, &key.encode());
         self.delete_expiry(key, expires_at_ms);
@@ -38,7 +39,7 @@ impl Ops {
         }
     }
 
-    /// Removes an entry of the expiry index, by its bytes, that stands for no key any more.
+    /// Deletes an orphaned entry of the expiry index, given its encoded key.
     pub fn end_expiry(&mut self, entry: &[u8]) {
         debug_assert_eq!(entry.first(), Some(&ExpiryKey::TAG));
         self.batch.delete(Cf::Index, entry);

@@ -1,7 +1,7 @@
-//! What becomes of a row: claimed, then delivered, due again or dead.
+//! The state transitions of a row: claimed, then delivered, due again or dead.
 //!
-//! The due key says when a row is due; `at` in the row says the same except where a move leaves the row unwritten: a
-//! claim, and the recovery of claims after a crash.
+//! The due key is authoritative for a row's due time. The row's `at` agrees with it, except after a transition that does
+//! not rewrite the row, such as a claim or the recovery of claims after a crash.
 
 use super::{Claimed, Ops};
 use crate::model::cf::Cf;
@@ -9,7 +9,7 @@ use crate::model::counters::Field;
 use crate::model::keys::{ClearedKey, DeadKey, DeadValue, DueKey, DueKind, DueValue, SizeValue};
 
 impl Ops {
-    /// Due to claimed. The row is not written.
+    /// Moves a row from due to claimed, without rewriting it.
     pub fn claim(&mut self, key: &DueKey, value: DueValue) -> Claimed {
         let DueKey { tenant, seq, sink, at_ms: _ } = *key;
         let claimed = Claimed { tenant, seq, sink, size: value.size };
@@ -21,40 +21,39 @@ impl Ops {
         claimed
     }
 
-    /// The sink took it: the row is gone, and a marker asks whether the hook can go too.
+    /// Deletes a delivered row, and adds a cleared marker so that its hook is checked for reclamation.
     pub fn delivered(&mut self, claimed: &Claimed) -> ClearedKey {
         self.unclaim(claimed);
         self.remove_row(claimed)
     }
 
-    /// The attempt failed and another is due at `at_ms`, which `row` says too.
+    /// Schedules a retry at `at_ms` after a failed attempt. `row` must contain the same time.
     pub fn retry(&mut self, claimed: &Claimed, row: &[u8], at_ms: u64) {
         self.park(claimed, row, at_ms, DueKind::Retry);
     }
 
-    /// Due again at `at_ms`, which `row` says too, with no attempt used up: `kind` is what the row waits for then.
+    /// Makes the row due again at `at_ms`, as `kind`, without using an attempt. `row` must contain the same time.
     pub fn park(&mut self, claimed: &Claimed, row: &[u8], at_ms: u64, kind: DueKind) {
         self.batch.put(Cf::Deliveries, &claimed.row().encode(), row);
         self.recover(claimed, at_ms, kind);
     }
 
-    /// Claimed by a process that is gone: due at `at_ms`. The row is not written, so that a start with thousands of
-    /// claims reads and writes no rows; what it says in `at` is when it was due before, and nothing relies on it.
+    /// Makes a row due at `at_ms` after the actor that claimed it has stopped. The row is not rewritten, so a start with
+    /// thousands of claims reads and writes no rows. Its `at` keeps the previous due time, which nothing relies on.
     pub fn recover(&mut self, claimed: &Claimed, at_ms: u64, kind: DueKind) {
         self.unclaim(claimed);
         self.put_due(&claimed.due(at_ms), DueValue { size: claimed.size, kind });
         self.count_due(claimed.tenant, kind, 1);
     }
 
-    /// A row that waits, due at another time. The row is not written: as with [`Ops::recover`], nothing relies on what it
-    /// says in `at`.
+    /// Changes the due time of a waiting row, without rewriting it. As with [`Ops::recover`], nothing relies on its `at`.
     pub fn move_due(&mut self, key: &DueKey, value: DueValue, at_ms: u64) {
         self.batch.delete(Cf::Index, &key.encode());
         self.put_due(&DueKey { at_ms, ..*key }, value);
     }
 
-    /// Given up at `at_ms`, which `row` says too. `source_id` and `hook_id` are for the list of dead letters, and empty
-    /// where the hook or the row cannot be read.
+    /// Dead-letters a row at `at_ms`; `row` must contain the same time. `source_id` and `hook_id` are for listing dead
+    /// letters, and are empty if the hook or the row is unreadable.
     pub fn dead(
         &mut self,
         claimed: &Claimed,
@@ -84,19 +83,18 @@ impl Ops {
         self.count(tenant, &[(Field::Dead, 1), (Field::DeadBytes, i64::from(size))]);
     }
 
-    /// A claim of a row that does not exist. No row, so no bytes are counted for it either.
+    /// Deletes the claim of a missing row. The byte counter is unchanged, because a missing row counts no bytes.
     pub fn drop_claim(&mut self, claimed: &Claimed) {
         self.unclaim(claimed);
     }
 
-    /// A due key of a row that does not exist.
+    /// Deletes the due key of a missing row.
     pub fn drop_due(&mut self, key: &DueKey, value: DueValue) {
         self.batch.delete(Cf::Index, &key.encode());
         self.count_due(key.tenant, value.kind, -1);
     }
 
-    /// A claimed row whose hook does not exist: there is nothing to deliver. The marker has reclamation clear up what
-    /// else hangs on the seq.
+    /// Deletes a claimed row whose hook is missing. The cleared marker causes reclamation to delete the seq's other keys.
     pub fn drop_row(&mut self, claimed: &Claimed) -> ClearedKey {
         self.delivered(claimed)
     }

@@ -1,8 +1,9 @@
-//! Ordering lanes: a row waits as a member, becomes the head of its lane, and hands the lane on when it ends.
+//! Ordering lanes: a row waits as a member, becomes the lane's head, and is succeeded by the next member when it ends.
 //!
-//! Only dispatch makes heads and ends them, so between its look at a lane and its batch nothing happens there but that
-//! members join at the end. A joining member brings the lane's marker. A marker is therefore taken away only in a batch
-//! that leaves a head behind, whose end looks again; or by [`Ops::unmark_lane`], after which the caller looks again.
+//! Only dispatch creates and ends heads, so between its read of a lane and its write, the only possible change is that
+//! members join at the end. Each joining member writes the lane's marker. A marker is therefore deleted in only two ways:
+//! in a batch that leaves a head, whose end reads the lane again; or by [`Ops::unmark_lane`], after which the caller reads
+//! it again.
 
 use super::{Claimed, Ops};
 use crate::model::cf::Cf;
@@ -20,13 +21,13 @@ pub struct Member {
 }
 
 impl Member {
-    /// From a key of the index and its value; `None` where it is none or cannot be read.
+    /// Decodes an index key and its value. Returns `None` if they are not a valid lane member.
     pub fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
         Some(Self { key: LaneMemberKey::decode(key)?, size: SizeValue::decode(value)?.0 })
     }
 }
 
-/// What a lane had before a member became its head.
+/// The state of a lane before a member became its head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaneWas {
     Idle,
@@ -35,7 +36,7 @@ pub enum LaneWas {
 }
 
 impl Ops {
-    /// The lane may have members and no head. Once a batch.
+    /// Marks a lane that may have members and no head. The marker is written at most once per batch.
     pub fn mark_lane(&mut self, lane: LaneKey) {
         if self.marked_lanes.insert(lane) {
             self.batch.put(Cf::Index, &lane.marker().encode(), &[]);
@@ -47,14 +48,14 @@ impl Ops {
         self.marked_lanes.iter().copied().collect()
     }
 
-    /// The lane has a head, or it was seen to have no members. In the second case a commit may slip one in meanwhile:
-    /// look again afterwards, and [`Ops::mark_lane`] if one did.
+    /// Deletes the marker of a lane that has a head or was found empty. In the second case, a concurrent commit may add a
+    /// member: read the lane again after the write, and call [`Ops::mark_lane`] if it has one.
     pub fn unmark_lane(&mut self, lane: LaneKey) {
         self.marked_lanes.remove(&lane);
         self.batch.delete(Cf::Index, &lane.marker().encode());
     }
 
-    /// The member is the head of its lane, due at `at_ms`. Its row is not written: nothing relies on the time it says.
+    /// Promotes a member to head, due at `at_ms`. The row is not rewritten, because nothing relies on its `at`.
     pub fn promote(&mut self, member: Member, was: LaneWas, at_ms: u64) {
         let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
         self.make_head(member, was);
@@ -64,7 +65,7 @@ impl Ops {
         self.count_due(tenant, kind, 1);
     }
 
-    /// The member is the head of its lane, and claimed at once.
+    /// Promotes a member to head and claims it immediately.
     pub fn promote_claimed(&mut self, member: Member, was: LaneWas) -> Claimed {
         let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
         self.make_head(member, was);
@@ -75,21 +76,21 @@ impl Ops {
         claimed
     }
 
-    /// The head of the lane ends in this batch, and no member takes its place. Unless it is known that there is none,
-    /// [`Ops::mark_lane`] belongs into the same batch.
+    /// Ends the lane's head without a successor. Unless the lane is known to be empty, the same batch must also call
+    /// [`Ops::mark_lane`].
     pub fn end_lane(&mut self, lane: LaneKey) {
         self.batch.delete(Cf::Index, &lane.head().encode());
         self.count(lane.tenant, &[(Field::Lanes, -1)]);
     }
 
-    /// A member goes without having been tried: its row too, and a marker asks whether the hook can go.
+    /// Deletes a member and its row without an attempt, and adds a cleared marker for its hook.
     pub fn drop_member(&mut self, member: Member) -> ClearedKey {
         let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
         self.leave_lane(member);
         self.remove_row(&Claimed { tenant, seq, sink, size: member.size })
     }
 
-    /// A member is given up without having been tried; see [`Ops::dead`].
+    /// Dead-letters a member without an attempt. See [`Ops::dead`].
     pub fn dead_member(
         &mut self,
         member: Member,
@@ -104,7 +105,7 @@ impl Ops {
         self.put_dead(&claimed, row, at_ms, source_id, hook_id);
     }
 
-    /// A member of a row that does not exist. No row, so no bytes are counted for it either.
+    /// Deletes the member key of a missing row. The byte counter is unchanged, because a missing row counts no bytes.
     pub fn drop_member_key(&mut self, member: Member) {
         self.leave_lane(member);
     }

@@ -1,6 +1,5 @@
-//! Every change of the queue's rows, as a builder that writes the row, its index keys, its active marker and the counter
-//! deltas together ("Tenants, counters and the active index"). Nothing else writes those rows, and nothing else can move
-//! a counter.
+//! Builders for every change to the queue's rows. Each writes the row, its index keys, its active marker and the counter
+//! deltas in one batch. No other code writes those rows or can change a counter.
 //!
 //! Deltas are summed, so a group of hooks costs one merge operand per tenant and field however many hooks it has.
 //! `size` is always the bytes of the stored hook value. A pending row has exactly one of a due key, a claimed key and a
@@ -30,18 +29,18 @@ pub use lanes::{LaneWas, Member};
 
 type Deltas = [i64; Field::COUNT];
 
-/// A batch in the making.
+/// A batch under construction.
 #[derive(Debug, Default)]
 pub struct Ops {
     batch: Batch,
-    /// Per tenant; the node's are their sum.
+    /// Counter deltas per tenant. The node's deltas are their sum.
     deltas: BTreeMap<TenantOrd, Deltas>,
     /// Active markers this batch has already put.
     marked: BTreeSet<ActiveKey>,
-    /// Lane markers likewise.
+    /// Lane markers this batch has already put.
     marked_lanes: BTreeSet<LaneKey>,
-    /// Markers of cleared obligations to put. Most hooks go in the batch that clears the last one, and then nobody is to
-    /// see its marker.
+    /// Cleared markers, deferred until the batch is finished. Most hooks are deleted in the batch that clears their last
+    /// obligation, and their markers are then never written.
     cleared: BTreeSet<ClearedKey>,
 }
 
@@ -74,7 +73,7 @@ impl Claimed {
 }
 
 impl Ops {
-    /// With room for `ops` changes whose keys and small values take `bytes`.
+    /// Preallocates for `ops` changes whose keys and small values total `bytes`.
     pub fn with_capacity(ops: usize, bytes: usize) -> Self {
         Self { batch: Batch::with_capacity(ops, bytes), ..Self::default() }
     }
@@ -88,12 +87,13 @@ impl Ops {
         self.batch.bytes()
     }
 
-    /// For rows that no counter counts and that must land with these: a job's cursor, the deletes of a release.
+    /// Returns the batch, for uncounted rows that must be written atomically with it, such as a job's cursor or the deletes
+    /// of a release from quarantine.
     pub fn batch_mut(&mut self) -> &mut Batch {
         &mut self.batch
     }
 
-    /// The batch, with one merge operand for each tenant and field that moved, and for the node.
+    /// Returns the batch, with one merge operand per changed field for each tenant and for the node.
     pub fn finish(self) -> Batch {
         let Self { mut batch, deltas, marked: _, marked_lanes: _, cleared } = self;
         cleared.iter().for_each(|marker| batch.put(Cf::Index, &marker.encode(), &[]));
@@ -124,7 +124,7 @@ impl Ops {
         }
     }
 
-    /// Counts rows that began (or, with -1 each, ended) waiting under a due key.
+    /// Updates the counters for due keys that were added (`by` > 0) or removed (`by` < 0).
     fn count_due(&mut self, tenant: TenantOrd, kind: DueKind, by: i64) {
         match kind {
             DueKind::First | DueKind::LaneHeadFirst => self.count(tenant, &[(Field::Pending, by)]),
@@ -135,23 +135,23 @@ impl Ops {
         }
     }
 
-    /// A due key with its marker; the caller counts.
+    /// Puts a due key and its active marker. The caller updates the counters.
     fn put_due(&mut self, key: &DueKey, value: DueValue) {
         self.batch.put(Cf::Index, &key.encode(), &value.encode());
         self.mark_active(key.active());
     }
 
-    /// Puts the marker of a second in which the tenant has a row due, once a batch.
+    /// Puts the marker of a second in which the tenant has a row due, at most once per batch.
     ///
-    /// Also for dispatch, when a commit slipped a row in while it removed the marker.
+    /// Dispatch also calls this if a commit added a row while dispatch was removing the marker.
     pub fn mark_active(&mut self, active: ActiveKey) {
         if self.marked.insert(active) {
             self.batch.put(Cf::Index, &active.encode(), &[]);
         }
     }
 
-    /// Removes a marker whose second is over and whose tenant has nothing due in it. A commit may slip a row in
-    /// meanwhile: look again afterwards, and [`Ops::mark_active`] if one did.
+    /// Removes the marker of a past second in which the tenant has nothing due. A concurrent commit may add a row: check
+    /// again after the write, and call [`Ops::mark_active`] if it did.
     pub fn unmark_active(&mut self, active: ActiveKey) {
         self.marked.remove(&active);
         self.batch.delete(Cf::Index, &active.encode());

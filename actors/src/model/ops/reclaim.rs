@@ -1,6 +1,6 @@
-//! The archive's obligations, and the end of a hook ("Reclamation: a hook is deleted by its obligations").
+//! Clears archive obligations and deletes hooks. A hook is deleted when its last obligation is cleared.
 //!
-//! Clearing an obligation puts a marker, unless the same batch withdraws it. `queue::reclaim` decides when it may.
+//! Clearing an obligation puts a marker, unless the same batch withdraws it. `queue::reclaim` decides when that is safe.
 
 use super::Ops;
 use crate::model::cf::Cf;
@@ -9,7 +9,7 @@ use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ArchiveKey, ClaimRefKey, ClearedKey, HookKey};
 
 impl Ops {
-    /// The hook is in a segment.
+    /// Clears the archive obligation of a hook that is now in a segment.
     pub fn clear_archive(&mut self, seq: Seq, tenant: TenantOrd) -> ClearedKey {
         self.drop_archive(seq, tenant);
         let cleared = ClearedKey::archive(seq);
@@ -17,14 +17,14 @@ impl Ops {
         cleared
     }
 
-    /// An obligation that cannot be met: its hook does not exist, or cannot be read. No marker, so a hook that cannot be
-    /// read stays for somebody to look at.
+    /// Drops an obligation that cannot be met because its hook is missing or unreadable. No marker is written, so an
+    /// unreadable hook remains for an operator to inspect.
     pub fn drop_archive(&mut self, seq: Seq, tenant: TenantOrd) {
         self.batch.delete(Cf::Index, &ArchiveKey(seq).encode());
         self.count(tenant, &[(Field::ArchivePending, -1)]);
     }
 
-    /// The hook owes nothing any more: it goes, with its markers and its claim-check reference.
+    /// Deletes a hook that has no obligations left, with its markers and its claim-check reference.
     pub fn reclaim(
         &mut self,
         seq: Seq,
@@ -40,9 +40,9 @@ impl Ops {
         }
     }
 
-    /// The hook still owes something: the marker goes, and the next obligation to clear brings another.
+    /// Removes the marker of a hook that still has obligations. Clearing the next one adds another marker.
     ///
-    /// One that this batch would have put is not put; to remove one that stands in the store as well, remove it twice.
+    /// If this batch was going to put the marker, only that put is cancelled. Call twice to also delete a stored copy.
     pub fn unmark_cleared(&mut self, marker: ClearedKey) {
         if !self.cleared.remove(&marker) {
             self.batch.delete(Cf::Index, &marker.encode());

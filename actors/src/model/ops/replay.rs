@@ -1,4 +1,4 @@
-//! Dead letters that are tried again.
+//! Replay of dead letters.
 
 use super::Ops;
 use crate::model::cf::Cf;
@@ -9,7 +9,7 @@ use crate::model::keys::{DeadKey, DueKey, DueKind, DueValue, LaneMemberKey, Size
 use crate::model::value_version::ValueVersion;
 
 impl Ops {
-    /// Dead to pending, as `row` says: due at its time or, if it has a lane, a member of it at the place of its seq.
+    /// Moves a dead row to pending and stores `row`. It is due at `row.at_ms` or, if it has a lane, joins it in seq order.
     pub fn revive(
         &mut self,
         dead: &DeadKey,

@@ -1,4 +1,4 @@
-//! Any sequence of the builders, over two tenants and sinks with and without lanes, against the invariants.
+//! Checks the invariants after arbitrary sequences of builders, over two tenants and sinks with and without lanes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -13,24 +13,24 @@ use crate::model::value_version::ValueVersion;
 enum Step {
     /// A group: tenant, sinks, whether archived, bytes.
     Commit(Vec<(u32, u16, bool, usize)>),
-    /// So many of what is due.
+    /// Claim up to this many due rows.
     Claim(usize),
     Deliver(usize),
     Retry(usize),
     Park(usize),
     Dead(usize),
-    /// Dispatch starts again: every claim is due.
+    /// Dispatch restarts: every claimed row becomes due.
     Recover,
-    /// Dispatch looks at every lane marker.
+    /// Dispatch checks every lane marker.
     Promote,
-    /// A row waiting in a lane goes, or is given up.
+    /// Delete or dead-letter a lane member.
     EndMember(usize, bool),
     ClearArchive(usize),
     Reclaim,
-    /// The last group, if nothing has touched it since.
+    /// Roll back the last group, if nothing has touched it since.
     Fence,
     SweepMarkers,
-    /// One row that waits, is claimed or is dead.
+    /// Purge one waiting, claimed or dead row.
     Purge(usize),
 }
 
@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A store and what its processes remember.
+/// A store and the in-memory state of its actors.
 struct Scene {
     store: MapStore,
     now_ms: u64,
@@ -155,7 +155,7 @@ impl Scene {
         ops.set_next_seq(Seq(self.next_seq));
     }
 
-    /// As the Writer: the tenant's ordinal, or the next one. A group may hold a new tenant twice.
+    /// Returns the tenant's ordinal or assigns the next, as the Writer does. A new tenant may occur twice in a group.
     fn ordinal(&mut self, ops: &mut Ops, id: &str) -> TenantOrd {
         let key = TenantNameKey(id).encode();
         if let Some(known) = self.store.get(Cf::Tenants, &key) {
@@ -164,7 +164,7 @@ impl Scene {
         let tenant = TenantOrd(self.next_ord);
         self.next_ord += 1;
         ops.new_tenant(tenant, id, TenantOrd(self.next_ord));
-        // What the Writer remembers of its own group.
+        // Simulate the Writer's memory of tenants added in the current group.
         let mut own = Ops::default();
         own.new_tenant(tenant, id, TenantOrd(self.next_ord));
         self.store.apply(&own.finish());
@@ -207,7 +207,7 @@ impl Scene {
         }
     }
 
-    /// A head is gone, and nobody looked who is next.
+    /// Ends a lane's head without looking up its successor.
     fn free_lane(&self, ops: &mut Ops, head: &Claimed) {
         if let Some(lane) = self.lane_of(head) {
             ops.end_lane(lane);
@@ -219,7 +219,7 @@ impl Scene {
         DeliveryRow::decode(self.store.get(Cf::Deliveries, &key.encode()).unwrap()).unwrap()
     }
 
-    /// Tries again, or parks: the row comes back due later.
+    /// Retries or parks a row, so that it is due again later.
     fn again(&self, ops: &mut Ops, which: usize, failed: bool) {
         let Some(claimed) = self.pick(which) else { return };
         let mut row = self.row(claimed.row());
@@ -240,7 +240,7 @@ impl Scene {
         row.encode(ValueVersion::V0)
     }
 
-    /// The lane whose head a row is.
+    /// Returns the lane that this row is the head of.
     fn lane_of(&self, claimed: &Claimed) -> Option<LaneKey> {
         let heads = self.store.keys(Cf::Index, LaneHeadKey::decode);
         let names = |value: &[u8]| LaneHeadValue::decode(value).unwrap().row() == claimed.row();
@@ -342,13 +342,13 @@ proptest! {
             scene.step(step);
             prop_assert_eq!(scene.store.violations(), []);
         }
-        // Then everything is delivered, archived and reclaimed, but the dead.
+        // Then deliver, archive and reclaim everything except the dead rows.
         let dead = scene.store.keys(Cf::Index, DeadKey::decode).len();
         scene.now_ms += 10_000;
         scene.step(&Step::Promote);
         scene.step(&Step::Claim(usize::MAX));
         while scene.pick(0).is_some() {
-            // Whether what follows in a lane is claimed at once or due.
+            // The argument also selects whether a lane's next row is claimed immediately or becomes due.
             scene.step(&Step::Deliver(scene.rows_of(Cf::Deliveries)));
             scene.step(&Step::Claim(usize::MAX));
         }

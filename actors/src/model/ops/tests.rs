@@ -1,4 +1,4 @@
-//! Each builder against the whole of what it writes.
+//! Checks the complete output of each builder.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ fn hook<'a>(seq: u64, rows: &'a [(u16, &'a str)], archive: bool) -> NewHook<'a, 
     NewHook { seq: Seq(seq), tenant: TENANT, at_ms: 7_500, value, rows, archive }
 }
 
-/// What the batch of one builder holds.
+/// Returns the changes that one builder writes.
 fn written<T>(build: impl FnOnce(&mut Ops) -> T) -> Vec<String> {
     let mut ops = Ops::default();
     build(&mut ops);
@@ -199,7 +199,7 @@ fn a_delivered_row_is_gone_and_its_hook_is_to_be_looked_at() {
             "add t1 bytes -5",
         ]
     );
-    // A row whose hook is missing goes the same way.
+    // A row whose hook is missing is deleted the same way.
     assert_eq!(written(|ops| ops.drop_row(&CLAIMED)), delivered);
 }
 
