@@ -87,8 +87,7 @@ impl Ops {
         self.batch.bytes()
     }
 
-    /// Returns the batch, for uncounted rows that must be written atomically with it, such as a job's cursor or the deletes
-    /// of a release from quarantine.
+    /// Returns the batch, for uncounted rows that must be written atomically with it, such as a catalogue row.
     pub fn batch_mut(&mut self) -> &mut Batch {
         &mut self.batch
     }
