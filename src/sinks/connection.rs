@@ -1,6 +1,6 @@
 //! One connection to a worker, driven by the attempt that holds it.
 //!
-//! It has no task of its own: request and answer stay on one thread, and an attempt that is cut off closes it.
+//! It has no task of its own, so the request and the response stay on one thread, and cancelling the attempt closes it.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -30,10 +30,10 @@ impl Connection {
         Ok(Self { sender, driver: Driver(Some(Box::new(driver))) })
     }
 
-    /// Sends a request and waits for the head of its answer.
+    /// Sends a request and waits for the response head.
     ///
     /// # Errors
-    /// With the request in it, if nothing of that was sent.
+    /// The error contains the request if none of it was sent.
     pub(super) fn send(
         &mut self,
         request: Outgoing,
@@ -41,14 +41,14 @@ impl Connection {
         self.driver.until(self.sender.try_send_request(request))
     }
 
-    /// Has `read` read the body of the answer. Answers whether another request can follow.
+    /// Runs `read`, which reads the response body. Returns whether the connection can be reused.
     pub(super) async fn finish(&mut self, read: impl Future<Output = ()>) -> bool {
         self.driver.until(read).await;
         self.driver.until(self.sender.ready()).await.is_ok()
     }
 }
 
-/// What reads and writes the socket; `None` once that is closed.
+/// The future that reads and writes the socket; `None` once the socket is closed.
 struct Driver(Option<Box<http1::Connection<Stream, Full<Bytes>>>>);
 
 impl Driver {
@@ -65,7 +65,7 @@ impl Driver {
     }
 
     fn drive(&mut self, context: &mut Context<'_>) {
-        // Whoever waits for it is told why it has ended, at the latest by its drop.
+        // Ignore the result: the waiting request receives the error, at the latest when the driver is dropped.
         self.0.take_if(|driver| Pin::new(driver).poll(context).is_ready());
     }
 }

@@ -1,5 +1,5 @@
-//! Opens connections for the sinks: to addresses that were judged, with TLS where the URL asks for it, and within a
-//! bound.
+//! Opens connections for the sinks: only to addresses that passed the egress check, with TLS if the URL requires it, and
+//! with a timeout.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use tower::ServiceExt;
 
 use super::egress::GuardedResolver;
 
-/// How long a connection may take to open, in milliseconds, from the look-up to the end of the TLS handshake.
+/// The connect timeout in milliseconds, from the DNS lookup to the end of the TLS handshake.
 const CONNECT_TIMEOUT_MS: u64 = 10_000;
 
-/// A worker that takes long to answer is asked by TCP in between whether it is still there, this often, in seconds.
+/// The interval of TCP keepalive probes in seconds. They check that a slow worker is still reachable.
 const KEEPALIVE_S: u64 = 15;
 
-/// After so many without an answer the connection is given up.
+/// The connection is closed after this many unanswered probes.
 const KEEPALIVES_MAX: u32 = 3;
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
@@ -32,11 +32,11 @@ pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 /// An open connection, before any HTTP.
 pub(super) type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
 
-/// Whom a TLS connection trusts.
+/// The trusted roots of TLS connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Trust {
     Nobody,
-    /// Whom the machine trusts: every root certificate of it is read.
+    /// The system's root certificates, all of which are loaded.
     Machine,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Connector(HttpsConnector<HttpConnector<GuardedResolver>>);
 
 impl Connector {
     /// # Errors
-    /// Most likely the machine has no root certificates.
+    /// TLS setup failed, most likely because the host has no root certificates.
     pub(super) fn new(resolver: GuardedResolver, trust: Trust) -> Result<Self, rustls::Error> {
         let keepalive = Some(Duration::from_secs(KEEPALIVE_S));
         let mut tcp = HttpConnector::new_with_resolver(resolver);
@@ -66,7 +66,7 @@ impl Connector {
     }
 
     /// # Errors
-    /// Of the look-up, of TCP or of TLS, or that they took too long.
+    /// The DNS lookup, the TCP connect or the TLS handshake failed or timed out.
     pub(super) async fn connect(&self, to: &Uri) -> Result<Stream, BoxError> {
         let connected = self.0.clone().oneshot(to.clone());
         timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), connected).await?

@@ -1,9 +1,8 @@
-//! Holds connections to [`Egress`]: a literal address is judged as the URL is read, a name as it is resolved.
+//! Enforces the [`Egress`] rules: an IP literal is checked when the URL is parsed, and a name when it is resolved.
 //!
-//! The resolver below hands the HTTP client nothing but addresses that were judged, and the client connects to what it
-//! is handed: a name that means something else a moment later changes nothing. For a literal the client asks no
-//! resolver, which is why [`check_url`] must see every URL first; what `0x7f.1` or `2130706433` mean is settled by the
-//! URL parser that the client uses too.
+//! The resolver returns only permitted addresses and the HTTP client connects to exactly those, so DNS rebinding has no
+//! effect. The client does not call the resolver for a literal, so [`check_url`] must see every URL first. Forms such as
+//! `0x7f.1` and `2130706433` are normalized by the same URL parser that the client uses.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -19,16 +18,16 @@ use url::{Host, Url};
 
 use ankusa_actors::model::egress::{Denied, Egress};
 
-/// How many denied addresses a reason names.
+/// The maximum number of denied addresses in a failure reason.
 const NAMED_ADDRESSES: usize = 3;
 
-/// Asks what addresses a name has.
+/// Resolves a host name to its addresses.
 #[async_trait]
 pub trait Lookup: Send + Sync + 'static {
     async fn lookup(&self, host: &str) -> io::Result<Vec<IpAddr>>;
 }
 
-/// The machine's own resolver: `/etc/hosts`, `/etc/resolv.conf` and what else is configured there.
+/// The system resolver: `/etc/hosts`, `/etc/resolv.conf` and any other configured source.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemLookup;
 
@@ -39,11 +38,10 @@ impl Lookup for SystemLookup {
     }
 }
 
-/// Whether `url` may be used as far as it can be told without asking for names.
+/// Checks `url` against the egress rules, as far as is possible without a DNS lookup.
 ///
 /// # Errors
-///
-/// A sentence that begins with `egress denied` and ends with the way out.
+/// A message that starts with `egress denied` and ends with the setting that would allow the URL.
 pub fn check_url(egress: &Egress, url: &Url) -> Result<(), String> {
     if url.scheme() != "https" && !egress.allows_http() {
         return Err("egress denied: plain http, unless egress.allow_http is true".into());
@@ -51,7 +49,7 @@ pub fn check_url(egress: &Egress, url: &Url) -> Result<(), String> {
     let checked = match url.host() {
         Some(Host::Ipv4(address)) => egress.check(IpAddr::V4(address)),
         Some(Host::Ipv6(address)) => egress.check(IpAddr::V6(address)),
-        // By definition this machine, whatever a resolver says.
+        // These names mean this host by definition, regardless of the resolver.
         Some(Host::Domain(name)) if is_localhost(name) => egress
             .check(IpAddr::V6(Ipv6Addr::LOCALHOST))
             .or_else(|_| egress.check(IpAddr::V4(Ipv4Addr::LOCALHOST))),
@@ -65,7 +63,7 @@ fn is_localhost(name: &str) -> bool {
     name == "localhost" || name.ends_with(".localhost")
 }
 
-/// A name that leads nowhere, for now: every one of these can be put right in the DNS, so none is permanent.
+/// A name has no usable address. A DNS change can fix each of these errors, so none is permanent.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ResolveError {
     #[error("cannot resolve {host}: {error}")]
@@ -76,7 +74,7 @@ pub(super) enum ResolveError {
     Denied { host: String, denied: String },
 }
 
-/// Resolves names for the HTTP client, and keeps back the addresses that may not be connected to.
+/// Resolves names for the HTTP client, and filters out denied addresses.
 #[derive(Clone)]
 pub(super) struct GuardedResolver {
     pub(super) egress: Arc<Egress>,
@@ -99,7 +97,7 @@ impl Service<Name> for GuardedResolver {
             let found = lookup.lookup(host).await;
             let found = found.map_err(|error| ResolveError::Failed { host: host.into(), error })?;
             let permitted = permitted(&egress, host, &found)?;
-            // Port 0 stands for the URL's own.
+            // Port 0 means the port of the URL.
             let addresses = permitted.into_iter().map(|address| SocketAddr::new(address, 0));
             Ok(addresses.collect::<Vec<_>>().into_iter())
         })

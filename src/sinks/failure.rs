@@ -1,4 +1,4 @@
-//! Why no answer came, as a sentence for the dead letters. What the HTTP client says is read here and nowhere else.
+//! Converts HTTP client errors to dead-letter reasons. No other module interprets these errors.
 
 use std::error::Error;
 use std::io;
@@ -8,11 +8,11 @@ use tokio::time::error::Elapsed;
 
 use super::egress::ResolveError;
 
-/// Says what went wrong between here and `authority` (`host:port`).
+/// Describes why a request to `authority` (`host:port`) got no response.
 pub(super) fn reason(error: &(dyn Error + 'static), authority: &str, tls: bool) -> String {
     let causes = || successors(Some(error), |error| (*error).source());
     for cause in causes() {
-        // The client has no timeout but that of a connection that opens.
+        // The client's only timeout is the connect timeout.
         if cause.is::<Elapsed>() {
             return format!("connection to {authority} timed out");
         }
@@ -44,10 +44,10 @@ fn http_reason(error: &hyper::Error, authority: &str) -> Option<String> {
         .then(|| format!("{authority} answered something that is not HTTP/1.1: {error}"))
 }
 
-// The kinds are the standard library's, and it may add more.
+// The standard library may add more error kinds.
 #[allow(clippy::wildcard_enum_match_arm)]
 fn io_reason(mut error: &io::Error, authority: &str, tls: bool) -> String {
-    // The TLS connector wraps what the system said once more.
+    // The TLS connector wraps the OS error in another `io::Error`.
     while let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
         error = inner;
     }
@@ -58,7 +58,7 @@ fn io_reason(mut error: &io::Error, authority: &str, tls: bool) -> String {
             format!("no route to {authority}")
         }
         io::ErrorKind::TimedOut => format!("connection to {authority} timed out"),
-        // Whatever did not come from the system came from the TLS library.
+        // An error without an OS error code comes from the TLS library.
         _other if tls && error.raw_os_error().is_none() => {
             format!("TLS with {authority} failed: {error}")
         }

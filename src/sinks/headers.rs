@@ -1,4 +1,5 @@
-//! The headers of one delivery, in the documented order ("HTTP sink").
+//! Builds the headers of one delivery, in this order: forwarded provider headers, the node's own, the signature, and the
+//! configured headers. A later header replaces an earlier one of the same name.
 
 use std::sync::OnceLock;
 
@@ -32,16 +33,16 @@ static WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static("webhook-signatur
 static OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-stream");
 static TRUE: HeaderValue = HeaderValue::from_static("true");
 
-/// The most names the node sets itself.
+/// The maximum number of headers that the node sets itself.
 const OWN_HEADERS: usize = 15;
 
-/// The most headers of a provider that are passed on; more than that an HTTP server does not take by default.
+/// The maximum number of forwarded provider headers. HTTP servers do not accept more by default.
 const MAX_FORWARDED: usize = 256;
 
-/// Room for the values that are put together for a delivery; more is found when a key is long.
+/// The initial buffer capacity for a delivery's header values. The buffer grows if a key is long.
 const VALUE_BYTES: usize = 320;
 
-/// Names that say how a message is framed: they belong to the connection, not to a configuration.
+/// Message framing headers. They belong to the connection and cannot be configured.
 const FRAMING: [&str; 9] = [
     "connection",
     "content-length",
@@ -54,7 +55,7 @@ const FRAMING: [&str; 9] = [
     "upgrade",
 ];
 
-/// What a worker is told of a hook's verification.
+/// The verification result that is sent to the worker.
 #[derive(Clone, Copy)]
 struct Verified {
     status: &'static str,
@@ -68,21 +69,20 @@ impl Verified {
     }
 }
 
-/// What a sink sends with every delivery, and how it signs.
+/// The configured headers and the signer of a sink.
 pub(super) struct SinkHeaders {
     configured: HeaderMap,
     signer: Option<Signer>,
-    /// The first verification seen, and what it says: nearly all hooks of a source have the same.
+    /// The first verification term seen, and its decoded form. Nearly all hooks of a source have the same one.
     usual: OnceLock<(Vec<u8>, Option<Verified>)>,
 }
 
 impl SinkHeaders {
-    /// Reads the spec's headers and secrets. `authorization` is what the URL's credentials come to; a configured header
-    /// of that name wins.
+    /// Validates the headers and secrets of `spec`. `authorization` is derived from the URL's credentials; a configured
+    /// header of that name takes precedence.
     ///
     /// # Errors
-    ///
-    /// The first header that cannot be sent or is the node's own, or the first secret that cannot sign.
+    /// The first header that is invalid or reserved for the node, or the first invalid signing secret.
     pub(super) fn new(
         spec: &HttpSinkSpec,
         authorization: Option<HeaderValue>,
@@ -111,9 +111,9 @@ impl SinkHeaders {
         Ok(Self { configured, signer: spec.signer()?, usual: OnceLock::new() })
     }
 
-    /// Everything but `host`, `content-length` and the default `accept`, for a delivery sent at `sent_ms`.
+    /// Returns the headers of a delivery sent at `sent_ms`, except `host`, `content-length` and the default `accept`.
     ///
-    /// What cannot be a header value, a control character in a provider's header say, is left out.
+    /// Invalid header values, such as a provider header with a control character, are omitted.
     pub(super) fn of(&self, delivery: &Delivery, sent_ms: u64) -> HeaderMap {
         let names =
             delivery.forwarded.len().min(MAX_FORWARDED) + OWN_HEADERS + self.configured.len();
@@ -158,7 +158,7 @@ impl SinkHeaders {
     }
 }
 
-/// What the node knows of the hook.
+/// Adds the hook's metadata headers.
 fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
     let envelope = &delivery.envelope;
     let mut values = Values(BytesMut::with_capacity(VALUE_BYTES));
@@ -176,7 +176,7 @@ fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
         Some(content_type.and_then(Result::ok).unwrap_or_else(|| OCTET_STREAM.clone())),
     );
     set(&X_TENANT, envelope.tenant_id.as_ref().and_then(|tenant| values.of(tenant.as_bytes())));
-    // Many servers reject or misread header bytes outside ASCII. Percent-encoded, they mean the same in a query.
+    // Many servers reject or misread non-ASCII header bytes. Percent-encoding them does not change the query's meaning.
     let query = envelope.query.as_ref().map(|query| utf8_percent_encode(query, CONTROLS));
     set(&X_QUERY, query.and_then(|query| owned(query.to_string())));
     set(&X_DEDUPE_KEY, dedupe_key(envelope).and_then(|key| values.of(&header_form(key))));
@@ -185,11 +185,11 @@ fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
     set(&X_BODY_SHA256, owned(sha256_hex(&envelope.body)));
 }
 
-/// The three headers of Standard Webhooks.
+/// Adds the three Standard Webhooks headers.
 fn sign(signer: &Signer, envelope: &Envelope, sent_s: u64, headers: &mut HeaderMap) {
     let id = envelope.id.as_str();
     let signature = owned(signer.sign(id, sent_s, &envelope.body));
-    // Base64, spaces and a UUID are always header text; unsigned, the worker would refuse what it gets.
+    // Base64, spaces and a UUID are always valid header values. The worker would reject an unsigned request.
     if let (Ok(id), Some(signature)) = (HeaderValue::from_str(id), signature) {
         headers.insert(&WEBHOOK_ID, id);
         headers.insert(&WEBHOOK_TIMESTAMP, sent_s.into());
@@ -197,12 +197,12 @@ fn sign(signer: &Signer, envelope: &Envelope, sent_s: u64, headers: &mut HeaderM
     }
 }
 
-/// A value of its own text, not copied.
+/// Converts `text` to a header value without copying it.
 fn owned(text: String) -> Option<HeaderValue> {
     HeaderValue::from_maybe_shared(Bytes::from(text)).ok()
 }
 
-/// Values cut from one allocation.
+/// Header values that share one allocation.
 struct Values(BytesMut);
 
 impl Values {

@@ -1,7 +1,7 @@
-//! The HTTP sink: one request a delivery, the body as it was received ("HTTP sink").
+//! The HTTP sink: one request per delivery, with the body exactly as it was received.
 //!
-//! Nothing the worker says is followed: no redirect, no cookie, no proxy from the environment, no compression. The
-//! status decides; the rest of an answer is read, up to a bound, only so that the connection can be used again.
+//! It uses no redirects, cookies, compression or proxy from the environment. The status alone determines the outcome. The
+//! response body is read, up to a limit, only so that the connection can be reused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,12 +36,12 @@ pub struct HttpSink {
     target: Uri,
     host: HeaderValue,
     is_tls: bool,
-    /// `host:port`, for reasons: a URL may say more than a dead letter should.
+    /// `host:port`, for failure reasons. The full URL may contain details that must not appear in a dead letter.
     authority: String,
     headers: SinkHeaders,
     timeout_ms: u64,
     max_response_bytes: usize,
-    /// Why the URL may not be used, if it may not.
+    /// The reason why the egress rules deny the URL, if they do.
     denied: Option<String>,
     clock: Arc<dyn Clock>,
 }
@@ -50,8 +50,7 @@ impl HttpSink {
     /// Builds a sink.
     ///
     /// # Errors
-    ///
-    /// The first key of the spec that is out of bounds, cannot be read or is denied by the egress rules.
+    /// The first key of `spec` that is out of range, invalid or denied by the egress rules.
     pub fn new(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
         let sink = Self::for_backlog(spec, outbound)?;
         match sink.denied {
@@ -60,12 +59,11 @@ impl HttpSink {
         }
     }
 
-    /// Builds the sink of a source that was accepted under other egress rules. A URL that is denied by now does not keep
-    /// the node from starting: each of its deliveries fails for good, and says why.
+    /// Builds the sink of a source that was accepted under earlier egress rules. A URL that is now denied does not
+    /// prevent the node from starting: each of its deliveries fails permanently, with that reason.
     ///
     /// # Errors
-    ///
-    /// As [`Self::new`], but for what is denied.
+    /// As [`Self::new`], except for a denied URL.
     pub fn for_backlog(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
         spec.check_bounds()?;
         let (url, host, target) = parse_url(&spec.url)?;
@@ -98,7 +96,7 @@ impl HttpSink {
         let mut headers = self.headers.of(delivery, self.clock.now_ms());
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
         headers.entry(HOST).or_insert_with(|| self.host.clone());
-        // The client does not announce a body of no bytes, and some servers will not have a POST without a length.
+        // The client omits the length of an empty body, and some servers reject a POST without one.
         if body.is_empty() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
@@ -109,7 +107,7 @@ impl HttpSink {
         request
     }
 
-    /// Judges the head of an answer.
+    /// Derives the outcome from the response head.
     fn outcome(&self, response: &Response<Incoming>) -> Outcome {
         let status = response.status().as_u16();
         let retry_after = response.headers().get(RETRY_AFTER).map(HeaderValue::as_bytes);
@@ -121,7 +119,7 @@ impl HttpSink {
         }
     }
 
-    /// Reads on until the answer ends, or has said enough: then it is dropped, which closes the connection.
+    /// Reads the body to its end or to `max_response_bytes`. Dropping an unfinished body closes the connection.
     async fn finish(&self, mut body: Incoming) {
         let announced_bytes = body.size_hint().exact();
         let announced_bytes = announced_bytes.and_then(|bytes| usize::try_from(bytes).ok());
@@ -170,8 +168,8 @@ impl Sink for HttpSink {
             }
         };
         let outcome = self.outcome(&response);
-        // The worker has decided. How the rest of its answer arrives changes nothing, and takes no longer than the rest
-        // of the attempt.
+        // The status has decided the outcome. Reading the body cannot change it, and is limited by the attempt's
+        // deadline.
         let finished = connection.finish(self.finish(response.into_body()));
         if timeout_at(deadline, finished).await == Ok(true) {
             self.pool.keep(connection);
@@ -187,7 +185,7 @@ fn answered(status: u16) -> String {
     }
 }
 
-/// The URL, and the `host` header and the target of a request to it.
+/// Returns the parsed URL, the `host` header and the request target.
 fn parse_url(text: &str) -> Result<(Url, HeaderValue, Uri), SinkSpecError> {
     let refuse = |problem: String| SinkSpecError::new("url", problem);
     let url = Url::parse(text).map_err(|error| refuse(format!("is not a URL: {error}")))?;
@@ -205,7 +203,7 @@ fn parse_url(text: &str) -> Result<(Url, HeaderValue, Uri), SinkSpecError> {
     Ok((url, host, target))
 }
 
-/// What the credentials of a URL come to, if it has some.
+/// Returns the Basic `authorization` header for the URL's credentials, if it has any.
 fn authorization(url: &Url) -> Option<HeaderValue> {
     let (user, password) = (url.username(), url.password());
     if user.is_empty() && password.is_none() {

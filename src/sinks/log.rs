@@ -1,11 +1,11 @@
-//! The log sink: a line for every hook. Nothing outlives the node by it.
+//! The log sink: one log line per hook. It stores nothing durably.
 
 use async_trait::async_trait;
 use tracing::info;
 
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
 
-/// Writes one line a delivery, without its body, under the target `ankusa::sink`.
+/// Logs one line per delivery, without the body, under the target `ankusa::sink`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogSink;
 

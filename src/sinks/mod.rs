@@ -1,4 +1,4 @@
-//! Where hooks are delivered to: the adapters behind [`ankusa_actors::ports::Sink`].
+//! Delivery destinations: the adapters that implement [`ankusa_actors::ports::Sink`].
 
 mod connection;
 mod connector;
@@ -20,11 +20,10 @@ pub use self::http::HttpSink;
 pub use self::log::LogSink;
 pub use self::outbound::Outbound;
 
-/// Builds the sink a source names.
+/// Builds a sink from its configuration.
 ///
 /// # Errors
-///
-/// The key of the spec that stands in the way, below the sink.
+/// The invalid key of `spec`, relative to the sink.
 pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
     if let Some(by) = spec.ordered() {
         by.check()?;

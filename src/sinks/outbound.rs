@@ -1,10 +1,11 @@
-//! What all HTTP sinks of a node share: the guard before them, and their connections.
+//! The egress guard and the connections that all HTTP sinks of a node share.
 //!
-//! Shared because a connector that speaks TLS reads every root certificate of the machine as it is built (measured: 137 KiB
-//! and tens of milliseconds in a debug build), and a node may have a sink for each of ten thousand sources.
+//! They are shared because building a TLS connector loads all system root certificates (measured: 137 KiB, and tens of
+//! milliseconds in a debug build), and a node may have a sink for each of ten thousand sources.
 //!
-//! Not the client of the object stores: a delivery is a small request, one of thousands a second, and what that one does
-//! for redirects, cookies and bodies of any kind costs as much CPU as the request itself (measured: 12 us more).
+//! Sinks do not use the HTTP client of the object stores. Deliveries are small requests, thousands per second, and that
+//! client's support for redirects, cookies and arbitrary bodies costs as much CPU as the request itself (measured: 12 us
+//! more).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -18,27 +19,27 @@ use super::connector::{Connector, Trust};
 use super::egress::{GuardedResolver, Lookup, SystemLookup};
 use super::pool::Pool;
 
-/// What [`super::HttpSink`]s deliver through. Built once a node.
+/// The shared state of all [`super::HttpSink`]s. Built once per node.
 pub struct Outbound {
     clock: Arc<dyn Clock>,
     resolver: GuardedResolver,
     plain: Built,
-    /// Built for the first `https` sink: a machine without root certificates can run a node that needs none.
+    /// Built for the first `https` sink, so that a node without one can run on a host without root certificates.
     tls: Built,
-    /// By origin. A pool goes with its last sink.
+    /// The pools by origin. A pool is dropped with its last sink.
     pools: Mutex<BTreeMap<String, Weak<Pool>>>,
 }
 
-/// A connector, or why there can be none.
+/// A lazily built connector, or the error from building it.
 type Built = OnceLock<Result<Connector, String>>;
 
 impl Outbound {
-    /// Names are resolved by the machine.
+    /// Uses the system resolver.
     pub fn new(egress: Egress, clock: Arc<dyn Clock>) -> Self {
         Self::with_lookup(egress, clock, Arc::new(SystemLookup))
     }
 
-    /// Names are resolved by `lookup`. What it answers is judged by `egress` all the same.
+    /// Resolves names with `lookup`. Its results are still checked against `egress`.
     pub fn with_lookup(egress: Egress, clock: Arc<dyn Clock>, lookup: Arc<dyn Lookup>) -> Self {
         let resolver = GuardedResolver { egress: Arc::new(egress), lookup };
         Self {
@@ -58,11 +59,10 @@ impl Outbound {
         Arc::clone(&self.clock)
     }
 
-    /// The connections to the origin of a URL.
+    /// Returns the connection pool for the origin of a URL.
     ///
     /// # Errors
-    ///
-    /// Why there can be none, for TLS most likely that the machine has no root certificates.
+    /// The pool cannot be created. For TLS, the likely cause is that the host has no root certificates.
     pub(super) fn pool(&self, url: &Url) -> Result<Arc<Pool>, String> {
         let origin = url.origin().ascii_serialization();
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,7 +71,7 @@ impl Outbound {
         }
         let uri = origin.parse::<http::Uri>().map_err(|error| error.to_string())?;
         let pool = Arc::new(Pool::new(self.connector(url.scheme() == "https")?, uri));
-        // Not for each new one: a boot may make ten thousand.
+        // Do not prune on every insert: a boot may create ten thousand pools.
         if pools.len().is_power_of_two() {
             pools.retain(|_, pool| pool.strong_count() > 0);
         }

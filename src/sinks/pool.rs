@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep_until};
 use super::connection::{Connection, Outgoing};
 use super::connector::{BoxError, Connector};
 
-/// Idle connections kept a worker. More deliveries at once than this open connections they do not keep.
+/// The maximum number of idle connections per worker. Additional concurrent deliveries close theirs after use.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
-/// How long an idle connection is kept: below the 5 s after which common servers close theirs, so that a delivery seldom
-/// meets a connection that is being closed under it.
+/// The idle timeout of a connection. It is below the 5 s that common servers use, so that a delivery rarely picks a
+/// connection that the server is closing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Shared by the sinks whose URLs have the same scheme, host and port.
@@ -27,9 +27,9 @@ pub(super) struct Pool {
 
 #[derive(Default)]
 struct Idle {
-    /// Each with the time it is closed at, the soonest first.
+    /// The connections with their expiry times, earliest first.
     connections: VecDeque<(Instant, Connection)>,
-    /// A task sees to that.
+    /// Whether a task that closes expired connections is running.
     is_reaped: bool,
 }
 
@@ -38,22 +38,22 @@ impl Pool {
         Self { connector, origin, idle: Mutex::default() }
     }
 
-    /// Sends a request, and answers the head of the answer and the connection the rest comes on. One that was begun is
-    /// never sent a second time: trying again is for the retry policy, which counts.
+    /// Sends a request, and returns the response head and the connection that carries the body. A request is never resent
+    /// once sending has started: retries belong to the retry policy, which counts them.
     ///
     /// # Errors
-    /// No connection could be opened, or it ended without an answer.
+    /// The connection could not be opened, or closed without a response.
     pub(super) async fn send(
         &self,
         mut request: Outgoing,
     ) -> Result<(Response<Incoming>, Connection), BoxError> {
         loop {
-            // The one used last, so that those not needed run out.
+            // Reuse the most recent connection, so that surplus ones expire.
             let kept = self.idle().connections.pop_back();
             let was_kept = kept.is_some();
             let mut connection = match kept {
                 Some((_, connection)) => connection,
-                // Boxed: the state of a TLS handshake is kilobytes, which every delivery would carry.
+                // Boxed, because the kilobytes of TLS handshake state would otherwise be part of every delivery's future.
                 None => Box::pin(self.open()).await?,
             };
             match connection.send(request).await {
@@ -82,7 +82,7 @@ impl Pool {
         Ok(Connection::over(self.connector.connect(&self.origin).await?).await?)
     }
 
-    /// Closes those whose time is over. Answers when that of the next one is.
+    /// Closes expired connections, and returns the next expiry time.
     fn close_expired(&self) -> Option<Instant> {
         let (mut idle, now) = (self.idle(), Instant::now());
         idle.connections.retain(|(until, _)| *until > now);
@@ -95,7 +95,7 @@ impl Pool {
     }
 }
 
-/// Ends with the pool, or with its last idle connection.
+/// Closes idle connections as they expire. Ends when the pool is dropped or has no idle connection left.
 async fn reap(pool: Weak<Pool>) {
     let mut next = Some(Instant::now() + IDLE_TIMEOUT);
     while let Some(at) = next {
