@@ -1,10 +1,10 @@
-//! Large objects: blocks that are sent by themselves, and one list that makes an object of them.
+//! Uploads a large object as separate blocks, then commits them with one block list.
 //!
-//! The list is the one write that counts: it is conditional or not, and it is whole or not at all. Blocks that no list
-//! named are nobody's object; there is no way to take them back, and the service drops them a week after the last of them.
+//! Only the block list changes the object. It is atomic, and carries the condition if there is one. Uncommitted blocks
+//! belong to no object and cannot be aborted; the service discards them a week after the last one was uploaded.
 //!
-//! Two uploads of one object see each other's blocks, so the ids of each begin with chance of their own: a list never
-//! names what another upload has sent.
+//! Concurrent uploads of one object see each other's blocks, so each upload gives its block ids a random prefix. A list
+//! therefore never names a block of another upload.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::blob::multipart::PARTS_AT_ONCE;
 use crate::blob::transport::Ask;
 use crate::blob::write::Deadlines;
 
-/// The most a list may name.
+/// The maximum number of blocks in a list.
 pub(super) const BLOCKS_MAX: u64 = 50_000;
 
-/// The id of a block. All are equally long, as the service wants it.
+/// Returns the id of a block. All ids have the same length, as the service requires.
 fn id(upload: u128, index: u32) -> String {
     let mut id = [0; 20];
     let (of_upload, of_block) = id.split_at_mut(16);
@@ -37,7 +37,7 @@ fn id(upload: u128, index: u32) -> String {
     STANDARD.encode(id)
 }
 
-/// `Latest`, so that the same list can be sent again: its blocks may have been made an object by then.
+/// Builds the block list. It uses `Latest` so that it can be resent: its blocks may already be committed by then.
 fn list(ids: &[String]) -> String {
     let mut list = String::from("<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>");
     for id in ids {
@@ -50,10 +50,10 @@ fn list(ids: &[String]) -> String {
 }
 
 impl Container {
-    /// Writes an object of many parts. Of its bytes, `PARTS_AT_ONCE` parts are in memory at once.
+    /// Writes an object in blocks, with `PARTS_AT_ONCE` parts in memory at a time.
     ///
     /// # Errors
-    /// It was not written, or nobody can say.
+    /// The write failed, or its outcome is unknown.
     pub(super) async fn put_blocks(
         self: &Arc<Self>,
         key: &BlobKey,
@@ -64,7 +64,7 @@ impl Container {
         let upload = self.entropy.bits();
         let mut ids = Vec::with_capacity(parts.len());
         let mut whole = RunningMd5::default();
-        // Dropped, it stops what is on its way.
+        // Dropping the set cancels the requests in flight.
         let mut sending: JoinSet<Result<Written, BlobError>> = JoinSet::new();
         for (index, part) in (0..).zip(parts) {
             if sending.len() == PARTS_AT_ONCE {
@@ -110,7 +110,7 @@ impl Container {
         Ok(ask)
     }
 
-    /// With the digest of the whole object, for whoever reads it whole.
+    /// Builds the commit request. It includes the digest of the entire object, so that full reads can be verified.
     async fn block_list(
         &self,
         key: &BlobKey,
@@ -137,7 +137,7 @@ fn ended(
     joined.unwrap_or(Ok(Ok(Written::Done))).map_err(|error| stopped(&error))?
 }
 
-/// Only with the runtime, or by a fault of ours.
+/// Converts the failure of a block's task, which only a runtime shutdown or a bug can cause.
 fn stopped(error: &JoinError) -> BlobError {
     BlobError::Transport(format!("a block was not sent: {error}"))
 }

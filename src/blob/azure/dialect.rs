@@ -1,4 +1,4 @@
-//! What every request to the Blob service carries, and what its answers mean to the transport.
+//! The Azure dialect: the headers of every request, and the classification of responses for the transport.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,15 +19,15 @@ use crate::blob::transport::Dialect;
 const VERSION: HeaderName = HeaderName::from_static("x-ms-version");
 const DATE: HeaderName = HeaderName::from_static("x-ms-date");
 
-/// The version of the service's protocol that is spoken.
+/// The version of the Blob service API.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("2024-11-04");
 
-/// The last second an HTTP date can say.
+/// The last second that an HTTP date can represent.
 const DATE_MAX_S: u64 = 253_402_300_799;
 
-/// What proves who asks.
+/// The credentials that authenticate requests.
 pub(super) enum Credentials {
-    /// Nothing: a container that is open to everybody, or an emulator.
+    /// Anonymous access, for a public container or an emulator.
     None,
     Sas(Sas),
     Identity(Refreshing<HeaderValue>),
@@ -39,7 +39,7 @@ pub(super) struct Language {
 }
 
 impl Language {
-    /// The error of an answer that is final.
+    /// Converts a final response to an error.
     pub(super) fn error(&self, answer: &Answer) -> BlobError {
         error(answer, &self.refusal(answer), self.clock.now_ms(), self.sas())
     }
@@ -90,7 +90,7 @@ impl Dialect for Language {
 
 fn date(now_ms: u64) -> HeaderValue {
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs((now_ms / 1_000).min(DATE_MAX_S));
-    // A date is always a header value.
+    // A date is always a valid header value.
     HeaderValue::try_from(httpdate::fmt_http_date(now)).unwrap_or(HeaderValue::from_static(""))
 }
 

@@ -1,4 +1,4 @@
-//! The managed identity of the machine or app the node runs on: tokens that somebody else gives out and renews.
+//! The managed identity of the VM or app that runs the node. The platform issues and renews its tokens.
 
 use std::time::Duration;
 
@@ -16,23 +16,23 @@ use crate::blob::cached::Fetched;
 use crate::blob::refreshing::Provider;
 use crate::blob::side::{SideChannel, oauth_message};
 
-/// Where every virtual machine has its own.
+/// The instance metadata server of every VM.
 const METADATA_HOST: &str = "http://169.254.169.254";
 
-/// What the tokens are for.
+/// The resource that tokens are requested for.
 const RESOURCE: &str = "https://storage.azure.com/";
 
-/// So long before its end a token is renewed.
+/// A token is refreshed this long before it expires.
 pub(super) const EARLY: Duration = Duration::from_secs(300);
 
-/// What the environment says of identities.
+/// The environment variables that configure identities.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// `IDENTITY_ENDPOINT`: App Service's and Container Apps' place, used only with the next.
+    /// `IDENTITY_ENDPOINT`: the token endpoint of App Service and Container Apps. Used only with `IDENTITY_HEADER`.
     pub identity_endpoint: Option<String>,
-    /// `IDENTITY_HEADER`: the secret it wants to hear.
+    /// `IDENTITY_HEADER`: the secret that this endpoint requires.
     pub identity_header: Option<String>,
-    /// `AZURE_POD_IDENTITY_AUTHORITY_HOST`: instead of the metadata server's own address.
+    /// `AZURE_POD_IDENTITY_AUTHORITY_HOST`: overrides the address of the metadata server.
     pub metadata_host: Option<String>,
     /// `AZURE_FEDERATED_TOKEN_FILE`. AKS sets this and the next three for a workload identity.
     pub federated_token_file: Option<String>,
@@ -45,12 +45,12 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Of the variables of this process.
+    /// Reads the variables of this process.
     pub fn of_process() -> Self {
         Self::of(|name| std::env::var(name).ok())
     }
 
-    /// Of any variables. Empty ones are none.
+    /// Reads the variables through `variable`. An empty variable counts as unset.
     pub fn of(variable: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name| variable(name).filter(|value| !value.is_empty());
         Self {
@@ -71,7 +71,7 @@ pub(super) struct Identity {
     ask: TokenAsk,
 }
 
-/// The request for one.
+/// A token request.
 #[derive(Clone)]
 struct TokenAsk {
     url: Url,
@@ -79,10 +79,10 @@ struct TokenAsk {
 }
 
 impl Identity {
-    /// That of `client_id`, or the only one there is.
+    /// Uses the identity `client_id`, or the only identity if it is `None`.
     ///
     /// # Errors
-    /// What is wrong with the environment, or the machine.
+    /// A variable is invalid, or the HTTP client cannot be built.
     pub(super) fn new(client_id: Option<&str>, environment: &Environment) -> Result<Self, String> {
         let ask = TokenAsk::new(client_id, environment)?;
         Ok(Self { side: SideChannel::new()?, ask })
@@ -142,11 +142,11 @@ pub(super) fn web_url(text: &str) -> Option<Url> {
     (matches!(url.scheme(), "http" | "https") && url.has_host()).then_some(url)
 }
 
-/// What an answer with a token says. The times are numbers, or digits in a text.
+/// A token response. The times are numbers or strings of digits.
 #[derive(Deserialize)]
 struct TokenAnswer {
     access_token: String,
-    /// Seconds from now on.
+    /// Seconds from now.
     #[serde(default)]
     expires_in: Value,
     /// Seconds since the Unix epoch.
@@ -154,15 +154,15 @@ struct TokenAnswer {
     expires_on: Value,
 }
 
-/// Reads a token, as the value of `Authorization`, that came at `now_ms`.
+/// Parses a token response received at `now_ms` into an `Authorization` value.
 ///
 /// # Errors
-/// `transport`: it is none, or it does not say when it ends. Not a word of it is repeated.
+/// `transport`: the response has no valid token or no expiry. The error quotes nothing from the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, BlobError> {
     let unusable = |why: &str| BlobError::Transport(format!("the identity's token: {why}"));
     let answer: TokenAnswer =
         serde_json::from_slice(body).map_err(|_| unusable("the answer holds none"))?;
-    // A span needs no clock that is right.
+    // Prefer the relative expiry, which does not depend on a correct clock.
     let end_s = seconds(&answer.expires_in)
         .map(|span_s| (now_ms / 1_000).saturating_add(span_s))
         .or_else(|| seconds(&answer.expires_on))
@@ -177,7 +177,8 @@ fn seconds(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// The error of an answer without a token. The metadata server is restarted now and then, and says 404 or 410 meanwhile.
+/// Converts a failed token response to an error. The metadata server restarts occasionally, and returns 404 or 410
+/// meanwhile.
 pub fn refused(answer: &Answer) -> BlobError {
     let told = format!("no token of the identity: {}", oauth_message(answer));
     match answer.status.as_u16() {

@@ -63,7 +63,7 @@ impl Container {
         if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
             return Err(unlisted("an object in it does not begin with the prefix"));
         }
-        // Another page in its place would leave a gap.
+        // Accepting a different page would leave a gap.
         if page.this.as_ref().is_some_and(|this| this != marker) {
             return Err(unlisted("a page came that was not asked for"));
         }
@@ -76,21 +76,21 @@ fn unlisted(why: &str) -> BlobError {
     BlobError::Transport(format!("the listing: {why}"))
 }
 
-/// One answer of List Blobs.
+/// One List Blobs response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// In the order of the answer.
+    /// The entries, in response order.
     pub entries: Vec<BlobEntry>,
     /// The marker of the page after this one; `None` for the last.
     pub next: Option<String>,
-    /// The marker this page was asked for with, which the service repeats.
+    /// The marker of the request, which the service echoes.
     pub this: Option<String>,
 }
 
-/// Reads a page, whole. The folders an account with a hierarchical namespace lists among its objects are left out.
+/// Parses a complete page. Omits the directories that an account with a hierarchical namespace lists among its objects.
 ///
 /// # Errors
-/// It is none: a page that is cut off, or lacks the name or size of an object, is not a shorter one.
+/// The page is invalid. A truncated page, or one that lacks an object's name or size, is never treated as a shorter page.
 pub fn parse_listing(document: &[u8]) -> Result<Page, XmlError> {
     Ok(parse_page(document)?.0)
 }
@@ -113,7 +113,7 @@ struct Reading {
     has_objects: bool,
     next: Option<String>,
     this: Option<String>,
-    /// Of the object that is being read.
+    /// The fields of the object being parsed.
     key: Option<String>,
     bytes: Option<u64>,
     is_folder: bool,
@@ -169,7 +169,7 @@ mod tests {
 
     use super::*;
 
-    /// As the service writes it, with a byte order mark and all.
+    /// Builds a page as the service does, including the byte order mark.
     fn page(objects: &str, rest: &str) -> String {
         format!(
             "\u{feff}<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults \

@@ -1,14 +1,14 @@
-//! Azure Blob Storage, over its REST interface ("BlobStore.Azure").
+//! Azure Blob Storage, over its REST API.
 //!
 //! | | |
 //! |---|---|
-//! | [`AzureSpec`] | what the configuration says |
-//! | `dialect`, `sas`, `identity`, `workload` | what proves who asks |
-//! | `objects`, `blocks` | what is asked for each operation |
-//! | `listing`, `refusal`, on `xml` | what the answers say |
+//! | [`AzureSpec`] | configuration |
+//! | `dialect`, `sas`, `identity`, `workload` | authentication |
+//! | `objects`, `blocks` | the requests of each operation |
+//! | `listing`, `refusal`, on `xml` | response parsing |
 //!
-//! Objects are block blobs. Deleting one takes only that: snapshots are somebody's who took them, and a blob that has some
-//! is refused (`409 SnapshotsPresent`) instead of being lost with them.
+//! Objects are block blobs. A delete never removes snapshots, which belong to the client that created them: deleting a
+//! blob that has snapshots fails with `409 SnapshotsPresent`.
 
 mod blocks;
 mod dialect;
@@ -37,10 +37,10 @@ use self::objects::{Azure, Container, Over, Written, insert};
 use super::spec_error::BlobSpecError;
 use super::transport::{Transport, World};
 
-/// The store a section describes. Nothing is asked of it.
+/// Builds the store from its config section. Sends no request.
 ///
 /// # Errors
-/// What is wrong in the section.
+/// The section is invalid.
 pub fn open(
     spec: &AzureSpec,
     scope: BlobScope,
@@ -49,10 +49,10 @@ pub fn open(
     open_in(spec, scope, world, &Environment::of_process())
 }
 
-/// The same, with variables that need not be this process's.
+/// Like [`open`], with the given environment variables.
 ///
 /// # Errors
-/// What is wrong in the section, or in the variables.
+/// The section or a variable is invalid.
 pub fn open_in(
     spec: &AzureSpec,
     scope: BlobScope,

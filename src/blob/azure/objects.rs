@@ -1,4 +1,4 @@
-//! What is asked of a container for each operation.
+//! The requests to a container for each operation.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::blob::transport::{Ask, Dialect as _, PAGE_MAX_BYTES, Transport};
 use crate::blob::version;
 use crate::blob::write::{self, Deadlines, Plan, Writer};
 
-/// More than any object has: ranges that begin behind it begin here, since not every server reads larger numbers.
+/// Larger than any object. Offsets are clamped to this, because not every server parses larger numbers.
 const OBJECT_MAX_BYTES: u64 = 1 << 50;
 
 /// One container.
@@ -39,14 +39,14 @@ pub(super) struct Container {
     pub entropy: Arc<dyn Entropy>,
 }
 
-/// What a write does to an object that is there.
+/// Whether a write may overwrite an existing object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Over {
     Anything,
     Nothing,
 }
 
-/// How a write ended.
+/// The result of a write.
 pub(super) enum Written {
     Done,
     /// A create was rejected because the object seems to exist.
@@ -62,7 +62,7 @@ impl Over {
     }
 }
 
-/// The port, over a container.
+/// The [`Blob`] implementation for a container.
 pub(super) struct Azure(Arc<Container>);
 
 impl Azure {
@@ -220,10 +220,11 @@ impl Blob for Azure {
 }
 
 impl Container {
-    /// Where an object is.
+    /// Returns the URL of an object.
     ///
     /// # Errors
-    /// The service would take the name for another's: a backslash is a slash to it, and a dot that ends a part nothing.
+    /// The service would map the key to a different name: it treats a backslash as a slash, and drops a dot at the end of
+    /// a path segment.
     pub(super) fn object(&self, key: &BlobKey) -> Result<Url, BlobError> {
         if key.parts().any(|part| part.contains('\\') || part.ends_with('.')) {
             let why = "Azure keeps no name with a backslash, or with a dot at the end of a part";
@@ -247,7 +248,7 @@ impl Container {
         self.transport.send(&self.language, ask, deadline).await
     }
 
-    /// Sends a part of a write, or all of it.
+    /// Sends one request of a write.
     pub(super) async fn write(
         &self,
         ask: &Ask,
@@ -279,7 +280,7 @@ impl Container {
         ask.body = read_in_time(body, 0..body.bytes(), deadline).await?;
         let digest = base64_digest(DigestKind::Md5, &ask.body).await;
         insert(&mut ask, "x-ms-blob-type", "BlockBlob")?;
-        // Checked as it comes, and kept to be sent back with it.
+        // The service verifies the first digest on upload, and stores the second to return it with the object.
         insert(&mut ask, "content-md5", &digest)?;
         insert(&mut ask, "x-ms-blob-content-md5", &digest)?;
         over.insert(&mut ask)?;
@@ -310,7 +311,7 @@ impl Container {
         let last = range.end.saturating_sub(1);
         insert(&mut ask, RANGE.as_str(), &format!("bytes={}-{last}", range.start))?;
         version::if_match(&mut ask, etag)?;
-        // A refusal must fit in, too.
+        // The limit must also allow for an error response.
         ask.answer_max_bytes = (range.end - range.start).max(PAGE_MAX_BYTES);
         let answer = self.send(&ask, deadline).await?;
         version::check_version(&answer, "etag", key, etag)?;
@@ -327,7 +328,7 @@ impl Container {
         }
     }
 
-    /// Whether the object holds exactly these bytes. Of neither more than a part is in memory.
+    /// Returns whether the object contains exactly `body`. At most one part of each is in memory.
     async fn holds(
         &self,
         key: &BlobKey,
@@ -349,7 +350,7 @@ impl Container {
     }
 }
 
-/// Whether an answer is that range of its object, up to the end of one of them.
+/// Returns whether a response contains exactly `range`, truncated at the end of the object.
 pub fn is_range(answer: &Answer, range: &Range<u64>) -> bool {
     let number = |digits: &str| digits.parse::<u64>().ok();
     let judge = || {
@@ -357,7 +358,7 @@ pub fn is_range(answer: &Answer, range: &Range<u64>) -> bool {
         let (places, whole) = said.split_once('/')?;
         let whole = number(whole)?;
         if whole == 0 {
-            // Azurite's `0--1/0`; the service says 416.
+            // Azurite sends `0--1/0` for an empty object; the real service returns 416.
             return Some(answer.body.is_empty());
         }
         let (first, last) = places.split_once('-')?;
@@ -368,7 +369,7 @@ pub fn is_range(answer: &Answer, range: &Range<u64>) -> bool {
     judge().unwrap_or(false)
 }
 
-/// Of a value that always is one: digits and base64.
+/// Sets a header. Callers pass only values that are always valid, such as digits and base64.
 pub(super) fn insert(ask: &mut Ask, name: &'static str, value: &str) -> Result<(), BlobError> {
     let value = HeaderValue::from_str(value)
         .map_err(|_| BlobError::Misconfigured(format!("{name} cannot be '{value}'")))?;

@@ -1,22 +1,22 @@
-//! Percent-encoding, of what goes into a URL and of names that XML cannot hold.
+//! Percent-encoding, for URL components and for names that XML cannot represent.
 
 use std::fmt::Write as _;
 
-/// Everything but the characters that no part of a URL gives a meaning to.
+/// Encodes everything except the unreserved URL characters.
 pub(super) fn encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
             encoded.push(char::from(byte));
         } else {
-            // Writing to a string does not fail.
+            // Writing to a string cannot fail.
             let _ = write!(encoded, "%{byte:02X}");
         }
     }
     encoded
 }
 
-/// What was encoded, or `None` where it is no encoding of a text.
+/// Decodes `text`. Returns `None` if an escape is invalid or the result is not UTF-8.
 pub(super) fn decoded(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,4 +1,4 @@
-//! What the Blob service says when it refuses, and the error that is.
+//! Parses the error responses of the Blob service, and converts them to errors.
 
 use ankusa_actors::ports::BlobError;
 
@@ -6,20 +6,20 @@ use super::sas::Sas;
 use crate::blob::answer::{Answer, Refusal, short, told};
 use crate::blob::xml::read;
 
-/// The header that says the code even where there is no body.
+/// The header with the error code, which is present even if there is no body.
 pub(super) const CODE_HEADER: &str = "x-ms-error-code";
 
-/// Another write of the same object came between the blocks and their list.
+/// Another write of the same object happened between the blocks and their list.
 pub(super) const INVALID_BLOCK_LIST: &str = "InvalidBlockList";
 
-/// The code and sentence of a refusal: `header` is its `x-ms-error-code`, which is believed before the body. Neither is
-/// ever missed: an answer of something between here and there has no code.
+/// Parses the code and message of an error response. `header` is its `x-ms-error-code`, which takes precedence over the
+/// body. Both are optional: a response from an intermediary has no code.
 pub fn parse_error(header: Option<&str>, body: &[u8]) -> Refusal {
     let mut refusal = Refusal::default();
     let document = read(body, |element| {
         match element.path {
             ["Error", "Code"] => element.text.trim().clone_into(&mut refusal.code),
-            // Its other lines are the request's id and the time.
+            // The other lines are the request id and the time.
             ["Error", "Message"] => {
                 let sentence = element.text.trim().lines().next();
                 sentence.unwrap_or_default().clone_into(&mut refusal.message);
@@ -37,11 +37,11 @@ pub fn parse_error(header: Option<&str>, body: &[u8]) -> Refusal {
     refusal
 }
 
-/// The same of a whole answer to one who asks with `sas`. Whatever answers may repeat the URL it was asked for: what gives
-/// the signature away is not told.
+/// Parses the error response to a request signed with `sas`. A response may echo the request URL, so its code and message
+/// are discarded if either contains the signature.
 pub fn refusal(answer: &Answer, sas: Option<&Sas>) -> Refusal {
     let refusal = parse_error(answer.header(CODE_HEADER), &answer.body);
-    // As it would be told: what is left out there must not hide it here.
+    // Check the text as it will be reported: removing control characters could reveal the signature.
     let gives_away = |text: &str| sas.is_some_and(|sas| sas.is_in(&short(text)));
     if gives_away(&refusal.message) || gives_away(&refusal.code) {
         return Refusal::default();
@@ -49,7 +49,7 @@ pub fn refusal(answer: &Answer, sas: Option<&Sas>) -> Refusal {
     refusal
 }
 
-/// The error of an answer that is final.
+/// Converts a final response to an error.
 pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) -> BlobError {
     let status = answer.status.as_u16();
     match (status, refusal.code.as_str()) {
@@ -57,17 +57,17 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>)
         (400, "Md5Mismatch") => BlobError::Integrity(told(answer.status, refusal)),
         (400 | 401 | 403, "InvalidAuthenticationInfo" | "AuthenticationFailed")
         | (401 | 403, "" | "NoAuthenticationInformation") => unproven(answer, refusal, now_ms, sas),
-        // It knows who asks, and that is not allowed: no clock makes that better.
+        // The caller is authenticated but not authorized, so clock skew is not the cause.
         (401 | 403, _) => lapsed(answer, refusal, now_ms, sas)
             .unwrap_or_else(|| BlobError::Forbidden(told(answer.status, refusal))),
-        // No such container or account, or somebody else who answers. A lease is a 412 too.
+        // The container or account does not exist, or another server responded. A lease also causes a 412.
         (404 | 409 | 412, _) => BlobError::Misconfigured(told(answer.status, refusal)),
         (_, INVALID_BLOCK_LIST) => BlobError::Transport(told(answer.status, refusal)),
         _other => answer.error(refusal, now_ms),
     }
 }
 
-/// It does not believe who asks.
+/// Returns the error for a failed authentication.
 fn unproven(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) -> BlobError {
     let is_denial = matches!(answer.status.as_u16(), 401 | 403);
     lapsed(answer, refusal, now_ms, sas).unwrap_or_else(|| {
@@ -79,24 +79,25 @@ fn unproven(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) 
     })
 }
 
-/// The signature's time has passed or not begun, by the service's clock, which is the one that counts.
+/// Returns an error if the SAS has expired or is not yet valid by the service's clock, which is authoritative.
 fn lapsed(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) -> Option<BlobError> {
     let now_s = i64::try_from(now_ms / 1_000).unwrap_or(i64::MAX);
     let lapse = sas?.lapse(now_s.saturating_sub(answer.ahead_s(now_ms).unwrap_or(0)))?;
     Some(BlobError::Forbidden(format!("{}: {lapse}", told(answer.status, refusal))))
 }
 
-/// Whether a conditional write was refused because the object is there, or may be: whoever is told looks at it.
+/// Returns whether a conditional write was rejected because the object exists or may exist. The caller then reads it
+/// back.
 pub(super) fn says_it_exists(refusal: &Refusal) -> bool {
     matches!(
         refusal.code.as_str(),
         "BlobAlreadyExists"
             | "ConditionNotMet"
-            // Of a signature that may create and not replace.
+            // Returned for a SAS that permits create but not overwrite.
             | "UnauthorizedBlobOverwrite"
             | "BlobImmutableDueToPolicy"
             | "BlobImmutableDueToLegalHold"
-            // Of a block, where the object that is there is of another kind.
+            // Returned for a block if the existing object is not a block blob.
             | "InvalidBlobType"
             | INVALID_BLOCK_LIST
     )
@@ -207,7 +208,7 @@ mod tests {
         let on_time = answer(403, "Mon, 30 Nov 2026 09:56:00 GMT");
         let forbidden = BlobError::Forbidden(expired.to_owned());
         assert_eq!(error(&on_time, &failed, NOW_MS, Some(&sas)), forbidden);
-        // It has by ours, and not by the one that counts.
+        // The token has expired by the local clock, but not by the service's.
         let late = answer(403, "Mon, 30 Nov 2026 09:40:00 GMT");
         let skew = BlobError::ClockSkew { ahead_s: 1_200 };
         assert_eq!(error(&late, &failed, NOW_MS, Some(&sas)), skew);

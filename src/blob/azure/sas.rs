@@ -1,6 +1,6 @@
-//! A shared access signature: a text that whoever has it may do with what it says.
+//! A shared access signature (SAS): a bearer token that grants the permissions listed in it.
 //!
-//! It goes into the query of every request as it was given, and nowhere else.
+//! It is appended unchanged to the query of every request, and appears nowhere else.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use url::Url;
 
 use super::percent::decoded;
 
-/// One that was given, without its `?`.
+/// A configured SAS, without its leading `?`.
 pub struct Sas {
     query: String,
-    /// Its `sig`, as it stands there and as it is meant: no text that holds one of them is repeated.
+    /// The `sig` value, encoded and decoded. Text that contains either form is never reported.
     secrets: Vec<String>,
     starts: Option<Moment>,
     ends: Option<Moment>,
@@ -30,13 +30,13 @@ impl fmt::Debug for Sas {
 }
 
 impl Sas {
-    /// Reads one.
+    /// Parses a token.
     ///
     /// # Errors
-    /// Why the text is none; the text is not in it.
+    /// The token is invalid. The error does not quote it.
     pub fn new(token: &str) -> Result<Self, &'static str> {
         let query = token.strip_prefix('?').unwrap_or(token);
-        // Nothing that a URL would change.
+        // Allow only characters that a URL leaves unchanged.
         let is_query = |byte: u8| {
             byte.is_ascii_graphic() && !matches!(byte, b'"' | b'#' | b'\'' | b'<' | b'>')
         };
@@ -62,7 +62,7 @@ impl Sas {
         })
     }
 
-    /// Puts it behind the query of a URL.
+    /// Appends the token to the query of a URL.
     pub fn append(&self, url: &mut Url) {
         let query = match url.query() {
             Some(query) if !query.is_empty() => format!("{query}&{}", self.query),
@@ -71,12 +71,12 @@ impl Sas {
         url.set_query(Some(&query));
     }
 
-    /// Whether a text gives it away.
+    /// Returns whether `text` contains the signature.
     pub fn is_in(&self, text: &str) -> bool {
         self.secrets.iter().any(|secret| text.contains(secret))
     }
 
-    /// What makes it worthless at that second since the Unix epoch, if anything does.
+    /// Returns a message if the token has expired or is not yet valid at `now_s`, in seconds since the Unix epoch.
     pub fn lapse(&self, now_s: i64) -> Option<String> {
         if let Some(ends) = self.ends.as_ref().filter(|ends| ends.at_s <= now_s) {
             return Some(format!("the SAS token expired at {}", ends.text));
@@ -86,7 +86,7 @@ impl Sas {
     }
 }
 
-/// Of `2026-11-30`, `2026-11-30T10:00Z` or `2026-11-30T10:00:00Z`; a fraction of a second counts for nothing.
+/// Parses `2026-11-30`, `2026-11-30T10:00Z` or `2026-11-30T10:00:00Z` as Unix seconds. Ignores a fraction of a second.
 fn seconds(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T').unwrap_or((text, "00:00Z"));
     let mut date = date.splitn(3, '-').map(number);
@@ -100,14 +100,14 @@ fn seconds(text: &str) -> Option<i64> {
         && (0..24).contains(&hour)
         && (0..60).contains(&minute)
         && (0..=60).contains(&second);
-    // Years begin in March, so that the day a leap year has more is their last.
+    // Start the year in March, so that the leap day is its last day.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
     let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468;
     is_valid.then_some(days * 86_400 + hour * 3_600 + minute * 60 + second)
 }
 
-/// Of at most four digits.
+/// Parses one to four digits.
 fn number(digits: &str) -> Option<i64> {
     let is_number = (1..=4).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit());
     digits.parse().ok().filter(|_| is_number)
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!((sas.lapse(start), sas.lapse(end - 1)), (None, None));
         let over = "the SAS token expired at 2026-12-01T10:00:30Z";
         assert_eq!(sas.lapse(end).as_deref(), Some(over));
-        // Those of a stored policy, and what no date is, say nothing.
+        // Times in a stored policy and invalid dates are ignored.
         for unsaid in ["si=policy&sig=a", "se=soon&sig=a", "se=2026-13-01&sig=a"] {
             assert_eq!(Sas::new(unsaid).unwrap().lapse(i64::MAX), None);
         }

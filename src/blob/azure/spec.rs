@@ -1,4 +1,4 @@
-//! What the configuration says of a container, checked.
+//! The configuration of an Azure container, and its validation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,21 +22,21 @@ use crate::blob::spec_error::BlobSpecError;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AzureSpec {
-    /// The storage account: 3 to 24 lower-case letters and digits. Needed unless there is an `endpoint`.
+    /// The storage account: 3 to 24 lower-case letters and digits. Required unless `endpoint` is set.
     pub account_name: String,
     /// The container: 3 to 63 lower-case letters, digits and single hyphens. It is not created.
     pub container: String,
     /// The account's URL, such as `http://127.0.0.1:10000/devstoreaccount1` for an emulator, which has the account in
     /// its path; `None` for `https://<account_name>.blob.core.windows.net`.
     pub endpoint: Option<String>,
-    /// How the node proves who it is.
+    /// The authentication method.
     pub auth: AzureAuth,
-    /// The shared access signature of `auth: sas`, a secret, with or without its leading `?`. It needs to read, add,
-    /// create, write, delete and list.
+    /// The shared access signature for `auth: sas`, with or without its leading `?`. A secret. It needs the permissions
+    /// read, add, create, write, delete and list.
     #[serde(serialize_with = "hidden")]
     pub sas_token: Option<String>,
-    /// The client id of a user-assigned identity, with `auth: managed_identity`; `None` for the only one there is.
-    /// With `auth: workload_identity` it overrides `AZURE_CLIENT_ID`.
+    /// The client id of a user-assigned identity, with `auth: managed_identity`; `None` for the only identity. With
+    /// `auth: workload_identity` it overrides `AZURE_CLIENT_ID`.
     pub client_id: Option<String>,
     /// Server-side encryption: the `key_id` of `kms` names an encryption scope of the account. `aes256` changes nothing,
     /// as every object is encrypted anyway.
@@ -45,22 +45,22 @@ pub struct AzureSpec {
     pub transport: TransportOptions,
 }
 
-/// How the node proves who it is.
+/// The authentication method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AzureAuth {
-    /// By a shared access signature.
+    /// A shared access signature.
     #[default]
     Sas,
-    /// By short-lived tokens of the identity the machine or app was given.
+    /// Short-lived tokens of the identity assigned to the VM or app.
     ManagedIdentity,
-    /// Not at all: for emulators.
+    /// No authentication, for emulators.
     None,
-    /// By the federated token of an AKS pod.
+    /// The federated token of an AKS pod.
     WorkloadIdentity,
 }
 
-/// Neither a log nor a shown configuration tells it.
+/// Redacts a secret, so that it appears in neither logs nor printed configuration.
 fn hidden<S: Serializer>(secret: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
     match secret {
         Some(_) => serializer.serialize_some("[REDACTED]"),
@@ -166,7 +166,7 @@ impl AzureSpec {
         }
     }
 
-    /// The header that asks for a customer's key.
+    /// Returns the header value that selects a customer-managed key.
     pub(super) fn encryption_scope(&self) -> Result<Option<HeaderValue>, BlobSpecError> {
         let Some(Sse::Kms { key_id }) = &self.sse else { return Ok(None) };
         let is_scope = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';

@@ -1,4 +1,4 @@
-//! Listings: page after page, as the JSON API writes them.
+//! Paginated listings of the JSON API.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use super::refusal::{About, error};
 use crate::blob::answer::short;
 use crate::blob::transport::Ask;
 
-/// What is asked for of it. A size is a tenth of all that is told of an object.
+/// The fields to request. They are a tenth of an object's full metadata.
 const FIELDS: &str = "kind,nextPageToken,prefixes,items(name,size)";
 
-/// Every object whose key begins with `prefix`.
+/// Lists every object whose key starts with `prefix`.
 ///
 /// # Errors
-/// Any page of it failed, or the pages do not make one listing.
+/// A page failed, or the pages are inconsistent.
 pub(super) async fn all(
     gcs: &Gcs,
     prefix: &str,
@@ -37,7 +37,7 @@ pub(super) async fn all(
         query.token = Some(next);
     }
     entries.sort_unstable_by(|one: &BlobEntry, other| one.key.cmp(&other.key));
-    // One page in the place of another is a page that is missing.
+    // A duplicate key means that one page was returned in place of another, which is then missing.
     let mut before: Option<&BlobEntry> = None;
     for entry in &entries {
         if before.is_some_and(|before| before.key == entry.key) {
@@ -71,11 +71,11 @@ fn broken(why: String) -> BlobError {
     BlobError::Transport(format!("its listing: {why}"))
 }
 
-/// A page, and what to ask for the next with.
+/// A page, and the token for the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     pub entries: Vec<BlobEntry>,
-    /// `None` on the last.
+    /// `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -94,7 +94,7 @@ struct Item {
     size: Size,
 }
 
-/// A text, as 64-bit numbers are in this API; a number, as emulators write them.
+/// The API encodes 64-bit numbers as strings; emulators use numbers.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Size {
@@ -102,13 +102,13 @@ enum Size {
     Number(u64),
 }
 
-/// What a page says it is. An answer of something else is no empty page.
+/// The `kind` of a listing. Any other response is an error, not an empty page.
 const KIND: &str = "storage#objects";
 
-/// Reads a page. One without objects has no `items`.
+/// Parses a page. An empty page has no `items`.
 ///
 /// # Errors
-/// What is wrong with it: nothing is left out silently.
+/// The page is invalid. No entry is ever skipped silently.
 pub fn parse_listing(body: &[u8]) -> Result<Page, String> {
     Ok(parse_page(body)?.0)
 }

@@ -1,18 +1,19 @@
-//! Google Cloud Storage, by its JSON API.
+//! Google Cloud Storage, over its JSON API.
 //!
 //! | | |
 //! |---|---|
-//! | `spec` | what an operator says, and the store it makes |
-//! | `places` | addresses |
+//! | `spec` | configuration, and construction of the store |
+//! | `places` | URLs |
 //! | `token`, `service_account` | credentials |
-//! | `object`, `listing` | what the store says of objects |
-//! | `refusal` | what it says when it says no |
-//! | `put`, `resumable` | uploads in one request, and in parts |
+//! | `object`, `listing` | object metadata and listings |
+//! | `refusal` | error responses |
+//! | `put`, `resumable` | single-request and resumable uploads |
 //!
-//! **Digests.** A small object is uploaded with its metadata (`uploadType=multipart`), because it is in the metadata that
-//! the API documents an MD5 the store validates (`md5Hash`); the `x-goog-hash` header, which Google's own clients send
-//! along with JSON uploads too, says the same. An upload in parts knows its MD5 only at the end, and says it in that header
-//! with the last part, as those clients do. What the store then says it has is compared with what was sent.
+//! **Digests.** A small object is uploaded with its metadata (`uploadType=multipart`), because the MD5 that the API
+//! documents as validated is a metadata field (`md5Hash`). The same digest goes in the `x-goog-hash` header, which
+//! Google's own clients also send with JSON uploads. A resumable upload knows its MD5 only at the end, and sends it in
+//! that header with the last part, as those clients do. The size and MD5 that the store then reports are compared with
+//! what was sent.
 
 mod listing;
 mod object;
@@ -56,16 +57,16 @@ use super::transport::{Ask, Transport};
 use super::version::check_version;
 use super::write::{self, Deadlines, Writer as _};
 
-/// What every object is, to the store.
+/// The content type of every object.
 const CONTENT: &str = "application/octet-stream";
 
-/// Room for what an answer without the bytes that were asked for says, in bytes.
+/// The minimum response size limit of a range read, in bytes, so that an error response fits.
 const SAID_MAX_BYTES: u64 = 64 << 10;
 
-/// The last byte that can be asked for: the store counts in 63 bits, and has nothing near it.
+/// The highest offset that can be requested. The store uses 63-bit offsets, and no object is nearly that large.
 const LAST_BYTE: u64 = u64::MAX >> 1;
 
-/// One bucket as a store.
+/// The [`Blob`] implementation for a bucket.
 struct Store(Arc<Gcs>);
 
 /// One bucket.
@@ -73,7 +74,7 @@ struct Gcs {
     transport: Transport,
     places: Places,
     credentials: Credentials,
-    /// As a parameter, and as a header.
+    /// The KMS key name, as a query parameter and as a header.
     kms_key: Option<(String, HeaderValue)>,
     entropy: Arc<dyn Entropy>,
 }
@@ -133,17 +134,17 @@ impl Gcs {
         match answer.status {
             StatusCode::PARTIAL_CONTENT => part_of(&answer, offset, length),
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
-            // Who ignores the range has sent everything.
+            // The server ignored the range and sent the entire object.
             StatusCode::OK => Ok(cut(&answer.body, offset, length)),
             _refused => Err(self.object_error(key, &answer, deadline).await),
         }
     }
 }
 
-/// The body of a `206`, if it is what was asked for.
+/// Returns the body of a `206` response if it is the requested range.
 ///
 /// # Errors
-/// `integrity`: it is something else.
+/// `integrity`: it is a different range.
 pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobError> {
     let came = u64::try_from(answer.body.len()).unwrap_or(u64::MAX);
     let told = answer.header(CONTENT_RANGE.as_str()).unwrap_or_default();

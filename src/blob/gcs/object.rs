@@ -1,24 +1,24 @@
-//! What the store says of an object: in the answer to an upload, in the headers of a download.
+//! Parses object metadata from upload responses and download headers.
 
 use http::HeaderMap;
 use serde_json::Value;
 
 use crate::blob::answer::short;
 
-/// The object an upload has made.
+/// The object that an upload created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uploaded {
     pub bytes: u64,
     /// In base64; composite objects have none.
     pub md5: Option<String>,
-    /// Which of the objects that were ever there.
+    /// The version of the object.
     pub generation: Option<String>,
 }
 
-/// The fields of it that are asked for.
+/// The metadata fields to request.
 pub(super) const UPLOADED_FIELDS: &str = "name,size,md5Hash,generation";
 
-/// Reads the answer to an upload. `None` if it names no object with a size: whoever said that is not the store.
+/// Parses an upload response. Returns `None` if it has no object size, which means that it did not come from the store.
 pub fn parse_uploaded(body: &[u8]) -> Option<Uploaded> {
     let told: Value = serde_json::from_slice(body).ok()?;
     let text = |field: &str| told.get(field).and_then(Value::as_str).map(str::to_owned);
@@ -27,30 +27,30 @@ pub fn parse_uploaded(body: &[u8]) -> Option<Uploaded> {
     Some(Uploaded { bytes, md5: text("md5Hash"), generation: text("generation") })
 }
 
-/// The MD5 among the digests of a download, in base64. They come in one header or in several.
+/// Returns the base64 MD5 of a download. The digests may be in one header or in several.
 pub fn md5_of(headers: &HeaderMap) -> Option<&str> {
     let values = headers.get_all("x-goog-hash").into_iter();
     let mut digests = values.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
     digests.find_map(|digest| digest.trim().strip_prefix("md5="))
 }
 
-/// How many bytes an unfinished upload has, by the `Range` of a 308: none if there is no such header.
+/// Returns the bytes persisted by an unfinished upload, from the `Range` header of a 308; 0 without the header.
 ///
 /// # Errors
-/// It is not one that begins at the beginning.
+/// The range is invalid or does not start at 0.
 pub fn persisted(range: Option<&str>) -> Result<u64, String> {
     let Some(range) = range else { return Ok(0) };
     let last = range.trim().strip_prefix("bytes=0-").and_then(|last| last.parse::<u64>().ok());
     match last {
-        // A store that takes whole steps of 256 KiB never has one byte, and emulators say so of none. One that is sent
-        // again does no harm: what is there already is skipped.
+        // The store persists multiples of 256 KiB, never a single byte, and emulators use `0-0` for an empty upload.
+        // Resending a byte is harmless: the store skips what it already has.
         Some(0) => Ok(0),
         Some(last) => Ok(last.saturating_add(1)),
         None => Err(format!("its upload has the bytes {:?}", short(range))),
     }
 }
 
-/// The first byte and the size of the object, by the `Content-Range` of a part: `bytes 2-5/10`.
+/// Returns the first offset and the object size from a `Content-Range` such as `bytes 2-5/10`.
 pub fn content_range(told: &str) -> Option<(u64, u64)> {
     let (range, whole) = told.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, _last) = range.split_once('-')?;

@@ -1,44 +1,43 @@
-//! The addresses of the JSON API. A key is one segment of the path, whatever is in it: every byte that could mean
-//! something there is encoded, slashes too.
+//! The URLs of the JSON API. A key is always a single path segment: every reserved byte is encoded, including slashes.
 
 use std::fmt::Write as _;
 
 use ankusa_actors::ports::{BlobError, BlobKey};
 use url::Url;
 
-/// Where the things of one bucket are.
+/// The URLs of one bucket.
 pub struct Places {
     endpoint: Url,
     bucket: String,
 }
 
 impl Places {
-    /// Those of `bucket` at `endpoint`.
+    /// Creates the URLs for `bucket` at `endpoint`.
     pub fn new(endpoint: Url, bucket: &str) -> Self {
         Self { endpoint, bucket: encoded(bucket) }
     }
 
-    /// The objects, to be listed.
+    /// Returns the URL that lists objects.
     pub(super) fn objects(&self, query: &[(&str, &str)]) -> Result<Url, BlobError> {
         self.place(&format!("/storage/v1/b/{}/o", self.bucket), query)
     }
 
-    /// One object.
+    /// Returns the URL of an object.
     pub(super) fn object(&self, key: &BlobKey, query: &[(&str, &str)]) -> Result<Url, BlobError> {
         let key = encoded(key.as_str());
         self.place(&format!("/storage/v1/b/{}/o/{key}", self.bucket), query)
     }
 
-    /// Where uploads begin.
+    /// Returns the URL that starts an upload.
     pub(super) fn uploads(&self, query: &[(&str, &str)]) -> Result<Url, BlobError> {
         self.place(&format!("/upload/storage/v1/b/{}/o", self.bucket), query)
     }
 
-    /// An upload that has begun, by the `Location` of the answer. Always at our endpoint: what is configured is where
-    /// credentials go, whatever host a store, or a proxy before it, takes itself for.
+    /// Returns the URL of an upload session, from the `Location` header. It always uses the configured endpoint, so
+    /// credentials go only there, whatever host the store or a proxy names.
     ///
     /// # Errors
-    /// `transport`: it is no address.
+    /// `transport`: `location` is not a valid URL.
     pub fn session(&self, location: &str) -> Result<Url, BlobError> {
         let told = self.endpoint.join(location);
         let told = told.map_err(|error| BlobError::Transport(format!("its session: {error}")))?;
@@ -61,14 +60,14 @@ impl Places {
     }
 }
 
-/// Every byte but those that never mean anything.
+/// Percent-encodes everything except the unreserved URL characters.
 fn encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
             encoded.push(char::from(byte));
         } else {
-            // Writing to a text does not fail.
+            // Writing to a string cannot fail.
             let _ = write!(encoded, "%{byte:02X}");
         }
     }

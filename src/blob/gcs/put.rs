@@ -1,4 +1,4 @@
-//! Uploads in one request, and the checks that every upload ends with.
+//! Single-request uploads, and the final checks of every upload.
 
 use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
 use async_trait::async_trait;
@@ -19,15 +19,15 @@ use crate::blob::read_back;
 use crate::blob::transport::{Ask, Transport};
 use crate::blob::write::{Deadlines, Plan, Writer};
 
-/// One object that is written.
+/// The write of one object.
 pub(super) struct Write<'a> {
     pub(super) key: &'a BlobKey,
-    /// Only if there is none: generation 0 is that of an object that is not there.
+    /// Write only if the object does not exist, which the API expresses as generation 0.
     pub(super) only_new: bool,
 }
 
 impl Write<'_> {
-    /// The first request of an upload, without its body.
+    /// Builds the first request of an upload, without its body.
     pub(super) fn ask(&self, gcs: &Gcs, upload_type: &str) -> Result<Ask, BlobError> {
         let mut query = vec![
             ("uploadType", upload_type),
@@ -92,7 +92,7 @@ impl Gcs {
         let pieces = read_in_time(body, 0..body.bytes(), deadline).await?;
         let md5 = checksum::base64_digest(DigestKind::Md5, &pieces).await;
         let mut ask = write.ask(self, "multipart")?;
-        // Bodies are what strangers send: a boundary that they cannot foresee is in none.
+        // Bodies come from untrusted senders. An unpredictable boundary cannot be planted in one.
         let boundary = format!("{:032x}", self.entropy.bits());
         let kind = header(&format!("multipart/related; boundary={boundary}"))?;
         ask.headers.insert(CONTENT_TYPE, kind);
@@ -105,10 +105,10 @@ impl Gcs {
         self.landed(write.key, &answer, &md5, body.bytes(), deadline).await
     }
 
-    /// Compares what the store says it has now with what was sent.
+    /// Compares the stored size and MD5 with what was sent.
     ///
     /// # Errors
-    /// `integrity` if it has something else, which is removed: nobody shall read it.
+    /// `integrity` if they differ. The object is then deleted, so that it is never read.
     pub(super) async fn landed(
         &self,
         key: &BlobKey,
@@ -133,7 +133,7 @@ impl Gcs {
     }
 }
 
-/// Metadata and bytes in one body.
+/// Builds a `multipart/related` body from the metadata and the content.
 fn related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
     let before =
         format!("--{boundary}\r\ncontent-type: application/json; charset=UTF-8\r\n\r\n").into();

@@ -1,4 +1,4 @@
-//! What the JSON API says when it says no, and what that means.
+//! Parses the error responses of the JSON API, and converts them to errors.
 
 use ankusa_actors::ports::BlobError;
 use async_trait::async_trait;
@@ -12,14 +12,14 @@ use super::Gcs;
 use crate::blob::answer::{Answer, Refusal, told};
 use crate::blob::transport::Dialect;
 
-/// The longest sentence that is kept, in bytes.
+/// The maximum length of a retained message, in bytes.
 const MESSAGE_MAX_BYTES: usize = 1_024;
 
-/// The words for "not so fast".
+/// The error codes that mean throttling.
 const THROTTLES: [&str; 3] = ["rateLimitExceeded", "userRateLimitExceeded", "SlowDown"];
 
-/// What an answer that is no success says: a JSON object mostly, a sentence for downloads, XML of the other API's, or
-/// the page of some proxy, of which nothing is kept.
+/// Parses an error body. It is usually JSON, but can be plain text for downloads, XML from the XML API, or a proxy's
+/// error page, which is discarded.
 pub fn parse_error(body: &[u8]) -> Refusal {
     if let Ok(Value::Object(told)) = serde_json::from_slice::<Value>(body) {
         return of_json(told.get("error").unwrap_or(&Value::Null));
@@ -53,22 +53,22 @@ fn of_json(error: &Value) -> Refusal {
     Refusal { code, message: text(error.get("message")), region: None }
 }
 
-/// What a request was about: whether there may be nothing there.
+/// The target of a request, which determines whether a 404 can mean `not_found`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum About {
-    /// One object, which may not be there.
+    /// An object, which may not exist.
     Object,
-    /// The bucket, which must.
+    /// The bucket, which must exist.
     Bucket,
 }
 
-/// The error of an answer that is final.
+/// Converts a final response to an error.
 pub fn error(answer: &Answer, about: About, now_ms: u64) -> BlobError {
     let refusal = parse_error(&answer.body);
     let told = told(answer.status, &refusal);
     match answer.status.as_u16() {
         400 if complains_of_a_digest(&refusal) => BlobError::Integrity(told),
-        // A token has no date that a wrong clock could break.
+        // A bearer token has no timestamp, so clock skew is not the cause.
         401 | 403 => BlobError::Forbidden(told),
         404 if about == About::Object && misses_the_object(&refusal) => BlobError::NotFound,
         _known => answer.error(&refusal, now_ms),
@@ -96,7 +96,7 @@ fn misses_the_object(refusal: &Refusal) -> bool {
     refusal.code == "NoSuchKey" || refusal.message.starts_with("No such object")
 }
 
-/// `Provided MD5 hash "..." doesn't match calculated MD5 hash "..."`, and the like.
+/// Matches `Provided MD5 hash "..." doesn't match calculated MD5 hash "..."` and similar errors.
 fn complains_of_a_digest(refusal: &Refusal) -> bool {
     let message = refusal.message.to_ascii_lowercase();
     let names_one = ["md5", "crc32c", "hash", "checksum"].iter().any(|name| message.contains(name));
@@ -104,7 +104,7 @@ fn complains_of_a_digest(refusal: &Refusal) -> bool {
         || (names_one && message.contains("match"))
 }
 
-/// `The specified bucket does not exist.`, against `No such object: ...`.
+/// Matches `The specified bucket does not exist.`, as opposed to `No such object: ...`.
 pub(super) fn misses_the_bucket(refusal: &Refusal) -> bool {
     let message = refusal.message.to_ascii_lowercase();
     refusal.code == "NoSuchBucket" || message.contains("bucket does not exist")
@@ -131,7 +131,7 @@ impl Dialect for Gcs {
         THROTTLES.contains(&refusal.code.as_str())
     }
 
-    /// A 403 may be a throttle's too.
+    /// A 403 can also mean throttling.
     fn passes(&self, status: StatusCode, refusal: &Refusal) -> bool {
         status == StatusCode::FORBIDDEN && self.is_throttle(refusal)
     }

@@ -1,10 +1,10 @@
-//! An upload in parts: begun, filled from the front, and finished by its last part.
+//! Resumable uploads: start a session, then send the parts in order. The last part completes the object.
 //!
-//! After a part whose answer was lost the store is asked how far it came (`Content-Range: bytes */N`), and the upload
-//! goes on from there: nothing is guessed, and nothing of it is in memory but the part that is on its way. The parts are
-//! digested as they are read, and the last one carries the digest of all, which the store validates: an object that
-//! arrived wrong is never made. An upload that fails, comes too late for its name, or is dropped, is cancelled; one that
-//! cannot be is forgotten by the store after a week.
+//! If the response to a part is lost, the upload queries the store's offset (`Content-Range: bytes */N`) instead of
+//! guessing, and resumes from there. Only the part in flight is in memory. Parts are hashed as they are read, and the
+//! last one carries the digest of the entire object. The store validates it, so a corrupt upload never creates an object.
+//! An upload is cancelled if it fails, finds its key already taken, or is dropped. If that fails too, the store discards
+//! it after a week.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::blob::multipart::PART_STEP_BYTES;
 use crate::blob::transport::{Ask, Tries};
 use crate::blob::write::Deadlines;
 
-/// One object on its way.
+/// One upload in progress.
 pub(super) struct Upload<'a> {
     gcs: &'a Arc<Gcs>,
     write: &'a Write<'a>,
@@ -37,22 +37,22 @@ pub(super) struct Upload<'a> {
     digest: PrefixDigest,
 }
 
-/// Where the parts of one object go.
+/// The session that receives the parts of one object.
 struct Session {
     gcs: Arc<Gcs>,
     key: BlobKey,
-    /// Whoever has it may write the object: it is told nobody.
+    /// The URL grants write access to the object, so it is never disclosed.
     url: Url,
 }
 
-/// How the filling of a session ended, if it did not fail.
+/// The result of sending the parts, unless that failed.
 enum Filled {
     Finished(Answer),
-    /// The store does not know the session any more.
+    /// The session no longer exists.
     Gone,
 }
 
-/// The digest of the first bytes of a body, which are read in order but some of them again.
+/// The digest of a prefix of the body. Parts are read in order, but some are read again.
 #[derive(Default)]
 struct PrefixDigest {
     md5: RunningMd5,
@@ -60,7 +60,7 @@ struct PrefixDigest {
 }
 
 impl PrefixDigest {
-    /// Adds what is new of `pieces`, the first of which lies at `at`.
+    /// Hashes the bytes of `pieces` that have not been hashed yet. The first piece starts at offset `at`.
     async fn add(&mut self, at: u64, pieces: &[Bytes]) {
         let mut known = usize::try_from(self.bytes.saturating_sub(at)).unwrap_or(usize::MAX);
         let mut new = Vec::with_capacity(pieces.len());
@@ -74,7 +74,7 @@ impl PrefixDigest {
     }
 }
 
-/// How many bytes one request carries: a multiple of what the store takes.
+/// Returns the part size, rounded up to the multiple that the store requires.
 pub(super) fn part_bytes(configured: u64) -> u64 {
     configured.max(1).checked_next_multiple_of(PART_STEP_BYTES).unwrap_or(PART_STEP_BYTES)
 }
@@ -92,7 +92,7 @@ impl<'a> Upload<'a> {
     /// Writes the object.
     ///
     /// # Errors
-    /// `already_exists` if it was to be new and is not.
+    /// `already_exists` if the write is conditional and the object exists.
     pub(super) async fn run(mut self) -> Result<(), BlobError> {
         let mut begun_anew = 0;
         loop {
@@ -144,7 +144,7 @@ impl<'a> Upload<'a> {
         to_its_end(begins).await
     }
 
-    /// Sends part after part, from wherever the store says it is.
+    /// Sends the parts in order, each from the offset that the store reports.
     async fn fill(&mut self, session: &Url) -> Result<Filled, BlobError> {
         let stalls_max = self.gcs.transport.options().retries;
         let (mut at, mut furthest, mut stalls) = (0, 0, 0);
@@ -180,8 +180,8 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// The request that carries the part at `at`, and where the part ends. At the end there is none left, and the upload
-    /// is finished by asking.
+    /// Returns the request for the part at `at`, and the part's end offset. If no bytes remain, the request is a status
+    /// query, which completes the upload.
     async fn part(
         &mut self,
         session: &Url,
@@ -201,7 +201,7 @@ impl<'a> Upload<'a> {
         let mut ask = Ask::new(Method::PUT, session.clone());
         ask.headers.insert(CONTENT_RANGE, header(&range)?);
         if end == bytes {
-            // Of all of it, and so with the last part alone: with another the store would compare it with less.
+            // Send the object's digest only with the last part. Earlier, the store would compare it with partial content.
             let md5 = format!("md5={}", self.digest.md5.base64());
             ask.headers.insert("x-goog-hash", header(&md5)?);
         }
@@ -226,7 +226,7 @@ impl begun::Upload for Session {
         "a session"
     }
 
-    /// Nothing of it will ever be seen. What is answered makes no difference to what has happened.
+    /// Cancels the session, so its data never becomes visible. The response makes no difference and is ignored.
     async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
         let mut ask = Ask::new(Method::DELETE, self.url.clone());
         ask.headers.insert(http::header::CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -234,10 +234,10 @@ impl begun::Upload for Session {
     }
 }
 
-/// Where the store is, by a 308 after all up to `sent_to` has been sent.
+/// Returns the store's offset from a 308 response, after the bytes up to `sent_to` were sent.
 ///
 /// # Errors
-/// `integrity`: it has more than that; `transport`: it does not say what it has.
+/// `integrity` if the store reports more than was sent; `transport` if its range is invalid.
 pub fn reached(answer: &Answer, sent_to: u64) -> Result<u64, BlobError> {
     let at = persisted(answer.header(RANGE.as_str())).map_err(BlobError::Transport)?;
     if at > sent_to {

@@ -1,4 +1,4 @@
-//! What an operator says of a bucket of Google Cloud Storage, and the store it makes.
+//! The configuration of a Google Cloud Storage bucket, and the construction of its store.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,22 +19,22 @@ use crate::blob::side::SideChannel;
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::{Transport, World};
 
-/// The environment's word for where the metadata server is: a host, or a host and a port.
+/// The variable that overrides the metadata server's address: a host with an optional port.
 const METADATA_HOST_VARIABLE: &str = "GCE_METADATA_HOST";
 
 /// Names a JSON key file.
 const KEY_FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
-/// Who we are to the store.
+/// The authentication method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GcsAuth {
-    /// The service account of the machine or the pod, by its metadata server.
+    /// The service account of the VM or pod, through its metadata server.
     #[default]
     Metadata,
-    /// A token that is given and never renewed.
+    /// A configured token, which is never refreshed.
     Token,
-    /// Nobody: emulators and public buckets.
+    /// Anonymous access, for emulators and public buckets.
     None,
     /// A service-account key: `service_account_key`, or the file in `GOOGLE_APPLICATION_CREDENTIALS`.
     ServiceAccount,
@@ -44,19 +44,19 @@ pub enum GcsAuth {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GcsSpec {
-    /// Its name: lower-case letters, digits, `-`, `_` and `.`.
+    /// The bucket name: lower-case letters, digits, `-`, `_` and `.`.
     pub bucket: String,
-    /// Scheme, host and port of the service, and a path before its own if there is one.
+    /// The scheme, host and port of the service, with an optional path prefix.
     pub endpoint: String,
-    /// Who we are to it.
+    /// The authentication method.
     pub auth: GcsAuth,
-    /// The OAuth 2.0 access token, with `auth: token` and never without it.
+    /// The OAuth 2.0 access token. Required with `auth: token`, and rejected otherwise.
     pub token: Option<String>,
     /// The JSON key of a service account. A secret.
     pub service_account_key: Option<String>,
-    /// Encryption asked for with every put. `aes256` sends nothing: objects are encrypted whether asked or not.
+    /// The encryption requested with every put. `aes256` sends nothing, because objects are always encrypted.
     pub sse: Option<Sse>,
-    /// How it is talked to.
+    /// The transport options.
     #[serde(flatten)]
     pub transport: TransportOptions,
 }
@@ -125,10 +125,10 @@ pub fn report(spec: &GcsSpec, environment: &Environment) -> CredentialReport {
     }
 }
 
-/// The store of `spec`. Nothing is asked of it yet.
+/// Builds the store of `spec`. Sends no request.
 ///
 /// # Errors
-/// The first mistake in `spec`.
+/// The first error in `spec`.
 pub fn open(
     spec: &GcsSpec,
     scope: BlobScope,
@@ -137,10 +137,10 @@ pub fn open(
     open_in(spec, scope, world, &Environment::of_process())
 }
 
-/// The same, with the metadata server at `metadata_host`: a host, or a host and a port.
+/// Like [`open`], with the metadata server at `metadata_host`: a host with an optional port.
 ///
 /// # Errors
-/// The first mistake in `spec`.
+/// The first error in `spec`.
 pub fn open_at(
     spec: &GcsSpec,
     scope: BlobScope,
@@ -150,7 +150,7 @@ pub fn open_at(
     open_in(spec, scope, world, &Environment::of(&[(METADATA_HOST_VARIABLE, metadata_host)]))
 }
 
-/// The same, with the given environment variables.
+/// Like [`open`], with the given environment variables.
 ///
 /// # Errors
 /// The first error in `spec`.
@@ -190,7 +190,7 @@ fn endpoint(text: &str) -> Result<Url, BlobSpecError> {
     Ok(url)
 }
 
-/// The key every put names, as a parameter and as a header.
+/// Returns the KMS key for every put, as a query parameter and as a header.
 fn kms_key(sse: Option<&Sse>) -> Result<Option<(String, HeaderValue)>, BlobSpecError> {
     let key_id = match sse {
         None | Some(Sse::Aes256 {}) => return Ok(None),

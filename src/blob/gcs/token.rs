@@ -17,29 +17,29 @@ use crate::blob::side::SideChannel;
 
 use super::refusal::parse_error;
 
-/// The metadata server of Google's machines and clusters, by the name that is the same on all of them.
+/// The host name of the metadata server, which is the same on all Google VMs and clusters.
 pub(super) const METADATA_HOST: &str = "metadata.google.internal";
 
 const TOKEN_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";
 
-/// A token is fetched anew so long before its end.
+/// A token is refreshed this long before it expires.
 pub(super) const EARLY: Duration = Duration::from_secs(60);
 
-/// What a request proves who asks with.
+/// The credentials that authenticate requests.
 pub(super) enum Credentials {
     None,
     Token(HeaderValue),
     Fetched(Refreshing<HeaderValue>),
 }
 
-/// The tokens of the machine's service account, one at a time.
+/// The provider of tokens for the VM's service account.
 pub(super) struct MetadataServer {
     place: Url,
     side: SideChannel,
 }
 
 impl Credentials {
-    /// The value of `authorization`, if there is to be one.
+    /// Returns the `authorization` value, or `None` for anonymous access.
     ///
     /// # Errors
     /// `transport` if a retry may succeed, `forbidden` if the provider rejects the request.
@@ -51,8 +51,8 @@ impl Credentials {
         }
     }
 
-    /// Drops a token that is not taken any more. Answers whether another can be had: it can where this one came from,
-    /// even if somebody else who held it has just dropped it.
+    /// Drops a rejected token. Returns whether a new one can be fetched, which is true for any fetched token, even if
+    /// another request has just dropped it.
     pub(super) async fn drop_token(&self) -> bool {
         match self {
             Self::None | Self::Token(_) => false,
@@ -66,7 +66,7 @@ impl Credentials {
 
 impl MetadataServer {
     /// # Errors
-    /// Why nobody can be asked there.
+    /// `host` is invalid, or the HTTP client cannot be built.
     pub(super) fn at(host: &str) -> Result<Self, String> {
         let place = format!("http://{host}{TOKEN_PATH}");
         let place = Url::parse(&place).map_err(|error| format!("{place}: {error}"))?;
@@ -82,7 +82,7 @@ impl Provider<HeaderValue> for MetadataServer {
         deadline: Instant,
     ) -> Result<Fetched<HeaderValue>, BlobError> {
         let mut request = Request::new(Method::GET, self.place.clone());
-        // Without it nothing is told: no browser or redirected request has it.
+        // The server requires this header, because browsers and redirected requests do not send it.
         request.headers_mut().insert("metadata-flavor", HeaderValue::from_static("Google"));
         let answer = self.side.ask(request, deadline).await?;
         if !answer.status.is_success() {
@@ -103,10 +103,10 @@ struct Told {
     expires_in: u64,
 }
 
-/// A token of the metadata server, that came at `now_ms`.
+/// Parses a token response received at `now_ms`.
 ///
 /// # Errors
-/// Why it is none. What it says is not repeated.
+/// The response has no valid token. The error does not quote the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, String> {
     let none = || "the metadata server gave no token".to_owned();
     let told: Told = serde_json::from_slice(body).map_err(|_unsaid| none())?;
@@ -115,7 +115,7 @@ pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, Str
     Ok(Fetched { value, expires_at_ms: Some(expires_at_ms) })
 }
 
-/// `Bearer <token>`, unless the token cannot be one.
+/// Returns `Bearer <token>`, or `None` if the token is invalid.
 pub(super) fn bearer(token: &str) -> Option<HeaderValue> {
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;

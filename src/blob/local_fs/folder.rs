@@ -1,4 +1,4 @@
-//! One folder, held open: everything below it is named by one part of a path at a time, so that no name leads elsewhere.
+//! An open directory handle. Paths below it are resolved one component at a time, so that no name can escape it.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,14 +14,14 @@ use super::object::Object;
 
 pub(super) struct Folder(OwnedFd);
 
-/// What a name stands for.
+/// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A file.
+    /// A regular file.
     Object,
     Folder,
     Link,
-    /// A pipe, a socket, a device.
+    /// A pipe, socket or device.
     Other,
 }
 
@@ -40,7 +40,7 @@ impl Kind {
     }
 }
 
-/// What is in a folder under a name.
+/// The result of looking up a name in a directory.
 pub(super) enum Found {
     Object(Object),
     Folder,
@@ -49,7 +49,7 @@ pub(super) enum Found {
 
 impl Folder {
     /// # Errors
-    /// `transport`: there is none, or none any more.
+    /// `transport` if the root does not exist, or no longer does.
     pub(super) fn root(path: &Path) -> Result<Self, BlobError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = open(path, flags, Mode::empty());
@@ -60,17 +60,17 @@ impl Folder {
         &self.0
     }
 
-    /// The same folder, open once more.
+    /// Opens a second handle to this directory.
     pub(super) fn again(&self) -> Result<Self, BlobError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = openat(&self.0, ".", flags, Mode::empty());
         opened.map(Self).map_err(|errno| failed("open", "a folder", errno))
     }
 
-    /// A folder below this one, if there is one.
+    /// Opens the directory at the relative `path`, if it exists.
     ///
     /// # Errors
-    /// It cannot be entered, or the way leads over a symbolic link.
+    /// It cannot be opened, or the path contains a symbolic link.
     pub(super) fn below(self, path: &str) -> Result<Option<Self>, BlobError> {
         let mut folder = self;
         for part in path.split('/').filter(|part| !part.is_empty()) {
@@ -97,7 +97,7 @@ impl Folder {
     }
 
     /// # Errors
-    /// Something else is there, or it cannot be made.
+    /// The name exists but is not a directory, or the directory cannot be created.
     pub(super) fn enter_or_make(&self, name: &str, path: &str) -> Result<Self, BlobError> {
         let object = || {
             let why = format!("{path} is an object: there is none below it");
@@ -109,7 +109,7 @@ impl Folder {
             Err(Instead::Nothing) => {}
         }
         match mkdirat(&self.0, name, Mode::from_raw_mode(0o777)) {
-            // Somebody else was quicker.
+            // Another writer may have created it first.
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(failed("make", path, errno)),
         }
@@ -121,9 +121,9 @@ impl Folder {
     }
 
     /// # Errors
-    /// It cannot be read, or it is neither a file nor a folder.
+    /// The entry cannot be read, or is neither a file nor a directory.
     pub(super) fn find(&self, name: &str, key: &BlobKey) -> Result<Found, BlobError> {
-        // A pipe nobody writes to would hold an open that waits.
+        // Without `NONBLOCK`, opening a FIFO that has no writer would block.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let fd = match openat(&self.0, name, flags, Mode::empty()) {
             Ok(fd) => fd,
@@ -140,8 +140,10 @@ impl Folder {
         }
     }
 
+    /// Checks that an object can be written under `name`.
+    ///
     /// # Errors
-    /// What is there is no object, and no object can be put over it.
+    /// The existing entry is not a regular file, so it cannot be replaced.
     pub(super) fn takes(&self, name: &str, key: &BlobKey) -> Result<(), BlobError> {
         match self.kind(name, key.as_str())? {
             None | Some(Kind::Object) => Ok(()),
@@ -151,7 +153,7 @@ impl Folder {
         }
     }
 
-    /// Removes an object. A folder is none.
+    /// Removes an object. A directory is not an object, and is left unchanged.
     pub(super) fn remove(&self, name: &str, key: &BlobKey) -> Result<(), BlobError> {
         match self.kind(name, key.as_str())? {
             None | Some(Kind::Folder) => return Ok(()),
@@ -163,7 +165,7 @@ impl Folder {
         }
     }
 
-    /// What there is under a name, links not followed.
+    /// Returns the type of an entry, without following links.
     fn kind(&self, name: &str, path: &str) -> Result<Option<Kind>, BlobError> {
         match statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(Kind::of(&stat))),
@@ -172,7 +174,7 @@ impl Folder {
         }
     }
 
-    /// Has the names in it on the disk.
+    /// Fsyncs the directory, which makes its entries durable.
     pub(super) fn sync(&self, path: &str) -> Result<(), BlobError> {
         fsync(&self.0).map_err(|errno| failed("sync the folder of", path, errno))
     }
@@ -182,13 +184,13 @@ impl Folder {
     }
 }
 
-/// What is in the place of a folder.
+/// The entry that was found instead of a directory.
 enum Instead {
     Nothing,
     Object,
 }
 
-/// The error of the contract, see the table of the module.
+/// Converts an OS error to a store error, according to the table in the parent module.
 pub(super) fn failed(doing: &str, path: &str, errno: Errno) -> BlobError {
     let told = format!("cannot {doing} {path}: {}", io::Error::from(errno));
     match errno {

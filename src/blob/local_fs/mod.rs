@@ -1,27 +1,28 @@
-//! Objects as files below a folder of this host ("BlobStore.LocalFS"): the default.
+//! The default store: objects as files below a local directory.
 //!
-//! * A write goes into `<key>.tmp.<number>` beside its place, is fsynced, renamed, and the folder is fsynced; so is each
-//!   folder above it, once, unless it is known to be on the disk. Readers see the old object or the new one.
-//! * `put_if_absent` renames without replacing, in one step of the kernel; where the file system has no such step, it
-//!   makes a hard link; where it has none of those either, it looks first, and one process should write.
-//! * A file that a crash left unfinished is never listed and is removed when a store is opened on the folder. Which
-//!   those are is not told by a clock: a writer holds a lock (`flock`) on its file until the file is in its place or
-//!   gone, and a kernel gives up the locks of those that die. So a file that can be locked is nobody's.
-//! * No key leads out of the folder: [`BlobKey`] has no `..`, and no symbolic link below the root is followed, listed or
-//!   replaced: it is an error. The root itself may be one.
-//! * The root is made at the first call, and never again: when a disk is no longer mounted, nothing is written beside it.
-//! * A disk that does not answer is waited for until the deadline of a call; there is none unless the caller has one.
-//!   What it does afterwards it does all the same, whole.
+//! * A write goes to `<key>.tmp.<number>` in the target directory. The file is fsynced and renamed, and then the
+//!   directory is fsynced. Each ancestor directory is fsynced once, unless it is known to be durable. Readers see either
+//!   the old object or the new one.
+//! * `put_if_absent` uses an atomic rename that does not replace. If the file system lacks that, it uses a hard link. If
+//!   it lacks both, it checks and then renames, which is safe only with a single writing process.
+//! * Temporary files left by a crash are never listed, and are removed when a store is opened on the directory. They are
+//!   identified by lock, not by age: a writer holds an `flock` on its file until it is renamed or deleted, and the kernel
+//!   releases the locks of a dead process. A file that can be locked therefore has no writer.
+//! * No key escapes the root: a [`BlobKey`] has no `..`, and symbolic links below the root are never followed, listed or
+//!   replaced; accessing one is an error. The root itself may be a link.
+//! * The root is created on the first call only, so if its disk is unmounted later, nothing is written to another disk.
+//! * A call waits for an unresponsive disk until the caller's deadline; there is no default. A disk operation that times
+//!   out still runs to completion.
 //! * Directories that become empty stay and are never listed. Only a backup's own directory is removed.
 //!
-//! What the system answers comes to the following; nothing is tried again here, for a POSIX error does not pass by itself.
+//! OS errors map to store errors as follows. Nothing is retried here, because POSIX errors do not resolve by themselves.
 //!
 //! | | |
 //! |---|---|
-//! | `ENOENT`, and a folder or an object in the way of a read | `not_found` |
+//! | `ENOENT`, or a read finds a directory instead of a file, or the reverse | `not_found` |
 //! | `EACCES`, `EPERM` | `forbidden` |
 //! | `EROFS`, `EISDIR`, `ENOTDIR`, `ELOOP`, `ENAMETOOLONG`, `EFBIG`, `EINVAL` | `misconfigured` |
-//! | `ENOSPC`, `EDQUOT`, `EIO` and the rest, and a root that is gone | `transport` |
+//! | `ENOSPC`, `EDQUOT`, `EIO`, all others, and a missing root | `transport` |
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -55,16 +56,16 @@ mod write;
 /// The number of names on a page of a listing.
 const PAGE_NAMES: usize = 1_000;
 
-/// Where the objects are.
+/// The configuration of a local store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalFsSpec {
     pub root: PathBuf,
 }
 
-/// The store `spec` speaks of. The disk is not touched before the first call.
+/// Builds the store of `spec`. The disk is not accessed before the first call.
 ///
 /// # Errors
-/// There is no root.
+/// `root` is empty.
 pub fn open(
     spec: &LocalFsSpec,
     _scope: BlobScope,
@@ -76,7 +77,7 @@ pub fn open(
     Ok(Arc::new(LocalFs::new(spec)))
 }
 
-/// A folder of objects.
+/// An object store in a local directory.
 pub struct LocalFs {
     place: Arc<Place>,
     opened: OnceCell<()>,
@@ -101,8 +102,8 @@ impl LocalFs {
         &self.place.root
     }
 
-    /// Makes the root, if there is none, and has what crashes left there removed: beside everything else, for a folder
-    /// can be large.
+    /// Prepares the root, and starts removing the temporary files left by crashes. The removal runs in the background,
+    /// because the directory can be large.
     async fn opened(&self, deadline: Option<Instant>) -> Result<(), BlobError> {
         let open = async || {
             let place = Arc::clone(&self.place);
@@ -126,7 +127,7 @@ impl LocalFs {
     }
 }
 
-/// Removes what crashes left, until there is no store any more that wants it.
+/// Removes the temporary files left by crashes. Stops early if the store is dropped.
 fn sweep(place: &Weak<Place>) {
     let Some(root) = place.upgrade().map(|place| place.root.clone()) else { return };
     let swept = Folder::root(&root).and_then(|folder| sweep::sweep(&folder, place));
@@ -148,7 +149,7 @@ fn in_time(deadline: Option<Instant>) -> Result<(), BlobError> {
     }
 }
 
-/// Waits for the disk, not past `deadline`: what it does later it does all the same.
+/// Runs `work` on a blocking thread and waits until `deadline`. After a timeout, the work still runs to completion.
 async fn blocking<T: Send + 'static>(
     deadline: Option<Instant>,
     work: impl FnOnce() -> Result<T, BlobError> + Send + 'static,
@@ -162,7 +163,7 @@ async fn blocking<T: Send + 'static>(
             Err(_) => return Err(BlobError::Deadline),
         },
     };
-    // It is cancelled with the runtime alone.
+    // The task is cancelled only when the runtime shuts down.
     done.unwrap_or_else(|error| Err(BlobError::Transport(error.to_string())))
 }
 
@@ -243,7 +244,7 @@ impl Blob for LocalFs {
         self.at(deadline, read).await
     }
 
-    /// On the disk when it returns: an object that came back would be nobody's.
+    /// The delete is durable on return: an object that reappeared after a crash would be an orphan.
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let named = key.clone();
         self.at(deadline, move |place| place.delete(&named)).await

@@ -27,7 +27,7 @@ pub(super) fn check(root: &Path) -> Result<(), BlobError> {
     })
 }
 
-/// The mount point at or above `root` that `fstab` lists and `mounts` does not.
+/// Returns the mount point at or above `root` that `fstab` lists and `mounts` does not.
 fn unmounted(root: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> {
     let points = |table: &str| -> Vec<PathBuf> {
         let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));

@@ -1,4 +1,4 @@
-//! A file that is an object, open: what is renamed over it meanwhile is another.
+//! An open object file. A concurrent rename over its name does not affect it.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -33,7 +33,7 @@ impl Object {
         self.bytes
     }
 
-    /// Those of `length` bytes from `offset` on that there are.
+    /// Reads up to `length` bytes at `offset`.
     pub(super) fn read(&self, offset: u64, length: u64, key: &BlobKey) -> Result<Bytes, BlobError> {
         let there = self.bytes.saturating_sub(offset).min(length);
         let mut read = vec![0; usize::try_from(there).unwrap_or(usize::MAX)];
@@ -43,7 +43,7 @@ impl Object {
         }
     }
 
-    /// Whether `pieces` are what it holds from `offset` on.
+    /// Returns whether the file contains `pieces` at `offset`.
     pub(super) fn holds(&self, offset: u64, pieces: &[Bytes]) -> Result<bool, BlobError> {
         let mut at = offset;
         for piece in pieces {
@@ -72,7 +72,7 @@ impl Object {
     }
 }
 
-/// What the system said, of an error that it gave.
+/// Returns the OS error code of an I/O error, or `EIO` if it has none.
 pub(super) fn errno(error: &std::io::Error) -> Errno {
     Errno::from_io_error(error).unwrap_or(Errno::IO)
 }

@@ -12,13 +12,14 @@ use super::folder::{Folder, Found, is_a_folder};
 use super::object::Object;
 use super::unfinished::Unfinished;
 
-/// So many folders are remembered to be on the disk: more than a node writes to in a day.
+/// The maximum number of directories cached as durable: more than a node writes to in a day.
 const SETTLED_MAX: usize = 10_000;
 
-/// The folder, as the threads that wait for the disk know it.
+/// The root directory and its state, shared with the blocking threads.
 pub(super) struct Place {
     pub(super) root: PathBuf,
-    /// Folders whose names are on the disk, by their inodes: one that was made anew is another.
+    /// The directories whose entries are durable, with their inodes, so that a recreated directory is not mistaken for
+    /// one.
     settled: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -31,7 +32,7 @@ impl Place {
         Folder::root(&self.root)
     }
 
-    /// The object, for one who reads.
+    /// Opens an object for a read. A directory counts as no object.
     pub(super) fn object(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
         let (above, name) = split(key);
         let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
@@ -41,7 +42,7 @@ impl Place {
         }
     }
 
-    /// What is there, for one who writes.
+    /// Opens the existing object for a write. A directory is an error.
     pub(super) fn in_the_way(&self, key: &BlobKey) -> Result<Option<Object>, BlobError> {
         let (above, name) = split(key);
         let Some(folder) = self.root()?.below(above)? else { return Ok(None) };
@@ -78,7 +79,7 @@ impl Place {
         self.folder_for(key)?.0.sync(key.as_str())
     }
 
-    /// The folder an object is to be in, made where it is missing, and on the disk; and the name of its file.
+    /// Returns the directory of `key` and the file name. Creates missing directories and makes them durable.
     fn folder_for<'a>(&self, key: &'a BlobKey) -> Result<(Folder, &'a str), BlobError> {
         let (above, name) = split(key);
         let mut folder = self.root()?;
@@ -113,7 +114,7 @@ impl Place {
     }
 }
 
-/// The folders of a key, and the name in the last of them.
+/// Splits a key into its directory and its file name.
 fn split(key: &BlobKey) -> (&str, &str) {
     key.as_str().rsplit_once('/').unwrap_or(("", key.as_str()))
 }

@@ -1,4 +1,4 @@
-//! The folder of a store, made so that a power cut does not take it.
+//! Creates the root directory of a store so that it survives a power loss.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -9,10 +9,10 @@ use ankusa_actors::ports::BlobError;
 use super::folder::failed;
 use super::object::errno;
 
-/// Makes `root` and every folder above it that is missing, each on the disk before the one below it.
+/// Creates `root` and its missing ancestors. Each is durable before its child is created.
 ///
 /// # Errors
-/// One of them cannot be made, or is no folder.
+/// One of them cannot be created, or is not a directory.
 pub(super) fn make(root: &Path) -> Result<(), BlobError> {
     make_synced(root).map_err(|error| failed("make", &root.display().to_string(), errno(&error)))
 }
@@ -29,7 +29,7 @@ fn make_synced(root: &Path) -> io::Result<()> {
         }
     }
     if missing.is_empty() {
-        // Whoever made it may have died before its name was on the disk. Not all may read what is above.
+        // Its creator may have crashed before the fsync of the parent. Best effort: the parent may be unreadable.
         let _best = root.parent().map_or(Ok(()), sync);
     }
     for folder in missing.into_iter().rev() {

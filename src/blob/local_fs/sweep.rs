@@ -28,12 +28,12 @@ pub(super) fn sweep(root: &Folder, place: &Weak<Place>) -> Result<u64, BlobError
     Ok(swept)
 }
 
-/// Removes a file that nobody has locked. Answers whether it did.
+/// Removes a file unless it is locked. Returns whether it was removed.
 fn remove_left(folder: &Folder, name: &str, path: &str) -> Result<bool, BlobError> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match openat(folder.fd(), name, flags, Mode::empty()) {
         Ok(file) => file,
-        // Done by now.
+        // The write has ended in the meantime.
         Err(Errno::NOENT) => return Ok(false),
         Err(errno) => return Err(failed("open", path, errno)),
     };

@@ -1,4 +1,4 @@
-//! A write that is not in its place yet. Dropped before, it leaves nothing.
+//! The temporary file of a write. It is deleted if it is dropped before it has its final name.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,11 +15,11 @@ use rustix::io::Errno;
 use super::folder::{Folder, failed, is_a_folder};
 use super::object::errno;
 
-/// How many names are tried. Each is taken only by another process of the same number, in another container.
+/// The number of temporary names to try. A name is in use only if a process in another container has the same PID.
 const NAMES_MAX: u32 = 100;
 
-/// Bytes of one call. For a call of megabytes, file systems with large folios look for as much memory in one piece, which
-/// took ten times as long as the copy (ext4 of Linux 6.18: 200 ms for 16 MiB in one call, 20 ms in 64).
+/// The size of one write call. For a call of megabytes, file systems with large folios search for that much contiguous
+/// memory, which took ten times as long as the copy (ext4 on Linux 6.18: 200 ms for 16 MiB in one call, 20 ms in 64).
 const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) struct Unfinished {
@@ -32,14 +32,14 @@ pub(super) struct Unfinished {
     in_place: bool,
 }
 
-/// How a file is put where nothing is, best first.
+/// The ways to give a file its final name without replacing another, best first.
 #[derive(Clone, Copy, Debug)]
 enum Way {
-    /// A rename that replaces nothing.
+    /// A rename with `RENAME_NOREPLACE`.
     Rename,
-    /// A second name of the file, which another name is in the way of.
+    /// A hard link, which fails if the name exists.
     Link,
-    /// A look, and a rename. Whoever comes in between is lost.
+    /// A check followed by a rename. An object created between the two is overwritten.
     Look,
 }
 
@@ -49,7 +49,7 @@ impl Way {
 
 impl Unfinished {
     /// # Errors
-    /// There cannot be another file.
+    /// The temporary file cannot be created.
     pub(super) fn new(folder: Folder, name: &str, key: &BlobKey) -> Result<Self, BlobError> {
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -71,7 +71,7 @@ impl Unfinished {
         Err(failed("make a file beside", key.as_str(), Errno::EXIST))
     }
 
-    /// With these bytes at its end.
+    /// Appends `pieces`.
     pub(super) fn with(mut self, pieces: &[Bytes]) -> Result<Self, BlobError> {
         for bytes in pieces.iter().flat_map(|piece| piece.chunks(WRITE_BYTES)) {
             let written = self.file.write_all(bytes);
@@ -80,7 +80,7 @@ impl Unfinished {
         Ok(self)
     }
 
-    /// Over what is in its place.
+    /// Fsyncs the file and durably renames it over any existing object.
     pub(super) fn replace(mut self) -> Result<(), BlobError> {
         self.sync()?;
         let dir = self.folder.fd();
@@ -92,14 +92,14 @@ impl Unfinished {
         self.folder.sync(self.key.as_str())
     }
 
-    /// Unless something is in its place: answers whether it is there now.
+    /// Fsyncs the file and durably gives it its final name, unless that exists. Returns whether the object was created.
     pub(super) fn create(self) -> Result<bool, BlobError> {
         self.sync()?;
         for way in Way::ALL {
             match self.take(way) {
                 Ok(false) => return Ok(false),
                 Ok(true) => return self.settled(),
-                // The file system cannot do that.
+                // The file system does not support this method.
                 Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP | Errno::PERM | Errno::MLINK) => {}
                 Err(errno) => return Err(failed("rename to", self.key.as_str(), errno)),
             }
@@ -118,7 +118,7 @@ impl Unfinished {
         let taken = match way {
             Way::Rename => renameat_with(dir, from, dir, to, RenameFlags::NOREPLACE),
             Way::Link => linkat(dir, from, dir, to, AtFlags::empty()).map(|()| {
-                // The other name is hidden, and swept one day, if it cannot go now.
+                // If the unlink fails, the temporary name is never listed and a later sweep removes it.
                 let _swept_later = unlinkat(dir, from, AtFlags::empty());
             }),
             Way::Look => match statat(dir, to, AtFlags::SYMLINK_NOFOLLOW) {
@@ -142,21 +142,21 @@ impl Unfinished {
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if !self.in_place {
-            // If it cannot go now it is hidden, and swept when a store is opened here.
+            // If the unlink fails, the file is never listed, and is swept when a store is next opened here.
             let _swept_later = unlinkat(self.folder.fd(), &self.beside, AtFlags::empty());
         }
     }
 }
 
-/// Says that somebody writes to a new file. Answers whether a store that was opened in this moment took it for a dead
-/// one's: it removes it then, with the lock in its hand.
+/// Locks a new file to mark it as in use. Returns true if the sweep of a store that was just opened locked it first: the
+/// sweep treats it as abandoned, and removes it while holding the lock.
 fn is_taken(file: &File) -> bool {
-    // Where there are no locks nothing can be locked by those who sweep, either.
+    // On a file system without locks, a sweep cannot lock the file either.
     let is_locked = flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
     is_locked || fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
-/// One that no other write of this host has now.
+/// Returns a number that no other current write on this host uses.
 fn number() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let next = NEXT.fetch_add(1, Ordering::Relaxed) & u64::from(u32::MAX);

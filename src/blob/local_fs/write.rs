@@ -9,7 +9,7 @@ use super::unfinished::Unfinished;
 use super::{LocalFs, blocking};
 use crate::blob::body::read_in_time;
 
-/// How much of a body is read and written at a time, in bytes.
+/// The chunk size for reading and writing a body, in bytes.
 const AT_ONCE_BYTES: u64 = 4 << 20;
 
 /// A large file is fsynced at this interval, so that the final fsync is a bounded step too.
@@ -47,7 +47,7 @@ impl LocalFs {
         Err(BlobError::Transport(format!("{key} was there and is gone")))
     }
 
-    /// A file beside the place of `key` with all of `body` in it.
+    /// Writes all of `body` to a temporary file in the directory of `key`.
     async fn written(
         &self,
         key: &BlobKey,
@@ -69,10 +69,10 @@ impl LocalFs {
         Ok(file)
     }
 
-    /// Whether there is an object already, and if so, whether it is `body`: then it is durable as well.
+    /// Returns false if there is no object, and true if it equals `body`. In that case it is also made durable.
     ///
     /// # Errors
-    /// `already_exists`.
+    /// `already_exists` if the object has different content.
     async fn is_there(
         &self,
         key: &BlobKey,
@@ -96,7 +96,7 @@ impl LocalFs {
             }
             at = end;
         }
-        // It may have been left there by a write that ended before it was durable.
+        // The write that created it may have been interrupted before it was durable.
         let named = key.clone();
         self.at(deadline(), move |place| place.settle(&named, &object)).await?;
         Ok(true)

@@ -1,4 +1,4 @@
-//! One bucket: how its requests are made, signed and understood, and the ones that take one request.
+//! One bucket: building, signing and interpreting its requests, and the single-request operations.
 
 use ankusa_actors::ports::{
     BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, GET_MAX_BYTES,
@@ -31,13 +31,13 @@ pub(super) const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5"
 const OPC_MULTIPART_MD5: &str = "opc-multipart-md5";
 const OPC_SSE_KMS_KEY_ID: HeaderName = HeaderName::from_static("opc-sse-kms-key-id");
 
-/// Room for a refusal, where a few bytes of an object are asked for.
+/// The minimum response size limit of a range read, so that an error response fits.
 const ANSWER_LEAST_BYTES: u64 = 64 << 10;
 
-/// Names of a page of a listing.
+/// The number of names on a page of a listing.
 const PAGE_NAMES: u32 = 1_000;
 
-/// Who signs.
+/// The identity that signs requests.
 pub(super) enum Signer {
     Fixed(Identity),
     Instance(Box<InstancePrincipal>),
@@ -52,15 +52,15 @@ pub(super) struct Bucket {
     pub(super) signer: Signer,
 }
 
-/// How a write went that was not refused.
+/// The result of a write that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Written {
     Done,
-    /// It was to be a new object, and there is one.
+    /// The write was conditional, and the object exists.
     Taken,
 }
 
-/// Percent-encoded but for what is never special, a slash too: the name of an object is one segment of a path.
+/// Percent-encodes everything except unreserved characters. This includes slashes: an object name is one path segment.
 pub(super) fn encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -78,7 +78,7 @@ impl Bucket {
         self.transport.now_ms()
     }
 
-    /// Of what is encoded already.
+    /// Builds a URL from a path and a query that are already encoded.
     pub(super) fn url(&self, path: &str, query: Option<&str>) -> Url {
         let mut url = self.endpoint.clone();
         url.set_path(&format!("{}{path}", self.path));
@@ -94,7 +94,7 @@ impl Bucket {
         self.transport.send(self, ask, deadline).await
     }
 
-    /// A request with `details`, whose digest is signed.
+    /// Builds a POST with the JSON body `details`, whose digest is signed.
     pub(super) fn post(
         &self,
         path: &str,
@@ -110,13 +110,13 @@ impl Bucket {
         Ok(ask)
     }
 
-    /// Bytes to go with a request, their length said where it can be signed.
+    /// Sets the body, and an explicit `content-length` so that it can be signed.
     pub(super) fn carry(ask: &mut Ask, pieces: Vec<Bytes>) {
         ask.headers.insert(CONTENT_LENGTH, HeaderValue::from(total(&pieces)));
         ask.body = pieces;
     }
 
-    /// Whether an object may be replaced.
+    /// Makes the request conditional on the object's absence, if `only_new` is set.
     pub(super) fn conditions(ask: &mut Ask, only_new: bool) {
         if only_new {
             ask.headers.insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
@@ -161,7 +161,7 @@ impl Bucket {
         if answer.status != StatusCode::OK {
             return Err(error(&answer, self.now_ms()));
         }
-        // Of an object in parts there is a digest of their digests alone.
+        // A multipart object has only a digest of its parts' digests.
         let in_parts = answer.headers.contains_key(OPC_MULTIPART_MD5);
         let told = answer.header("content-md5").filter(|_| !in_parts);
         check(DigestKind::Md5, told, &answer.body).await?;
@@ -205,7 +205,7 @@ impl Bucket {
         part_of(&answer, offset, length)
     }
 
-    /// Whether the object is exactly `body`, read a part at a time.
+    /// Returns whether the object contains exactly `body`, reading one part at a time.
     pub(super) async fn holds(
         &self,
         key: &BlobKey,
@@ -265,10 +265,10 @@ impl Bucket {
     }
 }
 
-/// The body of a `206`, if it is what was asked for.
+/// Returns the body of a `206` response if it is the requested range.
 ///
 /// # Errors
-/// `integrity`: it is something else.
+/// `integrity`: it is a different range.
 pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobError> {
     let begins = format!("bytes {offset}-");
     let told = answer.header(CONTENT_RANGE.as_str());
@@ -308,7 +308,7 @@ impl Dialect for Bucket {
         refusal.code == "TooManyRequests"
     }
 
-    /// Two writers of one object at one moment: one of them is asked to come again.
+    /// When two writers update an object concurrently, one of them must retry.
     fn passes(&self, status: StatusCode, refusal: &Refusal) -> bool {
         status == StatusCode::CONFLICT && refusal.code == "ConcurrentObjectUpdate"
     }

@@ -1,8 +1,10 @@
-//! The compute instance as who signs: its certificate is exchanged for a session token that expires.
+//! Instance principal authentication: the compute instance's certificate is exchanged for an expiring session token.
 //!
-//! 1. The metadata server of the instance has a certificate for it, its key, and the certificate in between.
-//! 2. A new key of ours is told to the federation endpoint, in a request that the certificate's key signs.
-//! 3. It answers a token: `ST$<token>` and our key sign from then on, until the token ends.
+//! 1. The instance's metadata server provides its certificate, the private key and the intermediate certificates.
+//! 2. The node generates a session key, and sends its public part to the federation endpoint in a request signed with the
+//!    certificate's key.
+//! 3. The endpoint returns a token. Until it expires, requests are signed with the session key and the key id
+//!    `ST$<token>`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,18 +38,18 @@ use super::refused::parse_error;
 use super::signing::{CONTENT_SHA256, GENERIC_FEDERATION, Identity, SigningKey, sign, value};
 use super::spec::{SESSION_PREFIX, is_token, origin};
 
-/// How long before its end a token is exchanged for another one.
+/// A token is refreshed this long before it expires.
 const EARLY: Duration = Duration::from_secs(120);
 
-/// The most certificates between the instance's and the root.
+/// The maximum number of intermediate certificates.
 const INTERMEDIATES_MAX: usize = 8;
 
-/// Where to ask.
+/// The endpoints that provide the credentials.
 pub(super) struct InstancePrincipalSpec {
     pub(super) metadata: Url,
-    /// `None` for that of the region.
+    /// `None` for the region's endpoint.
     pub(super) federation: Option<Url>,
-    /// `None` for the one the instance is in.
+    /// `None` for the instance's region.
     pub(super) region: Option<String>,
 }
 
@@ -63,7 +65,7 @@ struct Federation {
     clock: Arc<dyn Clock>,
 }
 
-/// The instance, by its certificate.
+/// The instance's certificate chain and signing identity.
 struct Leaf {
     certificate: Vec<u8>,
     intermediates: Vec<Vec<u8>>,
@@ -98,7 +100,7 @@ impl InstancePrincipal {
         Ok(Self(Refreshing::new(federation, EARLY, clock)))
     }
 
-    /// Who signs now.
+    /// Returns the current signing identity.
     pub(super) async fn identity(&self, deadline: Instant) -> Result<Identity, BlobError> {
         self.0.get(deadline).await
     }
@@ -154,7 +156,7 @@ impl Federation {
         }
     }
 
-    /// What the metadata server says, as text.
+    /// Fetches a path from the metadata server, as text.
     async fn metadata(&self, what: &str, deadline: Instant) -> Result<String, BlobError> {
         let mut url = self.spec.metadata.clone();
         url.set_path(&format!("/opc/v2/{what}"));
@@ -200,7 +202,7 @@ impl Federation {
     }
 }
 
-/// The error of an answer for `what` that gives none. Whether there is an object or not, none says.
+/// Converts the failed response for `what` to an error. It is never `not_found`, because it does not concern an object.
 fn refused(answer: &Answer, now_ms: u64, what: &str) -> BlobError {
     let refusal = parse_error(&answer.body);
     let why = format!("instance principal, {what}: {}", told(answer.status, &refusal));
@@ -219,10 +221,10 @@ fn misconfigured(why: &str) -> BlobError {
     BlobError::Misconfigured(format!("instance principal: {}", short(why)))
 }
 
-/// The region, of what the metadata server says of the instance.
+/// Returns the region from the instance metadata.
 ///
 /// # Errors
-/// `misconfigured`: it names none.
+/// `misconfigured`: the metadata has no region.
 pub fn region_of(said: &str) -> Result<String, BlobError> {
     let instance: Result<Instance, _> = serde_json::from_str(said);
     let region = instance.map(|instance| instance.canonical_region_name);
@@ -242,10 +244,10 @@ fn federation_of(region: &str, domain: &str) -> Result<Url, BlobError> {
     origin("region", &endpoint).map_err(|error| misconfigured(&error.to_string()))
 }
 
-/// The certificates of a PEM file, as DER.
+/// Returns the certificates of a PEM file, as DER.
 ///
 /// # Errors
-/// `misconfigured`: one of them is none, or there are too many.
+/// `misconfigured`: one is invalid, or there are too many.
 pub fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, BlobError> {
     let mut found = Vec::new();
     for der in CertificateDer::pem_slice_iter(pem.as_bytes()) {
@@ -258,14 +260,14 @@ pub fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, BlobError> {
     Ok(found)
 }
 
-/// The tenancy of an instance's certificate: a unit of its subject says it.
+/// Returns the tenancy from an organizational unit in the subject of an instance's certificate.
 ///
 /// # Errors
-/// `misconfigured`: it is no certificate, or names none.
+/// `misconfigured`: the certificate is invalid or names no tenancy.
 pub fn tenancy(certificate: &[u8]) -> Result<String, BlobError> {
     let read = Certificate::from_der(certificate)
         .map_err(|error| misconfigured(&format!("cert.pem: {error}")))?;
-    // An OCID has nothing in it that a name must escape.
+    // An OCID contains no character that a distinguished name would escape.
     let tenancy = read.subject.split([',', '+']).find_map(|part| {
         part.strip_prefix("OU=opc-tenant:").or_else(|| part.strip_prefix("OU=opc-identity:"))
     });
@@ -273,24 +275,24 @@ pub fn tenancy(certificate: &[u8]) -> Result<String, BlobError> {
     tenancy.map(str::to_owned).ok_or_else(|| misconfigured("cert.pem names no tenancy"))
 }
 
-/// `5a:01:...`: SHA-1 of the certificate, which is what it is known by there.
+/// Returns the SHA-1 fingerprint (`5a:01:...`) by which OCI identifies the certificate.
 fn fingerprint(certificate: &[u8]) -> String {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificate);
     let pairs: Vec<String> = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     pairs.join(":")
 }
 
-/// Reads what the federation endpoint gives.
+/// Parses the response of the federation endpoint.
 ///
 /// # Errors
-/// `misconfigured`: it is no token. Not a word of it is repeated.
+/// `misconfigured`: it contains no token. The error does not quote the response.
 pub fn parse_token(body: &[u8]) -> Result<String, BlobError> {
     let federated: Result<Federated, _> = serde_json::from_slice(body);
     let token = federated.map(|federated| federated.token);
     token.map_err(|_| misconfigured("the federation endpoint gave no token"))
 }
 
-/// When a JSON web token ends, in milliseconds since the Unix epoch. Who signed it is not checked: it is theirs.
+/// Returns the expiry of a JWT, in milliseconds since the Unix epoch. The signature is OCI's own and is not verified.
 pub fn parse_token_end_ms(token: &str) -> Option<u64> {
     let claims = token.split('.').nth(1)?;
     let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok()?;

@@ -10,7 +10,7 @@ use super::super::transport::PAGE_MAX_BYTES;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     pub entries: Vec<BlobEntry>,
-    /// The name the next page begins with, if there is one.
+    /// The first name of the next page, if there is one.
     pub next_start: Option<String>,
 }
 
@@ -28,10 +28,10 @@ struct Object {
     size: u64,
 }
 
-/// Reads a page.
+/// Parses a page.
 ///
 /// # Errors
-/// `transport`: it is cut off, or none. The same again may be whole.
+/// `transport`: the page is truncated or invalid. A retry may return it intact.
 pub fn parse_listing(body: &[u8]) -> Result<Page, BlobError> {
     Ok(parse_page(body)?.0)
 }
@@ -57,16 +57,16 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// Where the page begins that is to be asked for.
+    /// Returns the start of the next page to request.
     pub fn start(&self) -> Option<&str> {
         self.start.as_deref()
     }
 
-    /// Adds one. Whether another one is to follow.
+    /// Adds a page. Returns whether another follows.
     ///
     /// # Errors
-    /// `transport`: it begins before the place it was asked for from, or the next one begins no later than this one did,
-    /// or within it: it is another page than was asked for, there would be no end to it, or names would be told twice.
+    /// `transport`: the page starts before the requested name, or the next page does not start after this one. The page
+    /// is then not the requested one, or the listing would never end or would repeat names.
     pub fn add(&mut self, page: Page) -> Result<bool, BlobError> {
         let goes_back = match &page.next_start {
             Some(next) => {
@@ -86,12 +86,12 @@ impl Pages {
         Ok(self.start.is_some())
     }
 
-    /// All of them, in the order of their bytes.
+    /// Returns all entries in byte order.
     ///
     /// # Errors
-    /// `transport`: one is there twice. One page in the place of another is a page that is missing.
+    /// `transport`: a key occurs twice. One page was then returned in place of another, which is missing.
     pub fn into_entries(mut self) -> Result<Vec<BlobEntry>, BlobError> {
-        // So they come; a listing is relied upon for it.
+        // The service already sorts them, but callers depend on the order.
         self.entries.sort_by(|a, b| a.key.cmp(&b.key));
         let mut before: Option<&BlobEntry> = None;
         for entry in &self.entries {

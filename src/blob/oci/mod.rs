@@ -1,11 +1,11 @@
-//! Oracle Cloud Infrastructure's Object Storage, over its own API.
+//! Oracle Cloud Infrastructure (OCI) Object Storage, over its native API.
 //!
 //! | | |
 //! |---|---|
-//! | [`spec`] | what a bucket is configured with |
-//! | [`signing`], [`instance_principal`] | every request is signed, by a key of a user's or of the instance |
-//! | [`bucket`], [`multipart`] | the requests |
-//! | [`listing`], [`refused`] | what is answered |
+//! | [`spec`] | configuration |
+//! | [`signing`], [`instance_principal`] | request signing, with the key of a user or of the instance |
+//! | [`bucket`], [`multipart`] | requests |
+//! | [`listing`], [`refused`] | response parsing |
 
 mod bucket;
 mod instance_principal;
@@ -41,13 +41,13 @@ pub use multipart::parse_upload_id;
 pub use refused::{error, parse_error};
 pub use spec::{OciAuth, OciSpec, report};
 
-/// One bucket as a store.
+/// The [`Blob`] implementation for a bucket.
 struct Oci(Arc<Bucket>);
 
-/// The store of `spec`. Nothing is asked yet.
+/// Builds the store of `spec`. Sends no request.
 ///
 /// # Errors
-/// The first key of it that is wrong.
+/// The first invalid key of `spec`.
 pub fn open(
     spec: &OciSpec,
     scope: BlobScope,

@@ -1,7 +1,7 @@
-//! An object in parts: create, up to [`PARTS_AT_ONCE`] parts on their way, commit; abort if anything fails.
+//! Multipart uploads: create, send up to [`PARTS_AT_ONCE`] parts concurrently, and commit. Any failure aborts the upload.
 //!
-//! Of a create whose answer is lost, the upload stays behind unfinished: nobody knows its id. A bucket's lifecycle rule
-//! removes those.
+//! If the response to the create is lost, the upload's id is unknown and it remains unfinished. A lifecycle rule on the
+//! bucket removes such uploads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,7 +28,7 @@ use super::bucket::{Bucket, CONTENT_MD5, Written, encoded};
 use super::refused::{error, parse_error};
 use super::signing::value;
 
-/// The most parts of an upload, and the highest number of one.
+/// The maximum number of parts, which is also the highest part number.
 pub(super) const PARTS_MAX: u64 = 10_000;
 
 #[derive(Deserialize)]
@@ -37,7 +37,7 @@ struct Created {
     upload_id: String,
 }
 
-/// One upload, begun.
+/// One upload in progress.
 #[derive(Clone)]
 struct Upload {
     bucket: Arc<Bucket>,
@@ -50,7 +50,7 @@ struct Upload {
     deadlines: Deadlines,
 }
 
-/// Writes an object in `parts`, over what is there or not.
+/// Writes an object in `parts`, conditionally if `plan` requires it.
 pub(super) async fn put(
     bucket: &Arc<Bucket>,
     key: &BlobKey,
@@ -73,7 +73,7 @@ pub(super) async fn put(
     written
 }
 
-/// `None`: there is such an object already.
+/// Starts an upload. Returns `None` if it is conditional and the object exists.
 async fn create(
     bucket: Arc<Bucket>,
     key: BlobKey,
@@ -97,10 +97,10 @@ async fn create(
     Ok(Some(Begun::new(Upload { bucket, key, id, path, query, deadlines })))
 }
 
-/// Reads the id of an upload that has begun.
+/// Parses the id of a new upload.
 ///
 /// # Errors
-/// `transport`: it names none.
+/// `transport`: the response has no id.
 pub fn parse_upload_id(body: &[u8]) -> Result<String, BlobError> {
     let created: Created = serde_json::from_slice(body)
         .map_err(|error| BlobError::Transport(short(&format!("no upload was named: {error}"))))?;
@@ -108,7 +108,7 @@ pub fn parse_upload_id(body: &[u8]) -> Result<String, BlobError> {
 }
 
 impl Upload {
-    /// The etags of all parts, by their numbers.
+    /// Sends all parts, and returns their ETags by part number.
     async fn send_all(
         &self,
         body: &BlobBody,
@@ -133,7 +133,7 @@ impl Upload {
                 Some(Ok(Err(error))) => error,
                 Some(Err(error)) => BlobError::Transport(format!("a part was given up: {error}")),
             };
-            // None may arrive after the upload has been aborted.
+            // No part may arrive after the upload has been aborted.
             on_their_way.shutdown().await;
             return Err(failed);
         }
@@ -186,7 +186,7 @@ impl Upload {
             parse_error(&answer.body).code.as_str(),
             "BucketNotFound" | "NamespaceNotFound" | "NotAuthorizedOrNotFound"
         );
-        // There is no such upload any more: it was committed, and the answer to that was lost.
+        // The upload no longer exists. An earlier attempt may have committed it and lost its response.
         if answer.status == StatusCode::NOT_FOUND
             && of_the_upload
             && self.bucket.holds(key, body, self.deadlines).await == Ok(true)

@@ -1,9 +1,8 @@
-//! Request signatures of Oracle Cloud Infrastructure, version 1: RSA-SHA256 over some headers, after
-//! draft-cavage-http-signatures-08.
+//! OCI request signatures, version 1: RSA-SHA256 over selected headers, following draft-cavage-http-signatures-08.
 //!
-//! A request without a body signs its date, its target and its host. One with a body signs `content-length`,
-//! `content-type` and `x-content-sha256` as well. Writing an object or a part of one is exempt from the digest: what
-//! is signed there is which of the three are sent.
+//! A request without a body signs its date, its target and its host. One with a body also signs `content-length`,
+//! `content-type` and `x-content-sha256`. Uploads of an object or a part are exempt from the digest, and sign whichever
+//! of the three they send.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -23,23 +22,23 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use url::{Position, Url};
 
-/// The digest of a body: standard base64.
+/// The header with the body's SHA-256, in standard base64.
 pub const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-content-sha256");
 
-/// What every request signs.
+/// The headers that every request signs.
 pub const GENERIC: &[&str] = &["date", "(request-target)", "host"];
 
-/// What the exchange of a certificate for a token signs: its servers know no host.
+/// The headers that a federation request signs. Its servers do not expect `host`.
 pub const GENERIC_FEDERATION: &[&str] = &["date", "(request-target)"];
 
-/// Signed if it is there.
+/// The body headers, which are signed if present.
 const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_SHA256];
 
 /// An RSA key of 2048 to 8192 bits.
 #[derive(Clone)]
 pub struct SigningKey(Arc<KeyPair>);
 
-/// Why a text is none.
+/// The reason why a private key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadKey {
     #[error("must be a private key in PEM, not encrypted")]
@@ -48,7 +47,7 @@ pub enum BadKey {
     Rsa,
 }
 
-/// Who signs, and with what.
+/// A key id and its signing key.
 #[derive(Clone)]
 pub struct Identity {
     /// `<tenancy>/<user>/<fingerprint>`, or `ST$<token>`.
@@ -58,7 +57,7 @@ pub struct Identity {
 
 impl SigningKey {
     /// # Errors
-    /// The first private key of `pem` is none of RSA, or there is none.
+    /// `pem` has no private key, or its first one is not a valid RSA key.
     pub fn from_pem(pem: &str) -> Result<Self, BadKey> {
         let der = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| BadKey::Pem)?;
         let pair = if let PrivateKeyDer::Pkcs1(der) = &der {
@@ -71,33 +70,33 @@ impl SigningKey {
         pair.map(|pair| Self(Arc::new(pair))).map_err(|_| BadKey::Rsa)
     }
 
-    /// A new one of 2048 bits.
+    /// Generates a 2048-bit key.
     ///
     /// # Errors
-    /// The kernel has no randomness.
+    /// The kernel provides no randomness.
     pub async fn generate() -> Result<Self, BlobError> {
-        // A tenth of a second, give or take.
+        // This takes roughly 100 ms.
         let made = tokio::task::spawn_blocking(|| KeyPair::generate(KeySize::Rsa2048)).await;
         let pair = made.ok().and_then(Result::ok);
         pair.map(|pair| Self(Arc::new(pair))).ok_or_else(|| failed("no key could be made"))
     }
 
-    /// SubjectPublicKeyInfo, in DER.
+    /// Returns the public key as a DER SubjectPublicKeyInfo.
     ///
     /// # Errors
-    /// It cannot be encoded.
+    /// The key cannot be encoded.
     pub fn public_der(&self) -> Result<Vec<u8>, BlobError> {
         let der = self.0.public_key().as_der().map_err(|_| failed("a key has no encoding"))?;
         Ok(der.as_ref().to_vec())
     }
 
-    /// PKCS#1 v1.5 with SHA-256, in standard base64.
+    /// Signs `text` with PKCS#1 v1.5 and SHA-256, and returns standard base64.
     ///
     /// # Errors
-    /// The key does not sign.
+    /// Signing failed.
     pub async fn sign(&self, text: String) -> Result<String, BlobError> {
         let pair = Arc::clone(&self.0);
-        // A millisecond of it would hold up everything else on this thread.
+        // Signing takes about a millisecond, which would block other tasks on this thread.
         let signed = tokio::task::spawn_blocking(move || {
             let mut signature = vec![0; pair.public_modulus_len()];
             pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signature)
@@ -107,14 +106,14 @@ impl SigningKey {
     }
 }
 
-/// The names that are signed, in order: `generic` ones, and what of the body is told.
+/// Returns the names to sign, in order: `generic`, then the body headers that are present.
 pub fn names(generic: &[&'static str], headers: &HeaderMap) -> Vec<String> {
     let of_the_body = OF_THE_BODY.into_iter().filter(|name| headers.contains_key(name));
     let of_the_body = of_the_body.map(|name| name.as_str().to_owned());
     generic.iter().map(|name| (*name).to_owned()).chain(of_the_body).collect()
 }
 
-/// What is signed: a line a name. A header that is not there has no value.
+/// Builds the string to sign, with one line per name. A missing header has an empty value.
 pub fn signing_string(method: &Method, url: &Url, headers: &HeaderMap, names: &[String]) -> String {
     let mut text = String::new();
     for name in names {
@@ -125,7 +124,7 @@ pub fn signing_string(method: &Method, url: &Url, headers: &HeaderMap, names: &[
         text.push_str(": ");
         if name == "(request-target)" {
             let target = &url[Position::BeforePath..Position::AfterQuery];
-            // Into a string, which takes everything.
+            // Writing to a string cannot fail.
             let _ = write!(text, "{} {target}", method.as_str().to_ascii_lowercase());
         } else {
             let value = headers.get(name).and_then(|value| value.to_str().ok());
@@ -142,10 +141,10 @@ pub fn authorization(key_id: &str, names: &[String], signature: &str) -> String 
     format!("Signature version=\"1\",headers=\"{names}\",{who},signature=\"{signature}\"")
 }
 
-/// Dates the request as of `now_ms` and signs it.
+/// Sets the request's date to `now_ms` and signs it.
 ///
 /// # Errors
-/// The key does not sign, or the identity cannot be said in a header.
+/// Signing failed, or the key id is not valid in a header.
 pub async fn sign(
     request: &mut Request,
     identity: &Identity,
@@ -167,7 +166,7 @@ pub async fn sign(
 }
 
 /// # Errors
-/// It cannot be said in a header.
+/// `text` is not a valid header value.
 pub(super) fn value(text: &str) -> Result<HeaderValue, BlobError> {
     HeaderValue::from_str(text).map_err(|_| failed("a header cannot hold its value"))
 }

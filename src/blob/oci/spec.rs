@@ -1,4 +1,4 @@
-//! What a bucket of OCI Object Storage is configured with.
+//! The configuration of an OCI Object Storage bucket.
 
 use std::fmt;
 
@@ -13,19 +13,19 @@ use super::instance_principal::InstancePrincipalSpec;
 use super::realm;
 use super::signing::{Identity, SigningKey};
 
-/// What a key id of a session token begins with.
+/// The prefix of a session token's key id.
 pub(super) const SESSION_PREFIX: &str = "ST$";
 
-/// How requests are signed.
+/// The authentication method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OciAuth {
-    /// With the API key of a user: `tenancy_ocid`, `user_ocid`, `key_fingerprint` and `private_key`.
+    /// A user's API key: `tenancy_ocid`, `user_ocid`, `key_fingerprint` and `private_key`.
     #[default]
     ApiKey,
-    /// As the compute instance the node runs on, by its certificate; nothing is configured.
+    /// The certificate of the compute instance that runs the node. Needs no configuration.
     InstancePrincipal,
-    /// With a session token and its key, `key_id` and `private_key`, which somebody else renews.
+    /// A session token and its key, `key_id` and `private_key`, which are renewed externally.
     SessionToken,
 }
 
@@ -33,7 +33,8 @@ pub enum OciAuth {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OciSpec {
-    /// The region, such as `us-ashburn-1`. `endpoint` makes up for it; an instance principal asks the instance then.
+    /// The region, such as `us-ashburn-1`. Optional if `endpoint` is set; an instance principal then reads it from the
+    /// instance metadata.
     pub region: Option<String>,
     /// The Object Storage namespace of the tenancy.
     pub namespace: String,
@@ -41,7 +42,7 @@ pub struct OciSpec {
     pub bucket: String,
     /// Scheme, host and port; `None` for `https://objectstorage.<region>.<domain of its realm>`.
     pub endpoint: Option<String>,
-    /// How requests are signed; `api_key` by default.
+    /// The authentication method; `api_key` by default.
     pub auth: OciAuth,
     /// The tenancy of the API key's user.
     pub tenancy_ocid: Option<String>,
@@ -53,11 +54,11 @@ pub struct OciSpec {
     pub private_key: Option<String>,
     /// `ST$<token>`, the key id of a session token. A secret.
     pub key_id: Option<String>,
-    /// Asked for with every put: `kms` names a key of the customer's. Objects are encrypted at rest in any case.
+    /// The encryption requested with every put: `kms` names a customer-managed key. Objects are always encrypted at rest.
     pub sse: Option<Sse>,
-    /// Where an instance principal finds the instance's metadata; `None` for `http://169.254.169.254`.
+    /// The metadata server of an instance principal; `None` for `http://169.254.169.254`.
     pub metadata_endpoint: Option<String>,
-    /// Where it exchanges its certificate for a token; `None` for `https://auth.<region>.<domain of its realm>`.
+    /// The endpoint that exchanges its certificate for a token; `None` for `https://auth.<region>.<domain of its realm>`.
     pub federation_endpoint: Option<String>,
     /// Timeouts, retries, breaker, parts and connections.
     #[serde(flatten)]
@@ -76,7 +77,7 @@ impl fmt::Debug for OciSpec {
     }
 }
 
-/// Who signs, before anything is asked.
+/// The configured signer, before any request is sent.
 pub(super) enum Signs {
     Fixed(Identity),
     Instance(InstancePrincipalSpec),
@@ -112,10 +113,10 @@ impl OciSpec {
         }
     }
 
-    /// The key of the customer's that objects are encrypted with, as a header.
+    /// Returns the customer-managed encryption key, as a header value.
     pub(super) fn sse_key(&self) -> Result<Option<HeaderValue>, BlobSpecError> {
         match &self.sse {
-            // What is done anyway.
+            // Objects are encrypted by default.
             None | Some(Sse::Aes256 {}) => Ok(None),
             Some(Sse::Kms { key_id }) if is_token(key_id) => HeaderValue::from_str(key_id)
                 .map(Some)
@@ -179,12 +180,12 @@ fn required<'a>(key: &str, value: Option<&'a str>) -> Result<&'a str, BlobSpecEr
     }
 }
 
-/// Whether it can stand between quotes in a header.
+/// Returns whether `text` is non-empty and valid between quotes in a header.
 pub(super) fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic() && b != b'"' && b != b'\\')
 }
 
-/// A scheme, a host and a port, and nothing else.
+/// Parses a URL that has only a scheme, a host and an optional port.
 pub(super) fn origin(key: &str, text: &str) -> Result<Url, BlobSpecError> {
     let wrong =
         || BlobSpecError::new(key, "must be http:// or https://, a host and a port at most");

@@ -1,5 +1,5 @@
-//! Where a bucket is, and how the names of objects are written into addresses: each character once, as the signature
-//! wants it, so that what is signed is what is sent.
+//! Bucket and object URLs. Each character is encoded exactly once, as the signature requires, so that the signed URL is
+//! the one that is sent.
 
 use http::HeaderValue;
 use url::{Host, Url};
@@ -11,14 +11,14 @@ use crate::blob::spec_error::BlobSpecError;
 #[derive(Clone, Debug)]
 pub(super) struct Address {
     base: Url,
-    /// The path up to the bucket or, where the host names it, up to the keys; without a slash at its end.
+    /// The path before the keys, without a trailing slash. It includes the bucket unless the host name does.
     path: String,
     host: HeaderValue,
 }
 
 impl Address {
     /// # Errors
-    /// The endpoint or the bucket is none.
+    /// The endpoint or the bucket name is invalid.
     pub(super) fn new(spec: &S3Spec) -> Result<Self, BlobSpecError> {
         let endpoint = match &spec.endpoint {
             Some(endpoint) => endpoint.clone(),
@@ -62,7 +62,7 @@ impl Address {
         self.at(&format!("{}/{}", self.path, encoded(key, Slash::Kept)), query)
     }
 
-    /// The bucket itself.
+    /// Returns the URL of the bucket.
     pub(super) fn of_bucket(&self, query: &[(&str, &str)]) -> Url {
         let path = if self.path.is_empty() { "/" } else { &self.path };
         self.at(path, query)
@@ -119,7 +119,7 @@ pub(super) fn service(name: &str, region: &str) -> String {
 }
 
 /// # Errors
-/// Why it is none.
+/// `endpoint` is not a valid endpoint URL.
 pub(super) fn endpoint_url(endpoint: &str) -> Result<Url, String> {
     let url = Url::parse(endpoint).map_err(|error| format!("'{endpoint}' is no URL: {error}"))?;
     if !matches!(url.scheme(), "http" | "https") || url.host().is_none() {
@@ -134,14 +134,14 @@ pub(super) fn endpoint_url(endpoint: &str) -> Result<Url, String> {
     Ok(url)
 }
 
-/// A port is named only where it is not the scheme's own, by whoever sends it and by whoever checks it.
+/// Returns the `Host` value. Both the sender and the verifier omit the scheme's default port.
 pub(super) fn host_header(url: &Url) -> Result<HeaderValue, String> {
     let host = url.host_str().unwrap_or_default();
     let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
     HeaderValue::try_from(&host).map_err(|_| format!("'{host}' is no host"))
 }
 
-/// What S3 takes, and what it took once.
+/// Accepts current and legacy S3 bucket names.
 fn check_bucket(bucket: &str) -> Result<(), &'static str> {
     let fits = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'-' | b'_');
     if bucket.is_empty() {
@@ -163,7 +163,7 @@ pub(super) enum Slash {
     Encoded,
 }
 
-/// Everything but letters, digits and `-._~` as `%XX`.
+/// Encodes everything except letters, digits and `-._~` as `%XX`.
 pub(super) fn encoded(text: &str, slash: Slash) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -178,7 +178,7 @@ pub(super) fn encoded(text: &str, slash: Slash) -> String {
     encoded
 }
 
-/// The other way; `None` for what is not encoded right. A `+` is a space: so listings have it, where a plus is `%2B`.
+/// Decodes `text`; `None` if its encoding is invalid. A `+` is a space, as in listings, which encode a plus as `%2B`.
 pub(super) fn decoded(text: &str) -> Option<String> {
     percent_decoded(text, b' ')
 }
@@ -200,7 +200,7 @@ fn nibble(digit: u8) -> Option<u8> {
     u8::try_from(char::from(digit).to_digit(16)?).ok()
 }
 
-/// A path somebody wrote, with each character as the signature has it.
+/// Normalizes a configured path to the encoding that the signature uses.
 fn reencoded(path: &str) -> String {
     percent_decoded(path, b'+').map_or_else(|| path.to_owned(), |path| encoded(&path, Slash::Kept))
 }

@@ -1,4 +1,4 @@
-//! S3's language, as the transport needs to know it.
+//! The S3 dialect: request signing, and the classification of responses for the transport.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Dialect for S3Dialect {
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError> {
         let keys = self.credentials.get(deadline).await?;
         let region = self.fallback.redirect(request).unwrap_or(&self.region);
-        // The date comes last: waiting for credentials may have taken a while.
+        // Read the clock last: waiting for credentials may have taken a while.
         sign(request, &keys, region, self.clock.now_ms())
     }
 
@@ -52,8 +52,8 @@ impl Dialect for S3Dialect {
     }
 }
 
-/// The same for the end of an upload in parts, which answers 200 before it knows, and after a conflict of which the parts
-/// are to be sent anew.
+/// The dialect of CompleteMultipartUpload, which returns 200 before its result is known. A conflict is not retried here,
+/// because the parts must be uploaded again.
 pub(super) struct Completing<'a>(pub(super) &'a S3Dialect);
 
 #[async_trait]
@@ -83,13 +83,13 @@ impl Dialect for Completing<'_> {
     }
 }
 
-/// The status that the answer to the end of an upload stands for.
+/// Returns the effective status of a CompleteMultipartUpload response.
 pub fn completion_status(answer: &Answer) -> StatusCode {
     if !answer.status.is_success() || is_completion(&answer.body) {
         return answer.status;
     }
     match parse_error(&answer.body).code.as_str() {
-        // Neither the one nor the other: it stopped before it had said.
+        // The body is neither a result nor an error: the response ended early.
         "" => StatusCode::INTERNAL_SERVER_ERROR,
         code => status_of(code),
     }

@@ -1,4 +1,4 @@
-//! Pages of a listing: what must be on one, and what all of them come to.
+//! Parses and validates the pages of a listing, and combines them.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +8,13 @@ use super::address::decoded;
 use crate::blob::answer::short;
 use crate::blob::xml::elements;
 
-/// One page, as ListObjectsV2 answers it.
+/// One ListObjectsV2 response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListPage {
     pub entries: Vec<BlobEntry>,
-    /// What asks for the page after this one; `None` for the last.
+    /// The token for the next page; `None` on the last page.
     pub next: Option<String>,
-    /// What asked for this one, where the store repeats it.
+    /// The token of the request, if the store echoes it.
     pub asked_for: Option<String>,
 }
 
@@ -35,14 +35,14 @@ impl ListPage {
     }
 }
 
-/// What has been read of a page.
+/// The parser state for one page.
 #[derive(Default)]
 struct Page {
     entries: Vec<BlobEntry>,
     /// Common prefixes are an error unless the request had a delimiter.
     is_delimited: bool,
     prefixes: Vec<String>,
-    /// Of the entry that is being read.
+    /// The fields of the entry being parsed.
     key: Option<String>,
     bytes: Option<u64>,
     is_truncated: Option<bool>,
@@ -52,10 +52,10 @@ struct Page {
     wrong: Option<&'static str>,
 }
 
-/// Reads one page.
+/// Parses one page.
 ///
 /// # Errors
-/// `transport`: it is none, it is not whole, or it lacks what every page has.
+/// `transport`: the page is invalid, is truncated or lacks a required field.
 pub fn parse_listing(xml: &[u8]) -> Result<ListPage, BlobError> {
     Ok(parse_page(xml, false)?.0)
 }
@@ -79,8 +79,8 @@ fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), Strin
     if is_truncated && page.next.as_deref().unwrap_or_default().is_empty() {
         return Err("there is more, and it does not say how to ask for it".to_owned());
     }
-    // There are stores that say so and do not do it. A key that was never encoded gives them away; without one, each
-    // means the same.
+    // Some stores declare URL encoding but do not apply it. A key that cannot be encoder output reveals this; without
+    // such a key, the page is assumed to be encoded.
     let keys = page.entries.iter_mut().map(|entry| &mut entry.key);
     let names: Vec<&mut String> = keys.chain(&mut page.prefixes).collect();
     if page.is_encoded && names.iter().all(|name| may_be_encoded(name)) {
@@ -123,27 +123,27 @@ impl Page {
     }
 }
 
-/// Whether a key could be what an encoding made.
+/// Returns whether a key could be the output of URL encoding.
 fn may_be_encoded(key: &str) -> bool {
     let is_left_alone = |c: char| c.is_ascii_graphic() && !"\"<>\\^`{|}#?".contains(c);
     key.chars().all(is_left_alone) && decoded(key).is_some()
 }
 
-/// The pages of one listing, one after the other.
+/// The pages of one listing so far.
 #[derive(Default)]
 pub struct Pages {
     entries: Vec<BlobEntry>,
     asked_for: BTreeSet<String>,
-    /// What asks for the page that is to come.
+    /// The token for the next page.
     next: Option<String>,
 }
 
 impl Pages {
-    /// Adds a page, and answers what asks for the next.
+    /// Adds a page, and returns the token for the next.
     ///
     /// # Errors
-    /// `transport`: it is another page than was asked for, which would leave a gap; or the next one was there already, and
-    /// it would go on for ever.
+    /// `transport`: the page is not the requested one, which would leave a gap, or the next token was already used, which
+    /// would loop forever.
     pub fn add(&mut self, page: ListPage) -> Result<Option<String>, BlobError> {
         page.check_token(self.next.as_deref())?;
         self.entries.extend(page.entries);
@@ -155,11 +155,11 @@ impl Pages {
         Err(BlobError::Transport("its listing runs in a circle".to_owned()))
     }
 
-    /// Those of them that begin with `prefix`, in the order of their keys, each once. Stores are known to read `a//` as
-    /// `a/`, and to answer more than was asked for.
+    /// Returns the entries that start with `prefix`, sorted by key and deduplicated. Some stores treat `a//` as `a/`, and
+    /// return more than was requested.
     ///
     /// # Errors
-    /// `transport`: one is there with two sizes.
+    /// `transport`: a key occurs with two sizes.
     pub fn into_listing(self, prefix: &str) -> Result<Vec<BlobEntry>, BlobError> {
         let mut entries = self.entries;
         entries.retain(|entry| entry.key.starts_with(prefix));

@@ -1,17 +1,17 @@
-//! S3, and the many stores that speak its language.
+//! S3 and S3-compatible stores.
 //!
 //! | | |
 //! |---|---|
-//! | [`spec`] | what is configured |
-//! | [`address`] | where the bucket is, and how keys are written into addresses |
-//! | [`signing`], [`credentials`] | who asks, proved on every attempt |
-//! | [`dialect`], [`refusal`] | what an answer means |
+//! | [`spec`] | configuration |
+//! | [`address`] | bucket URLs and key encoding |
+//! | [`signing`], [`credentials`] | authentication of every attempt |
+//! | [`dialect`], [`refusal`] | classification of responses |
 //! | [`reads`] | metadata, ranges and listing requests |
 //! | [`listing`], [`xml`] | pages of a listing |
-//! | [`put`], [`multipart`] | writes in one request, and in parts |
+//! | [`put`], [`multipart`] | single-request and multipart writes |
 //!
-//! Requests are plain: their body is what it is, with its length, its digest in a header and in the signature. What newer
-//! clients do (`aws-chunked`, checksums behind the body) many stores do not take.
+//! Bodies are sent unencoded, with their length, and with their digest in a header and in the signature. Many stores
+//! reject the features of newer clients (`aws-chunked`, trailing checksums).
 
 mod address;
 mod aws_hosts;
@@ -65,7 +65,7 @@ use super::write::{self, Deadlines, Writer as _};
 const CHECKSUM_SHA256: HeaderName = HeaderName::from_static("x-amz-checksum-sha256");
 const CHECKSUM_MODE: HeaderName = HeaderName::from_static("x-amz-checksum-mode");
 
-/// One bucket as a store.
+/// The [`Blob`] implementation for a bucket.
 struct Store(Arc<S3>);
 
 /// One bucket.
@@ -73,7 +73,7 @@ struct S3 {
     transport: Transport,
     dialect: S3Dialect,
     address: Address,
-    /// What asks for encryption, on whatever begins an object.
+    /// The encryption headers, sent with every request that starts an object.
     sse: HeaderMap,
     /// The endpoint is Amazon S3 itself.
     is_aws: bool,
@@ -81,10 +81,10 @@ struct S3 {
     rejects_checksums: AtomicBool,
 }
 
-/// A store as configured. Nothing is asked of it yet.
+/// Builds the store of `spec`. Sends no request.
 ///
 /// # Errors
-/// What is configured makes none.
+/// The configuration is invalid.
 pub fn open(
     spec: &S3Spec,
     scope: BlobScope,
@@ -93,10 +93,10 @@ pub fn open(
     open_in(spec, scope, world, &Environment::of_process())
 }
 
-/// The same in another environment than the process's.
+/// Like [`open`], with the given environment variables.
 ///
 /// # Errors
-/// What is configured makes none.
+/// The configuration is invalid.
 pub fn open_in(
     spec: &S3Spec,
     scope: BlobScope,
@@ -156,7 +156,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 impl S3 {
-    /// A request without a body.
+    /// Builds a request without a body.
     fn ask(&self, method: Method, url: Url) -> Ask {
         let mut ask = Ask::new(method, url);
         ask.headers.insert(HOST, self.address.host().clone());
@@ -164,7 +164,7 @@ impl S3 {
         ask
     }
 
-    /// One with a body, whose digest it says.
+    /// Builds a request with a body and its digest header.
     async fn ask_with(&self, method: Method, url: Url, body: Vec<Bytes>) -> Result<Ask, BlobError> {
         let mut ask = self.ask(method, url);
         let sha256 = digest(DigestKind::Sha256, &body).await;
@@ -174,7 +174,7 @@ impl S3 {
     }
 
     /// # Errors
-    /// Also for an answer that is no success.
+    /// The request failed, or returned an error response.
     async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
         let answer = self.transport.send(&self.dialect, ask, deadline).await?;
         if answer.status.is_success() { Ok(answer) } else { Err(self.refused(&answer).1) }
@@ -187,7 +187,7 @@ impl S3 {
     }
 }
 
-/// What finds nothing where only a bucket must be has come to the wrong place.
+/// Converts `not_found` to `misconfigured`, for a request that needs only the bucket: it has reached the wrong address.
 fn elsewhere(error: BlobError) -> BlobError {
     if error == BlobError::NotFound {
         return BlobError::Misconfigured("404: no store is at this address".to_owned());
@@ -252,7 +252,7 @@ impl Blob for Store {
         if !answer.status.is_success() {
             return Err(bucket.object_error(key, &answer, deadline).await);
         }
-        // That of an object in parts is a digest of digests, and ends with their number: it is read as none.
+        // The checksum of a multipart object is a digest of digests with the part count as a suffix. It is ignored.
         check(DigestKind::Sha256, answer.header(CHECKSUM_SHA256.as_str()), &answer.body).await?;
         Ok(answer.body)
     }

@@ -1,7 +1,7 @@
-//! An object in parts: begun, sent some parts at a time, and put together at the end; or taken back.
+//! Multipart uploads: start, send several parts concurrently, then complete or abort.
 //!
-//! What a node leaves behind that is killed in between is for a lifecycle rule of the bucket
-//! (`AbortIncompleteMultipartUpload`).
+//! If the node is killed during an upload, only a lifecycle rule of the bucket (`AbortIncompleteMultipartUpload`) removes
+//! the parts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,10 +25,10 @@ use crate::blob::multipart::PARTS_AT_ONCE;
 use crate::blob::write::{Deadlines, Plan};
 use crate::blob::xml::elements;
 
-/// The most parts an object may have.
+/// The maximum number of parts of an object.
 pub(super) const PARTS_MAX: u64 = 10_000;
 
-/// One object on its way.
+/// One upload in progress.
 struct Upload {
     store: Arc<S3>,
     key: BlobKey,
@@ -36,13 +36,13 @@ struct Upload {
     deadlines: Deadlines,
 }
 
-/// How the end of an upload was taken.
+/// The result of CompleteMultipartUpload.
 enum Ended {
     Whole,
-    /// Another write of the key was under way: the parts are to be sent anew.
+    /// Another write of the key was in progress. The parts must be uploaded again.
     Conflict(BlobError),
-    /// It was refused, or nobody answered. An earlier attempt may have ended it all the same: what stores say of an upload
-    /// that is over differs.
+    /// The request was rejected or got no response. An earlier attempt may still have completed the upload: stores differ
+    /// in how they report one that has already ended.
     InDoubt(BlobError),
 }
 
@@ -91,7 +91,7 @@ impl S3 {
         }
     }
 
-    /// Begins an upload and answers its id.
+    /// Starts an upload and returns its id.
     async fn begin(&self, key: &BlobKey, deadline: Instant) -> Result<String, BlobError> {
         let mut ask = self.ask(Method::POST, self.address.of_key(key.as_str(), &[("uploads", "")]));
         ask.headers.extend(self.sse.clone());
@@ -99,10 +99,10 @@ impl S3 {
     }
 }
 
-/// Reads the id of an upload from the answer to its beginning.
+/// Parses the upload id from a CreateMultipartUpload response.
 ///
 /// # Errors
-/// `transport`: there is none in it, or it is not whole.
+/// `transport`: the response has no id or is truncated.
 pub fn parse_upload_id(xml: &[u8]) -> Result<String, BlobError> {
     let mut id = String::new();
     let told = elements(xml, |path, text| {
@@ -118,7 +118,7 @@ pub fn parse_upload_id(xml: &[u8]) -> Result<String, BlobError> {
 }
 
 impl Upload {
-    /// Sends all parts and answers the tag of each.
+    /// Sends all parts and returns their ETags.
     async fn send(
         &self,
         body: &BlobBody,
@@ -153,7 +153,7 @@ impl Upload {
         tag.ok_or_else(|| BlobError::Transport(format!("part {number} was taken without a tag")))
     }
 
-    /// Has the parts put together.
+    /// Completes the upload.
     async fn end(
         &self,
         tags: &[HeaderValue],
@@ -207,15 +207,15 @@ impl begun::Upload for Upload {
             return Ok(());
         }
         let (refusal, error) = self.store.refused(&answer);
-        // It is over.
+        // The upload has already ended.
         if refusal.code == "NoSuchUpload" { Ok(()) } else { Err(error) }
     }
 }
 
-/// The parts in order, as the store wants them listed.
+/// Builds the CompleteMultipartUpload body, which lists the parts in order.
 ///
 /// # Errors
-/// `transport`: a tag is none.
+/// `transport`: an ETag is invalid.
 pub fn list_of(tags: &[HeaderValue]) -> Result<Bytes, BlobError> {
     let mut xml =
         "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">".to_owned();

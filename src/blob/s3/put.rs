@@ -23,7 +23,7 @@ use crate::blob::read_back;
 use crate::blob::transport::{Ask, Transport};
 use crate::blob::write::{Deadlines, Plan, Writer};
 
-/// How much of an object is read at a time to compare it with a body, in bytes.
+/// The chunk size for comparing an object with a body, in bytes.
 const COMPARED_AT_ONCE_BYTES: u64 = 8 << 20;
 
 /// A body of up to this many bytes fits in the socket buffer, so an early response to it is never lost.

@@ -46,7 +46,7 @@ impl S3 {
         match answer.status {
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
             StatusCode::PARTIAL_CONTENT => part_of(&answer, first, length),
-            // All there is: a store may take no notice of a range, or not of one of nothing.
+            // The body is the entire object. A store may ignore ranges in general, or for an empty object.
             status if status.is_success() => {
                 let at = |offset: u64| {
                     usize::try_from(offset.min(len(&answer.body))).unwrap_or(usize::MAX)
@@ -107,10 +107,10 @@ fn start_key(listing: &BlobListing, is_aws: bool) -> Option<&str> {
     after.get(..listing.prefix.len() + last).filter(|_| last > 0)
 }
 
-/// The bytes of an answer to a range, if it is the one that was asked for.
+/// Returns the body of a range response if it is the requested range.
 ///
 /// # Errors
-/// `integrity`: it is another, or does not say which.
+/// `integrity`: it is a different range, or does not specify one.
 pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
     let wrong = || {
         BlobError::Integrity(format!("{length} bytes from {first} on were asked for, others came"))
@@ -125,7 +125,7 @@ pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobEr
         ))
     });
     let Some((from, to, whole)) = told else { return Err(wrong()) };
-    // Where the store does not say how long the object is, it cannot be told whether this is all there is of it.
+    // If the store omits the object's size, a short range cannot be distinguished from the end of the object.
     let end = whole.unwrap_or(to).min(first.saturating_add(length));
     if from != first || to != end || to.checked_sub(from) != Some(len(&answer.body)) {
         return Err(wrong());

@@ -1,4 +1,4 @@
-//! What S3 says when it does not do what it was asked, and the error it means.
+//! Parses S3 error responses, and converts them to errors.
 
 use ankusa_actors::ports::BlobError;
 use http::{HeaderName, StatusCode};
@@ -6,16 +6,16 @@ use http::{HeaderName, StatusCode};
 use crate::blob::answer::{Answer, Refusal, told};
 use crate::blob::xml::elements;
 
-/// Names the region a bucket is in, on many answers.
+/// The header that names the bucket's region in many responses.
 pub(super) const BUCKET_REGION: &str = "x-amz-bucket-region";
 
-/// The longest name of a region that is believed.
+/// The maximum length of a region name in a response.
 const REGION_MAX_BYTES: usize = 64;
 
-/// Reads an error of S3 or of STS. What cannot be read says nothing.
+/// Parses an S3 or STS error body. Fields that cannot be parsed stay empty.
 pub fn parse_error(xml: &[u8]) -> Refusal {
     let mut refusal = Refusal::default();
-    // What was told before it stopped making sense still tells something.
+    // Keep the fields that were parsed before a syntax error.
     let _ = elements(xml, |path, text| match path {
         ["Error", name] | ["ErrorResponse", "Error", name] => match *name {
             "Code" => text.trim().clone_into(&mut refusal.code),
@@ -28,7 +28,7 @@ pub fn parse_error(xml: &[u8]) -> Refusal {
     refusal
 }
 
-/// The same of a whole answer to one who believes the bucket in `own_region`.
+/// Parses an error response. The region is set only if it differs from `own_region`.
 pub fn refusal(answer: &Answer, own_region: &str) -> Refusal {
     let mut refusal = parse_error(&answer.body);
     let named = answer.header(BUCKET_REGION).and_then(region);
@@ -44,7 +44,7 @@ fn region(text: &str) -> Option<String> {
     fits.then(|| text.to_owned())
 }
 
-/// The error of an answer that is final.
+/// Converts a final response to an error.
 pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
     let told = told(answer.status, refusal);
     match refusal.code.as_str() {
@@ -53,7 +53,7 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
             BlobError::Misconfigured("404: no store is at this address".to_owned())
         }
         "NoSuchBucket" | "NotImplemented" => BlobError::Misconfigured(told),
-        // Whoever lists unfinished uploads and ends them may have ended ours.
+        // A cleanup of unfinished uploads may have aborted this one.
         "NoSuchUpload" => BlobError::Transport(told),
         "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch" => {
             BlobError::Integrity(told)
@@ -82,7 +82,7 @@ pub(super) fn rejects_header(answer: &Answer, name: &HeaderName) -> bool {
     body.contains(name.as_str()) && phrases.iter().any(|phrase| body.contains(phrase))
 }
 
-/// Whether temporary credentials have run out, whatever their end was said to be.
+/// Returns whether temporary credentials have expired, regardless of their stated expiry.
 pub(super) fn is_expiry(refusal: &Refusal) -> bool {
     matches!(
         refusal.code.as_str(),
@@ -104,19 +104,19 @@ pub(super) fn is_throttle(refusal: &Refusal) -> bool {
     )
 }
 
-/// Whether another write of the same object was under way: nothing is there for it, and nothing was written.
+/// Returns whether a concurrent write of the object caused a conflict. Nothing was written, and the object may not exist.
 pub(super) fn is_conflict(status: StatusCode, refusal: &Refusal) -> bool {
     status == StatusCode::CONFLICT
         && matches!(refusal.code.as_str(), "ConditionalRequestConflict" | "OperationAborted")
 }
 
-/// Whether it did not get the whole request, which it calls a bad one.
+/// Returns whether the store received an incomplete request, which it reports as a 400.
 pub(super) fn is_cut_short(status: StatusCode, refusal: &Refusal) -> bool {
     status == StatusCode::BAD_REQUEST
         && matches!(refusal.code.as_str(), "RequestTimeout" | "IncompleteBody")
 }
 
-/// The status of an error in the body of an answer that began with 200.
+/// Returns the status that corresponds to an error code in the body of a 200 response.
 pub(super) fn status_of(code: &str) -> StatusCode {
     match code {
         "InternalError" => StatusCode::INTERNAL_SERVER_ERROR,

@@ -1,4 +1,4 @@
-//! Signature version 4, put on a request as it is sent.
+//! AWS Signature Version 4, applied to each request as it is sent.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,14 +12,14 @@ use aws_sigv4::sign::v4::SigningParams;
 use http::HeaderValue;
 use reqwest::Request;
 
-/// The header that says what the body's SHA-256 is, in hexadecimal. It is in the signature, so that no other body has it.
+/// The header with the body's SHA-256 in hexadecimal. It is signed, so the signature is valid for no other body.
 pub(super) const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
-/// What it says of no body.
+/// The SHA-256 of an empty body.
 pub(super) const NOTHINGS_SHA256: &str =
     "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// What proves who asks.
+/// The credentials that sign requests.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
     pub access_key_id: String,
@@ -33,11 +33,11 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Signs everything that is on `request` by now: its headers, among them the host and the digest of the body, its path as
-/// it is written, and its query.
+/// Signs `request` as it is now: all headers, including the host and the body's digest, the path as written, and the
+/// query.
 ///
 /// # Errors
-/// `misconfigured`: it cannot be signed, because a header holds what none may.
+/// `misconfigured`: the request cannot be signed, because a header value is invalid.
 pub(super) fn sign(
     request: &mut Request,
     keys: &Keys,
@@ -47,7 +47,7 @@ pub(super) fn sign(
     let failed =
         |why: String| BlobError::Misconfigured(format!("a request cannot be signed: {why}"));
     let mut settings = SigningSettings::default();
-    // S3 takes a path as it is: a key may hold what would be tidied away, and what is encoded is encoded once.
+    // S3 uses the path verbatim: normalization could change a key, and characters are encoded only once.
     settings.percent_encoding_mode = PercentEncodingMode::Single;
     settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
     let identity = Credentials::new(
@@ -103,7 +103,7 @@ mod tests {
 
     use super::*;
 
-    /// The examples of the documentation of S3's signatures.
+    /// The examples from the AWS documentation of S3 signatures.
     fn examples() -> Value {
         serde_json::from_str(include_str!("../../../tests/golden/s3_signatures.json")).unwrap()
     }

@@ -1,4 +1,4 @@
-//! What a store in S3, or in what speaks its language, is configured with.
+//! The configuration of an S3 or S3-compatible store.
 
 use std::fmt;
 
@@ -27,16 +27,15 @@ pub enum S3Auth {
 pub struct S3Spec {
     /// The bucket. It must exist.
     pub bucket: String,
-    /// Its region, which signatures name: `us-east-1` unless said; `auto` for R2, mostly anything for others.
+    /// The bucket's region, used in signatures. The default is `us-east-1`. R2 uses `auto`; most other stores accept any.
     pub region: String,
     /// Whether `region` came from the environment. The loader sets it; the schema rejects it in a file.
     #[serde(skip_serializing)]
     pub region_is_inferred: bool,
-    /// The store, as `https://host`, with a port and a path in front of the buckets if it has them; `None` for AWS in
-    /// `region`.
+    /// The store's URL, `https://host` with an optional port and path prefix; `None` for AWS in `region`.
     pub endpoint: Option<String>,
-    /// Whether the bucket is named in the path, as it is unless this says otherwise, or in front of the host. A dot in the
-    /// name of a bucket is no trouble in a path; in front of a host no certificate is good for it.
+    /// Whether the bucket is named in the path (the default) or in the host name. A bucket name with a dot works in a
+    /// path, but as a host name it matches no certificate.
     pub path_style: bool,
     pub auth: S3Auth,
     /// The AWS profile to read the keys from. Overrides the environment.
@@ -44,9 +43,9 @@ pub struct S3Spec {
     /// Static credentials, with `secret_access_key`.
     pub access_key_id: Option<String>,
     pub secret_access_key: Option<String>,
-    /// What temporary keys come with.
+    /// The session token of temporary keys.
     pub session_token: Option<String>,
-    /// The encryption every object is to be kept in; `None` for the bucket's own.
+    /// The server-side encryption of every object; `None` for the bucket's default.
     pub sse: Option<Sse>,
     #[serde(flatten)]
     pub transport: TransportOptions,
@@ -91,10 +90,10 @@ impl fmt::Debug for S3Spec {
 }
 
 impl S3Spec {
-    /// What can be told without the rest of the world. The address is checked as it is made.
+    /// Validates the keys that need no external information. The address is validated when it is built.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first configuration error.
     pub(super) fn check(&self) -> Result<(), BlobSpecError> {
         let wrong = |key: &str, text: &str| Err(BlobSpecError::new(key, text));
         if !is_region(&self.region) {

@@ -1,4 +1,4 @@
-//! The role of the instance the node runs on, from its metadata service in the version that asks for a token first.
+//! The EC2 instance role, from the metadata service with session tokens (IMDSv2).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,10 +19,10 @@ use crate::blob::cached::Fetched;
 use crate::blob::side::SideChannel;
 use crate::blob::spec_error::BlobSpecError;
 
-/// Where it is on every instance.
+/// The address of the metadata service on every instance.
 const ENDPOINT: &str = "http://169.254.169.254";
 
-/// How long the token of one fetch is good for.
+/// The lifetime of the session token for one fetch, in seconds.
 const TOKEN_TTL_S: &str = "60";
 
 const ROLES: &str = "latest/meta-data/iam/security-credentials/";
@@ -44,10 +44,10 @@ struct RoleKeys {
 }
 
 impl Instance {
-    /// The one of the environment; `None` if it says that none is to be asked.
+    /// Returns the metadata service that the environment configures, or `None` if it is disabled.
     ///
     /// # Errors
-    /// The service is nowhere a request could be sent to.
+    /// The endpoint is not a valid URL.
     pub(super) fn of(environment: &Environment) -> Result<Option<Self>, BlobSpecError> {
         if environment.is_true("AWS_EC2_METADATA_DISABLED") {
             return Ok(None);
@@ -56,7 +56,7 @@ impl Instance {
         let endpoint = environment.get(name).unwrap_or_else(|| ENDPOINT.to_owned());
         let wrong = |text| BlobSpecError::new("access_key_id", format!("{name}: {text}"));
         let mut endpoint = endpoint_url(&endpoint).map_err(wrong)?;
-        // A path of it is in front of what is asked for.
+        // The endpoint's path is a prefix of every request path.
         let path = format!("{}/", endpoint.path().trim_end_matches('/'));
         endpoint.set_path(&path);
         Ok(Some(Self { endpoint, may_have_role: AtomicBool::new(false) }))
@@ -93,7 +93,7 @@ impl Instance {
     }
 
     /// # Errors
-    /// `forbidden` if the instance has no role; `transport` if it does not answer.
+    /// `forbidden` if the instance has no role; `transport` if the service does not respond.
     async fn fetch(
         &self,
         side: &SideChannel,
@@ -143,16 +143,16 @@ impl Instance {
     }
 }
 
-/// The first of the roles an instance says it has.
+/// Returns the first role in the instance's list.
 pub fn parse_role(roles: &[u8]) -> Option<String> {
     let roles = String::from_utf8_lossy(roles);
     roles.lines().map(str::trim).find(|role| !role.is_empty()).map(str::to_owned)
 }
 
-/// Reads the keys of a role.
+/// Parses the keys of a role.
 ///
 /// # Errors
-/// `transport` if they are not whole, `forbidden` if the instance says that it has none.
+/// `transport` if they are incomplete, `forbidden` if the instance reports that it has none.
 pub fn parse_instance_keys(json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
     parse_keys_of("the instance", json)
 }
@@ -161,7 +161,7 @@ pub fn parse_instance_keys(json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
 pub(super) fn parse_keys_of(source: &str, json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
     let no =
         |why: &str| BlobError::Transport(format!("{source} returned invalid credentials: {why}"));
-    // Not a word of it: it may be half of them.
+    // Quote nothing from the response: it may contain part of the keys.
     let told: RoleKeys = serde_json::from_slice(json).map_err(|_| no("not the expected JSON"))?;
     match told.code.as_deref() {
         Some("Success") | None => {}

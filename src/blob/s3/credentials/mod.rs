@@ -107,7 +107,7 @@ impl Provider<Arc<Keys>> for Fetcher {
     }
 }
 
-/// What STS and the instance answer.
+/// The credential fields of an STS or instance response.
 #[derive(Default)]
 struct Told {
     access_key_id: Option<String>,
@@ -117,7 +117,7 @@ struct Told {
 }
 
 impl Told {
-    /// The keys, if they are whole.
+    /// Returns the keys if they are complete.
     fn keys(self) -> Option<Fetched<Keys>> {
         let expires_at_s = rfc3339_unix_s(self.expiration?.trim().as_bytes())?;
         let value = Keys {

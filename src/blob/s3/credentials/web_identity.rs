@@ -1,4 +1,4 @@
-//! A role that is taken on with a token which somebody else has signed and keeps fresh in a file: pods on EKS have one.
+//! Assumes a role with an externally signed token that the platform keeps current in a file, as EKS does for pods.
 
 use std::path::PathBuf;
 
@@ -27,15 +27,15 @@ pub(super) struct WebIdentity {
 }
 
 impl WebIdentity {
-    /// That of the environment, if it has one.
+    /// Returns the web identity that the environment configures, if any.
     ///
     /// # Errors
-    /// It has half of one.
+    /// The configuration is incomplete or invalid.
     pub(super) fn of(
         environment: &Environment,
         spec: &S3Spec,
     ) -> Result<Option<Self>, BlobSpecError> {
-        // A role alone may be meant for somebody else: it is a token that makes an identity.
+        // A role ARN alone may be meant for another program. Only a token file selects this source.
         let Some(token_file) = environment.get("AWS_WEB_IDENTITY_TOKEN_FILE") else {
             return Ok(None);
         };
@@ -54,7 +54,7 @@ impl WebIdentity {
     }
 
     /// # Errors
-    /// `forbidden` if STS does not give the role to this token; `transport` otherwise.
+    /// `forbidden` if STS denies the role to this token; `transport` otherwise.
     pub(super) async fn fetch(
         &self,
         side: &SideChannel,
@@ -76,7 +76,7 @@ impl WebIdentity {
         }
         let refusal = parse_error(&answer.body);
         let why = format!("STS: {}", told(answer.status, &refusal));
-        // STS reports a failure to reach the identity provider, and a token it has not learnt of yet, as client errors.
+        // STS reports an unreachable identity provider, and a token that it does not know yet, as client errors.
         let passes = matches!(
             refusal.code.as_str(),
             "IDPCommunicationError"
@@ -102,7 +102,7 @@ fn sts_endpoint(environment: &Environment, spec: &S3Spec) -> String {
     })
 }
 
-/// Reads the keys that STS gives; `None` unless they are whole.
+/// Parses the keys in an STS response; `None` if they are incomplete.
 pub fn parse_sts_keys(xml: &[u8]) -> Option<Fetched<Keys>> {
     let mut told = Told::default();
     let of =
