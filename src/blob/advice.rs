@@ -1,4 +1,4 @@
-//! What an operator does about an error of a store, in a sentence.
+//! Advice for operators: one sentence for each kind of object store error.
 
 use ankusa_actors::ports::BlobError;
 
@@ -19,7 +19,7 @@ const fn starts_with(text: &[u8], prefix: &[u8]) -> bool {
     }
 }
 
-/// The sentence. It stands behind the error, which says what happened.
+/// Returns the advice for an error. It is printed after the error, which describes what happened.
 pub const fn what_to_do(error: &BlobError) -> &'static str {
     match error {
         BlobError::NotFound => {

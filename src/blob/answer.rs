@@ -1,10 +1,10 @@
-//! What a store sent back, and the error it means.
+//! HTTP responses from an object store, and their conversion to errors.
 
 use ankusa_actors::ports::BlobError;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: StatusCode,
@@ -12,22 +12,22 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// What an answer that is no success says, read by the adapter from its body.
+/// The details of an error response, which the adapter parses from its body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusal {
-    /// The store's word for it, such as `SlowDown`; empty when it gave none.
+    /// The store's error code, such as `SlowDown`; empty if it sent none.
     pub code: String,
-    /// Its sentence.
+    /// The error message.
     pub message: String,
-    /// The region the bucket is in, where it says so.
+    /// The bucket's region, if the response names it.
     pub region: Option<String>,
 }
 
-/// How far two clocks may be apart before a refused signature is taken for theirs, in seconds: OCI's bound, the
+/// The clock skew above which a rejected signature is attributed to the clock, in seconds. This is OCI's limit, the
 /// strictest.
 const CLOCKS_APART_MAX_S: i64 = 300;
 
-/// The longest sentence of a store that is repeated, in characters.
+/// The maximum length of a store's message when it is quoted in an error, in characters.
 const MESSAGE_MAX_CHARS: usize = 300;
 
 impl Answer {
@@ -35,15 +35,15 @@ impl Answer {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// How many seconds this host's clock is ahead of the store's, by its `Date`.
+    /// Returns how many seconds this host's clock is ahead of the store's `Date` header.
     pub fn ahead_s(&self, now_ms: u64) -> Option<i64> {
         let date = httpdate::parse_http_date(self.header("date")?).ok()?;
         let date = date.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs();
         i64::try_from(now_ms / 1_000).ok()?.checked_sub(i64::try_from(date).ok()?)
     }
 
-    /// The error of an answer that is final. Each adapter checks its provider's error codes first. A status alone is never
-    /// `not_found` or `already_exists`: a proxy can send a 404, and a policy a 412.
+    /// Converts a final response to an error. Each adapter checks its provider's error codes first. A status alone is
+    /// never `not_found` or `already_exists`: a proxy can send a 404, and a policy a 412.
     pub fn error(&self, refusal: &Refusal, now_ms: u64) -> BlobError {
         let told = told(self.status, refusal);
         match self.status.as_u16() {
@@ -68,7 +68,7 @@ impl Answer {
     }
 }
 
-/// What was said, on one line: `403 SignatureDoesNotMatch: The request signature ...`
+/// Formats an error response on one line: `403 SignatureDoesNotMatch: The request signature ...`
 pub(super) fn told(status: StatusCode, refusal: &Refusal) -> String {
     let mut told = status.as_u16().to_string();
     if !refusal.code.is_empty() {
@@ -82,7 +82,7 @@ pub(super) fn told(status: StatusCode, refusal: &Refusal) -> String {
     told
 }
 
-/// What somebody else wrote, on one line and no longer than a sentence.
+/// Truncates untrusted text and removes its control characters, so that it fits on one line.
 pub(super) fn short(text: &str) -> String {
     printable(text).collect()
 }

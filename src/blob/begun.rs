@@ -1,8 +1,7 @@
-//! Uploads in parts that have begun, and must end: put together, or taken back. Parts of one that does neither take room,
-//! unseen, until a rule of the bucket ends it.
+//! Ensures that every multipart upload is either completed or aborted. The parts of an abandoned upload use storage,
+//! invisibly, until a lifecycle rule of the bucket removes them.
 //!
-//! One whose call is dropped in the middle, by a node that stops or by whoever has waited long enough, is taken back
-//! without anybody waiting for it.
+//! If a write is cancelled, because the node stops or the caller times out, its upload is aborted in the background.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -48,22 +47,22 @@ pub(crate) async fn uploads_ended(limit: Duration) {
     }
 }
 
-/// An upload that a store keeps the parts of.
+/// A multipart upload whose parts the store retains.
 #[async_trait]
 pub(super) trait Upload: Send + Sync + 'static {
     fn key(&self) -> &BlobKey;
 
-    /// As the store calls it.
+    /// Returns the store's id for the upload.
     fn id(&self) -> &str;
 
-    /// Has its parts thrown away. One that is over already is as good.
+    /// Aborts the upload and discards its parts. Succeeds if the upload has already ended.
     ///
     /// # Errors
-    /// They may be there still.
+    /// The parts may still exist.
     async fn take_back(&self, deadline: Instant) -> Result<(), BlobError>;
 }
 
-/// Takes an upload back when it is dropped, unless it is over by then.
+/// A guard that aborts an upload on drop, unless the upload has ended.
 pub(super) struct Begun<U: Upload> {
     upload: Arc<U>,
     is_over: bool,
@@ -75,7 +74,7 @@ impl<U: Upload> Begun<U> {
         Self { upload: Arc::new(upload), is_over: false, _open: Open::count() }
     }
 
-    /// It has been put together.
+    /// Marks the upload as completed.
     pub(super) fn over(mut self) {
         self.is_over = true;
     }
@@ -124,7 +123,7 @@ async fn abort(upload: &impl Upload) -> Result<(), BlobError> {
     upload.take_back(Instant::now() + ABORT_LIMIT).await
 }
 
-/// Says so when it is dropped while there is a reason why the parts of an upload are still there: its task may be, too.
+/// Logs a warning on drop if the parts of an upload may remain. It is a guard because the abort task can be dropped too.
 struct Left<U: Upload> {
     upload: Arc<U>,
     why: Option<String>,
@@ -145,11 +144,11 @@ impl<U: Upload> Drop for Left<U> {
     }
 }
 
-/// Begins an upload to the end of its beginning, even if nobody waits for that any more: only then is there an id to take
-/// it back by.
+/// Runs the request that starts an upload to completion, even if the caller is cancelled. Only its response has the id
+/// that is needed to abort the upload.
 ///
 /// # Errors
-/// As `begins`.
+/// The error of `begins`.
 pub(super) async fn to_its_end<T: Send + 'static>(
     begins: impl Future<Output = Result<T, BlobError>> + Send + 'static,
 ) -> Result<T, BlobError> {
@@ -159,7 +158,7 @@ pub(super) async fn to_its_end<T: Send + 'static>(
         begins.await
     };
     let begun = tokio::spawn(begins.in_current_span()).await;
-    // It is cancelled only with the runtime.
+    // The task is cancelled only when the runtime shuts down.
     begun.unwrap_or_else(|error| {
         Err(BlobError::Transport(format!("an upload was not begun: {error}")))
     })
@@ -178,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    /// Tells how long there was to take it back, and does as often as it is to.
+    /// An upload that reports the time limit of each abort. The first `fails` aborts fail.
     struct Told {
         key: BlobKey,
         told: UnboundedSender<Duration>,
@@ -266,7 +265,7 @@ mod tests {
         }
     }
 
-    /// What our log says of a dropped upload, in a node that goes on for so long.
+    /// Returns the log output for a dropped upload, in a node that keeps running for `goes_on`.
     fn told(fails: u32, goes_on: Duration) -> String {
         let heard = Heard::default();
         let writer = heard.clone();

@@ -1,4 +1,4 @@
-//! Pieces as the body of a request, with their length said beforehand.
+//! A request body of known length, built from several buffers.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, timeout_at};
 
-/// Sent as they are, one after the other, with a `content-length` and never chunked.
+/// A body that sends its buffers unchanged and in order, with a `content-length` and never chunked.
 pub struct PiecesBody {
     pieces: VecDeque<Bytes>,
     left: u64,
@@ -25,10 +25,10 @@ impl PiecesBody {
     }
 }
 
-/// Those of `range` of a body, if they come in time: what it is read from can hang, too.
+/// Reads `range` of a body before the deadline. The body's source can hang too.
 ///
 /// # Errors
-/// `deadline`, or they cannot be read.
+/// `deadline`, or the read failed.
 pub async fn read_in_time(
     body: &BlobBody,
     range: Range<u64>,
@@ -42,7 +42,7 @@ pub async fn read_in_time(
     }
 }
 
-/// How many bytes all of them are.
+/// Returns the total length in bytes.
 pub fn total(pieces: &[Bytes]) -> u64 {
     pieces.iter().map(len).sum()
 }

@@ -1,5 +1,5 @@
-//! A bucket that fails again and again is left alone for a while: nobody waits for its timeouts ("A breaker per
-//! {endpoint, bucket}").
+//! A circuit breaker per endpoint and bucket. It rejects requests to a bucket that keeps failing, so that callers do not
+//! wait for timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::options::TransportOptions;
 use super::spec_error::BlobSpecError;
 
-/// The p99 is of so many small requests; fewer say nothing.
+/// The number of small requests in the p99 latency window. No p99 is computed from fewer.
 const WINDOW: usize = 100;
 
-/// What opens and closes a breaker.
+/// The thresholds that open and close a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerOptions {
-    /// Failures in a row; 0 turns the breaker off.
+    /// Consecutive failures that open the breaker; 0 disables it.
     pub failures: u32,
     pub slow: Duration,
     pub open: Duration,
@@ -33,17 +33,17 @@ impl From<&TransportOptions> for BreakerOptions {
     }
 }
 
-/// The breakers of a node: one an endpoint and bucket, whatever stores talk to it.
+/// The circuit breakers of a node: one per endpoint and bucket, shared by all stores that use the bucket.
 #[derive(Default)]
 pub struct Breakers {
     by_bucket: Mutex<BTreeMap<(String, String), Arc<Breaker>>>,
 }
 
 impl Breakers {
-    /// That of a bucket.
+    /// Returns the breaker of a bucket, and creates it on first use.
     ///
     /// # Errors
-    /// A store that talks to the bucket already says something else of when it opens and closes.
+    /// Another store already uses the bucket with different breaker options.
     pub fn of(
         &self,
         endpoint: &str,
@@ -70,12 +70,12 @@ impl Breakers {
     }
 }
 
-/// Whether requests are let through.
+/// The state of a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BreakerState {
     Closed,
     Open,
-    /// One request is let through to see.
+    /// One trial request is allowed.
     HalfOpen,
 }
 
@@ -100,29 +100,29 @@ pub struct Breaker {
 struct Inner {
     state: BreakerState,
     failed_in_a_row: u32,
-    /// How long the last small requests took, oldest first.
+    /// The latencies of the most recent small requests, oldest first.
     took: VecDeque<Duration>,
     open_until: Option<Instant>,
-    /// Whether the one request of a half-open breaker is on its way.
+    /// Whether the trial request of a half-open breaker is in flight.
     probing: bool,
 }
 
-/// How a request ended, as the breaker sees it.
+/// The outcome of a request, for the breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The store answered, whatever it said; so late, if the request was small.
+    /// The store responded. `small` is the latency, if the request was small.
     Answered {
         small: Option<Duration>,
     },
-    /// A throttle, or a failure of this node: it says nothing of the store's health.
+    /// A throttle, or a failure of this node. Neither reflects the store's health.
     Unsaid,
     Failed,
 }
 
-/// One request that was let through. Dropped without an end, it says nothing.
+/// A permit for one request. If it is dropped without an outcome, it counts as neither success nor failure.
 pub struct Pass {
     breaker: Arc<Breaker>,
-    /// It is the one of a half-open breaker.
+    /// Whether this is the trial request of a half-open breaker.
     probes: bool,
     ended: bool,
 }
@@ -144,7 +144,8 @@ impl Breaker {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner).state
     }
 
-    /// Lets a request through, or not. Of a breaker that has been open long enough, one.
+    /// Returns a permit, or `None` if the request is rejected. Once the open period is over, one trial request is
+    /// allowed.
     pub fn ask(self: &Arc<Self>) -> Option<Pass> {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let over = inner.open_until.is_none_or(|until| Instant::now() >= until);
@@ -172,7 +173,7 @@ impl Breaker {
         }
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         let inner = &mut *inner;
-        // What was asked before it opened says nothing of how the store is by now.
+        // A request sent before the breaker opened does not reflect the store's current health.
         if !probes && inner.state != BreakerState::Closed {
             return;
         }
@@ -230,7 +231,7 @@ impl Inner {
         self.took.push_back(took);
     }
 
-    /// The second slowest of a hundred.
+    /// Returns the second highest latency of a full window.
     fn p99(&self) -> Option<Duration> {
         if self.took.len() < WINDOW {
             return None;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, Clock};
 
-/// What was fetched, and when it ends in milliseconds since the Unix epoch; `None` for never.
+/// A fetched value and its expiry in milliseconds since the Unix epoch; `None` if it never expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched<T> {
     pub value: T,

@@ -1,4 +1,4 @@
-//! Digests of what is sent and of what came back ("Checksums").
+//! Checksums of request and response bodies.
 
 use ankusa_actors::ports::BlobError;
 use base64::Engine as _;
@@ -9,38 +9,38 @@ use sha2::{Digest, Sha256};
 
 use super::body::total;
 
-/// More than this is hashed where it may take its time, in bytes: about 50 us of it.
+/// Larger inputs are hashed on a blocking thread. Hashing this many bytes takes about 50 us.
 const INLINE_MAX_BYTES: u64 = 64 << 10;
 
-/// A digest a store validates.
+/// A digest algorithm that a store validates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DigestKind {
     Sha256,
     Md5,
 }
 
-/// The digest of `pieces`, joined.
+/// Returns the digest of the concatenated `pieces`.
 pub async fn digest(kind: DigestKind, pieces: &[Bytes]) -> Vec<u8> {
     if total(pieces) <= INLINE_MAX_BYTES {
         return of(kind, pieces);
     }
     let pieces = pieces.to_vec();
     let hashed = tokio::task::spawn_blocking(move || of(kind, &pieces)).await;
-    // It is cancelled only with the runtime. Nothing is a digest of anything.
+    // The task is cancelled only when the runtime shuts down. An empty digest matches no content.
     hashed.unwrap_or_default()
 }
 
-/// The same in standard base64, padded, as the headers want it.
+/// Returns the digest in standard padded base64, as headers require.
 pub async fn base64_digest(kind: DigestKind, pieces: &[Bytes]) -> String {
     STANDARD.encode(digest(kind, pieces).await)
 }
 
-/// The MD5 of what comes in parts.
+/// An incremental MD5.
 #[derive(Clone, Default)]
 pub struct RunningMd5(Md5);
 
 impl RunningMd5 {
-    /// Adds the next of it.
+    /// Hashes the next part.
     pub async fn add(&mut self, pieces: &[Bytes]) {
         if total(pieces) <= INLINE_MAX_BYTES {
             pieces.iter().for_each(|piece| self.0.update(piece));
@@ -51,11 +51,11 @@ impl RunningMd5 {
             pieces.iter().for_each(|piece| digest.update(piece));
             digest
         });
-        // It is cancelled only with the runtime.
+        // The task is cancelled only when the runtime shuts down.
         self.0 = hashed.await.unwrap_or_default();
     }
 
-    /// In standard base64, padded, of all so far.
+    /// Returns the digest of all parts so far, in standard padded base64.
     pub fn base64(&self) -> String {
         STANDARD.encode(self.0.clone().finalize())
     }
@@ -76,8 +76,8 @@ fn hashed<D: Digest>(pieces: &[Bytes]) -> Vec<u8> {
     digest.finalize().to_vec()
 }
 
-/// Compares what came with the digest that came with it. One that is no digest of `kind` in base64, as a composite one of
-/// S3 is not, says nothing.
+/// Verifies a response body against the digest sent with it. A value that is not a base64 digest of `kind`, such as an S3
+/// composite checksum, is ignored.
 ///
 /// # Errors
 /// `integrity`.

@@ -1,5 +1,5 @@
-//! One request and its whole answer, in the time there is; or why there is none, and whether that says something of the
-//! store.
+//! Sends one request and reads its complete response within the time limit. On failure, reports the cause and whether it
+//! counts against the store's health.
 
 use std::time::Duration;
 
@@ -12,30 +12,30 @@ use super::body::total;
 use super::options::{SMALL_MAX_BYTES, TransportOptions};
 use super::transport::Ask;
 
-/// A store that is well begins to answer within this, once it has what was asked of it.
+/// A healthy store starts to respond within this time after it has received the request.
 const BEGINS_WITHIN: Duration = Duration::from_millis(250);
 
-/// How much of a request is on its way in a second over the slowest line that is reckoned with, in bytes.
+/// The slowest upload rate that is assumed, in bytes per second.
 const LEAST_BYTES_PER_S: u64 = 1 << 20;
 
-/// How an attempt ended that was sent.
+/// The result of an attempt that was sent.
 pub(super) enum Exchanged {
     Whole(Answer),
-    /// Why there is no whole answer.
+    /// No complete response arrived, for this reason.
     Broken(String),
-    /// The operation's time was over first.
+    /// The operation's deadline passed first.
     CutOff {
-        /// Not a word came, and there was time enough for one: of this attempt alone, whatever was waited for before it.
+        /// No response arrived, although this attempt had enough time for one. Waits before the attempt do not count.
         is_silent: bool,
     },
-    /// The answer is more than is read.
+    /// The response exceeds the size limit.
     TooLong,
 }
 
-/// How long one attempt has.
+/// The time limits of one attempt.
 pub(super) struct Times<'a> {
     pub(super) began: Instant,
-    /// The operation's.
+    /// The deadline of the operation.
     pub(super) deadline: Instant,
     pub(super) options: &'a TransportOptions,
 }
@@ -45,21 +45,21 @@ impl Times<'_> {
         (self.began + self.options.timeout(bytes)).min(self.deadline)
     }
 
-    /// Whether a store that is well would have begun to answer a request of so many bytes by now. What is slow may be our
-    /// own line, and says nothing of the store.
+    /// Returns whether a healthy store would have started to respond to a request of this size by now. A slow upload may
+    /// be caused by this host's link, and does not count against the store.
     fn was_enough(&self, bytes: u64) -> bool {
         let sending = Duration::from_millis(bytes.saturating_mul(1_000) / LEAST_BYTES_PER_S);
         self.began.elapsed() >= sending.saturating_add(BEGINS_WITHIN)
     }
 
-    /// How long it took, if it is one that is slow only because the store is.
+    /// Returns the latency if the request and the response are small, so that only the store can have made it slow.
     pub(super) fn small(&self, ask: &Ask, answer: &Answer) -> Option<Duration> {
         let carried = ask.bytes().max(total(std::slice::from_ref(&answer.body)));
         (carried <= SMALL_MAX_BYTES).then(|| self.began.elapsed())
     }
 }
 
-/// Sends the request made of `ask`, and reads what comes.
+/// Sends `request`, which was built from `ask`, and reads the response.
 pub(super) async fn exchange(
     client: &Client,
     request: Request,
@@ -72,7 +72,7 @@ pub(super) async fn exchange(
             return Exchanged::CutOff { is_silent: times.was_enough(ask.bytes()) };
         }
         Err(_) => return Exchanged::Broken("no answer in time".to_owned()),
-        // Without the URL: it may hold a signature.
+        // Omit the URL: it may contain a signature.
         Ok(Err(error)) => return Exchanged::Broken(root_cause(&error.without_url())),
         Ok(Ok(response)) => response,
     };
@@ -104,7 +104,7 @@ pub(super) async fn read(mut response: Response, max_bytes: u64) -> Result<Bytes
             Ok(None) => return Ok(body.freeze()),
             Ok(Some(chunk)) if body.len() + chunk.len() > max => return Err(Unread::TooLong),
             Ok(Some(chunk)) => {
-                // Once some of it is there: a length alone is no reason to take that much memory.
+                // Allocate only once data arrives: a declared length alone does not justify that much memory.
                 if body.is_empty() {
                     body.reserve(usize::try_from(said).unwrap_or(0).max(chunk.len()));
                 }
@@ -115,7 +115,7 @@ pub(super) async fn read(mut response: Response, max_bytes: u64) -> Result<Bytes
     }
 }
 
-/// What went wrong, without the layers it went through.
+/// Returns the message of the innermost error.
 pub(super) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {

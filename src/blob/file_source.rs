@@ -1,4 +1,4 @@
-//! A file as the bytes of an object: read in the pieces it is sent in, and again when it is sent again.
+//! A file as the body of an object. It is read part by part as it is sent, and read again if it is sent again.
 
 use std::fs::File;
 use std::io;
@@ -11,17 +11,17 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
 
-/// The first bytes of a file that nobody changes any more.
+/// The first `bytes` bytes of a file, which must no longer change.
 pub struct FileSource {
     file: Arc<File>,
     bytes: u64,
 }
 
 impl FileSource {
-    /// Those that are in it now.
+    /// Uses the file's current length.
     ///
     /// # Errors
-    /// The file system cannot say how many.
+    /// The length cannot be read.
     pub fn new(file: File) -> io::Result<Self> {
         let bytes = file.metadata()?.len();
         Ok(Self { file: Arc::new(file), bytes })

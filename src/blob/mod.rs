@@ -1,32 +1,32 @@
-//! Object stores ("Ankusa.BlobStore"): one folder an adapter, and what all that speak HTTP share.
+//! Object stores: one directory per adapter, and the modules that the HTTP adapters share.
 //!
 //! | | |
 //! |---|---|
-//! | [`transport`] | one operation: attempts, waits and credentials inside one deadline |
-//! | [`exchange`] | one request and its answer |
-//! | [`retry`] | what is tried again, and after what wait |
-//! | [`breaker`] | endpoints that fail are left alone |
+//! | [`transport`] | one operation: attempts, backoff and credentials within one deadline |
+//! | [`exchange`] | one request and its response |
+//! | [`retry`] | retryable statuses and backoff |
+//! | [`breaker`] | circuit breakers for failing buckets |
 //! | [`pool`] | connections to one endpoint |
-//! | [`answer`] | what came back, and the error it means |
-//! | [`body`], [`checksum`], [`multipart`] | bytes on their way |
+//! | [`answer`] | responses, and their conversion to errors |
+//! | [`body`], [`checksum`], [`multipart`] | request bodies, digests and part sizes |
 //! | [`write`](mod@write) | deadlines of a write, single or multipart, conditional creates |
 //! | [`begun`] | multipart uploads that must be completed or aborted |
 //! | [`missing`] | confirmation of a 404 that has no error code |
-//! | [`read_back`] | what is in the way of a create |
+//! | [`read_back`] | comparison with the existing object after a rejected create |
 //! | [`version`] | HEAD, and reads that are conditional on a version |
 //! | [`cached`], `refreshing`, [`side`] | expiring credentials, and the client that fetches them |
 //! | [`environment`], `credential_file` | variables and files that hold credentials |
 //! | [`proxy`] | the HTTP proxy of a store |
-//! | [`xml`] | what S3 and Azure write |
-//! | [`observed`] | any store, with what is asked of it told |
-//! | [`probe`] | whether a store does what its answers say |
-//! | [`advice`] | what an operator does about an error |
-//! | [`file_source`] | a file as the bytes of an object |
-//! | [`local_fs`] | files below a folder of this host |
-//! | [`s3`] | S3, and what speaks its language |
+//! | [`xml`] | the parser for S3 and Azure responses |
+//! | [`observed`] | metrics and tracing for any store |
+//! | [`probe`] | a test of a store's behaviour, including conditional writes |
+//! | [`advice`] | advice for operators about each error |
+//! | [`file_source`] | a file as the body of an object |
+//! | [`local_fs`] | files in a local directory |
+//! | [`s3`] | S3 and compatible stores |
 //! | [`gcs`] | Google Cloud Storage |
 //! | [`azure`] | Azure Blob Storage |
-//! | [`oci`] | Object Storage of Oracle's cloud |
+//! | [`oci`] | Oracle Cloud Object Storage |
 
 pub mod advice;
 pub mod answer;

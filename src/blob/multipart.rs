@@ -1,18 +1,17 @@
-//! How an object is cut into parts that are sent by themselves ("Multipart above multipart_threshold_bytes").
+//! Splits an object larger than `multipart_threshold_bytes` into parts that are sent separately.
 
 use std::ops::Range;
 
 use super::options::TransportOptions;
 
-/// Parts of one upload on their way at once. What an upload holds in memory is so many parts, and nothing else of a body
-/// that lies in a file.
+/// The maximum number of parts of one upload in flight. For a file-backed body, only these parts are in memory.
 pub const PARTS_AT_ONCE: usize = 4;
 
-/// What a part is a multiple of, in bytes: GCS takes nothing else.
+/// Part sizes are multiples of this many bytes, as GCS requires.
 pub const PART_STEP_BYTES: u64 = 256 << 10;
 
-/// The ranges of the parts, in order, or `None` for an object that is sent whole. Parts grow where `parts_max` of the
-/// configured size are not enough.
+/// Returns the ranges of the parts in order, or `None` if the object is sent in one request. Parts grow if `parts_max`
+/// parts of the configured size are not enough.
 pub fn parts(options: &TransportOptions, bytes: u64, parts_max: u64) -> Option<Vec<Range<u64>>> {
     if bytes <= options.multipart_threshold_bytes {
         return None;

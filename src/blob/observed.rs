@@ -1,4 +1,4 @@
-//! Any store, with what is asked of it told: metrics, and a span an operation.
+//! Adds metrics and a tracing span to each operation of any store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::{Instrument, Span, debug_span};
 
-/// Tells of every operation.
+/// A store wrapper that emits an event for every operation.
 pub struct Observed {
     scope: BlobScope,
     inner: Arc<dyn Blob>,
@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    /// `segments put ok 12 5s`
+    /// Records events in the form `segments put ok 12 5s`.
     #[derive(Default)]
     struct Journal(Mutex<Vec<String>>);
 

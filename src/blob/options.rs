@@ -1,4 +1,4 @@
-//! What every HTTP adapter can be told, with its defaults ("Conditional writes, retries, checksums, multipart, pools").
+//! The options that all HTTP adapters share, with their defaults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,34 +7,34 @@ use serde::{Deserialize, Serialize};
 
 use super::proxy::ProxyUrl;
 
-/// The transport of one store.
+/// The transport options of one store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransportOptions {
-    /// From the call to its answer, in milliseconds, > 0: attempts, waits, parts and token refreshes.
+    /// The time limit of an operation in milliseconds, > 0. It covers attempts, backoff, parts and token refreshes.
     pub op_deadline_ms: u64,
-    /// One attempt that carries at most 1 MiB, in milliseconds, > 0.
+    /// The timeout of an attempt that transfers at most 1 MiB, in milliseconds, > 0.
     pub timeout_ms: u64,
-    /// One attempt that carries more, in milliseconds, > 0.
+    /// The timeout of an attempt that transfers more, in milliseconds, > 0.
     pub upload_timeout_ms: u64,
     /// Attempts after the first, 0 to 100. Unless it is 0, throttling is retried until the deadline.
     pub retries: u32,
     /// Consecutive requests that fail after their retries before the breaker opens; 0 for no breaker.
     pub breaker_failures: u32,
-    /// The p99 of the last 100 small requests that opens it, in milliseconds, > 0.
+    /// The breaker opens if the p99 latency of the last 100 small requests exceeds this, in milliseconds, > 0.
     pub breaker_slow_ms: u64,
-    /// How long it stays open before one request is let through, in milliseconds, > 0.
+    /// The time the breaker stays open before it allows a trial request, in milliseconds, > 0.
     pub breaker_open_ms: u64,
-    /// A put of more bytes is cut into parts; at least a part.
+    /// Larger objects use a multipart upload. At least `multipart_part_bytes`.
     pub multipart_threshold_bytes: u64,
     /// The size of a part, in bytes: 5 MiB or more and a multiple of 256 KiB.
     pub multipart_part_bytes: u64,
-    /// Connections to the endpoint are `pool_size` times `pool_count`, each > 0.
+    /// The connection limit of the endpoint is `pool_size` times `pool_count`, each > 0.
     pub pool_size: u32,
     pub pool_count: u32,
-    /// How long an attempt waits for one of them, in milliseconds, > 0.
+    /// The longest wait for a free connection, in milliseconds, > 0.
     pub pool_timeout: u64,
-    /// PEM certificates the server's must descend from; `None` for the system's.
+    /// A PEM file with the trusted root certificates; `None` for the system's.
     pub cacertfile: Option<PathBuf>,
     /// The HTTP proxy for the store and its token service; `None` or empty for direct connections.
     pub proxy: Option<ProxyUrl>,
@@ -64,11 +64,11 @@ impl Default for TransportOptions {
     }
 }
 
-/// Requests that carry more have `upload_timeout_ms`, and say nothing about how slow the store is.
+/// Larger transfers use `upload_timeout_ms`, and do not count towards the breaker's latency.
 pub const SMALL_MAX_BYTES: u64 = 1 << 20;
 
 impl TransportOptions {
-    /// How long one attempt may take that carries `bytes`, there or back.
+    /// Returns the timeout of an attempt that transfers `bytes` in either direction.
     pub const fn timeout(&self, bytes: u64) -> Duration {
         Duration::from_millis(if bytes > SMALL_MAX_BYTES {
             self.upload_timeout_ms
@@ -82,13 +82,13 @@ impl TransportOptions {
     }
 }
 
-/// Section `sse`: server-side encryption asked for with every put.
+/// The config section `sse`: the server-side encryption requested with every put.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Sse {
-    /// The provider's own key. Only S3 is asked for it: the others encrypt at rest whether asked or not. With braces, so
-    /// that a key that is named here all the same is refused, and not dropped.
+    /// A provider-managed key. Only S3 needs the request: the others always encrypt at rest. The braces make serde reject
+    /// a key given with this variant, instead of ignoring it.
     Aes256 {},
-    /// A key of the customer's.
+    /// A customer-managed key.
     Kms { key_id: String },
 }

@@ -1,4 +1,4 @@
-//! Connections to one endpoint: bounded, and a wait for one is too ("A connection pool per endpoint").
+//! A connection pool per endpoint. Both the number of connections and the wait for one are bounded.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,10 +15,10 @@ use super::options::TransportOptions;
 use super::proxy;
 use super::spec_error::BlobSpecError;
 
-/// How long an idle connection is kept. Object stores close theirs after some seconds more.
+/// The idle timeout of a connection. Object stores close theirs a few seconds later.
 const IDLE: Duration = Duration::from_secs(4);
 
-/// How long one may take to come about, whatever time an attempt has in all.
+/// The connect timeout, regardless of the attempt's own timeout.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
 
 /// The connections of one endpoint.
@@ -26,22 +26,22 @@ pub struct Pool {
     client: Client,
     free: Arc<Semaphore>,
     checkout: Duration,
-    /// Of the store that asked first.
+    /// The options of the store that created the pool.
     options: TransportOptions,
 }
 
-/// The pools of a node: one an endpoint, whatever stores talk to it.
+/// The pools of a node: one per endpoint, shared by all stores that use the endpoint.
 #[derive(Default)]
 pub struct Pools {
     by_endpoint: Mutex<BTreeMap<String, Arc<Pool>>>,
 }
 
 impl Pools {
-    /// That of an endpoint.
+    /// Returns the pool of an endpoint, and creates it on first use.
     ///
     /// # Errors
-    /// Why there can be none: `cacertfile` cannot be read, or holds no certificate; or what is said of the connections,
-    /// which are shared, is not what a store says that talks to the endpoint already.
+    /// `cacertfile` is unreadable or contains no certificate, `proxy` is invalid, or another store already uses the
+    /// endpoint with different connection options.
     pub fn of(
         &self,
         endpoint: &str,
@@ -54,7 +54,7 @@ impl Pools {
                 ("pool_size", known.pool_size == options.pool_size),
                 ("pool_count", known.pool_count == options.pool_count),
                 ("pool_timeout", known.pool_timeout == options.pool_timeout),
-                // With connections it is shared whom they trust.
+                // Shared connections also share their trusted roots.
                 ("cacertfile", known.cacertfile == options.cacertfile),
                 ("proxy", known.active_proxy() == options.active_proxy()),
                 ("no_proxy", known.no_proxy == options.no_proxy),
@@ -93,10 +93,10 @@ impl Pool {
         let connections = options.pool_size.saturating_mul(options.pool_count);
         let connections = usize::try_from(connections).unwrap_or(Semaphore::MAX_PERMITS);
         let mut client = proxy::route(Client::builder(), options)?
-            // What is configured is the endpoint; a store that sends elsewhere is another store.
+            // Use only the configured endpoint. A redirect leads to a different store.
             .redirect(Policy::none())
             .referer(false)
-            // Trying again is the operation's, which counts, waits and signs.
+            // The transport retries, because it counts attempts, backs off and signs each one.
             .retry(retry::never())
             .http1_only()
             .tcp_nodelay(true)
@@ -107,7 +107,7 @@ impl Pool {
         if let Some(roots) = certificates(options)? {
             client = client.tls_certs_only(roots);
         } else if endpoint.starts_with("http://") && !options.has_tls_proxy() {
-            // A machine without root certificates can talk to a store that needs none.
+            // A plain HTTP endpoint must work on a host without root certificates.
             client = client.tls_certs_only([]);
         }
         let client = client.build().map_err(|error| wrong(format!("{endpoint}: {error}")))?;
@@ -120,10 +120,10 @@ impl Pool {
         &self.client
     }
 
-    /// Waits for a connection, as long as `pool_timeout` and not past `deadline`.
+    /// Waits for a free connection, for at most `pool_timeout` and not past `deadline`.
     ///
     /// # Errors
-    /// `deadline`, or `transport` when all are taken: a failure of this node, not of the store.
+    /// `deadline`, or `transport` if all connections are in use. That is a failure of this node, not of the store.
     pub(super) async fn checkout(
         &self,
         deadline: Instant,

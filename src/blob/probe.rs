@@ -1,8 +1,8 @@
-//! Whether a store does what its answers say ("Conditional writes"): asked of a store, not read in its manual.
+//! Tests a store's actual behaviour, including conditional writes, instead of relying on its documentation.
 //!
-//! Objects are written once under a key and never again, and what keeps two nodes from owning one key is the store's own
-//! `create`. A store that answers such a request and ignores the condition loses data, weeks later and without a word. So
-//! it is tried, with an object of a random name.
+//! Each key is written once, and only the store's conditional create prevents two nodes from owning the same key. A store
+//! that accepts the request but ignores the condition silently loses data, weeks later. The probe therefore tests it with
+//! a randomly named object.
 
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobError, BlobKey, BlobKeyError, Entropy, MultipartConditions,
@@ -12,23 +12,23 @@ use tokio::time::Instant;
 
 use super::SINGLE_CREATE_MAX_BYTES;
 
-/// The folder, below the prefix, that the object is made in.
+/// The directory of the probe object, below the key prefix.
 pub const PROBE_FOLDER: &str = "_probe/";
 
-/// One thing that is tried.
+/// One step of the probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
-    /// An object is created.
+    /// Create the object.
     Create,
-    /// It is created again with other bytes, which must be refused.
+    /// Create it again with different bytes, which must be rejected.
     CreateAgain,
-    /// It is read whole.
+    /// Read the entire object.
     Get,
-    /// Some of its bytes are read, and some behind its end.
+    /// Read ranges within the object and past its end.
     Range,
-    /// It is listed.
+    /// List it.
     List,
-    /// It is removed, and gone.
+    /// Delete it, and check that it is gone.
     Delete,
 }
 
@@ -45,39 +45,39 @@ impl Check {
     }
 }
 
-/// What came of it.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The store did what it was asked.
+    /// The store behaved correctly.
     Kept,
-    /// It says it did, and did something else: what that means.
+    /// The store misbehaved, as the text explains.
     Broken(&'static str),
-    /// It did not.
+    /// A request failed.
     Failed(BlobError),
 }
 
-/// What a store is, as far as it has been tried.
+/// The overall result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Safe,
-    /// It must not be used, and why.
+    /// The store must not be used.
     Unsafe {
         check: Check,
         why: &'static str,
     },
-    /// It could not be tried, or not to the end.
+    /// The probe could not be completed.
     Unknown {
         check: Check,
         error: BlobError,
     },
 }
 
-/// Every check that was made, in its order.
+/// The checks that ran, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report(pub Vec<(Check, Finding)>);
 
 impl Report {
-    /// One thing that is broken outweighs everything that failed.
+    /// Returns the overall result. A broken check takes precedence over any failed request.
     pub fn verdict(&self) -> Verdict {
         let mut unknown = None;
         for (check, finding) in &self.0 {
@@ -94,15 +94,15 @@ impl Report {
     }
 }
 
-/// A new key to probe with.
+/// Returns a new random key for a probe.
 ///
 /// # Errors
-/// The prefix is too long for one.
+/// The prefix is too long for a valid key.
 pub fn probe_key(prefix: &str, entropy: &dyn Entropy) -> Result<BlobKey, BlobKeyError> {
     BlobKey::new(format!("{prefix}{PROBE_FOLDER}{:032x}", entropy.bits()))
 }
 
-/// Tries `store` with the object `key`, which nobody else knows. It is removed again, if the store lets it.
+/// Probes `store` with the object `key`, which no other client may use. Deletes the object afterwards, if possible.
 pub async fn probe(store: &dyn Blob, key: &BlobKey, deadline: Instant) -> Report {
     let probe = Probe { store, key, deadline };
     let mut checks = vec![(Check::Create, probe.create().await)];
@@ -113,7 +113,7 @@ pub async fn probe(store: &dyn Blob, key: &BlobKey, deadline: Instant) -> Report
         checks.push((Check::List, probe.list().await));
         checks.push((Check::Delete, probe.delete().await));
     } else {
-        // An answer that was lost may have been a good one.
+        // The create may have succeeded although its response was lost.
         let _ = store.delete(key, Some(deadline)).await;
     }
     Report(checks)
@@ -145,7 +145,7 @@ const GONE: &str = "the store does not have the object it said it wrote";
 const NOT_LISTED: &str = "the store does not list the object it said it wrote, with its size";
 const NOT_DELETED: &str = "the store still has the object it said it deleted";
 
-/// One object of one store.
+/// The store and the object under test.
 struct Probe<'a> {
     store: &'a dyn Blob,
     key: &'a BlobKey,
@@ -153,7 +153,7 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// What is written.
+    /// Returns the content of the first create.
     fn bytes(&self) -> Bytes {
         Bytes::from(format!("the first object at {}", self.key))
     }
@@ -195,7 +195,7 @@ impl Probe<'_> {
     async fn range(&self) -> Finding {
         let whole = self.bytes();
         let end = u64::try_from(whole.len()).unwrap_or(u64::MAX);
-        // From within, past the end, and behind it.
+        // Ranges within the object, across its end, and after its end.
         for (offset, length, expected) in
             [(4, 5, whole.slice(4..9)), (10, end, whole.slice(10..)), (end, 5, Bytes::new())]
         {

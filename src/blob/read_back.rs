@@ -1,5 +1,5 @@
-//! What is in the way of a create, compared with what was to be created: an answer may have been lost after its write had
-//! landed ("same_object").
+//! Compares an existing object with the body of a rejected create. An earlier attempt may have stored the object and lost
+//! its response.
 
 use ankusa_actors::ports::{BlobBody, BlobError, GET_MAX_BYTES};
 use bytes::Bytes;
@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use super::body::{read_in_time, total};
 use super::write::Deadlines;
 
-/// Whether an object holds exactly `body`. Both are read `at_once_bytes` at a time, the object by `range`, which takes
-/// an offset, a length and a deadline.
+/// Returns whether an object contains exactly `body`. Both are read in chunks of `at_once_bytes`. `range` reads the
+/// object, given an offset, a length and a deadline.
 ///
 /// # Errors
-/// One of both cannot be read. An object that is gone by now is `transport`: whoever asks again writes it.
+/// Either read failed. An object that has since been deleted is a `transport` error, so that a retry writes it.
 pub(super) async fn holds<R>(
     body: &BlobBody,
     at_once_bytes: u64,
@@ -28,7 +28,7 @@ where
         let end = body.bytes().min(at + at_once_bytes);
         let deadline = deadlines.next();
         let is_last = end == body.bytes();
-        // One byte more at the end: a longer object is another.
+        // Request one extra byte at the end, to detect a longer object.
         let found = match range(at, end - at + u64::from(is_last), deadline).await {
             Err(BlobError::NotFound) => {
                 let why = "the object that was in the way is gone";
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(read_in_time(&body, 0..1, soon().next()).await, Err(BlobError::Deadline));
     }
 
-    /// Of an object of these bytes, as every store answers it.
+    /// Compares `body` with `object`, serving ranges as every store does.
     async fn held(object: &'static [u8], body: &[&'static [u8]], at_once: u64) -> bool {
         let body = BlobBody::of_pieces(body.iter().map(|piece| Bytes::from_static(piece)));
         holds(&body, at_once, soon(), |offset, length, _| async move {

@@ -88,7 +88,7 @@ mod tests {
 
     type Response = Result<Fetched<&'static str>, BlobError>;
 
-    /// Is silent until the test sends a response.
+    /// A provider that waits until the test sends a response.
     #[async_trait]
     impl Provider<&'static str> for Mutex<mpsc::UnboundedReceiver<Response>> {
         async fn fetch(&self, _: &dyn Clock, _: Instant) -> Response {

@@ -18,13 +18,13 @@ use super::spec_error::BlobSpecError;
 use super::transport::AGENT;
 use super::{pool, proxy};
 
-/// One request, in all: a metadata server that is not there does not refuse, it is silent.
+/// The total timeout of one request. An absent metadata server does not refuse the connection; it never responds.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The longest answer, in bytes.
+/// The maximum response size, in bytes.
 const ANSWER_MAX_BYTES: u64 = 256 << 10;
 
-/// A client for them.
+/// An HTTP client for credential requests.
 pub struct SideChannel {
     client: Client,
 }
@@ -58,10 +58,10 @@ impl SideChannel {
         Ok(Self { client })
     }
 
-    /// Asks once. The status is for the caller to judge.
+    /// Sends a request once. The caller checks the status.
     ///
     /// # Errors
-    /// `transport` without a whole answer in time: the operation tries again.
+    /// `transport` if no complete response arrives in time. The operation then retries.
     pub async fn ask(&self, request: Request, deadline: Instant) -> Result<Answer, BlobError> {
         let host = request.url().host_str().unwrap_or_default().to_owned();
         let failed = |why: &str| BlobError::Transport(format!("credentials from {host}: {why}"));

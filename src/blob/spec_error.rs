@@ -1,6 +1,6 @@
-//! Why a store cannot be made of what the configuration says.
+//! Errors in the configuration of an object store.
 
-/// One mistake, at a key below the section of the adapter, such as `sse.key_id`.
+/// A configuration error at a key below the adapter's section, such as `sse.key_id`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {text}")]
 pub struct BlobSpecError {

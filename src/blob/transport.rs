@@ -1,7 +1,7 @@
-//! One operation on a remote store: attempts, waits, credentials and the breaker, all before one deadline.
+//! Runs one operation on a remote store: attempts, backoff, credentials and the circuit breaker, within one deadline.
 //!
-//! What is asked and how it is signed is the [`Dialect`]'s; a request is signed as it is sent, so that a later attempt
-//! carries a later date.
+//! The [`Dialect`] supplies the provider-specific parts, such as signing. Each attempt is signed when it is sent, so a
+//! retry has a current timestamp.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,12 +25,12 @@ use super::pool::{Pool, Pools};
 use super::retry::{is_transient, retry_after, wait};
 use super::spec_error::BlobSpecError;
 
-/// The longest answer that is no object, in bytes: a page of a listing, or what an error says.
+/// The maximum size of a response that is not an object, such as a listing page or an error, in bytes.
 pub const PAGE_MAX_BYTES: u64 = 16 << 20;
 
 pub(super) const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 
-/// What the adapters of a node share.
+/// The resources that the adapters of a node share.
 #[derive(Clone)]
 pub struct World {
     pub clock: Arc<dyn Clock>,
@@ -40,48 +40,48 @@ pub struct World {
     pub breakers: Arc<Breakers>,
 }
 
-/// The language of one provider.
+/// The provider-specific parts of the protocol.
 #[async_trait]
 pub trait Dialect: Send + Sync {
-    /// Adds what proves who asks, as of now. Called once an attempt.
+    /// Authenticates a request with the current time and credentials. Called once per attempt.
     ///
     /// # Errors
-    /// There are no credentials: `transport` is tried again, anything else is final.
+    /// No credentials are available. `transport` is retried; any other error is final.
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError>;
 
-    /// The status an answer stands for: S3 can begin one with 200 and fail afterwards.
+    /// Returns the effective status of a response. S3 can send 200 and then report a failure in the body.
     fn status(&self, answer: &Answer) -> StatusCode {
         answer.status
     }
 
-    /// What an answer says that is no success.
+    /// Parses an error response.
     fn refusal(&self, answer: &Answer) -> Refusal;
 
-    /// Whether it says that credentials have run out which can be had anew; they are dropped then. Asked once an
-    /// operation, of an answer that would be final.
+    /// Drops the credentials and returns true if the response shows that they have expired and can be renewed. Called for
+    /// an error response that would otherwise be final, with at most one renewal per request.
     async fn drops_credentials(&self, answer: &Answer, refusal: &Refusal) -> bool;
 
-    /// Whether the store asks to be left alone, in words of its own.
+    /// Returns whether a provider-specific error code means throttling.
     fn is_throttle(&self, _refusal: &Refusal) -> bool {
         false
     }
 
-    /// Whether a status that is no failure of others' stands for one that passes here.
+    /// Returns whether this provider's response is retryable although its status is normally final.
     fn passes(&self, _status: StatusCode, _refusal: &Refusal) -> bool {
         false
     }
 }
 
-/// One request, as often as it is sent.
+/// The template of a request, from which each attempt is built.
 #[derive(Clone, Debug)]
 pub struct Ask {
     pub method: Method,
     pub url: Url,
     pub headers: HeaderMap,
     pub body: Vec<Bytes>,
-    /// How many bytes the store moves for it, where that is more than it carries: it has the time of so many.
+    /// The bytes that the store processes for this request, if more than its body. They determine the timeout.
     pub moves_bytes: u64,
-    /// More is not read: the answer is an error then, in bytes.
+    /// The maximum response size, in bytes. A larger response is an error.
     pub answer_max_bytes: u64,
 }
 
@@ -91,13 +91,13 @@ impl Ask {
         Self { method, url, headers, body, moves_bytes: 0, answer_max_bytes: PAGE_MAX_BYTES }
     }
 
-    /// How many bytes its time is for.
+    /// Returns the size that determines the timeout.
     pub(super) fn bytes(&self) -> u64 {
         total(&self.body).max(self.moves_bytes)
     }
 }
 
-/// What has become of the attempts so far that are made for one thing.
+/// The retry state of one request.
 #[derive(Debug, Default)]
 pub struct Tries {
     failures: u32,
@@ -120,7 +120,7 @@ impl Tries {
     }
 }
 
-/// The way to one bucket.
+/// The HTTP transport to one bucket.
 pub struct Transport {
     scope: BlobScope,
     options: TransportOptions,
@@ -130,26 +130,26 @@ pub struct Transport {
     trusts_multipart_conditions: AtomicBool,
 }
 
-/// What became of an attempt that was made.
+/// The result of one attempt.
 enum Attempt {
     Answered(Answer, Refusal),
     Failed(Failure),
 }
 
-/// Why an attempt may be made again.
+/// A retryable failure.
 struct Failure {
     error: BlobError,
-    /// The store said how long it wants to be left alone.
+    /// The minimum delay that the store requested.
     not_before: Option<Duration>,
     /// Set if the failure counts against the store's health.
     pass: Option<Pass>,
 }
 
 impl Transport {
-    /// To `bucket` at `endpoint`, which is a scheme, a host and a port.
+    /// Creates the transport to `bucket` at `endpoint`, which is a scheme, a host and a port.
     ///
     /// # Errors
-    /// Why there can be none: the key of an option that is wrong, or another than that of a store it shares with.
+    /// An option is invalid, or differs from that of a store with the same pool or breaker.
     pub fn new(
         scope: BlobScope,
         endpoint: &Url,
@@ -187,16 +187,16 @@ impl Transport {
         &self.world.clock
     }
 
-    /// When an operation that begins now must have ended.
+    /// Returns the deadline of an operation that starts now.
     pub fn deadline(&self, asked: Option<Instant>) -> Instant {
         let own = Instant::now() + self.options.op_deadline();
         asked.map_or(own, |asked| asked.min(own))
     }
 
-    /// Asks until there is an answer that another attempt would not better. It may be a refusal still.
+    /// Sends a request, with retries, until the response is final. It may still be an error response.
     ///
     /// # Errors
-    /// There is none, or none in time.
+    /// No final response arrived within the retries or the deadline.
     pub async fn send(
         &self,
         dialect: &dyn Dialect,
@@ -231,11 +231,11 @@ impl Transport {
         }
     }
 
-    /// One of the attempts of [`Self::send`], for those who look how far they came before they ask again. `None` if it
-    /// failed and another may be made: the wait before that is over then.
+    /// Runs one attempt of [`Self::send`], for callers that check their progress before they retry. Returns `None`, after
+    /// the backoff, if the attempt failed and may be retried.
     ///
     /// # Errors
-    /// There is no answer, or none in time.
+    /// No final response arrived within the retries or the deadline.
     pub async fn try_once(
         &self,
         dialect: &dyn Dialect,
@@ -274,7 +274,7 @@ impl Transport {
     }
 
     /// # Errors
-    /// No further attempt is to be made.
+    /// The failure must not be retried.
     async fn attempt(
         &self,
         dialect: &dyn Dialect,
@@ -365,7 +365,7 @@ fn request(ask: &Ask) -> Request {
     if total(&ask.body) > 0 {
         *request.body_mut() = Some(Body::wrap(PiecesBody::new(&ask.body)));
     } else if matches!(ask.method, Method::PUT | Method::POST) {
-        // Where a body is expected its length is, even of none; hyper says nothing about an empty one.
+        // PUT and POST need a length even if the body is empty, and hyper omits it then.
         request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
     request

@@ -46,7 +46,7 @@ impl Deadlines {
     }
 }
 
-/// How one object is written.
+/// The parameters of one write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) if_absent: bool,

@@ -1,4 +1,4 @@
-//! Reading the XML of answers: from untrusted bytes, within bounds, whole or not at all.
+//! A bounded parser for untrusted XML responses. A document is accepted in full or rejected.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_predefined_entity;
@@ -6,13 +6,13 @@ use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use super::answer::short;
 
-/// Elements within elements: twice what any store writes.
+/// The maximum nesting depth: twice what any store produces.
 const DEPTH_MAX: usize = 16;
 
-/// The text of one element, in bytes: a key has 1,024, a token some hundreds more.
+/// The maximum text size of one element, in bytes. A key has up to 1,024, and a token a few hundred more.
 const TEXT_MAX_BYTES: usize = 64 << 10;
 
-/// Why a document is none, or not the one that was asked for.
+/// A document is invalid, or is not the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum XmlError {
     #[error("it is not UTF-8")]
@@ -25,18 +25,18 @@ pub enum XmlError {
     TooLong,
     #[error("it ends before its end")]
     CutOff,
-    /// It is XML, and not what it should be.
+    /// The document is XML, but its content is unexpected.
     #[error("{0}")]
     Unexpected(&'static str),
 }
 
-/// An element that has ended.
+/// An element whose end tag has been read.
 pub(super) struct Element<'a> {
-    /// The names from the root to itself, without their prefixes.
+    /// The names from the root to this element, without namespace prefixes.
     pub path: &'a [&'a str],
-    /// The text in it that is in no element further inside.
+    /// The element's own text, excluding that of its children.
     pub text: &'a str,
-    /// It has `Encoded="true"`, as Azure says that the text is percent-encoded.
+    /// Whether it has `Encoded="true"`, which Azure uses to mark percent-encoded text.
     pub is_encoded: bool,
 }
 
@@ -48,10 +48,11 @@ struct Open {
     root_is_over: bool,
 }
 
-/// Reads a whole document, and tells each element as it ends.
+/// Parses a complete document, and calls `ended` at the end of each element.
 ///
 /// # Errors
-/// It is no document, is cut short, or exceeds a bound; or what `ended` makes of it. Elements may have been told before.
+/// The document is malformed, is truncated or exceeds a limit, or `ended` failed. `ended` may already have been called
+/// for earlier elements.
 pub(super) fn read(
     document: &[u8],
     mut ended: impl FnMut(&Element<'_>) -> Result<(), XmlError>,
@@ -78,7 +79,7 @@ pub(super) fn read(
     }
 }
 
-/// The same for who looks at names and texts alone.
+/// Like [`read`], for callers that need only paths and texts.
 ///
 /// # Errors
 /// As [`read`].
@@ -102,7 +103,7 @@ impl Open {
         Ok(())
     }
 
-    /// That the names of both ends are the same, the reader has seen to.
+    /// Closes the innermost element. The reader has already checked that the start and end tags match.
     fn end(
         &mut self,
         ended: &mut impl FnMut(&Element<'_>) -> Result<(), XmlError>,
@@ -122,14 +123,14 @@ impl Open {
                 Ok(())
             }
             Some(_) => Err(XmlError::TooLong),
-            // Some begin their documents with a byte order mark.
+            // Some stores start their documents with a byte order mark.
             None if more.trim_start_matches('\u{feff}').trim().is_empty() => Ok(()),
             None => Err(XmlError::Unexpected("there is text outside of its root")),
         }
     }
 }
 
-/// It repeats names, which may be long.
+/// Truncates the parser's message, because it quotes names, which may be long.
 fn malformed(error: impl std::fmt::Display) -> XmlError {
     XmlError::Malformed(short(&error.to_string()))
 }
@@ -144,7 +145,7 @@ fn says_encoded(start: &BytesStart<'_>) -> Result<bool, XmlError> {
     Ok(false)
 }
 
-/// What stands for `&...;`.
+/// Resolves a character or entity reference (`&...;`).
 fn resolved(reference: &BytesRef<'_>) -> Result<String, XmlError> {
     if let Some(character) = reference.resolve_char_ref().map_err(malformed)? {
         return Ok(character.to_string());
