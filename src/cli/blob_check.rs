@@ -1,4 +1,4 @@
-//! `ankusa blob-check`: tries every store of a configuration, without a node.
+//! `ankusa blob-check`: tests each configured object store, without a running node.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::host::NoEvents;
 use crate::node::stores::{self, Distinct};
 use crate::telemetry;
 
-/// How long all checks of one store may take, if its own deadlines are not shorter.
+/// Time limit for all checks of one store. The store's own deadlines may be shorter.
 const WITHIN: Duration = Duration::from_secs(300);
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
@@ -38,13 +38,13 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
     }
 }
 
-/// Whether all of them are safe.
+/// Probes each distinct store and returns whether all are safe.
 async fn check(config: &Config) -> Result<bool, String> {
     let world = stores::world(Arc::new(NoEvents));
     let entropy = Arc::clone(&world.entropy);
     let mut all_safe = true;
     for Distinct { names, shown, prefix, store, .. } in stores::open(config, &world)?.distinct {
-        // A reader that went away is no failure of the store's.
+        // A closed standard output is not a failure of the store.
         let _ = print(&format!("{names}: {shown}\n"));
         let key = probe_key(&prefix, entropy.as_ref())
             .map_err(|why| format!("storage.key_prefix: {why}"))?;
@@ -62,7 +62,7 @@ async fn check(config: &Config) -> Result<bool, String> {
     Ok(all_safe)
 }
 
-/// A line a check.
+/// Formats the report, one line per check.
 fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) -> String {
     let line = |name: &str, said: &str| format!("  {name:<12}  {said}\n");
     let checks = report.0.iter().map(|(check, finding)| match finding {

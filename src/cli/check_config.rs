@@ -1,4 +1,4 @@
-//! `ankusa check-config`: every mistake in the configuration, or one line of what it says.
+//! `ankusa check-config`: prints every configuration error, or a one-line summary if there are none.
 
 use std::process::ExitCode;
 
@@ -18,7 +18,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
     }
 }
 
-/// `roles=edge,dispatch sources=demo,stripe wal=disk`.
+/// Formats the summary, for example `roles=edge,dispatch sources=demo,stripe wal=disk`.
 fn summary(config: &Config) -> String {
     let roles: Vec<&str> = config.node.roles.iter().copied().map(Role::as_str).collect();
     let sources: Vec<&str> = config.sources.keys().map(String::as_str).collect();

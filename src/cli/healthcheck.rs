@@ -1,4 +1,4 @@
-//! `ankusa healthcheck`: whether the node on this machine is ready, for a container manager. Says nothing when it is.
+//! `ankusa healthcheck`: a readiness probe of the local node for container managers. Prints nothing if the node is ready.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use super::http::{AskError, ask};
 use super::{ConfigFile, complain, converse};
 use crate::config::{Config, Role};
 
-/// Below the three seconds the image's health check may take.
+/// Shorter than the three-second timeout of the container image's health check.
 const LIMIT: Duration = Duration::from_millis(2_500);
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
@@ -36,8 +36,9 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
     }
 }
 
-/// Asks the port hooks arrive on; without the role, the admin port; without that, the control socket. Of a port that
-/// speaks TLS the socket is asked too: whether this command could trust its certificate says nothing of the node.
+/// Requests `/ready` from the ingest port. Without the `edge` role it uses the admin port or, if that is disabled, the
+/// control socket. If the chosen port uses TLS, it also uses the control socket: whether this command trusts the
+/// certificate is unrelated to the node's health.
 async fn ready(config: &Config) -> Result<StatusCode, AskError> {
     let tcp = |ip, port| TcpStream::connect(SocketAddr::new(reachable(ip), port));
     let (http, admin) = (&config.http, &config.admin);
@@ -60,7 +61,7 @@ async fn connected<T>(connecting: impl Future<Output = std::io::Result<T>>) -> R
     connected.map_err(|error| AskError::Broken(error.to_string()))
 }
 
-/// Where a listener on `ip` is reached from this machine.
+/// Returns the address at which this machine can reach a listener bound to `ip`.
 fn reachable(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),

@@ -12,10 +12,10 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The largest answer that is read whole, in bytes.
+/// The largest response body that is read into memory, in bytes.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
 
-/// Why there is no answer.
+/// The reason that a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
     #[error("no answer within {} ms", .0.as_millis())]
@@ -30,7 +30,7 @@ impl AskError {
     }
 }
 
-/// Sends a request without a body: [`ask_with`].
+/// Sends a request without a body. See [`ask_with`].
 pub(super) async fn ask<IO>(
     connection: IO,
     method: Method,
@@ -49,7 +49,7 @@ where
     ask_with(connection, request, limit).await
 }
 
-/// The same for any request. The limit is for its body, too.
+/// Sends `request` and returns the response head. `limit` includes the time to send the request body.
 pub(super) async fn ask_with<IO, B>(
     connection: IO,
     request: Request<B>,
@@ -62,14 +62,14 @@ where
     let answer = async {
         let handshake = http1::handshake::<_, B>(TokioIo::new(connection)).await;
         let (mut sender, connection) = handshake.map_err(AskError::broken)?;
-        // Ends with the answer's body, or with the runtime.
+        // The task ends with the response body, or with the runtime.
         tokio::spawn(connection);
         sender.send_request(request).await.map_err(AskError::broken)
     };
     tokio::time::timeout(limit, answer).await.map_err(|_| AskError::Late(limit))?
 }
 
-/// Reads an answer to its end.
+/// Reads the complete response.
 pub(super) async fn whole(answer: Response<Incoming>) -> Result<(StatusCode, Bytes), AskError> {
     let status = answer.status();
     let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;

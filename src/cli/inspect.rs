@@ -55,7 +55,7 @@ impl Kind {
         }
     }
 
-    /// For a file that was downloaded under another name.
+    /// Detects the kind of a file that was downloaded under another name.
     fn by_content(object: &[u8]) -> Self {
         match object {
             [b'A', b'N', b'K', b'I', ..] | [131, ..] => Self::Index,
@@ -232,7 +232,7 @@ impl<W: Write> Inspection<'_, W> {
 
     fn manifest(&mut self, path: &Path, object: &Bytes) -> io::Result<()> {
         let Some(manifest) = self.check(path, DayManifest::decode(object)) else { return Ok(()) };
-        // The lines of a directory are all hooks.
+        // For a directory, every JSON line is a hook, so the manifest is left out.
         if self.args.json && self.args.id.is_none() && path == self.args.path {
             writeln!(self.out, "{}", json!(manifest))?;
         }
@@ -263,7 +263,7 @@ impl<W: Write> Inspection<'_, W> {
         self.out.write_all(text.as_bytes())
     }
 
-    /// Whether this hook is printed.
+    /// Returns whether to print this hook.
     fn selects(&mut self, id: &str) -> bool {
         let Some(wanted) = self.args.id else { return self.args.json };
         let selected = !self.found && wanted.as_str() == id;

@@ -1,8 +1,14 @@
 //! The command line.
 //!
-//! What a command prints for people and scripts goes to standard output, what went wrong to standard error. Exit codes:
-//! 0 done, 1 it did not work or the answer is no, 2 the arguments make no sense, 3 a recount found counters that are wrong
-//! and left them, 10 to 20 a store of objects would not (`ctl blob`), 78 the configuration is wrong.
+//! Results go to standard output and errors to standard error. Exit codes:
+//!
+//! * 0: success.
+//! * 1: failure, or a negative result.
+//! * 2: invalid arguments.
+//! * 3: a recount found wrong counters and did not repair them.
+//! * 10 to 20: an object store error (`ctl blob`).
+//! * 70: the node's actors crashed too often (`start`, `demo`).
+//! * 78: invalid configuration.
 
 mod backup;
 mod blob_check;
@@ -26,13 +32,13 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::config::{Config, DEFAULT_PATH, EXIT_CONFIG, Environment};
 
-/// What a recount exits with that found counters wrong and left them so.
+/// The exit code of a recount that found wrong counters and did not repair them.
 const EXIT_WRONG_COUNTERS: u8 = 3;
 
 #[derive(Debug, Parser)]
 #[command(
     name = "ankusa",
-    about = "Receives webhooks, and answers 2xx only for what it cannot lose any more"
+    about = "A webhook receiver that returns 2xx only after the hook is durably stored"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -43,19 +49,19 @@ struct Cli {
 enum Command {
     /// Run a node until SIGTERM
     Start(ConfigFile),
-    /// Run a node with an embedded configuration and a worker beside it, and say what to try
+    /// Run a node with a built-in configuration and a worker, and print requests to try
     Demo,
-    /// Say what is wrong with the configuration, one line a mistake; opens nothing
+    /// Validate the configuration and print one line per error. Opens no store or port
     CheckConfig(ConfigFile),
-    /// Show the configuration in force as JSON, secrets hidden
+    /// Print the effective configuration as JSON, with secrets redacted
     PrintConfig(ConfigFile),
-    /// Say which release this is
+    /// Print the version
     Version,
-    /// Ask the node on this machine whether it is ready: exit 0 if it is
+    /// Check the readiness of the local node. Exits 0 if it is ready
     Healthcheck(ConfigFile),
-    /// Count every row of a store that no node has open against its counters: exit 0 if they are right, 3 if they are not
+    /// Check the queue counters of a stopped node's store against its rows. Exits 0 if they are correct, 3 if not
     Recount(recount::RecountArgs),
-    /// Try every object store of the configuration, without a node: exit 0 if each does what its answers say
+    /// Test each configured object store, including conditional writes. Needs no running node. Exits 0 if all pass
     BlobCheck(ConfigFile),
     /// Summarize or extract hooks from archive files on disk, or summarize backup manifests. Needs no running node. Exits 1 if a file is corrupt
     Inspect(inspect::InspectArgs),
@@ -64,11 +70,11 @@ enum Command {
     Backup(backup::BackupCommand),
     /// Restore a backup into an empty directory. Never overwrites a database. A node on an empty volume does this itself
     Restore(backup::RestoreArgs),
-    /// Ask or tell the node on this machine through its control socket
+    /// Inspect or control the local node through its control socket
     Ctl(ctl::CtlArgs),
 }
 
-/// Where the configuration is.
+/// The location of the configuration file.
 #[derive(Debug, Args)]
 struct ConfigFile {
     /// The configuration file
@@ -77,7 +83,7 @@ struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads it, or says every mistake and answers what to exit with.
+    /// Loads the configuration. On failure, prints every error and returns the exit code.
     fn load(&self) -> Result<Config, ExitCode> {
         Config::load(&self.path, &Environment::of_the_process()).map_err(|errors| {
             complain(errors);
@@ -90,7 +96,7 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
     let cli = match Cli::try_parse_from(std::iter::once("ankusa".to_owned()).chain(args)) {
         Ok(cli) => cli,
         Err(usage) => {
-            // Nobody is left to tell when even this cannot be printed.
+            // A failure to print the usage cannot be reported anywhere.
             let _ = usage.print();
             return ExitCode::from(u8::try_from(usage.exit_code()).unwrap_or(2));
         }
@@ -111,7 +117,7 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
     }
 }
 
-/// Prints a whole answer. A reader that went away (`| head`) is no failure worth a message.
+/// Writes `text` to standard output. A closed pipe (`| head`) fails without a message.
 fn print(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -121,11 +127,11 @@ fn print(text: &str) -> ExitCode {
 }
 
 fn complain(what: impl Display) {
-    // Nobody is left to tell when this fails.
+    // A failure to write to standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{what}");
 }
 
-/// Runs one conversation to its end on this thread.
+/// Runs a future to completion on a single-threaded runtime.
 fn converse<T>(conversation: impl Future<Output = T>) -> Result<T, io::Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(conversation))

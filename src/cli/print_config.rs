@@ -1,4 +1,4 @@
-//! `ankusa print-config`: the configuration in force, as `GET /v1/config` shows it.
+//! `ankusa print-config`: prints the effective configuration, as `GET /v1/config` returns it.
 
 use std::process::ExitCode;
 

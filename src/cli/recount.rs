@@ -1,7 +1,6 @@
-//! `ankusa recount`: the counters of a store against its rows, without a node.
+//! `ankusa recount`: checks a store's counters against its rows, without a running node.
 //!
-//! Opens the store as a boot does, with everything that is checked then, and closes it again. A running node is asked with
-//! `ankusa ctl recount`.
+//! Opens the store with the same checks as a boot, and closes it afterwards. For a running node, use `ankusa ctl recount`.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,7 +20,7 @@ use crate::telemetry;
 pub(super) struct RecountArgs {
     #[command(flatten)]
     config: ConfigFile,
-    /// Make the counters right that are wrong: exit 0 then
+    /// Repair wrong counters, and exit 0 after the repair
     #[arg(long)]
     repair: bool,
     /// Print JSON instead of tables
@@ -52,7 +51,7 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
 
 fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
     let store = config.instance_dir().join("store");
-    // Opening it would make one.
+    // Opening a missing store would create it.
     if !store.join("CURRENT").exists() {
         return Err(format!("there is no store at {}", store.display()));
     }

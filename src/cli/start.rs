@@ -1,4 +1,4 @@
-//! `ankusa start`: the node itself.
+//! `ankusa start`: runs the node.
 
 use std::process::ExitCode;
 

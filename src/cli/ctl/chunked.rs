@@ -1,4 +1,4 @@
-//! `ankusa ctl purge` and `ctl dlq replay`: one call after the other until nothing is left, and how far it has come.
+//! `ankusa ctl purge` and `ctl dlq replay`: repeat a request until no rows remain, and report progress.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,20 +11,21 @@ use super::super::{complain, print};
 use super::verbs::{Shape, Verb};
 use super::{ended, render, socket};
 
-/// What a work calls the rows it has been through.
+/// The names under which an operation reports its processed rows.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
-    /// The member of an answer that counts them, by kind.
+    /// The response field that holds the row counts, by kind.
     counts: &'static str,
-    /// For a person.
+    /// The verb used in progress and error messages.
     done: &'static str,
 }
 
 pub(super) const PURGE: Work = Work { counts: "purged", done: "removed" };
 pub(super) const REPLAY: Work = Work { counts: "replayed", done: "handled" };
 
-/// Runs it to its end, and tells the last answer with the counts of all; `target` is the call that goes on at a cursor.
-/// What was done until something went wrong is told too: it stays done, and the same command goes on.
+/// Runs the operation to completion and prints the last response with the total counts. `target` builds the request that
+/// continues at a cursor. An error includes the number of rows already processed: that work is not undone, and rerunning
+/// the command does the rest.
 pub(super) async fn run(
     path: &Path,
     verb: &Verb,
@@ -58,7 +59,7 @@ pub(super) async fn run(
     }
 }
 
-/// One call: what the node says, or why it would not.
+/// Sends one request and returns the response object or an error message.
 pub(super) async fn call(
     path: &Path,
     verb: &Verb,

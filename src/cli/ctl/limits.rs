@@ -1,4 +1,4 @@
-//! What can be asked and told of rate limits and of the quarantine pen.
+//! `ankusa ctl rate-limits` and `ankusa ctl quarantine`: the subcommands and their requests.
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -9,63 +9,64 @@ use super::verbs::{Shape, of_tenant, with_query};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RateLimitsVerb {
-    /// Every tenant that has a limit of its own, and the default
+    /// List the default limit and every per-tenant limit
     List,
-    /// The limit of one tenant, and where it is from
+    /// Show a tenant's effective limit and its origin
     Get { tenant: String },
-    /// Give a tenant a limit, at once and across restarts; its bucket is full then
+    /// Override a tenant's limit. Applies immediately, starts with a full burst allowance and persists across restarts
     Set(SetArgs),
-    /// Take away what was set: the configuration counts again
+    /// Remove a tenant's override, so that the configured limit applies again
     Unset { tenant: String },
 }
 
 #[derive(Debug, Args)]
 pub(super) struct SetArgs {
+    /// The tenant whose limit is overridden
     tenant: String,
-    /// Hooks a second
+    /// Sustained rate, in hooks per second
     #[arg(long, value_name = "N")]
     rate: Option<f64>,
-    /// Hooks at once
+    /// Burst size, in hooks
     #[arg(long, value_name = "N")]
     burst: Option<u64>,
-    /// Body bytes a second
+    /// Sustained rate, in body bytes per second
     #[arg(long, value_name = "BYTES")]
     bytes_rate: Option<u64>,
-    /// Body bytes at once
+    /// Burst size, in body bytes
     #[arg(long, value_name = "BYTES")]
     bytes_burst: Option<u64>,
-    /// Of the room in the batchers that others leave, in percent
+    /// The tenant's maximum share of the batcher capacity that other tenants are not using, in percent
     #[arg(long, value_name = "PERCENT")]
     share: Option<u32>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum QuarantineVerb {
-    /// Held hooks, the newest first
+    /// List quarantined hooks, newest first
     List {
-        /// At most so many
+        /// Maximum number of hooks to list
         #[arg(long, default_value_t = 100, value_name = "N")]
         limit: u32,
     },
-    /// Delete held hooks for good, the oldest first
+    /// Permanently delete quarantined hooks, oldest first
     Purge(HeldArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct HeldArgs {
-    /// Only of this source
+    /// Match only this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
-    /// Only this one
+    /// Match only the hook with this id
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Only those received since, in Unix milliseconds
+    /// Match only hooks received at or after this time, in Unix milliseconds
     #[arg(long, value_name = "MS")]
     since: Option<u64>,
-    /// Only those received until then, in Unix milliseconds
+    /// Match only hooks received up to this time, in Unix milliseconds
     #[arg(long, value_name = "MS")]
     until: Option<u64>,
-    /// At most so many
+    /// Maximum number of hooks to delete
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     limit: u32,
 }
@@ -88,7 +89,7 @@ impl RateLimitsVerb {
         }
     }
 
-    /// The limit that is set, as JSON.
+    /// Returns the request body: the limit as JSON for `set`, otherwise empty.
     pub(super) fn body(&self) -> Bytes {
         let Self::Set(SetArgs { tenant: _, rate, burst, bytes_rate, bytes_burst, share }) = self
         else {

@@ -1,7 +1,7 @@
-//! `ankusa ctl`: asks or tells the node on this machine, through its control socket.
+//! `ankusa ctl`: inspects and controls the local node through its control socket.
 //!
-//! The socket speaks HTTP/1.1, so `curl --unix-socket` says the same. Tables are for people; `--json` hands the node's
-//! answer on as it came.
+//! The socket serves HTTP/1.1, so `curl --unix-socket` works too. Responses are printed as tables, or unchanged with
+//! `--json`.
 
 mod archive;
 mod backup;
@@ -33,12 +33,12 @@ use verbs::{DlqVerb, Shape, Verb};
 
 #[derive(Debug, Args)]
 pub(super) struct CtlArgs {
-    /// The control socket; unless given, where the configuration says it is
+    /// The control socket. Default: the path in the configuration
     #[arg(long, global = true, value_name = "PATH")]
     socket: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigFile,
-    /// Print the node's own JSON instead of tables
+    /// Print the node's JSON response instead of tables
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -117,7 +117,7 @@ async fn show(answer: Response<Incoming>, verb: &Verb, json: bool) -> Result<Exi
             complain(render::refusal(status, &value));
             return Ok(ExitCode::FAILURE);
         }
-        // `--json`, or an answer that is none.
+        // `--json` is set, or the response is not JSON.
         Ok(_) | Err(_) => print(&ended(&text)),
     };
     let counted = serde_json::from_str::<Value>(&text).ok().filter(|_| status.is_success());
@@ -127,23 +127,23 @@ async fn show(answer: Response<Incoming>, verb: &Verb, json: bool) -> Result<Exi
     Ok(if status.is_success() { printed } else { ExitCode::FAILURE })
 }
 
-/// A list of alike objects under `key`, as a table.
+/// Formats the list of objects under `key` as a table.
 pub(super) fn table(key: &'static str, value: &Value) -> String {
     render::answer(Shape::Rows(key), value)
 }
 
-/// An object as one line per value.
+/// Formats an object as one line per value.
 pub(super) fn facts(value: &Value) -> String {
     render::answer(Shape::Facts, value)
 }
 
-/// Whether a count found counters wrong and left them so.
+/// Returns whether a recount found wrong counters and did not repair them.
 fn leaves_wrong(told: &Value) -> bool {
     let wrong = told.get("wrong_counters").and_then(Value::as_u64).unwrap_or(0);
     wrong > 0 && told.get("repaired") != Some(&Value::Bool(true))
 }
 
-/// Copies a long answer as it comes.
+/// Streams a response body to standard output.
 async fn pass_on(answer: Response<Incoming>) -> Result<ExitCode, AskError> {
     let mut body = answer.into_body();
     let mut out = io::stdout().lock();
@@ -158,7 +158,7 @@ async fn pass_on(answer: Response<Incoming>) -> Result<ExitCode, AskError> {
     Ok(if out.flush().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// `text` with a newline at its end, unless there is nothing.
+/// Returns `text` with exactly one trailing newline, or an empty string if it has no content.
 fn ended(text: &str) -> String {
     let text = text.trim_end_matches('\n');
     if text.is_empty() { String::new() } else { format!("{text}\n") }

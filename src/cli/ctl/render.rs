@@ -1,4 +1,5 @@
-//! The node's JSON as tables for people. Knows shapes, not keys: what a newer node says more is shown too.
+//! Renders the node's JSON as tables. Rendering depends on shapes, not keys, so fields added by a newer node are shown
+//! too.
 
 use std::fmt::Write;
 
@@ -7,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::verbs::Shape;
 
-/// What stands for nothing.
+/// The placeholder for a null or missing value.
 const NOTHING: &str = "-";
 const GAP: &str = "  ";
 
@@ -20,7 +21,7 @@ pub(super) fn answer(shape: Shape, value: &Value) -> String {
     }
 }
 
-/// Why the node would not: its error's name and whatever it says about it.
+/// Formats an error response: the error code, followed by the other fields.
 pub(super) fn refusal(status: StatusCode, value: &Value) -> String {
     let error = value.get("error").map_or_else(|| status.to_string(), cell);
     let more: Vec<String> = value
@@ -33,7 +34,7 @@ pub(super) fn refusal(status: StatusCode, value: &Value) -> String {
     if more.is_empty() { error } else { format!("{error} ({})", more.join(", ")) }
 }
 
-/// A line a value, nested ones under a dotted name.
+/// Formats one line per value. Nested values get dotted names.
 fn facts(value: &Value) -> String {
     let mut table = Vec::new();
     flatten("", value, &mut table);
@@ -54,7 +55,7 @@ fn flatten(name: &str, value: &Value, table: &mut Vec<Vec<String>>) {
     }
 }
 
-/// The list under `key` as a table, and a line for each of the other values.
+/// Formats the list under `key` as a table, followed by one line for each other value.
 fn rows(key: &str, value: &Value) -> String {
     let empty = Vec::new();
     let list = value.get(key).and_then(Value::as_array).unwrap_or(&empty);
@@ -78,7 +79,7 @@ fn rows(key: &str, value: &Value) -> String {
     text
 }
 
-/// Children indented below their supervisors, and what else there is below them, a line a value.
+/// Formats the children indented below their supervisors, followed by one line for each other value.
 fn tree(value: &Value) -> String {
     let empty = Vec::new();
     let children = value.get("children").and_then(Value::as_array).unwrap_or(&empty);
@@ -117,12 +118,12 @@ fn tree(value: &Value) -> String {
     text
 }
 
-/// `received_at` as `RECEIVED AT`.
+/// Converts a field name to a heading: `received_at` becomes `RECEIVED AT`.
 fn heading(name: &str) -> String {
     printable(&name.replace('_', " ").to_uppercase())
 }
 
-/// One value on one line, without anything a terminal would obey.
+/// Formats a value on one line, with control characters escaped so that a terminal does not interpret them.
 pub(in crate::cli) fn cell(value: &Value) -> String {
     match value {
         Value::Null => NOTHING.to_owned(),
@@ -143,7 +144,7 @@ fn printable(text: &str) -> String {
     })
 }
 
-/// The two largest units of a time.
+/// Formats a duration in its two largest units.
 fn age(ms: u64) -> String {
     let s = ms / 1_000;
     match (s / 86_400, s / 3_600 % 24, s / 60 % 60, s % 60) {
@@ -155,7 +156,7 @@ fn age(ms: u64) -> String {
     }
 }
 
-/// Columns as wide as their widest cell.
+/// Pads each column to the width of its widest cell.
 fn aligned(table: &[Vec<String>]) -> String {
     let columns = table.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! `ankusa ctl routes`: which requests may reach ingest, and what the guard would say of one.
+//! `ankusa ctl routes`: manages the route guard's allowlist and tests requests against it.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,43 +14,43 @@ use super::{ended, table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoutesVerb {
-    /// Routes in the order of their ids
+    /// List routes by id
     List(PageArgs),
-    /// One route
+    /// Show a route
     Get {
-        /// Its id
+        /// The route's id
         id: String,
     },
-    /// Make or replace a route, at once
+    /// Create or replace a route. Takes effect immediately
     Put(PutArgs),
-    /// Remove a route, at once: what only it took is denied
+    /// Delete a route. Requests that matched only this route are denied immediately
     Delete {
-        /// Its id
+        /// The route's id
         id: String,
     },
-    /// What the guard would say of a request: exit 0 if it is allowed
+    /// Show the route guard's decision for a request. Exits 0 if the request is allowed
     Test(TestArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
-    /// Its id: a-z 0-9 _ -
+    /// The route's id, of the characters a-z 0-9 _ -
     id: String,
-    /// path, and where wanted methods, enabled, ip_rules, metadata, as YAML or JSON; `-` for standard input
+    /// A YAML or JSON file with path and, optionally, methods, enabled, ip_rules and metadata; `-` reads standard input
     file: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct TestArgs {
-    /// As POST
+    /// The HTTP method, such as POST
     method: String,
-    /// As a client sends it
+    /// The request path, as a client sends it
     path: String,
-    /// The client's address
+    /// The client's IP address
     ip: String,
 }
 
-/// Asks, and shows what the node says.
+/// Sends the subcommand's request and prints the response.
 pub(super) async fn run(path: &Path, verb: &RoutesVerb, json: bool) -> Result<ExitCode, String> {
     let told = match verb {
         RoutesVerb::List(args) => {
@@ -86,7 +86,7 @@ fn page(PageArgs { limit, cursor }: &PageArgs) -> String {
     with_query("/admin/routes", [("limit", limit), ("cursor", cursor.clone())])
 }
 
-/// A row a route, with as much as fits.
+/// Formats the routes as a table of their main fields.
 fn list(listed: &Value) -> String {
     let count = |route: &Value, key: &str| route[key].as_array().map_or(0, Vec::len);
     let row = |route: &Value| {

@@ -7,7 +7,7 @@ use tokio::net::UnixStream;
 
 use crate::config::{Config, Environment};
 
-/// The socket that is asked for, else the configured one, else that of a node without a configuration.
+/// Returns the `--socket` path if given, else the configured path, else the default if there is no configuration file.
 pub(super) fn path(asked_for: Option<&Path>, config: &Path) -> Result<PathBuf, String> {
     if let Some(path) = asked_for {
         return Ok(path.to_owned());

@@ -1,4 +1,4 @@
-//! `ankusa ctl sources`: sources of the API, read from a file and shown without their secrets.
+//! `ankusa ctl sources`: manages API sources. Definitions are read from a file and shown with secrets redacted.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -17,29 +17,29 @@ use super::verbs::{LIMIT, Shape, in_path, of_tenant};
 use super::{ended, render, socket, table};
 use crate::config;
 
-/// More is no source.
+/// The most bytes read from a definition file. No valid source is larger.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SourcesVerb {
-    /// Sources of a tenant, those of the configuration too
+    /// List a tenant's sources, including those in the configuration file
     List {
-        /// Whose; sources of `default` are shared
+        /// The tenant. Sources of `default` are shared by all tenants
         tenant: String,
     },
-    /// One source, without its secrets
+    /// Show a source, with secrets redacted
     Get(SourceArgs),
-    /// Make or replace a source, at once
+    /// Create or replace a source. Takes effect immediately
     Put(PutArgs),
-    /// Remove a source; refused while deliveries of it are not finished
+    /// Delete a source. Fails while it has unfinished deliveries, unless --dead-letter is set
     Delete(DeleteArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct SourceArgs {
-    /// Whose
+    /// The tenant that owns the source
     tenant: String,
-    /// Hooks arrive for `<tenant>.<name>`
+    /// The source's name. Its source id is `<tenant>.<name>`
     name: String,
 }
 
@@ -47,9 +47,9 @@ pub(super) struct SourceArgs {
 pub(super) struct PutArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// What stands under a source in the configuration, as YAML or JSON; `-` for standard input
+    /// A YAML or JSON file with the keys of one source in the configuration; `-` reads standard input
     file: PathBuf,
-    /// Only if it is at this revision
+    /// Replace the source only if it is at this revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
 }
@@ -58,15 +58,15 @@ pub(super) struct PutArgs {
 pub(super) struct DeleteArgs {
     #[command(flatten)]
     source: SourceArgs,
-    /// Let its deliveries that wait end in the dead letters
+    /// Delete the source even if it has pending deliveries, which become dead letters
     #[arg(long)]
     dead_letter: bool,
-    /// Only if it is at this revision
+    /// Delete the source only if it is at this revision
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
 }
 
-/// Asks, and shows what the node says.
+/// Sends the subcommand's request and prints the response.
 pub(super) async fn run(path: &Path, verb: &SourcesVerb, json: bool) -> Result<ExitCode, String> {
     match verb {
         SourcesVerb::List { tenant } => {
@@ -169,7 +169,7 @@ pub(super) fn shown(value: &Value, json: bool) -> String {
     if json { ended(&value.to_string()) } else { render::answer(Shape::Facts, value) }
 }
 
-/// A row a source, with as much as fits.
+/// Formats the sources as a table of their main fields.
 fn list(listed: &Value) -> String {
     let of = |key: &str| listed.get(key).and_then(Value::as_array).into_iter().flatten();
     let row = |entry: &Value| {

@@ -1,4 +1,4 @@
-//! What can be asked and told, and the request that does it.
+//! The `ctl` subcommands and the HTTP request for each.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ use super::limits::{QuarantineVerb, RateLimitsVerb};
 use super::routes::RoutesVerb;
 use super::sources::SourcesVerb;
 
-/// How long most answers may take to begin.
+/// The default timeout for the start of a response.
 pub(super) const LIMIT: Duration = Duration::from_secs(10);
-/// The same where the node opens its store or works through its queues first.
+/// The timeout for requests that make the node open its store or work through its queues before it responds.
 const LONG_LIMIT: Duration = Duration::from_secs(180);
-/// The same where it reads every row first, and may have been asked before.
+/// The timeout for a recount, which reads every row and may have to wait for an earlier recount.
 const RECOUNT_LIMIT: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Roles, seqs, queue counters, sync mark, uptime
+    /// Show the node's roles, uptime, store state, seqs, synced mark and queue counters
     Status,
-    /// The supervision tree: states, restarts, last failures
+    /// Show the supervision tree with states, restarts and last failures
     Tree,
-    /// Whether the node takes hooks: exit 0 if it does
+    /// Show the readiness checks. Exits 0 if the node is ready
     Ready,
-    /// The metrics, as a scraper sees them
+    /// Print the Prometheus metrics
     Metrics,
-    /// Stored hooks in seq order, without their bodies
+    /// List stored hooks in seq order, without their bodies
     Hooks(HooksArgs),
     /// Show one hook by its id, from the local store, the quarantine pen or the archive
     Hook(HookArgs),
@@ -43,116 +43,118 @@ pub(super) enum Verb {
     /// Take, show, list or verify backups
     #[command(subcommand)]
     Backup(BackupVerb),
-    /// What the queue holds, of the node or of one tenant
+    /// Show the queue counters of the node or of one tenant
     Stats {
-        /// Only of this tenant
+        /// Show only this tenant's counters
         tenant: Option<String>,
     },
-    /// What the queue holds of each tenant
+    /// List the queue counters of each tenant
     Tenants(PageArgs),
-    /// Deliveries that were given up
+    /// List, replay or purge dead letters
     #[command(subcommand)]
     Dlq(DlqVerb),
-    /// How much is taken of each tenant
+    /// Show or change per-tenant rate limits
     #[command(subcommand)]
     RateLimits(RateLimitsVerb),
-    /// Hooks that did not verify and are held
+    /// List or purge hooks that were quarantined because they failed verification
     #[command(subcommand)]
     Quarantine(QuarantineVerb),
-    /// Sources that the API keeps
+    /// List, show, create, replace or delete sources at runtime
     #[command(subcommand)]
     Sources(SourcesVerb),
-    /// Which requests may reach ingest, where routes.enabled is on
+    /// Manage the route guard's allowlist for the ingest port. Requires routes.enabled
     #[command(subcommand)]
     Routes(RoutesVerb),
-    /// Objects in the stores of this node
+    /// List, upload, download or delete objects in the node's object stores
     #[command(subcommand)]
     Blob(BlobVerb),
-    /// Remove delivery rows of a tenant for good, and the hooks that owe nothing else; told again, it does what is left
+    /// Permanently delete a tenant's deliveries, and hooks left with no delivery or archive obligation. Safe to rerun
+    /// after an interruption
     Purge(PurgeArgs),
-    /// Count every row against the counters of the running node: exit 0 if they are right, 3 if they are not
+    /// Check the queue counters of the running node against its rows. Exits 0 if they are correct, 3 if not
     Recount {
-        /// Make them right: exit 0 then
+        /// Repair wrong counters, and exit 0 after the repair
         #[arg(long)]
         repair: bool,
     },
-    /// Every row of the store as JSON lines
+    /// Print every row of the store as JSON lines
     Dump,
+    /// Manage the local store
     #[command(subcommand)]
     Store(StoreVerb),
-    /// How far the background scrub of the store is, and which files it found damaged
+    /// Show the progress of the store's background scrub and any corrupt files that it found
     Scrub {
-        /// Begin a round now, unless one is under way
+        /// Start a scrub now, unless one is in progress
         #[arg(long)]
         now: bool,
     },
-    /// Panic a child of the supervision tree; only with control.allow_crash
+    /// Panic a child of the supervision tree, for drills. Requires control.allow_crash
     Crash {
-        /// Its name, as `ctl tree` shows it
+        /// The child's name, as shown by `ctl tree`
         child: String,
     },
-    /// Stop the node as SIGTERM does
+    /// Start a graceful stop, like SIGTERM
     Stop,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct HooksArgs {
-    /// Only hooks behind this seq
+    /// List only hooks with a higher seq
     #[arg(long, default_value_t = 0, value_name = "SEQ")]
     after: u64,
-    /// At most so many
+    /// Maximum number of hooks to list
     #[arg(long, default_value_t = 100, value_name = "N")]
     limit: u32,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PageArgs {
-    /// At most so many
+    /// Maximum number of entries to list
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub(super) limit: u32,
-    /// Go on where another page ended: its next_cursor
+    /// Continue from the next_cursor of the previous page
     #[arg(long, value_name = "CURSOR")]
     pub(super) cursor: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct PurgeArgs {
-    /// Whose rows
+    /// The tenant whose deliveries are deleted
     pub(super) tenant: String,
-    /// Which: those that wait (pending), are claimed (inflight), were given up (dead); several with commas
+    /// Comma-separated states to delete: pending (waiting for an attempt), inflight (claimed), dead (dead letters)
     #[arg(long, required = true, value_name = "STATES")]
     pub(super) state: String,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct DlqFilterArgs {
-    /// Only of this source
+    /// Match only this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
-    /// Only of this tenant
+    /// Match only this tenant
     #[arg(long, value_name = "ID")]
     tenant: Option<String>,
-    /// Only those given up since, in Unix milliseconds
+    /// Match only deliveries dead-lettered at or after this time, in Unix milliseconds
     #[arg(long, value_name = "MS")]
     since: Option<u64>,
-    /// Only those given up until then, in Unix milliseconds
+    /// Match only deliveries dead-lettered up to this time, in Unix milliseconds
     #[arg(long, value_name = "MS")]
     until: Option<u64>,
-    /// Only for such a reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked or sink
+    /// Match only this class of reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked or sink
     #[arg(long, value_name = "CLASS")]
     reason: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DlqVerb {
-    /// The newest first
+    /// List dead letters, newest first
     List {
         #[command(flatten)]
         filter: DlqFilterArgs,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Deliver again what `list` shows with the same filter, the oldest first and with all attempts anew
+    /// Deliver the dead letters that match the filter again, oldest first, with their attempt counts reset
     Replay(DlqFilterArgs),
     /// Delete the dead letters that match the filter and whose hooks are archived. Safe to rerun after an interruption
     Purge(DlqFilterArgs),
@@ -160,20 +162,20 @@ pub(super) enum DlqVerb {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreVerb {
-    /// Close the store and open it again
+    /// Close and reopen the store
     Reopen,
 }
 
-/// What an answer looks like.
+/// The layout in which a response is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// One object: a line a value.
+    /// One object, printed as one line per value.
     Facts,
-    /// A list of alike objects under this key.
+    /// A list of similar objects under this key, printed as a table.
     Rows(&'static str),
     /// The supervision tree.
     Tree,
-    /// Text that may be long and is passed on as it comes.
+    /// Text of any length, copied to standard output as it arrives.
     Lines,
 }
 
@@ -230,7 +232,7 @@ impl Verb {
             }
             Self::RateLimits(verb) => verb.path_and_query(),
             Self::Quarantine(verb) => verb.path_and_query(),
-            // These ask for themselves.
+            // These subcommands build their own requests.
             Self::Sources(_)
             | Self::Routes(_)
             | Self::Blob(_)
@@ -304,7 +306,7 @@ impl Verb {
         }
     }
 
-    /// The whole of it: with JSON, or with nothing.
+    /// Builds the request, with a JSON body or an empty one.
     pub(super) fn request(&self) -> Result<Request<Full<Bytes>>, String> {
         let request = Request::builder().method(self.method()).uri(self.path_and_query());
         let request = request.header(HOST, "localhost");
@@ -316,7 +318,7 @@ impl Verb {
         request.map_err(|error| error.to_string())
     }
 
-    /// Whether `status`, though no success, is an answer to the question and not a refusal.
+    /// Returns whether the non-2xx `status` is a valid negative result for this subcommand rather than an error.
     pub(super) fn answers_with(&self, status: StatusCode) -> bool {
         matches!(self, Self::Ready) && status == StatusCode::SERVICE_UNAVAILABLE
     }
@@ -345,7 +347,7 @@ impl DlqFilterArgs {
 }
 
 impl PurgeArgs {
-    /// The next call of a purge.
+    /// Returns the target of the purge request that continues at `cursor`.
     pub(super) fn path_and_query(&self, cursor: Option<&str>) -> String {
         with_query(
             &format!("{}/purge", of_tenant(&self.tenant)),
@@ -354,12 +356,12 @@ impl PurgeArgs {
     }
 }
 
-/// Whatever is in the name stays one part of the path.
+/// Returns the path of a tenant. The name is encoded, so it is always a single path segment.
 pub(super) fn of_tenant(tenant: &str) -> String {
     format!("/v1/tenants/{}", in_path(tenant))
 }
 
-/// One part of a path.
+/// Percent-encodes `name` as one path segment.
 pub(super) fn in_path(name: &str) -> String {
     let encoded: String = byte_serialize(name.as_bytes()).collect();
     encoded.replace('+', "%20")

@@ -1,5 +1,5 @@
-//! `ankusa demo`: a whole node with nothing to install: an embedded configuration, a worker on loopback that prints what
-//! is delivered to it, and what to try first.
+//! `ankusa demo`: runs a complete node with no setup. It uses a built-in configuration, starts a loopback worker that
+//! prints each delivery, and prints requests to try.
 
 mod worker;
 
@@ -10,7 +10,7 @@ use super::{complain, print};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::{node, telemetry};
 
-/// Signs the hooks of the source `github`. Printed, so it protects nothing: the node listens on loopback.
+/// Signs the hooks of the source `github`. It is printed, so it is not a real secret; the node listens only on loopback.
 const GITHUB_SECRET: &str = "only-a-demo";
 
 pub(super) fn run() -> ExitCode {
@@ -29,7 +29,7 @@ pub(super) fn run() -> ExitCode {
         }
     };
     telemetry::logs::start(&config.log);
-    // Said before the node starts: it only returns once it has stopped.
+    // Print this first: `node::start` returns only after the node has stopped.
     let _ = print(&what_to_try(
         &config,
         &std::env::args().next().unwrap_or_else(|| "ankusa".to_owned()),
@@ -37,7 +37,7 @@ pub(super) fn run() -> ExitCode {
     node::start(config)
 }
 
-/// One node on this machine, and two sources whose hooks go to the worker.
+/// Builds the configuration: a node on loopback with two sources that deliver to the worker.
 fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, ConfigErrors> {
     let sinks = format!(
         "[{{type: http, url: \"http://{worker}/hooks\", secret: whsec_b25seSBhIGRlbW8sIG9ubHkgYSBkZW1v}}]"
@@ -53,7 +53,8 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
     Config::parse(&text, "the demo's configuration", environment)
 }
 
-/// `program` is the path this binary was started by: after `make run` it is not on the PATH.
+/// Returns the instructions. `program` is the path that started this binary, because after `make run` it is not on the
+/// PATH.
 fn what_to_try(config: &Config, program: &str) -> String {
     let (hooks, admin) = (config.http.port, config.admin.port);
     let socket = config.control_socket();

@@ -1,4 +1,4 @@
-//! The demo's worker: takes every delivery and prints it.
+//! The demo's worker: accepts every delivery and prints it.
 
 use std::convert::Infallible;
 use std::io;
@@ -16,12 +16,12 @@ use tokio::net::TcpListener;
 
 use crate::cli::print;
 
-/// The node takes no larger body unless told to.
+/// The node's default `http.max_body_bytes`.
 const MAX_BODY_BYTES: usize = 8_000_000;
-/// Of a body, so much is printed.
+/// The number of body bytes that are printed.
 const SHOWN_BYTES: usize = 1_000;
 
-/// Starts it on a thread of its own, which ends with the process, and answers where it listens.
+/// Starts the worker on its own thread, which runs until the process exits, and returns its address.
 pub(super) fn start() -> io::Result<SocketAddr> {
     let (ready, listening) = mpsc::sync_channel(1);
     let work = move || {
@@ -68,13 +68,13 @@ async fn receive(request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, I
         Ok(body) => {
             let _ = print(&delivery(&head.headers, &body.to_bytes()));
         }
-        // Not taken: the node sends it again.
+        // Reject the delivery; the node retries it.
         Err(_) => *response.status_mut() = StatusCode::BAD_REQUEST,
     }
     Ok(response)
 }
 
-/// `worker <- github 0192... (17 bytes): {"action":"opened"}`.
+/// Formats a delivery, for example `worker <- github 0192... (17 bytes): {"action":"opened"}`.
 fn delivery(headers: &HeaderMap, body: &[u8]) -> String {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("?");
     let (shown, cut) = match body.get(..SHOWN_BYTES) {
@@ -82,7 +82,7 @@ fn delivery(headers: &HeaderMap, body: &[u8]) -> String {
         None => (body, ""),
     };
     let (source, id) = (header("x-ankusa-source"), header("x-ankusa-id"));
-    // Whatever bytes a hook holds, the terminal sees one line of text.
+    // Escape control characters, so that any body prints as one line of text.
     let shown: String = String::from_utf8_lossy(shown)
         .chars()
         .flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] })

@@ -1,7 +1,7 @@
-//! `ankusa ctl blob get`: an object as a file, whole or not at all.
+//! `ankusa ctl blob get`: downloads an object to a file, which appears only when it is complete.
 //!
-//! An object of up to 8 MiB is read at once and checked against the digest its store keeps. A larger one is read in
-//! ranges, which have no digest. All ranges come from the version that existed at the start.
+//! An object of up to 8 MiB is read in one request and checked against the store's digest. A larger one is read in ranges,
+//! which have no digest. All ranges come from the version that existed at the start.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -32,7 +32,7 @@ pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitC
             return Err(why);
         }
     }
-    // Beside the object itself there is nothing to say.
+    // If the object goes to standard output, nothing else may be printed there.
     Ok(if to.is_stdout() { ExitCode::SUCCESS } else { show(&found, json) })
 }
 
@@ -72,10 +72,10 @@ async fn read(path: &Path, target: &str) -> Result<Bytes, Failed> {
     bytes(asked(path, Method::GET, target).await?).await
 }
 
-/// Where the bytes go.
+/// The destination of a download.
 enum Destination {
     Stdout,
-    /// Under another name until it is whole.
+    /// Written as `<path>.part` and renamed when complete.
     File {
         file: File,
         part: PathBuf,
@@ -119,7 +119,7 @@ impl Destination {
 
     fn discard(&self) {
         if let Self::File { part, .. } = self {
-            // What cannot be removed is named as no whole object is.
+            // If the removal fails, the `.part` suffix still marks the file as incomplete.
             let _ = fs::remove_file(part);
         }
     }

@@ -1,4 +1,4 @@
-//! `ankusa ctl blob ls`: a line an object, as they come.
+//! `ankusa ctl blob ls`: prints one line per object as the listing arrives.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCo
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let whole: Vec<u8> = rest.drain(..end).collect();
         if !put(&lines.shown(&String::from_utf8_lossy(&whole))) {
-            // A reader that went away is no failure worth a message.
+            // A closed pipe fails without a message.
             return Ok(ExitCode::FAILURE);
         }
     }
@@ -45,12 +45,12 @@ fn put(text: &str) -> bool {
 
 struct Lines {
     json: bool,
-    /// Whether the last line has come.
+    /// Whether the end marker has arrived.
     is_whole: bool,
 }
 
 impl Lines {
-    /// Whole lines of the node, as they are shown.
+    /// Formats complete lines of the node's listing for output.
     fn shown(&mut self, lines: &str) -> String {
         let mut shown = String::new();
         for line in lines.lines() {

@@ -1,7 +1,7 @@
-//! `ankusa ctl blob`: objects in the stores of a node.
+//! `ankusa ctl blob`: lists, reads, writes and deletes objects in a node's object stores.
 //!
-//! Whatever their size, only a part of them is in memory: an object is sent as it is read, and one of more than 8 MiB is
-//! read in ranges of that size.
+//! Memory use is bounded for any object size: an upload is streamed, and an object larger than 8 MiB is downloaded in
+//! ranges of that size.
 
 mod get;
 mod list;
@@ -24,10 +24,10 @@ use super::verbs::with_query;
 use super::{ended, render, socket, sources};
 use crate::front::blob::VERSION_HEADER;
 
-/// How long an answer may take to begin: the store has a deadline of its own, and the configuration says which.
+/// The timeout for the start of a response. It is long because the node enforces the store's configured deadline.
 const LIMIT: Duration = Duration::from_secs(86_400);
 
-/// What a verb exits with that a store refused.
+/// The exit code for each object store error.
 pub(super) const EXITS: [(&str, u8); 11] = [
     ("not_found", 10),
     ("already_exists", 11),
@@ -42,26 +42,26 @@ pub(super) const EXITS: [(&str, u8); 11] = [
     ("transport", 20),
 ];
 
-/// What it exits with if the node cannot make sense of what it was asked: as where the command line makes none.
+/// The exit code if the node rejects the request as invalid. It is the same as for invalid arguments.
 const EXIT_NONSENSE: u8 = 2;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BlobVerb {
-    /// Objects in the order of their keys
+    /// List objects in key order
     Ls(LsArgs),
-    /// Write an object, over what is there
+    /// Upload an object, replacing any with that key
     Put(PutArgs),
-    /// Read an object
+    /// Download an object
     Get(GetArgs),
-    /// How large an object is
+    /// Show an object's size
     Stat(ObjectArgs),
-    /// Remove an object; one that is not there has been removed
+    /// Delete an object. Succeeds if the object does not exist
     Rm(ObjectArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct StoreArgs {
-    /// Which store: segments, backup, claims; claims[1] for the second of several
+    /// The object store: segments, backup or claims. Use claims[1] for the second of several
     #[arg(long, value_name = "STORE")]
     store: String,
 }
@@ -70,7 +70,7 @@ pub(super) struct StoreArgs {
 pub(super) struct LsArgs {
     #[command(flatten)]
     of: StoreArgs,
-    /// Only those whose keys begin with it
+    /// List only keys with this prefix
     #[arg(default_value = "")]
     prefix: String,
 }
@@ -79,7 +79,7 @@ pub(super) struct LsArgs {
 pub(super) struct ObjectArgs {
     #[command(flatten)]
     of: StoreArgs,
-    /// The whole key
+    /// The object's full key
     key: String,
 }
 
@@ -87,9 +87,9 @@ pub(super) struct ObjectArgs {
 pub(super) struct PutArgs {
     #[command(flatten)]
     object: ObjectArgs,
-    /// What to write; `-` for standard input
+    /// The file to upload; `-` reads standard input
     file: PathBuf,
-    /// Only if there is no object with this key
+    /// Upload only if no object has this key
     #[arg(long)]
     if_absent: bool,
 }
@@ -98,15 +98,15 @@ pub(super) struct PutArgs {
 pub(super) struct GetArgs {
     #[command(flatten)]
     object: ObjectArgs,
-    /// Where to, whole or not at all; `-` for standard output
+    /// The file to write, which appears only when complete; `-` writes to standard output
     file: PathBuf,
 }
 
-/// Why a verb did not end well.
+/// The reason that a subcommand failed.
 enum Failed {
-    /// The node or the store would not.
+    /// An error response from the node, which may carry an object store error.
     Refused(StatusCode, Value),
-    /// Anything else.
+    /// Any other failure.
     Broken(String),
 }
 
@@ -117,7 +117,7 @@ impl From<String> for Failed {
 }
 
 impl Failed {
-    /// Says so, and answers what to exit with.
+    /// Prints the error and returns the exit code.
     fn told(self, json: bool) -> ExitCode {
         match self {
             Self::Broken(why) => {
@@ -136,7 +136,7 @@ impl Failed {
     }
 }
 
-/// The error, what is said about it, and what to do.
+/// Formats the error code, its message and the advice.
 fn refusal(status: StatusCode, answer: &Value) -> String {
     let text = |key: &str| answer.get(key).and_then(Value::as_str);
     let (Some(error), Some(advice)) = (text("error"), text("advice")) else {
@@ -156,7 +156,7 @@ fn exit_of(status: StatusCode, answer: &Value) -> ExitCode {
     }
 }
 
-/// Asks, and shows what the node says.
+/// Sends the subcommand's requests and prints the result.
 pub(super) async fn run(path: &Path, verb: &BlobVerb, json: bool) -> Result<ExitCode, String> {
     let done = match verb {
         BlobVerb::Ls(args) => list::run(path, args, json).await,
@@ -179,7 +179,7 @@ fn show(told: &Value, json: bool) -> ExitCode {
 }
 
 impl ObjectArgs {
-    /// Where the object is.
+    /// Returns the request target of the object, with the extra query fields `more`.
     fn path_and_query<const N: usize>(&self, more: [(&str, Option<String>); N]) -> String {
         let object = with_query(
             "/v1/blob/object",
@@ -203,7 +203,7 @@ async fn stat(path: &Path, object: &ObjectArgs) -> Result<(Value, Option<String>
     Ok((told(answer).await?, version))
 }
 
-/// An answer that is no refusal.
+/// Sends a request and returns the response if it is a success.
 async fn asked(path: &Path, method: Method, target: &str) -> Result<Response<Incoming>, Failed> {
     let connection = socket::connect(path).await?;
     let answer = ask(connection, method, target, LIMIT).await;

@@ -1,4 +1,4 @@
-//! How far a transfer is: a bar for whoever watches a terminal, nothing for a script.
+//! The progress bar of a transfer. It is drawn only if standard error is a terminal.
 
 use std::io::{IsTerminal, stderr};
 
@@ -7,12 +7,12 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 const KNOWN: &str = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
 const UNKNOWN: &str = "{msg} {spinner} {bytes} {bytes_per_sec}";
 
-/// Draws on standard error, and is gone when it is dropped.
+/// Draws on standard error, and disappears when dropped.
 #[derive(Clone)]
 pub(super) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Of so many bytes, if it is known how many.
+    /// Creates a bar for a transfer of `bytes`, or a spinner if the size is unknown.
     pub(super) fn of(what: &'static str, bytes: Option<u64>) -> Self {
         Self::on(stderr().is_terminal(), what, bytes)
     }
@@ -32,12 +32,12 @@ impl Progress {
         self.0.inc(u64::try_from(bytes).unwrap_or(u64::MAX));
     }
 
-    /// Everything is sent, and it goes on elsewhere.
+    /// Changes the label, for example when the upload is sent and the node is still storing it.
     pub(super) fn say(&self, what: &'static str) {
         self.0.set_message(what);
     }
 
-    /// Takes it off the screen.
+    /// Clears the bar from the screen.
     pub(super) fn done(&self) {
         self.0.finish_and_clear();
     }

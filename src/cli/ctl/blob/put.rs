@@ -1,4 +1,4 @@
-//! `ankusa ctl blob put`: a file as an object, sent as it is read.
+//! `ankusa ctl blob put`: uploads a file, streaming it as it is read.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -19,7 +19,7 @@ use super::super::socket;
 use super::progress::Progress;
 use super::{Failed, LIMIT, PutArgs, granted, show, told};
 
-/// How much is read at a time.
+/// The size of each read from the file.
 const CHUNK_BYTES: usize = 256 << 10;
 
 type Source = Box<dyn AsyncRead + Unpin + Send>;
@@ -41,7 +41,7 @@ pub(super) async fn run(path: &Path, args: &PutArgs, json: bool) -> Result<ExitC
     Ok(show(&told(answer).await?, json))
 }
 
-/// What is to be sent, and how many bytes it has if that is known.
+/// Opens the input and returns it with its size, if known.
 async fn open(file: &Path) -> Result<(Source, Option<u64>), Failed> {
     if file == Path::new("-") {
         let input = io::stdin().as_fd().try_clone_to_owned();
@@ -58,7 +58,8 @@ async fn open(file: &Path) -> Result<(Source, Option<u64>), Failed> {
     Ok((Box::new(opened), bytes))
 }
 
-/// As much as was said there is: of a file that grows meanwhile, what it was.
+/// Builds the request body. It stops at the declared length, so a file that grows during the upload is sent at its
+/// original size.
 fn sent(
     source: Source,
     bytes: Option<u64>,
