@@ -1,5 +1,5 @@
-# The image's own configuration: one open source, whose hooks are written to the log. Mount your own over it, or name
-# another with ANKUSA_CONFIG. Every key: config/reference.yml.
+# The container image's default configuration: one unauthenticated source whose hooks are written to the log. Mount your
+# own file over it, or set ANKUSA_CONFIG. config/reference.yml documents every key.
 node:
   data_dir: /var/lib/ankusa
 

@@ -1,68 +1,72 @@
 # Every key of an Ankusa node, with its default.
 #
-# The file is read as: these defaults, then your file, then the environment (see the end). A section may set one key
-# only. Unknown keys, wrong types and numbers out of bounds refuse the boot: one line a mistake on standard error,
-# exit 78, nothing opened. `ankusa check-config` says the same without starting; `ankusa print-config` shows what is in
-# force, secrets hidden.
+# Your file overrides these defaults, and the environment overrides your file (see the end). A section needs only the keys
+# that you change. An unknown key, a wrong type or a number out of bounds stops the boot before anything is opened: the
+# node prints one line per error to standard error and exits 78. `ankusa check-config` runs the same checks without
+# starting a node. `ankusa print-config` prints the effective configuration, with secrets redacted.
 #
-# In any string value, ${VAR} stands for an environment variable, ${VAR:-default} for one that may be missing or empty,
-# and ${file:/absolute/path} for the text of a file, without the newline at its end.
+# In any string value, ${VAR} expands to an environment variable, ${VAR:-default} uses the default if the variable is unset
+# or empty, and ${file:/absolute/path} expands to a file's text without its trailing newline.
 #
-# Numbers are whole, but for rates. A unit is in the key's name; without one it is a count. No *_ms is longer than a day.
+# Numbers are integers, except rates. A key's name includes its unit; a key without a unit is a count. A *_ms value is at
+# most one day, unless its comment gives another bound.
 
 node:
-  # What this node does: edge receives and commits hooks, dispatch delivers them, storage archives them. At least one.
+  # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them.
   # Default [edge, dispatch], plus storage if the configuration has a storage or archive section.
   roles: [edge, dispatch]
-  # The folder under data_dir and the `instance` label of every metric: 1 to 64 of A-Z a-z 0-9 _ -. Another name is
-  # another, empty store.
+  # The directory under data_dir and the `instance` label of every metric: 1 to 64 of A-Z a-z 0-9 _ -. Changing it starts
+  # the node with a new, empty store.
   instance: default
-  # The store is <data_dir>/<instance>/store. Relative to the working directory. Lost with it: every hook not delivered.
+  # The store is <data_dir>/<instance>/store. Relative to the working directory. Losing this directory loses every
+  # undelivered hook.
   data_dir: ./data
-  # Threads that run the node, 1 to 1024; null for one per core that dispatch_workers leaves. Fewer leave cores idle, more
-  # than cores contend.
+  # Threads of the main runtime, 1 to 1024; null for one per core not used by dispatch_workers. Too few leave cores idle;
+  # more threads than cores contend.
   runtime_workers: null
-  # Threads that deliver and do nothing else, 0 to 1024; null for half the cores where the node has the roles edge and
-  # dispatch, else 0. With 0 the threads above deliver too: a burst is acked faster, and deliveries wait behind it.
+  # Threads dedicated to delivery, 0 to 1024; null for half the cores if the node has the roles edge and dispatch,
+  # otherwise 0. With 0 the main runtime also delivers: a burst is acked faster, but deliveries wait behind it.
   dispatch_workers: null
 
 log:
-  # The least serious line that is written: debug, info, warning, error. debug writes several lines a request.
+  # The lowest severity that is logged: debug, info, warning or error. debug logs several lines per request.
   level: info
-  # text for people, json for machines; one line an event either way, on standard error.
+  # text or json. Both write one line per event to standard error.
   format: text
 
 http:
-  # Where hooks arrive, 0 to 65535; 0 lets the kernel choose, and only the log says what.
+  # The ingest port, 0 to 65535. With 0 the kernel chooses a port, which the node logs.
   port: 4000
-  # The address listened on: an IPv4 or IPv6 literal, no name.
+  # The listen address: an IPv4 or IPv6 literal, not a host name.
   ip: 0.0.0.0
-  # The largest body, in bytes, 1 to 268435456 and at most batcher.max_queue_bytes. One byte more is answered 413, which
-  # providers do not retry: too small loses hooks, too large lets one request take that much memory.
+  # Maximum body size, in bytes, 1 to 268435456 and at most batcher.max_queue_bytes. A larger body gets 413, which
+  # providers do not retry, so too low a limit loses hooks. One request can use this much memory.
   max_body_bytes: 8000000
-  # path: POST <prefix>/<source_id>. tenant_path: POST <prefix>/<tenant_id>/<source_id>, and the tenant of the URL wins.
+  # path: POST <prefix>/<source_id>. tenant_path: POST <prefix>/<tenant_id>/<source_id>; the URL determines the tenant.
   routing: path
-  # What every such URL starts with; / for nothing. Changing it changes every URL that providers know.
+  # The path prefix of every ingest URL; / for none. Changing it changes every URL that providers use.
   prefix: /webhooks
-  # From the first byte of a request to the last of its headers, in milliseconds, > 0. Too short refuses slow networks,
-  # too long lets silent clients hold connections.
+  # Timeout from a request's first byte to the end of its headers, in milliseconds, > 0. A short timeout rejects clients on
+  # slow networks; a long one lets silent clients hold connections.
   header_timeout_ms: 10000
-  # From the headers to the end of the body, in milliseconds, > 0. After it: 400 body_read_failed. As above.
+  # Timeout from the headers to the end of the body, in milliseconds, > 0, with the same trade-off. On expiry the response
+  # is 400 body_read_failed.
   body_timeout_ms: 30000
-  # A connection without a request is closed after this, in milliseconds, > 0. Shorter than the idle timeout of a load
-  # balancer before it, that balancer sends into closed connections; too long keeps dead ones.
+  # An idle connection is closed after this time, in milliseconds, > 0. Keep it above your load balancer's idle timeout, or
+  # the balancer sends requests on closed connections. A long timeout keeps dead connections open.
   idle_timeout_ms: 75000
-  # Connections at once, 1 to 1000000. Further ones wait unaccepted. Each needs a file descriptor.
+  # Maximum open connections, 1 to 1000000. Further connections wait to be accepted. Each needs a file descriptor.
   max_connections: 10000
-  # Bytes of all bodies that are being received, 1 to 1099511627776 and at least max_body_bytes. It is memory, beside
-  # batcher.max_queue_bytes. Hooks that need more are 503 overload: too few refuse a burst of large bodies.
+  # Memory for all bodies being received, in bytes, 1 to 1099511627776 and at least max_body_bytes. It is in addition to
+  # batcher.max_queue_bytes. Above it, hooks get 503 overload, so a low limit rejects bursts of large bodies.
   max_body_memory_bytes: 268435456
-  # Headers of one request, 1 to 1000. Too few refuse honest providers with 431, many cost memory.
+  # Maximum headers per request, 1 to 1000. More get 431. A low limit rejects real providers; a high one costs memory.
   max_headers: 100
-  # Bytes of one request's line and headers, 8192 to 1048576. As above; a line alone past it is 414.
+  # Maximum size of a request line and its headers, in bytes, 8192 to 1048576. A larger request gets 431, or 414 if the
+  # request line alone is too long.
   max_header_bytes: 65536
-  # Proxies in front of this node: CIDR blocks or single addresses, as in [10.1.0.0/16]. Only what they put into
-  # X-Forwarded-For says who a client is; everybody else is who they connect as.
+  # Proxies in front of this node: CIDR blocks or single addresses, as in [10.1.0.0/16]. X-Forwarded-For is trusted only
+  # from these; any other client is identified by its connection's address.
   trusted_proxies: []
   # Request headers and query parameters that are not stored with a hook, so that they reach no disk, archive or sink.
   # Each list holds up to 64 complete names, in any case. See docs/stored-headers.md.
@@ -74,119 +78,122 @@ http:
     hash: []
     # Query parameters to drop; "*" drops the whole query. The rest is delivered in x-ankusa-query.
     drop_query: [access_token, hub.verify_token]
-  # HTTP/2 on this port, with prior knowledge (h2c) and over TLS. The limits above hold there too.
+  # HTTP/2 on this port, with prior knowledge (h2c) and over TLS. The limits above also apply to it.
   http2:
-    # Off, this port speaks HTTP/1.1 alone.
+    # If false, this port serves only HTTP/1.1.
     enabled: true
-    # Requests at once on one connection, 1 to 10000. Few slow a proxy down that puts everybody on one connection, many
-    # are as many bodies.
+    # Concurrent requests per connection, 1 to 10000. A low limit slows a proxy that sends all traffic over one connection;
+    # a high one allows that many bodies in memory.
     max_streams: 100
-    # Bytes of one body that may arrive before they are read, 65535 to 16777216. Small slows large bodies on far
-    # networks, large is memory.
+    # Flow-control window per request: body bytes that may arrive before they are read, 65535 to 16777216. A small window
+    # slows large bodies on high-latency networks; a large one costs memory.
     stream_window_bytes: 131072
-    # The same of all bodies of one connection, 65535 to 16777216.
+    # Flow-control window per connection, in bytes, 65535 to 16777216.
     connection_window_bytes: 262144
-    # Bytes of one frame, 16384 to 16777215. Large ones make other requests of a connection wait.
+    # Maximum frame size, in bytes, 16384 to 16777215. Large frames delay the connection's other requests.
     max_frame_bytes: 16384
-    # Requests that the client of one connection may take back before they are answered, 1 to 1000000. One more closes
-    # it: taking back costs a client nothing. Few close connections of proxies whose own clients are impatient.
+    # Requests that a client may reset before their response, per connection, 1 to 1000000. One more closes the connection,
+    # because resets cost the client nothing. A low limit disconnects proxies whose own clients often cancel.
     max_resets: 100
-  # TLS 1.2 and 1.3 on this port. With it the port speaks no plain HTTP.
+  # TLS 1.2 and 1.3 on this port. With TLS, the port does not serve plain HTTP.
   tls:
-    # Certificates in PEM, the own one first; null for plain HTTP. A pair that cannot be used refuses the boot.
+    # The certificate chain in PEM, leaf first; null for plain HTTP. An unusable certificate or key stops the boot.
     cert_file: null
-    # Their private key in PEM. Required with cert_file.
+    # The private key in PEM. Required with cert_file.
     key_file: null
-    # Authorities in PEM. Clients are then asked for a certificate, and one that none of these has signed ends the
-    # connection. null: nobody is asked.
+    # CA certificates in PEM. If set, the node requests a client certificate, and closes the connection if none of these
+    # CAs signed it. null: no client certificate is requested.
     client_ca_file: null
-    # optional: clients without a certificate may connect, and are nobody. required: they may not.
+    # optional: accept clients without a certificate, as unauthenticated. required: reject them.
     client_auth: optional
-    # From the connect to the end of the handshake, in milliseconds, > 0. Too short refuses slow networks, too long lets
-    # silent clients hold connections.
+    # Timeout from the connect to the end of the handshake, in milliseconds, > 0. A short timeout rejects clients on slow
+    # networks; a long one lets silent clients hold connections.
     handshake_timeout_ms: 10000
-    # Between two looks at the files, in milliseconds, > 0. What is new in them counts for new connections; a pair that
-    # cannot be used leaves the old one in force, with a line in the log.
+    # Interval at which the files are checked for changes, in milliseconds, > 0. Changes apply to new connections. If the
+    # new certificate or key is unusable, the node logs that and keeps the old pair.
     reload_interval_ms: 10000
 
 admin:
-  # Health, metrics and views over HTTP. Off, nothing can be scraped; the control socket still answers.
+  # Serves health checks, metrics and the admin API. If false, metrics cannot be scraped; the control socket still works.
   enabled: true
-  # 0 to 65535, another than http.port; 0 lets the kernel choose.
+  # 0 to 65535, different from http.port; 0 lets the kernel choose.
   port: 4002
-  # An IPv4 or IPv6 literal. Beyond loopback, tokens are required.
+  # An IPv4 or IPv6 literal. A non-loopback address requires tokens.
   ip: 127.0.0.1
-  # How often the state gauges are sampled, in milliseconds, > 0. Short costs reads of the store, long shows old values.
+  # Sampling interval of the state gauges, in milliseconds, > 0. A short interval costs store reads; a long one reports
+  # stale values.
   gauge_interval_ms: 15000
-  # Bearer tokens: a name of its own for the logs, at least 16 bytes of token, and scopes `<resource>:read`,
-  # `<resource>:write`, `<resource>:*` or `*`. Empty: whoever reaches the port may ask, and the port is on loopback.
+  # Bearer tokens. Each has a unique name for the logs, a token of at least 16 bytes, and scopes: `<resource>:read`,
+  # `<resource>:write`, `<resource>:*` or `*`. If empty, requests are not authenticated and ip must be loopback.
   #   tokens: [{name: prometheus, token: "${ANKUSA_METRICS_TOKEN}", scopes: ["metrics:read"]}]
   tokens: []
-  # TLS on this port, as in http.tls, with another default: where authorities are named, clients need a certificate.
+  # TLS on this port, as in http.tls, except that client certificates are required by default if client_ca_file is set.
   tls:
-    # Certificates in PEM; null for plain HTTP.
+    # The certificate chain in PEM; null for plain HTTP.
     cert_file: null
-    # Their private key in PEM. Required with cert_file.
+    # The private key in PEM. Required with cert_file.
     key_file: null
-    # Authorities in PEM; null: no client is asked for a certificate.
+    # CA certificates in PEM; null: no client certificate is requested.
     client_ca_file: null
     # optional or required.
     client_auth: required
-    # In milliseconds, > 0.
+    # Handshake timeout, in milliseconds, > 0.
     handshake_timeout_ms: 10000
-    # In milliseconds, > 0.
+    # Interval at which the files are checked for changes, in milliseconds, > 0.
     reload_interval_ms: 10000
 
 control:
-  # The unix socket of `ankusa ctl`, mode 0600; null for <data_dir>/<instance>/control.sock. At most 107 bytes, which is
-  # what a unix socket can have: with a deep data_dir, name a short one.
+  # The Unix socket of `ankusa ctl`, mode 0600; null for <data_dir>/<instance>/control.sock. A socket path is limited to
+  # 107 bytes, so set a shorter one if data_dir is long.
   socket: null
   # Whether `ankusa ctl crash` may panic a child of the supervision tree. For drills only.
   allow_crash: false
 
 wal:
-  # What makes an accepted hook durable. disk: the local store, synced before the 201. There is no other in this release.
+  # The storage that makes an accepted hook durable. disk, the only type in this release: the local store, fsynced before
+  # the 201.
   type: disk
 
 batcher:
-  # Batchers side by side, 1 to 64. One cannot keep two cores busy, many only contend for the one Writer.
+  # Parallel batchers, 1 to 64. One cannot keep two cores busy; many only contend for the single Writer.
   partitions: 2
-  # Hooks a batch, 1 to 65536. Few cost more messages a hook, many hold the first one back.
+  # Maximum hooks per batch, 1 to 65536. Small batches cost more messages per hook; large ones delay their first hook.
   max_batch: 256
-  # How long a batch that is not full waits, in milliseconds, >= 0. Every hook pays it at low load.
+  # Time that a partial batch waits for more hooks, in milliseconds, >= 0. At low load it adds to every hook's latency.
   max_delay_ms: 0
-  # The longest it waits while deliveries fall behind for want of CPU, in milliseconds, 0 to 100; a tenth of
-  # start_deadline_ms at most is used. Larger groups leave deliveries more of the CPU, and senders that wait for each answer
-  # send less meanwhile. With 0 acks never wait for the sake of deliveries.
+  # The longest that a partial batch waits while deliveries fall behind for lack of CPU, in milliseconds, 0 to 100, capped
+  # at a tenth of start_deadline_ms. Larger groups leave more CPU for deliveries, and senders that wait for each response
+  # slow down. With 0, acks are never delayed in favour of deliveries.
   busy_delay_ms: 10
-  # Hooks a partition holds, buffered and in flight, 1 to 10000000. One more is 503 overload: too few refuse a burst
-  # that the disk could take, too many make the last one wait past the provider's patience.
+  # Maximum hooks per partition, buffered and in flight, 1 to 10000000. Above it, hooks get 503 overload. A low limit
+  # rejects bursts that the disk could absorb; with a high one, the last hook waits beyond the provider's timeout.
   max_queue: 10000
-  # The same in bytes of body, 1 to 1099511627776 and at least http.max_body_bytes. It is memory, once a partition.
+  # The same limit in body bytes, 1 to 1099511627776 and at least http.max_body_bytes. Each partition can use this much
+  # memory.
   max_queue_bytes: 268435456
-  # Of the room in a partition that the others leave, what one tenant may have, in percent, 1 to 100. One hook more of it is
-  # 429 tenant_overload; the rest is there at once for the next tenant, as soon as there has been another. A small share
-  # keeps more of it idle, and with 100 one tenant can take it all.
+  # One tenant's share of the partition capacity that other tenants are not using, in percent, 1 to 100. Above it, the
+  # tenant's hooks get 429 tenant_overload. Once the node has seen a second tenant, the rest stays free for the next
+  # tenant. A small share leaves more capacity idle; with 100 one tenant can use all of it.
   tenant_share_percent: 87
-  # Bytes the Writer commits at once, 1 to 1073741824. Small groups pay an fsync for little, large ones delay it.
+  # Maximum size of a group commit, in bytes, 1 to 1073741824. Small groups amortize the fsync poorly; large ones delay it.
   group_commit_max_bytes: 4194304
-  # The same in hooks, 1 to 1000000.
+  # Maximum hooks per group commit, 1 to 1000000.
   group_commit_max_records: 4096
-  # The longest the Writer waits for a group to fill under load, in milliseconds, >= 0. Nothing waits at low load.
+  # The longest that the Writer waits for a group to fill under load, in milliseconds, >= 0. It does not wait at low load.
   group_commit_delay_ms: 1
-  # A hook whose batch has not started committing by then is 503 and never stored, in milliseconds, > 0. Too short
-  # refuses what a slow disk would still have taken; past about 5000 the provider has hung up already.
+  # A hook whose batch has not started to commit within this time gets 503 and is never stored, in milliseconds, > 0. A
+  # short deadline rejects hooks that a slow disk could still store; beyond about 5000 the provider has already timed out.
   start_deadline_ms: 2000
-  # While the oldest unanswered group is older, hooks are refused at once with 503 overload, in milliseconds, > 0. Below
-  # what a slow fsync takes it refuses for nothing; large ones let a stall reach more requests.
+  # While the oldest unacknowledged group is older than this, new hooks immediately get 503 overload, in milliseconds, > 0.
+  # A value below the duration of a slow fsync rejects hooks needlessly; a high one lets a stall affect more requests.
   stall_ms: 1000
-  # Groups applied ahead of the fsync that covers them, 1 to 1024. One stops the Writer at every fsync; few are used up
-  # by small groups while a slow fsync runs, and what waits behind them misses the next fsync too. Many make a failed
-  # fsync refuse more.
+  # Groups that may be written ahead of the fsync that covers them, 1 to 1024. With 1 the Writer stops at every fsync. With
+  # few, small groups use them up during a slow fsync, and the hooks behind them also miss the next fsync. With many, a
+  # failed fsync rejects more hooks.
   max_unsynced_groups: 128
 
 queue:
-  # How new rows are written, 0 or 1; both are read. 1 is for when every release you may roll back to reads it.
+  # The encoding of new rows, 0 or 1; both are always readable. Set 1 only if every release you may roll back to reads it.
   value_version: 0
   # Limits of the dead-letter queue. Only dead letters whose hooks are in the archive are evicted, oldest first.
   dlq:
@@ -199,262 +206,275 @@ queue:
     retention_days: 30
   # Read at every open and reopen of the store.
   rocksdb:
-    # Memory for blocks read back, in bytes, 1 to 1099511627776. Small, and a backlog is read from disk again and again.
+    # Block cache size, in bytes, 1 to 1099511627776. With a small cache, a backlog is read from disk repeatedly.
     block_cache_bytes: 67108864
-    # Bloom filters of the index and deliveries families, in bits a key, 0 to 64; 0 for none. Few let look-ups of absent
-    # keys reach the disk, many cost memory.
+    # Bloom filter bits per key for the index and deliveries column families, 0 to 64; 0 disables the filter. Fewer bits
+    # let more lookups of absent keys reach the disk; more bits cost memory.
     bloom_bits_per_key: 10
-    # Table files kept open, 64 to 1000000. Few reopen files all the time; the process must be allowed that many
-    # descriptors beside its sockets.
+    # Maximum open SST files, 64 to 1000000. With a low limit, files are reopened constantly. The process's file descriptor
+    # limit must cover these and its sockets.
     max_open_files: 1024
-    # Memory the hooks family collects before it is written out, in bytes, 65536 to 68719476736; index and deliveries take
-    # a quarter of it, every other family a sixteenth. Small makes many small files and stalls; large takes memory in each
-    # family and makes a start after a crash replay more. All families together never take more than 256 MiB.
+    # Memtable size of the hooks column family, in bytes, 65536 to 68719476736. index and deliveries use a quarter of it,
+    # and the others a sixteenth. Small memtables cause many small files and write stalls; large ones cost memory and
+    # lengthen WAL replay after a crash. All memtables together are limited to 256 MiB.
     write_buffer_bytes: 67108864
-    # The same of one family alone.
+    # Memtable sizes of individual column families. null uses the column family's share of write_buffer_bytes.
     write_buffers:
-      # Holds marks of the store: a handful of rows. In bytes, 65536 to 68719476736; null for its share.
+      # The store's markers, a handful of rows. In bytes, 65536 to 68719476736.
       default_bytes: null
-      # Holds the bodies. In bytes, 65536 to 68719476736; null for its share.
+      # Hook bodies. In bytes, 65536 to 68719476736.
       hooks_bytes: null
-      # Holds a row for each hook and sink. In bytes, 65536 to 68719476736; null for its share.
+      # One delivery row per hook and sink. In bytes, 65536 to 68719476736.
       deliveries_bytes: null
-      # Holds due times and dedupe keys. In bytes, 65536 to 68719476736; null for its share.
+      # Due times and dedupe keys. In bytes, 65536 to 68719476736.
       index_bytes: null
-      # Holds the catalogue of segments. In bytes, 65536 to 68719476736; null for its share.
+      # The catalogue of segments. In bytes, 65536 to 68719476736.
       archive_bytes: null
-      # Holds bodies of requests that failed verification. In bytes, 65536 to 68719476736; null for its share.
+      # Bodies of requests that failed verification. In bytes, 65536 to 68719476736.
       quarantine_bytes: null
-      # Holds the audit log. In bytes, 65536 to 68719476736; null for its share.
+      # The audit log. In bytes, 65536 to 68719476736.
       audit_bytes: null
-      # Holds the names of tenants. In bytes, 65536 to 68719476736; null for its share.
+      # Tenant names. In bytes, 65536 to 68719476736.
       tenants_bytes: null
-      # Holds a few numbers for each tenant. In bytes, 65536 to 68719476736; null for its share.
+      # A few counters per tenant. In bytes, 65536 to 68719476736.
       counters_bytes: null
-    # level or universal. Universal writes a fraction of the bytes for up to twice the disk while it works, and for
-    # slower reads of a backlog. A store can be switched either way.
+    # level or universal. Universal has much lower write amplification, but needs up to twice the disk space during a
+    # compaction and reads a backlog more slowly. An existing store can be switched in either direction.
     compaction_style: level
-    # Bytes a second that flushes and compactions may write together, 0 to 1099511627776; 0 for no limit, and 1048576 is
-    # the least. It keeps a shared disk free for the log's fsyncs; below what ingest writes, writes stop and hooks are
-    # answered 503.
+    # Combined write rate limit of flushes and compactions, in bytes per second, 0 to 1099511627776: 0 for no limit,
+    # otherwise at least 1048576. It keeps a shared disk available for WAL fsyncs. If it is below the ingest write rate,
+    # writes stop and hooks get 503.
     rate_limit_bytes_per_s: 0
-    # Flushes and compactions at once, 1 to 64. Few stall writes, many take cores from ingest.
+    # Concurrent flushes and compactions, 1 to 64. Too few stall writes; too many take cores from ingest.
     max_background_jobs: 4
 
 store:
-  # An open without a result by then is a failed boot, in milliseconds, > 0; a second is added for each GiB of log found on
-  # the disk. It replays the log: too short refuses to boot after a crash under load, too long hides an open that will
-  # never end.
+  # The boot fails if opening the store takes longer, in milliseconds, > 0. One second is added per GiB of WAL on disk,
+  # because the open replays the WAL. A short deadline prevents booting after a crash under load; a long one hides an open
+  # that hangs.
   open_deadline_ms: 120000
-  # The least time between two reopens after failed writes, in milliseconds, > 0. Short makes a broken disk busier, long
-  # leaves a healed one unused.
+  # Minimum time between two reopens after failed writes, in milliseconds, > 0. A short interval adds load to a failing
+  # disk; a long one leaves a recovered disk unused.
   reopen_min_interval_ms: 5000
-  # Wait before a failed reopen is tried again, in milliseconds, > 0; doubles every time.
+  # Initial backoff before a failed reopen is retried, in milliseconds, > 0. It doubles after each failure.
   reopen_backoff_ms: 5000
-  # The longest of those waits, in milliseconds, >= reopen_backoff_ms. A disk with room again is noticed this late.
+  # Maximum backoff, in milliseconds, >= reopen_backoff_ms. Freed disk space can go unnoticed for this long.
   reopen_max_backoff_ms: 60000
-  # How long the requests of a failed group wait until their 503 is certain to be true, in milliseconds, > 0. After it
-  # their connections are closed without an answer, and the provider cannot know.
+  # Time that the requests of a failed group wait for its durable rollback (the fence), which makes their 503 true, in
+  # milliseconds, > 0. After it, their connections are closed without a response, and the provider cannot know the outcome.
   fence_deadline_ms: 10000
-  # How much of the store the background scrub reads in a second to find rot before a delivery needs what has rotted, in
-  # bytes of keys and values, 0 to 1099511627776; 0 turns it off. Slow finds rot late, fast takes the disk from deliveries.
+  # Read rate of the background scrub, which detects corruption before a delivery needs the data, in bytes of keys and
+  # values per second, 0 to 1099511627776; 0 disables it. A slow scrub finds corruption late; a fast one competes with
+  # deliveries for the disk.
   scrub_bytes_per_s: 8388608
-  # From the end of a scrub to the beginning of the next, in milliseconds, 1 to 31622400000. The first begins ten minutes
-  # after a start, or after this if it is shorter.
+  # Time from the end of one scrub to the start of the next, in milliseconds, 1 to 31622400000. The first scrub starts ten
+  # minutes after boot, or after this interval if it is shorter.
   scrub_interval_ms: 604800000
-  # The length of the file reserve in the store's folder, in bytes, 0 to 68719476736; 0 for none. On a full disk it is
-  # given up so that the store can be opened again, and made anew once there is room. Short, and it does not hold the
-  # log of a crash under load; long takes the room from hooks. At most an eighth of the disk.
+  # Size of the reserve file in the store's directory, in bytes, 0 to 68719476736; 0 for none. On a full disk the node
+  # deletes it so that the store can reopen, and recreates it when there is space. A small reserve may not be enough to
+  # recover the WAL after a crash under load; a large one takes space from hooks. Capped at an eighth of the disk.
   reserve_bytes: 67108864
-  # With fewer bytes free beside the reserve, new hooks are 503 store_unavailable, 0 to 1099511627776. Few leave none for
-  # deliveries and compactions, many use the disk badly. At most a sixteenth of the disk.
+  # Below this much free space, not counting the reserve, new hooks get 503 store_unavailable. In bytes,
+  # 0 to 1099511627776, capped at a sixteenth of the disk. A low value leaves no space for deliveries and compactions; a
+  # high one wastes space.
   min_free_bytes: 67108864
-  # With as many free again, new hooks are taken again, in bytes, 0 to 1099511627776, >= min_free_bytes. Close to it, a
-  # disk at its limit goes back and forth. At most an eighth of the disk.
+  # Free space at which new hooks are accepted again, in bytes, 0 to 1099511627776, >= min_free_bytes, capped at an eighth
+  # of the disk. If the two are close, a nearly full disk flaps between accepting and rejecting.
   resume_free_bytes: 134217728
 
 dedupe:
-  # Keys remembered by this node, 1 to 10000000000. A hook with one more is 503 dedupe_quota and not stored; retries of
-  # those that are remembered are still known. A key costs about 200 bytes of disk until it expires, and 2.5 bytes of
-  # queue.rocksdb.block_cache_bytes for its filter.
+  # Maximum dedupe keys on this node, 1 to 10000000000. At the limit, a hook with a new key gets 503 dedupe_quota and is
+  # not stored; retries with known keys are still recognized. A key uses about 200 bytes of disk until it expires, and 2.5
+  # bytes of queue.rocksdb.block_cache_bytes for its filter.
   max_entries: 100000000
-  # The same of one tenant, 1 to 10000000000.
+  # Maximum dedupe keys per tenant, 1 to 10000000000.
   max_entries_per_tenant: 30000000
-  # Wait between two looks at keys that have expired, in milliseconds, > 0. Until one is removed it counts; short looks
-  # for nothing.
+  # Interval between sweeps of expired keys, in milliseconds, > 0. An expired key counts towards the limits until it is
+  # removed. A short interval wastes scans.
   sweep_interval_ms: 10000
-  # Expired keys removed at a time, 1 to 10000. Many hold the next commit back, few are slow after days of standstill.
+  # Expired keys removed per write, 1 to 10000. Large chunks delay the next commit; small ones are slow to catch up after
+  # days of downtime.
   sweep_chunk: 1000
 
 tenants:
-  # Tenants this node keeps apart, 1 to 4294967295. The first hook of one more is 503 tenant_limit. They are never given
-  # back, and with tenant_path whoever has a URL of a shared source can name new ones.
+  # Maximum tenants on this node, 1 to 4294967295. At the limit, a new tenant's hooks get 503 tenant_limit. Tenants are
+  # never removed, and with tenant_path anyone with a shared source's URL can create new ones.
   max: 100000
 
-# How much is taken of whom. Every limit is a mapping of rate (hooks a second, 0.000001 to 1000000000, fractions too) and
-# burst (hooks at once, 1 to 1000000000), of bytes_rate (body bytes a second, 1 to 1000000000) and bytes_burst (body bytes
-# at once, http.max_body_bytes to 1099511627776), or of all four; null is no limit. A hook that is over one of its limits
-# is 429 rate_limited, is not stored, and is charged to none of them. Only hooks that have verified are charged, in the
-# memory of this node: a small burst refuses honest peaks, a large one lets them through to the sinks.
+# Ingest rate limits. A limit is a mapping of rate (hooks per second, 0.000001 to 1000000000, may be fractional) and burst
+# (hooks, 1 to 1000000000); or of bytes_rate (body bytes per second, 1 to 1000000000) and bytes_burst (body bytes,
+# http.max_body_bytes to 1099511627776); or of all four. null is no limit. A hook that exceeds one of its limits gets 429
+# rate_limited, is not stored, and is charged to none of them. Only verified hooks are charged, and the state is in this
+# node's memory. A small burst rejects legitimate peaks; a large one passes them on to the sinks.
 rate_limits:
-  # Of each tenant that has none of its own, as in {rate: 50, burst: 100}.
+  # The limit of each tenant without its own, as in {rate: 50, burst: 100}.
   default: null
-  # Of single tenants, as in {acme: {rate: 500, burst: 1000}}. They can have overload_share_percent too, 1 to 100, which
-  # stands for batcher.tenant_share_percent. What is set over the API counts before this and before the default.
+  # Per-tenant limits, as in {acme: {rate: 500, burst: 1000}}. Each may also set overload_share_percent, 1 to 100, which
+  # overrides batcher.tenant_share_percent. A limit set through the API takes precedence over these and the default.
   tenants: {}
-  # Of each client address; of IPv6, of each /64. Behind a proxy that is not in http.trusted_proxies all are one.
+  # The limit of each client address, or of each /64 for IPv6. All clients behind a proxy that is not in
+  # http.trusted_proxies share one limit.
   client_ip: null
-  # Of everything this node takes.
+  # The limit of the entire node.
   node: null
 
-# Hooks that did not verify, of sources that say so. Held in the pen and answered 202, they wait for a corrected secret.
+# The quarantine pen, for sources with on_verify_failure: quarantine. A hook that fails verification gets 202 and is kept
+# there until the secret is corrected.
 quarantine:
-  # Hooks of one source at once that are held, or stored although they did not verify, 1 to 1000000. One more is 429
-  # quarantine_rate_limited. Few lose hooks of a source whose secret is wrong, many let forged ones fill the pen.
+  # Burst size of unverified hooks per source, quarantined or accepted with a flag, 1 to 1000000. Above it, hooks get 429
+  # quarantine_rate_limited. A low limit loses hooks of a source whose secret is wrong; a high one lets forged hooks fill
+  # the pen.
   burst: 100
-  # How many of those a second, 0.000001 to 1000000. As above.
+  # Sustained rate of those hooks, per second, 0.000001 to 1000000, with the same trade-off.
   rate: 20
-  # What the pen of all sources holds, in bytes, 1 to 1099511627776. A hook that would be over is 503 quarantine_full;
-  # nothing that is held makes room for it.
+  # Capacity of the pen for all sources together, in bytes, 1 to 1099511627776. A hook that does not fit gets 503
+  # quarantine_full; nothing is evicted for it.
   max_bytes: 1073741824
-  # Held hooks are deleted after so many days, 1 to 36500; null keeps them for ever. They are looked for every hour.
+  # Days after which a quarantined hook is deleted, 1 to 36500; null keeps them indefinitely. Checked every hour.
   retention_days: 30
 
 dispatch:
-  # Delivery rows claimed at once, 1 to 100000. Few cost more scans, many claim what cannot start yet.
+  # Delivery rows per claim, 1 to 100000. Small batches cost more scans; large ones claim rows that cannot start yet.
   batch: 128
-  # Attempts at once, 1 to 100000. Few let slow sinks hold everything up, many are as many connections. One that takes
-  # longer than a second leaves its place to another.
+  # Slots for concurrent attempts, 1 to 100000. With few, slow sinks delay all deliveries; each slot can use a connection.
+  # An attempt that lasts more than a second frees its slot and continues.
   concurrency: 32
-  # Attempts that have left their places and still run, 1 to 10000000; null for eight times concurrency. Each is a
-  # connection, and memory. With few, sinks that hang keep places from those that do not.
+  # Attempts that may continue without a slot, 1 to 10000000; null for eight times concurrency. Each uses a connection and
+  # memory. With few, hanging sinks take slots from healthy ones.
   max_stalled: null
-  # Claimed rows not finished, 1 to 10000000. Claiming stops there. It is memory, and all of it is tried again after a
-  # crash.
+  # Maximum claimed, unfinished deliveries, 1 to 10000000. Claiming pauses at the limit. They are held in memory, and all
+  # are retried after a crash.
   max_inflight: 4096
-  # The same in bytes of hook, 1 to 1099511627776.
+  # The same limit in bytes of hooks, 1 to 1099511627776.
   max_inflight_bytes: 134217728
-  # A longer attempt is cut off and counts as failed, in milliseconds, > 0. Short repeats what the sink did take; long
-  # lets it hold a slot, and a stop waits for it.
+  # An attempt that lasts longer is aborted and counts as failed, in milliseconds, > 0. A short timeout repeats deliveries
+  # that the sink did accept; a long one lets an attempt hold a slot and delay a stop.
   attempt_timeout_ms: 30000
-  # Attempts at once to one sink of one source, 1 to concurrency; null for no limit but its tenant's share. With a large
-  # one a slow sink gets many requests at once; with a small one it never catches up.
+  # Concurrent attempts per sink of a source, 1 to concurrency; null for no limit other than the tenant's share. A high
+  # limit sends many concurrent requests to a slow sink; with a low one it never catches up.
   sink_concurrency: null
-  # Failures in a row before a sink is left alone, 0 to 1000000; 0 never leaves it alone.
+  # Consecutive failures that open a sink's circuit breaker, 0 to 1000000; 0 disables the breaker.
   breaker_failures: 5
-  # How long at first, in milliseconds, > 0; doubles with every failed probe.
+  # Time that the circuit breaker first stays open, in milliseconds, > 0. It doubles after each failed probe.
   breaker_open_ms: 30000
-  # The longest, in milliseconds, >= breaker_open_ms. A sink that works again is noticed this late.
+  # Maximum open time, in milliseconds, >= breaker_open_ms. A recovered sink can go unnoticed for this long.
   breaker_max_open_ms: 300000
   # The wait before attempt n + 1 is min(base_ms * 2^(n-1), max_ms).
   retry:
     # The first wait, in milliseconds, > 0.
     base_ms: 100
-    # The longest, in milliseconds, >= base_ms.
+    # The longest wait, in milliseconds, >= base_ms.
     max_ms: 300000
-    # Attempts before a delivery is dead, 1 to 1000000. With these defaults, three to six hours.
+    # Attempts before a delivery becomes a dead letter, 1 to 1000000. With these defaults they take three to six hours.
     max_attempts: 84
-    # Takes a random half to whole of every wait. Off, hooks that failed together are tried together.
+    # Scales each wait by a random factor from 0.5 to 1. If false, hooks that failed together are retried together.
     jitter: true
-  # How tenants share what dispatch has.
+  # Fair sharing of dispatch capacity between tenants.
   tenants:
-    # Of the claimed rows, their bytes and the attempts at once that the others leave, what one tenant may have, in percent,
-    # 1 to 100. The rest is there at once for the next tenant; a small share keeps more of it idle, and with 100 a tenant
-    # whose sink hangs can have everything.
+    # One tenant's share of the claimed rows, claimed bytes and concurrent attempts that other tenants are not using, in
+    # percent, 1 to 100. The rest stays free for the next tenant. A small share leaves more capacity idle; with 100 a
+    # tenant whose sink hangs can use all of it.
     share_percent: 87
-    # The same for a tenant, or a sink, that has finished nothing for two seconds while others hold something, in percent,
-    # 1 to 100, but never more than share_percent. The smaller it is, the more is left beside many that hang at once; the
-    # larger, the more has one that has just begun.
+    # The share of a tenant or sink that has finished nothing for two seconds while others have claims, in percent,
+    # 1 to 100, capped at share_percent. A smaller share leaves more capacity when many hang together; a larger one gives
+    # more to a tenant that has just started.
     start_percent: 12
-    # Claimed rows of one tenant, 1 to 10000000 and at most dispatch.max_inflight; null for its share alone.
+    # Maximum claimed rows per tenant, 1 to 10000000 and at most dispatch.max_inflight; null for no limit other than its
+    # share.
     max_inflight: null
-    # By what a claim is split among tenants with deliveries due, and how many in a row a tenant has at a sink it shares,
-    # 1 to 100: twice the weight, twice the deliveries.
+    # A tenant's weight, 1 to 100. It determines how a claim is split among tenants with due deliveries, and how many
+    # consecutive deliveries a tenant gets at a shared sink. Twice the weight gives twice the deliveries.
     default_weight: 1
-    # Other weights by tenant, 1 to 100 each, as in {acme: 4}.
+    # Weights of individual tenants, 1 to 100 each, as in {acme: 4}.
     weights: {}
 
 egress:
-  # Whether sink URLs may be http://. Bodies and signatures then travel readable.
+  # Whether sink URLs may use http://. Bodies and signatures are then sent unencrypted.
   allow_http: false
-  # Whether sinks may be at private and loopback addresses. Then whoever can configure a source reaches this network.
+  # Whether sinks may have private and loopback addresses. Anyone who can configure a source can then reach this network.
   allow_private: false
-  # Networks sinks may be in although they are not public: CIDR blocks or single addresses, as in [10.1.0.0/16].
+  # Non-public networks in which sinks are allowed: CIDR blocks or single addresses, as in [10.1.0.0/16].
   allow: []
 
 shutdown:
-  # How long requests being read may finish after SIGTERM, in milliseconds, >= 0. Short cuts providers off, which then
-  # send again; longer than the container manager's patience ends in SIGKILL, which loses nothing but time.
+  # Time that requests in progress get to finish after SIGTERM, in milliseconds, >= 0. A short time cuts off providers,
+  # which then resend. Exceeding the container manager's grace period ends in SIGKILL, which loses no hooks.
   drain_ms: 10000
 
-# Who may send, by source id: 1 to 64 of A-Z a-z 0-9 _ -. Default: nobody. Together these show every key.
+# The sources, by id: 1 to 64 of A-Z a-z 0-9 _ -. Default: none. Together, these examples show every key.
 sources:
   github:
-    # Whose hooks these are. default: shared, answers the URLs of every tenant, stored under the URL's tenant. Any other
-    # answers only its own tenant's URLs.
+    # The tenant that owns the hooks. A source of the tenant `default` is shared: it serves every tenant's URLs and stores
+    # each hook under the URL's tenant. Any other source serves only its own tenant's URLs.
     tenant: default
-    # false: its URL is answered 404, as one that nobody has; what it still owes ends in the dead letters. Default true.
+    # If false, the URL returns 404 like an unknown source, and pending deliveries become dead letters. Default true.
     enabled: true
-    # How a hook proves where it is from. Default: {type: none}, not at all.
+    # Verification of a hook's sender. Default: {type: none}, no verification.
     verify:
-      # none, or whose hooks they are: adyen (platforms, management), discord, github, hubspot (v3), intercom, linear, meta,
-      # paddle, sendgrid, shopify, slack, square, standard_webhooks, stream, stripe, svix, twilio, twitter (X), zendesk.
-      # Any other is spelled out: hmac, ed25519, ecdsa_p256, rsa. And what signs nothing: bearer, mtls.
+      # none, or a provider: adyen (platforms, management), discord, github, hubspot (v3), intercom, linear, meta, paddle,
+      # sendgrid, shopify, slack, square, standard_webhooks, stream, stripe, svix, twilio, twitter (X), zendesk.
+      # For other providers, configure a generic scheme: hmac, ed25519, ecdsa_p256, rsa. Without signatures: bearer, mtls.
       type: github
-      # One, or a list of 1 to 8, newest first, any of which may match. Required but where a public key or a certificate
-      # stands for it. Write it as a reference.
+      # A secret, or a list of 1 to 8, newest first, any of which may match. Required unless the type uses a public key or
+      # a certificate. Use a reference instead of writing the secret here.
       secret: ["${GITHUB_SECRET}", "${GITHUB_SECRET_OLD}"]
-    # reject: 401, not stored. quarantine: 202, held in the pen. accept_flag: stored and delivered, flagged as failed. Of
-    # the latter two no more than section quarantine allows.
+    # reject: 401, not stored. quarantine: 202, kept in the quarantine pen. accept_flag: stored and delivered, flagged as
+    # failed. The last two are rate-limited by the quarantine section.
     on_verify_failure: reject
-    # By which key a provider's retries are told from new hooks: the hook that came first is answered again, with
-    # duplicate: true, and nothing is stored. A preset (github, standard_webhooks, svix, shopify, stripe), or a mapping with
-    # one of preset, header (its first value) and json (names of objects with dots between them, as in data.object.id; a
-    # text or a whole number), and perhaps ttl_seconds, how long a key is remembered, 1 to 31622400, 259200 by default.
-    # Kept apart by tenant and source. A hook without a key is stored, one that was flagged has none. Default: none, and
-    # every retry is a hook of its own.
+    # The dedupe key, which distinguishes a provider's retries from new hooks. A retry is not stored; it gets the first
+    # hook's response with duplicate: true. Set a preset (github, standard_webhooks, svix, shopify, stripe), or a mapping
+    # with one of preset, header (its first value) and json (a dotted path to a string or integer, as in data.object.id).
+    # The mapping may also set ttl_seconds, the time that a key is kept, 1 to 31622400, default 259200. Keys are scoped to
+    # a tenant and source. A hook without a key is stored, and a flagged hook has no key. Default: none, so every retry is
+    # stored as a new hook.
     dedupe: github
-    # Whether a shared source that verifies nothing may exist under routing tenant_path. Whoever knows its URL can then
-    # put hooks into any tenant.
+    # Allows a shared source without verification under routing: tenant_path. Anyone who knows its URL can then add hooks
+    # to any tenant.
     trust_url_tenant: false
-    # How many of its hooks are taken, as in rate_limits: {rate: 50, burst: 100}. null: no limit.
+    # This source's rate limit, in the format of rate_limits: {rate: 50, burst: 100}. null: no limit.
     rate_limit: null
-    # Where hooks go, at least one. A delivery is bound to its place in this list: append, do not reorder.
+    # The destinations, at least one. A delivery is bound to a position in this list, so append sinks and do not reorder
+    # them.
     sinks:
-      # http: a request to a worker. log: a line in the log, for trying things out.
+      # http: a request to a worker. log: a log line, for testing.
       - type: http
         # https://, or http:// with egress.allow_http. Required.
         url: https://worker.example/hooks
         # post, put, patch.
         method: post
-        # false: whatever is for it ends in the dead letters, hooks that come meanwhile too. Default true.
+        # If false, this sink's deliveries become dead letters, including those of new hooks. Default true.
         enabled: true
         # Sent with every delivery. Default: none.
         headers: {x-environment: production}
-        # One attempt, in milliseconds, 1 to 600000. Short repeats what the worker did take, long holds a slot.
+        # Timeout of one attempt, in milliseconds, 1 to 600000. A short timeout repeats deliveries that the worker did
+        # accept; a long one holds a slot.
         timeout_ms: 5000
-        # Signs every delivery (Standard Webhooks): whsec_ and base64, or any text; a list of 1 to 8 signs with each.
+        # Signs every delivery (Standard Webhooks): whsec_ followed by base64, or any string. A list of 1 to 8 signs with
+        # each.
         secret: "${WORKER_WHSEC}"
-        # Whether to deliver without a secret. The worker then cannot tell these deliveries from anybody's.
+        # Allows deliveries without a secret. The worker then cannot verify that they come from this node.
         allow_unsigned: false
-        # How much of an answer is read, in bytes, 0 to 16777216. Short answers keep their connection open.
+        # Maximum bytes read from a response, 0 to 16777216. The connection is reused if the response fits.
         max_response_bytes: 65536
-        # Whether hooks are delivered in the order they were accepted: the next of a lane once the one before it was
-        # delivered or given up. false: in any order, many at once. true: one lane a source and tenant, so one hook at a
-        # time. {by: {header: x-order-id}}: one lane a value of that header. {by: {json: /order/id}}: one lane a text,
-        # number or boolean found there in a JSON body. Hooks without such a value share one lane. {by: source} is true.
-        # A hook that fails holds its lane up until it was delivered or given up, and no other. The lane is taken when the
-        # hook is accepted: a change here does not touch what waits.
+        # Whether hooks are delivered in the order they were accepted. The next hook of a lane is sent only after the
+        # previous one is delivered or dead-lettered.
+        # * false: any order, concurrently.
+        # * true, or {by: source}: one lane per source and tenant, so one hook at a time.
+        # * {by: {header: x-order-id}}: one lane per value of that header.
+        # * {by: {json: /order/id}}: one lane per string, number or boolean at that pointer in a JSON body.
+        # Hooks without the value share one lane. A failing hook blocks only its own lane. The lane is assigned when the
+        # hook is accepted, so a change here does not affect pending deliveries.
         ordered: false
   stripe:
     verify:
       type: stripe
       secret: "${STRIPE_SECRET}"
-      # How far the signed time may be from now, either way, in seconds, 1 to 86400. Default 300. Small refuses hooks of
-      # slow networks and drifting clocks, large lets a captured one be sent again for as long.
+      # Maximum difference between the signed timestamp and the node's clock, in either direction, in seconds, 1 to 86400.
+      # Default 300. A small tolerance rejects hooks after network delay or clock drift; a captured hook can be replayed
+      # for this long.
       tolerance_seconds: 300
-    # Only these of the provider's headers are told to sinks. Default: all but credentials and those of one connection,
-    # which are never told.
+    # Forward only these of the provider's headers to sinks. Default: all except credentials and hop-by-hop headers, which
+    # are never forwarded.
     forward_headers: [stripe-version]
     # Each list given here replaces the list of that name in http.store_headers for this source.
     store_headers:
@@ -462,31 +482,32 @@ sources:
       hash: [x-customer-email]
       drop_query: [key]
     sinks: [{type: log}]
-  # Signed with a key of which the provider shows the public half.
+  # A provider that signs with a private key and publishes the public key.
   discord:
     verify:
       type: discord
-      # discord, sendgrid, ed25519, ecdsa_p256, rsa: the key as PEM, base64 or hex, or a list of 1 to 8. Required there.
+      # discord, sendgrid, ed25519, ecdsa_p256, rsa: the key as PEM, base64 or hex, or a list of 1 to 8. Required for these
+      # types.
       public_key: 03a107bff3ce10be1d70dd18e74bc09967e4d6309ba50d5f1ddc8664125531b8
-    # What the provider asks of the URL before it sends hooks there. Nothing is stored by it. Default: nothing.
+    # The challenge with which the provider validates the URL before it sends hooks. It stores nothing. Default: none.
     handshake:
-      # discord, slack: a hook that verifies. meta, twitter_crc: a GET, of other sources answered 404. microsoft_graph: a
-      # POST with validationToken. discord, slack and twitter_crc need verify.type discord, slack and twitter.
+      # discord, slack: a signed POST. meta, twitter_crc: a GET, to which other sources return 404. microsoft_graph: a POST
+      # with validationToken. discord, slack and twitter_crc require verify.type discord, slack and twitter respectively.
       type: discord
     sinks: [{type: log}]
-  # Signs the URL, too.
+  # A provider whose signature also covers the URL.
   twilio:
     verify:
       type: twilio
       secret: "${TWILIO_AUTH_TOKEN}"
-      # hubspot, square, twilio, and where `signed` says {url}: the URL the provider was given, without its query. Required
-      # there. It is what a proxy in front answers, so it cannot be told from the request.
+      # The URL that is configured at the provider, without its query. Required for hubspot, square and twilio, and if
+      # `signed` contains {url}. The node cannot derive it from the request, because a proxy may serve the public URL.
       url: https://hooks.example/webhooks/twilio
-    # What the provider hears when a hook was taken. Default: 201, and the id in JSON.
+    # The response to an accepted hook. Default: 201 with the id in JSON.
     response:
       # 200 to 299. Default 200.
       status: 200
-      # At most 4096 bytes. Default nothing.
+      # At most 4096 bytes. Default empty.
       body: "<Response/>"
       # Default text/plain; charset=utf-8.
       content_type: text/xml
@@ -497,37 +518,39 @@ sources:
       secret: "${META_APP_SECRET}"
     handshake:
       type: meta
-      # meta: what the provider was told to send, one or a list of 1 to 8. Required there.
+      # meta: the verify token that is configured at the provider, or a list of 1 to 8. Required for this type.
       verify_token: "${META_VERIFY_TOKEN}"
     sinks: [{type: log}]
-  # Another provider, spelled out.
+  # A provider without a preset, configured as a generic scheme.
   other:
     verify:
       type: hmac
       secret: "${OTHER_SECRET}"
       # The header with the signature. Required.
       signature_header: x-signature
-      # What is signed. {body}, {ts}, {method}, {path}, {query} and {header:NAME} stand for themselves; {url} for `url` and
-      # the query, {url:unescaped} with the escapes of :/?@!$'()*,; undone; {form} for the fields of a form, sorted, names
-      # and values with nothing between, of another body for nothing if its SHA-256 is the field bodySHA256 of the query.
-      # Default {body}.
+      # The template of the signed content. {body}, {ts}, {method}, {path}, {query} and {header:NAME} expand to those parts
+      # of the request. {url} is `url` plus the query, and {url:unescaped} is the same with the escapes of :/?@!$'()*,;
+      # decoded. {form} is a form's sorted fields, with names and values concatenated; for any other body it is empty,
+      # provided that the body's SHA-256 matches the query's bodySHA256. Default {body}.
       signed: "v0:{ts}:{body}"
-      # How the header is read: whole, csv_pairs (k=v,k=v) or space_versions (v1,... v1,...). Default whole.
+      # The header's format: whole, csv_pairs (k=v,k=v) or space_versions (v1,... v1,...). Default whole.
       parse: whole
-      # whole: what stands before the signature. Default nothing.
+      # whole: the prefix before the signature. Default none.
       sig_prefix: "v0="
       # sha256, sha512, sha1. Default sha256.
       hash: sha256
       # hex, base64. Default hex.
       encoding: hex
-      # raw: the secret's own bytes. whsec_base64: base64 after whsec_. base64, hex. Default raw. With type hmac.
+      # For type hmac, the secret's encoding: raw (its own bytes), whsec_base64 (base64 after whsec_), base64 or hex.
+      # Default raw.
       secret_decode: raw
-      # The header with the time of signing. Default none: nothing is dated.
+      # The header with the signing timestamp. Default none: no timestamp is checked.
       timestamp_header: x-timestamp
       # seconds, milliseconds (both Unix), rfc3339. Default seconds.
       timestamp_format: seconds
-      # received: the body as it came. inflated: as it was before gzip or deflate, if it came so, up to http.max_body_bytes.
-      # The received one is stored either way. Default: what the provider does, received where it is spelled out.
+      # received: verify the body as received. inflated: verify it after decompressing gzip or deflate, up to
+      # http.max_body_bytes. The received body is stored in both cases. Default: the provider's convention, or received for
+      # a generic scheme.
       signed_body: received
     sinks: [{type: log}]
   pairs:
@@ -536,11 +559,11 @@ sources:
       secret: "${PAIRS_SECRET}"
       signature_header: x-signature
       parse: csv_pairs
-      # csv_pairs: the key of the pairs that are signatures. Required there.
+      # csv_pairs: the key of the pairs that contain signatures. Required for this format.
       sig_key: v1
-      # csv_pairs: what stands between them, a comma or a semicolon. Default a comma.
+      # csv_pairs: the separator between pairs, a comma or a semicolon. Default a comma.
       separator: ";"
-      # csv_pairs: instead of timestamp_header, the key of the pair with the time of signing.
+      # csv_pairs: the key of the pair with the signing timestamp, instead of timestamp_header.
       timestamp_pair: ts
       signed: "{ts}:{body}"
     sinks: [{type: log}]
@@ -550,9 +573,9 @@ sources:
       secret: "${VERSIONS_SECRET}"
       signature_header: x-signature
       parse: space_versions
-      # space_versions: what stands before each signature, its delimiter too. Default: anything goes.
+      # space_versions: the prefix of each signature, including its delimiter. Default: any version.
       version: "v1,"
-      # Instead of timestamp_header, the key of the time of signing in the JSON object that the body is.
+      # The key of the signing timestamp in the body's JSON object, instead of timestamp_header.
       timestamp_json: sentAt
     sinks: [{type: log}]
   keyed:
@@ -569,79 +592,79 @@ sources:
         PwIDAQAB
         -----END PUBLIC KEY-----
       signature_header: x-signature
-      # rsa, which is with SHA-256: pkcs1v15, pss. Default pkcs1v15.
+      # rsa, which uses SHA-256: pkcs1v15 or pss. Default pkcs1v15.
       padding: pkcs1v15
     sinks: [{type: log}]
-  # A token is believed whatever it comes with.
+  # A token authenticates the sender but does not protect the body.
   token:
     verify:
       type: bearer
       secret: "${PARTNER_TOKEN}"
-      # The header whose value is the token. Default: Authorization, after Bearer.
+      # The header whose value is the token. Default: Authorization, with the Bearer scheme.
       token_header: x-gitlab-token
     sinks: [{type: log}]
-  # The listener has checked the client's certificate; this says whose are welcome here.
+  # The listener verifies the client's certificate, and peers lists the clients that may use this source.
   certificate:
     verify:
       type: mtls
-      # One or a list of 1 to 64, any of which may match, each by one thing that the certificate says: subject:, cn:, dns:, email:,
-      # uri:, cert_sha256: (of the certificate), spki_sha256: (of its public key). Required there.
+      # One identity or a list of 1 to 64, any of which may match. Each names one attribute of the certificate: subject:,
+      # cn:, dns:, email:, uri:, cert_sha256: (of the certificate) or spki_sha256: (of its public key). Required for this
+      # type.
       peers: dns:sender.partner.example
     sinks: [{type: log}]
 
-# Sources besides those above.
+# Sources that are managed at runtime, in addition to those above.
 source_store:
-  # static: there are none. persistent: the admin API and `ankusa ctl sources` keep more in this node's own store, and
-  # change them while it runs. Default static.
+  # static: none. persistent: the admin API and `ankusa ctl sources` can create and change sources while the node runs, and
+  # keep them in its store. Default static.
   type: static
-  # How many the API keeps, 1 to 100000. Default 10000. One more is answered 409. Each costs memory and some
-  # twenty series of metrics.
+  # Maximum API sources, 1 to 100000. Default 10000. Creating another returns 409. Each costs memory and about twenty
+  # metric series.
   max_sources: 10000
 
-# Which requests may reach the ingest port at all. Routes are managed over a listener of their own and with
-# `ankusa ctl routes`. They are kept in this node's store: there is no routes.store to choose and no routes.cache to size,
-# and a file that has either is refused.
+# The route guard: an allowlist of requests on the ingest port. Routes are managed through a separate listener or `ankusa
+# ctl routes`. They are kept in this node's store, so routes.store and routes.cache do not apply, and a file that sets
+# either is rejected.
 routes:
-  # Whether everything that no route takes is denied, before anything else is looked at. Only /health, /ready and
-  # /openapi.json are always open. Needs the role edge. Default false.
+  # If true, a request that matches no route is denied before any other check. Only /health, /ready and /openapi.json are
+  # always open. Requires the role edge. Default false.
   enabled: false
-  # How many there can be, 1 to 100000. Default 10000. One more is answered 409.
+  # Maximum routes, 1 to 100000. Default 10000. Creating another returns 409.
   max_routes: 10000
-  # Of so many denials one is logged, 0 to 1000000; 0 logs none. Default 100.
+  # One in this many denials is logged, 0 to 1000000; 0 logs none. Default 100.
   log_sample: 100
-  # What a client hears that the IP rules deny, 403 or 404; 404 is what every other denial is. Default 403.
+  # The status for a client that the IP rules deny, 403 or 404. All other denials return 404. Default 403.
   ip_denied_status: 403
-  # Networks of proxies whose X-Forwarded-For says here who the client is, as http.trusted_proxies does for the limits. Where
-  # one says what cannot be read, the request is denied. Default none.
+  # Networks of proxies whose X-Forwarded-For the route guard trusts, as http.trusted_proxies does for rate limits. If such
+  # a proxy sends a malformed header, the request is denied. Default none.
   trusted_proxies: []
-  # The rules for every route, until the API writes others. A denial of theirs wins over what a route says; of everything
-  # else, the rules of a route that has some stand instead.
+  # The global IP rules, until they are replaced through the API. A global deny rule overrides a route's rules. Otherwise,
+  # a route that has its own rules uses those instead.
   ip_rules:
-    # allow or deny, for clients that no rule has. Default allow.
+    # allow or deny, for clients that match no rule. Default allow.
     default: allow
-    # In order, the first that has the client counts, at most 1000, as in [{action: deny, cidr: 203.0.113.0/24}].
+    # At most 1000 rules, as in [{action: deny, cidr: 203.0.113.0/24}]. The first that matches the client applies.
     rules: []
-  # Routes made at a start of the node where there is none of that id: one that was changed stays changed, one that was deleted
-  # comes back. As in [{id: github, path: "/webhooks/github"}]; methods (default [POST]), enabled, ip_rules and
-  # metadata may follow. In a path, :name is one segment and a final * one or more. Default none.
+  # Routes that are created at startup unless their id exists: a changed route stays changed, and a deleted one is
+  # recreated. As in [{id: github, path: "/webhooks/github"}]; methods (default [POST]), enabled, ip_rules and metadata are
+  # optional. In a path, :name matches one segment and a final * matches one or more. Default none.
   seed: []
-  # Where routes are managed. It asks for the tokens of admin.tokens, with the scopes routes:read and routes:write, and speaks TLS
-  # as admin.tls says.
+  # The listener of the routes API. It uses admin.tls and admin.tokens, with the scopes routes:read and routes:write.
   admin:
-    # 0 to 65535, another than http.port and admin.port. Default 4003.
+    # 0 to 65535, different from http.port and admin.port. Default 4003.
     port: 4003
-    # Default 127.0.0.1. Beyond loopback admin.tokens must not be empty.
+    # Default 127.0.0.1. A non-loopback address requires admin.tokens.
     ip: 127.0.0.1
 
 # The object store, and when the archive writes segments to it (docs/archive.md). Unless node.roles is set, this section
 # turns the role storage on. No ack waits for the object store, and a node starts while it is unreachable.
 # `ankusa blob-check` tests it without a node.
 storage:
-  # local, s3 (also MinIO, R2 and whatever else speaks its language), gcs, azure or oci. The block of that name is used, and
-  # those of the others are ignored. Default local.
+  # local, s3 (also MinIO, R2 and other S3-compatible stores), gcs, azure or oci. The block of that name is used, and the
+  # others are ignored. Default local.
   type: local
-  # What goes before the keys of segments and backups, never of claims: "" or parts that each end with a slash, of A-Z a-z
-  # 0-9 . _ -, such as node-a/. Nodes that share a bucket need their own prefix or their own intake.node_id. A new prefix
+  # The key prefix of segments and backups, but never of claims: "" or components of A-Z a-z 0-9 . _ - that each end with a
+  # slash, such as node-a/. Nodes that share a bucket need their own prefix or their own intake.node_id. A new prefix
   # applies to new segments only. Default "".
   key_prefix: ""
   # A segment is written when its hooks reach this size, 1 to 536870912. The Compactor holds two copies in memory.
@@ -656,16 +679,16 @@ storage:
   # Age at which a segment's catalogue row is deleted, 1 to 36500. The objects stay, and a lookup by id still finds their
   # hooks, more slowly. Default 365.
   catalogue_retention_days: 365
-  # Whether the store is tried at a start: an object is created twice, read, listed and removed again. A store that lets
-  # itself be talked into the second create would let two nodes own one key: the node refuses to start. One that gives no
-  # answer is told and tried again while the node runs. null is true for an s3 endpoint that is not AWS, else false.
+  # Whether the store is probed at boot: an object is created twice, read, listed and deleted. If the second create
+  # succeeds, two nodes could own one key, so the node does not start. If the store does not respond, the node logs that,
+  # starts, and retries the probe. null means true for an s3 endpoint that is not AWS, otherwise false.
   probe: null
   local:
-    # The folder, an absolute path; null for <data_dir>/<instance>/segments. On the disk of the hooks it protects them from
-    # nothing that takes the disk.
+    # The directory, an absolute path; null for <data_dir>/<instance>/segments. On the same disk as the local store, it
+    # does not protect against the loss of that disk.
     root: null
   s3:
-    # It must exist. Default none.
+    # The bucket, which must exist. Default none.
     bucket: ""
     # The region in signatures; `auto` for R2. Without this key: AWS_REGION, AWS_DEFAULT_REGION, the AWS profile's region,
     # then us-east-1.
@@ -673,7 +696,7 @@ storage:
     # https://host, with an optional port and path. null: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL unless access_key_id is
     # set, then AWS in that region.
     endpoint: null
-    # Whether the bucket is named in the path; false names it before the host, which some stores insist on.
+    # true puts the bucket in the URL's path; false puts it in the host name, which some stores require.
     path_style: true
     # Credentials when neither profile nor access_key_id is set. auto: the first of AWS_ACCESS_KEY_ID, a web identity,
     # AWS_PROFILE, an ECS or EKS container role, the EC2 instance role and the default AWS profile. instance: always the
@@ -683,19 +706,20 @@ storage:
     profile: null
     # Static credentials; set both this and secret_access_key, or neither.
     access_key_id: null
-    # Its secret: write ${VAR} or ${file:/path} here.
+    # The secret key: write ${VAR} or ${file:/path} here.
     secret_access_key: null
-    # What temporary keys come with.
+    # The session token of temporary credentials.
     session_token: null
-    # The encryption every object is kept in: {type: aes256}, or {type: kms, key_id: KEY} with a key of yours; null for
-    # what the bucket does by itself.
+    # Server-side encryption of every object: {type: aes256}, or {type: kms, key_id: KEY} for your own key; null for the
+    # bucket's default.
     sse: null
     # Deadline of one operation, including its retries and parts, in milliseconds, > 0. Each page of a listing, and each
     # part of a backup, a restore or `ankusa ctl blob put|get`, gets its own.
     op_deadline_ms: 120000
-    # One attempt that carries 1 MiB or less, in milliseconds, > 0.
+    # Timeout of one attempt that transfers 1 MiB or less, in milliseconds, > 0.
     timeout_ms: 10000
-    # One attempt that carries more, in milliseconds, > 0. Too short for a slow link never gets a part through.
+    # Timeout of one attempt that transfers more, in milliseconds, > 0. If it is too short for a slow link, no part
+    # completes.
     upload_timeout_ms: 60000
     # Attempts after the first, 0 to 100, after waits of up to 200 ms, 1 s and 5 s. Unless it is 0, throttling is retried
     # until the deadline.
@@ -704,32 +728,33 @@ storage:
     # While it is open, operations fail immediately. This key and the next two must be the same for every store of one
     # bucket at one endpoint, because they share the breaker.
     breaker_failures: 5
-    # It is left alone, too, when the second slowest of the last 100 small requests took longer, in milliseconds, > 0.
+    # The circuit breaker also opens if the second slowest of the last 100 small requests took longer, in milliseconds,
+    # > 0.
     breaker_slow_ms: 5000
-    # How long it is left alone until one request is let through, in milliseconds, > 0.
+    # Time that the circuit breaker stays open before it allows one probe request, in milliseconds, > 0.
     breaker_open_ms: 30000
-    # An object of more bytes is sent in parts, 5242880 to 268435456 and at least multipart_part_bytes.
+    # A larger object uses a multipart upload. In bytes, 5242880 to 268435456 and at least multipart_part_bytes.
     multipart_threshold_bytes: 8388608
-    # Bytes of a part, 5242880 to 268435456, a multiple of 262144. A few of them are in memory at once.
+    # Part size, in bytes, 5242880 to 268435456 and a multiple of 262144. A few parts are in memory at a time.
     multipart_part_bytes: 8388608
-    # Connections to the endpoint are pool_size, 1 to 10000, times pool_count. This key and the five that follow must be the
-    # same for every store at one endpoint: they share its connections.
+    # Connections per pool, 1 to 10000. The endpoint gets up to pool_size times pool_count connections. This key and the
+    # next five must be the same for every store at one endpoint, because they share its connections.
     pool_size: 32
-    # 1 to 100.
+    # The multiplier of pool_size, 1 to 100.
     pool_count: 1
-    # How long an attempt waits for a connection, in milliseconds, 1 to 86400000.
+    # Time that an attempt waits for a connection, in milliseconds, 1 to 86400000.
     pool_timeout: 5000
-    # A file of PEM certificates that the server's must descend from; null for those of the system. STS and
-    # other token services are trusted with these or the system's.
+    # A PEM file of CA certificates that verify the server; null for the system's. STS and other token services are
+    # verified with these or the system's.
     cacertfile: null
     # An HTTP proxy for the store and its token service: http[s]://[user:password@]host:port. Metadata servers are never
     # proxied. null or "" connects directly; HTTPS_PROXY applies only if you write "${HTTPS_PROXY}" here.
     proxy: null
     # Comma-separated domains, addresses and networks that bypass the proxy, in the syntax of NO_PROXY.
     no_proxy: null
-  # In this and the following blocks stand sse and the keys from op_deadline_ms on, too, with the same defaults.
+  # The gcs, azure and oci blocks also accept sse and the keys from op_deadline_ms on, with the same defaults.
   gcs:
-    # It must exist. Default none.
+    # The bucket, which must exist. Default none.
     bucket: ""
     # Scheme, host and port.
     endpoint: https://storage.googleapis.com
@@ -737,12 +762,12 @@ storage:
     # GOOGLE_APPLICATION_CREDENTIALS; token: the one below; none: for emulators. Without this key: service_account if there
     # is such a key, otherwise metadata. For sse, kms names a key of Cloud KMS and aes256 changes nothing.
     auth: metadata
-    # An OAuth 2.0 access token that nobody renews: with auth: token, and never without.
+    # An OAuth 2.0 access token, which the node does not refresh. Required with auth: token, and not allowed otherwise.
     token: null
     # The JSON key of a service account: write ${file:/path} here.
     service_account_key: null
   azure:
-    # The storage account, unless there is an endpoint. Default none.
+    # The storage account. Required unless endpoint is set. Default none.
     account_name: ""
     # The container. It must exist. Default none.
     container: ""
@@ -752,36 +777,36 @@ storage:
     # none: for emulators. Without this key and sas_token, AZURE_FEDERATED_TOKEN_FILE selects workload_identity. For sse,
     # kms names an encryption scope and aes256 changes nothing.
     auth: sas
-    # A shared access signature that may read, add, create, write, delete and list: with auth: sas.
+    # For auth: sas, a shared access signature that permits read, add, create, write, delete and list.
     sas_token: null
-    # Of a user-assigned identity, with auth: managed_identity; null for the only one there is. With
+    # For auth: managed_identity, the client id of a user-assigned identity; null if there is only one identity. With
     # auth: workload_identity it overrides AZURE_CLIENT_ID.
     client_id: null
   oci:
-    # Such as us-ashburn-1; null only with an endpoint.
+    # The region, such as us-ashburn-1. May be null only if endpoint is set.
     region: null
     # The Object Storage namespace of the tenancy. Default none.
     namespace: ""
-    # It must exist. Default none.
+    # The bucket, which must exist. Default none.
     bucket: ""
     # Scheme, host and port; null for https://objectstorage.<region>.oraclecloud.com, or the domain of the region's realm.
     endpoint: null
-    # api_key: of a user, by the next four keys; instance_principal: as the instance; session_token: key_id and
-    # private_key, which somebody else renews. For sse, kms names the OCID of a key and aes256 changes nothing.
+    # api_key: a user's key, set by the next four keys; instance_principal: the instance's identity; session_token: key_id
+    # and private_key, which the node does not refresh. For sse, kms names the OCID of a key and aes256 changes nothing.
     auth: api_key
-    # The tenancy of the user.
+    # The OCID of the user's tenancy.
     tenancy_ocid: null
-    # The user.
+    # The OCID of the user.
     user_ocid: null
-    # Of the key, as the console shows it.
+    # The key's fingerprint, as the console shows it.
     key_fingerprint: null
     # The RSA key in PEM, not encrypted: write ${file:/path} here.
     private_key: null
-    # ST$ and a session token.
+    # ST$ followed by the session token.
     key_id: null
-    # Where an instance principal finds its instance's metadata; null for the usual place.
+    # The instance metadata service, for an instance principal; null for the standard address.
     metadata_endpoint: null
-    # Where it exchanges its certificate; null for that of the region.
+    # The service at which an instance principal exchanges its certificate for a token; null for the region's.
     federation_endpoint: null
 
 # Unless node.roles is set, this section turns the role storage on.
@@ -825,11 +850,11 @@ backup:
 
 # Claim packs are not in this release.
 claim_check:
-  # Such stores, in the order they are written to, the next one when one fails, as in
-  # [{type: gcs, gcs: {bucket: claims}}]. Empty for that of storage.
+  # The stores for claim packs, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. If empty, the
+  # store of storage is used.
   stores: []
 
-# Environment variables that beat the file; an empty one counts as unset:
+# Environment variables that override the file. An empty variable counts as unset.
 #   ANKUSA_ROLES (comma separated)          node.roles
 #   ANKUSA_DATA_DIR                         node.data_dir
 #   ANKUSA_LOG_LEVEL                        log.level
@@ -843,4 +868,4 @@ claim_check:
 #   ANKUSA_S3_BUCKET                        storage.s3.bucket
 #   ANKUSA_S3_REGION, ANKUSA_S3_ENDPOINT    storage.s3.region, storage.s3.endpoint
 #   ANKUSA_GCS_BUCKET                       storage.gcs.bucket
-# And ANKUSA_CONFIG names the file itself: /etc/ankusa/ankusa.yml unless `--config` or it says another.
+# ANKUSA_CONFIG sets the path of the file itself, and `--config` overrides it. Default /etc/ankusa/ankusa.yml.

@@ -1,10 +1,10 @@
-# Workers in the same container network: plain http to a private address, which the egress guard opens on request.
+# Workers in the same container network. They use plain HTTP and private addresses, which egress must allow.
 node:
   data_dir: /var/lib/ankusa
 
 egress:
   allow_http: true
-  # Only the network of the workers; allow_private would open every private address.
+  # Allow only the workers' network; allow_private would allow every private address.
   allow: [172.16.0.0/12]
 
 # Archive every hook on the data volume for 30 days.

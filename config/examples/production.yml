@@ -31,7 +31,7 @@ intake:
   node_id: node-a
 
 dispatch:
-  # No single worker takes more than a quarter of the slots.
+  # No single worker uses more than a quarter of the slots.
   sink_concurrency: 8
 
 sources:
@@ -40,7 +40,7 @@ sources:
       type: stripe
       # While a secret is rotated, both are accepted.
       secret: ["${STRIPE_SECRET}", "${STRIPE_SECRET_OLD}"]
-    # What Stripe sends again is answered again, and delivered once.
+    # Stripe's retries are acknowledged as duplicates and not delivered again.
     dedupe: stripe
     sinks:
       - type: http

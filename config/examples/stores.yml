@@ -1,5 +1,5 @@
-# A node that shares its buckets with others: segments and backups in MinIO, below a prefix of its own, claim packs in the
-# cloud, and in a folder when that cannot be reached.
+# A node that shares its buckets with other nodes. Segments and backups go to MinIO under the node's own prefix. Claim
+# packs go to a cloud bucket, or to a local directory if the bucket is unreachable.
 node:
   data_dir: /var/lib/ankusa
 

@@ -21,7 +21,7 @@ sources:
       - type: http
         url: https://worker.example.com/hooks
         secret: "${WORKER_WHSEC}"
-  # One tenant's own: only /webhooks/acme/legacy reaches it.
+  # Owned by one tenant: only /webhooks/acme/legacy reaches it.
   legacy:
     tenant: acme
     verify:

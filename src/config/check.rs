@@ -1,4 +1,4 @@
-//! What the keys owe each other, once each of them is well formed.
+//! Validates constraints between keys, after each key has passed the schema.
 
 mod routes;
 mod stores;
@@ -23,15 +23,15 @@ use crate::front::tls;
 use crate::host::HostClock;
 use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_errors};
 
-/// The longest path of a unix socket, in bytes: `sun_path` without its closing zero.
+/// The maximum length of a Unix socket path, in bytes: `sun_path` without its terminating NUL.
 const MAX_SOCKET_BYTES: usize = 107;
-/// Shorter ones can be guessed.
+/// Shorter tokens can be guessed.
 const MIN_TOKEN_BYTES: usize = 16;
-/// The least a limit on background writing may allow.
+/// The lowest allowed rate limit for flushes and compactions.
 const MIN_RATE_BYTES_PER_S: u64 = 1 << 20;
 
 /// # Errors
-/// Every mistake.
+/// Every configuration error found.
 pub(super) fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     check_node(config, &mut errors);
@@ -53,7 +53,7 @@ pub(super) fn check(config: &Config, environment: &Environment) -> Result<(), Co
         }
         match &rules {
             Ok(rules) => rules.check(&key, source, &mut errors),
-            // Without the guard nothing true can be said of what it lets through.
+            // The egress guard could not be built, so the checks that depend on it are skipped.
             Err(_) => check_spec(config.http.routing, &key, source, &mut errors),
         }
     }
@@ -111,7 +111,7 @@ fn check_http(config: &Config, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// Limits that let nothing pass, or not the largest body.
+/// Rejects rate limits that admit nothing, or that could never admit the largest body.
 fn check_limits(config: &Config, errors: &mut Vec<ConfigError>) {
     let RateLimitsConfig { default, tenants, client_ip, node } = &config.rate_limits;
     let max_body_bytes = config.http.max_body_bytes as u64;
@@ -181,7 +181,7 @@ fn check_admin(config: &Config, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// Reads the files as the node will: a pair that does not fit is told here.
+/// Loads the TLS files as the node does, so that a mismatched certificate and key are reported here.
 fn check_tls(config: &Config, errors: &mut Vec<ConfigError>) {
     for (section, tls) in [("http", &config.http.tls), ("admin", &config.admin.tls)] {
         if let Err(error) = tls::load(tls) {
@@ -201,7 +201,7 @@ fn is_scope(scope: &str) -> bool {
     }
 }
 
-/// Bounds that are another key.
+/// Checks keys whose bound is the value of another key.
 fn check_bounds_between_keys(config: &Config, errors: &mut Vec<ConfigError>) {
     let (batcher, dispatch, store) = (&config.batcher, &config.dispatch, &config.store);
     let mut at_least = |key: &str, got: u64, other: &str, floor: u64| {
@@ -233,7 +233,7 @@ fn check_bounds_between_keys(config: &Config, errors: &mut Vec<ConfigError>) {
         "store.min_free_bytes",
         store.min_free_bytes,
     );
-    // Else the largest body is refused for ever, as `overload`, which providers retry.
+    // Otherwise the largest body is always rejected with `overload`, which providers keep retrying.
     at_least(
         "batcher.max_queue_bytes",
         batcher.max_queue_bytes as u64,
@@ -246,7 +246,7 @@ fn check_bounds_between_keys(config: &Config, errors: &mut Vec<ConfigError>) {
         "http.max_body_bytes",
         config.http.max_body_bytes as u64,
     );
-    // A body could never use its own window.
+    // Otherwise a stream could never use its full window.
     at_least(
         "http.http2.connection_window_bytes",
         config.http.http2.connection_window_bytes.into(),
@@ -254,7 +254,7 @@ fn check_bounds_between_keys(config: &Config, errors: &mut Vec<ConfigError>) {
         config.http.http2.stream_window_bytes.into(),
     );
     let rate = config.queue.rocksdb.rate_limit_bytes_per_s;
-    // Slower than that, flushes never catch up and every write stops.
+    // At a lower rate, flushes never catch up and all writes stop.
     if (1..MIN_RATE_BYTES_PER_S).contains(&rate) {
         let constraint = format!("0 or >= {MIN_RATE_BYTES_PER_S}");
         let key = "queue.rocksdb.rate_limit_bytes_per_s";
@@ -267,7 +267,7 @@ fn check_bounds_between_keys(config: &Config, errors: &mut Vec<ConfigError>) {
     check_shares(dispatch, errors);
 }
 
-/// No tenant can be given what there is not, nor be one that cannot exist.
+/// Checks that the per-tenant limit does not exceed the node's, and that each weighted tenant has a valid name.
 fn check_shares(dispatch: &DispatchConfig, errors: &mut Vec<ConfigError>) {
     let ShareConfig { max_inflight, weights, .. } = &dispatch.tenants;
     if let Some(rows) = max_inflight.filter(|rows| *rows > dispatch.max_inflight) {

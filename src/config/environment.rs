@@ -1,4 +1,4 @@
-//! The process environment: the variables that override keys, and those that a file refers to.
+//! The process environment: variables that override keys, and variables that the file references.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use figment::{Metadata, Profile, Provider, util};
 
 use crate::blob;
 
-/// Variables that override a key whatever the file says: name, dotted key. A later one beats an earlier one.
+/// Variables that override a key of the file, as (name, dotted key). A later entry takes precedence over an earlier one.
 const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_ROLES", "node.roles"),
     ("ANKUSA_DATA_DIR", "node.data_dir"),
@@ -28,7 +28,7 @@ const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_BACKUP_ENABLED", "backup.enabled"),
 ];
 
-/// The variables a configuration may see.
+/// The environment variables available to a configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Environment(BTreeMap<OsString, OsString>);
 
@@ -45,16 +45,16 @@ impl Environment {
         })
     }
 
-    /// `None` when it is not set.
+    /// Returns the variable's value, or `None` if it is not set.
     ///
     /// # Errors
-    /// It is not UTF-8.
+    /// The value is not UTF-8.
     pub(super) fn get(&self, name: &str) -> Result<Option<&str>, String> {
         let value = self.0.get(std::ffi::OsStr::new(name));
         value.map(|value| value.to_str().ok_or_else(|| format!("{name} is not UTF-8"))).transpose()
     }
 
-    /// The overrides that are set and not empty, the strongest last.
+    /// Returns the overrides that are set and not empty, in increasing order of precedence.
     pub(super) fn overrides(&self) -> Vec<Result<Override, String>> {
         let set = |(name, key): &(&'static str, &'static str)| match self.get(name) {
             Ok(None | Some("")) => None,
@@ -71,7 +71,7 @@ impl<K: Into<OsString>, V: Into<OsString>> FromIterator<(K, V)> for Environment 
     }
 }
 
-/// One variable that is set.
+/// An overriding variable that is set.
 pub(super) struct Override {
     name: &'static str,
     key: &'static str,

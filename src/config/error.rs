@@ -1,8 +1,8 @@
-//! What is wrong with a configuration: one line a mistake, each naming its dotted key.
+//! Configuration errors. Each is printed on one line and names its dotted key.
 
 use std::fmt;
 
-/// One mistake.
+/// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error("{key} must be {constraint}, got {got}")]
@@ -21,21 +21,21 @@ impl ConfigError {
         Self::Bound { key: key.into(), constraint: constraint.into(), got: got.into() }
     }
 
-    /// Anything else that is wrong at `key`.
+    /// Any other error at `key`.
     pub fn at(key: impl Into<String>, text: impl Into<String>) -> Self {
         Self::At { key: key.into(), text: text.into() }
     }
 }
 
-/// Every mistake that could be seen at once, at least one.
+/// All errors found in one validation pass. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigErrors(Vec<ConfigError>);
 
 impl ConfigErrors {
-    /// `Ok` when there is none.
+    /// Returns `Ok` if `errors` is empty.
     ///
     /// # Errors
-    /// There is one.
+    /// `errors` is not empty.
     pub fn none_of(errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self(errors)) }
     }
@@ -55,7 +55,7 @@ impl fmt::Display for ConfigErrors {
             if at > 0 {
                 f.write_str("\n")?;
             }
-            // A line is a mistake, whatever bytes the file holds.
+            // Keep each error on one line, whatever bytes the file contains.
             f.write_str(&error.to_string().replace('\n', "\\n").replace('\r', "\\r"))?;
         }
         Ok(())

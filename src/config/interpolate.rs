@@ -1,6 +1,6 @@
 //! References in string values: `${VAR}`, `${VAR:-default}` and `${file:/absolute/path}`.
 //!
-//! What a reference stands for is taken as it is: a `${` inside it means nothing.
+//! Expansion is not recursive: a `${` in a substituted value is kept literally.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -12,7 +12,7 @@ use super::environment::Environment;
 use super::error::ConfigError;
 use super::key::{child, element};
 
-/// The largest file a reference may name, in bytes.
+/// The maximum size of a referenced file, in bytes.
 const MAX_FILE_BYTES: u64 = 65_536;
 
 /// Replaces every reference in every string value.
@@ -78,7 +78,7 @@ fn stands_for(reference: &str, environment: &Environment) -> Result<String, Stri
         return Err("not a reference: write ${VAR}, ${VAR:-default} or ${file:/path}".to_owned());
     }
     match (environment.get(name)?, default) {
-        // As in a shell, `:-` also replaces a variable that is set to nothing.
+        // As in a shell, `:-` also replaces a variable that is set but empty.
         (None | Some(""), Some(default)) => Ok(default.to_owned()),
         (Some(value), _) => Ok(value.to_owned()),
         (None, None) => Err(format!("${{{name}}} is not set")),
@@ -90,7 +90,7 @@ fn is_variable(name: &str) -> bool {
         && name.bytes().next().is_some_and(|first| !first.is_ascii_digit())
 }
 
-/// The file's text without the newline that editors put at its end.
+/// Returns the file's text without its trailing newline.
 fn file(path: &str) -> Result<String, String> {
     if !Path::new(path).is_absolute() {
         return Err("${file:...} needs an absolute path".to_owned());

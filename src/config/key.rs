@@ -1,6 +1,6 @@
-//! Dotted keys, as mistakes name them: `sources.a.verify.secret[1]`.
+//! Dotted keys, as they appear in configuration errors: `sources.a.verify.secret[1]`.
 
-/// The key of `name` inside `parent`; the empty key is the whole file.
+/// Returns the key of `name` inside `parent`. An empty `parent` is the root of the file.
 pub(crate) fn child(parent: &str, name: &str) -> String {
     let plain = !name.is_empty()
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
@@ -8,7 +8,7 @@ pub(crate) fn child(parent: &str, name: &str) -> String {
     if parent.is_empty() { name } else { format!("{parent}.{name}") }
 }
 
-/// The key of the list element `at` inside `parent`.
+/// Returns the key of the list element at index `at` inside `parent`.
 pub(crate) fn element(parent: &str, at: usize) -> String {
     format!("{parent}[{at}]")
 }

@@ -1,4 +1,4 @@
-//! Where the node listens and what a connection may cost: the config sections `http` and `admin`.
+//! The config sections `http` and `admin`: listen addresses, TLS and connection limits.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,7 +10,7 @@ use ankusa_actors::edge::{IngestConfig, Routing};
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::stored_headers::StoreHeadersConfig;
 
-/// Section `http`: the listener hooks arrive on.
+/// Section `http`: the ingest listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
@@ -18,27 +18,29 @@ pub struct HttpConfig {
     pub port: u16,
     /// An IPv4 or IPv6 literal.
     pub ip: IpAddr,
-    /// The largest body, in bytes, > 0 and at most `batcher.max_queue_bytes`. One byte more is answered 413.
+    /// The maximum body size, in bytes, > 0 and at most `batcher.max_queue_bytes`. A larger body gets 413.
     pub max_body_bytes: usize,
     pub routing: Routing,
-    /// What every catch URL starts with; `/` for nothing.
+    /// The path prefix of every ingest URL; `/` for none.
     pub prefix: String,
-    /// From the first byte of a request to the last of its headers, in milliseconds, > 0. Slower ones are cut off.
+    /// The timeout from a request's first byte to the end of its headers, in milliseconds, > 0.
     pub header_timeout_ms: u64,
-    /// From the headers to the end of the body, in milliseconds, > 0. After it the answer is 400 `body_read_failed`.
+    /// The timeout from the headers to the end of the body, in milliseconds, > 0. On expiry the response is 400
+    /// `body_read_failed`.
     pub body_timeout_ms: u64,
-    /// A connection with no request on it is closed after this, in milliseconds, > 0. Shorter than a load balancer's
-    /// own idle timeout, it makes the balancer send into closed connections.
+    /// An idle connection is closed after this time, in milliseconds, > 0. If it is shorter than a load balancer's idle
+    /// timeout, the balancer sends requests on closed connections.
     pub idle_timeout_ms: u64,
-    /// Connections at once, > 0. Further ones wait in the kernel's backlog.
+    /// The maximum number of open connections, > 0. Further connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// Bytes of all bodies that are being received, at least `max_body_bytes`. One more is 503 `overload`.
+    /// The memory budget of all bodies being received, in bytes, at least `max_body_bytes`. Above it, hooks get 503
+    /// `overload`.
     pub max_body_memory_bytes: usize,
-    /// Headers of one request, 1 to 1000.
+    /// The maximum number of headers in a request, 1 to 1000.
     pub max_headers: usize,
-    /// Bytes of one request's head, 8192 to 1048576.
+    /// The maximum size of a request line and its headers, in bytes, 8192 to 1048576.
     pub max_header_bytes: usize,
-    /// Networks whose word on the client's address counts: what they put into X-Forwarded-For. Default none.
+    /// Networks of proxies whose X-Forwarded-For header is trusted for the client's address. Default none.
     pub trusted_proxies: Vec<String>,
     /// Headers and query parameters that are not stored with a hook.
     pub store_headers: StoreHeadersConfig,
@@ -70,13 +72,13 @@ impl Default for HttpConfig {
 }
 
 impl HttpConfig {
-    /// What decides about a request.
+    /// Returns the settings that the ingest handler applies to each request.
     pub fn ingest(&self) -> IngestConfig {
         IngestConfig {
             routing: self.routing,
             prefix: self.prefix.trim_end_matches('/').to_owned(),
             max_body_bytes: self.max_body_bytes,
-            // They have been checked.
+            // Validation has already rejected entries that do not parse.
             trusted_proxies: self
                 .trusted_proxies
                 .iter()
@@ -86,21 +88,21 @@ impl HttpConfig {
     }
 }
 
-/// Section `http.http2`: HTTP/2 on the ingest port, and what one connection may ask for there.
+/// Section `http.http2`: HTTP/2 on the ingest port, and its per-connection limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Http2Config {
-    /// Whether it is spoken: with prior knowledge, and over TLS when the client chooses it.
+    /// Whether HTTP/2 is served: with prior knowledge, and over TLS if the client negotiates it.
     pub enabled: bool,
-    /// Requests at once, > 0. One more is refused by the protocol; the client waits.
+    /// The maximum number of concurrent streams, > 0. The protocol refuses further streams, so the client waits.
     pub max_streams: u32,
-    /// Bytes of one body that may arrive before they are asked for, 65535 to 16777216.
+    /// The flow-control window of one stream: body bytes that may arrive before they are read, 65535 to 16777216.
     pub stream_window_bytes: u32,
-    /// The same of all bodies of one connection, 65535 to 16777216.
+    /// The flow-control window of one connection, in bytes, 65535 to 16777216.
     pub connection_window_bytes: u32,
-    /// Bytes of one frame, 16384 to 16777215.
+    /// The maximum frame size, in bytes, 16384 to 16777215.
     pub max_frame_bytes: u32,
-    /// Requests that a client may take back before their answer, > 0. With one more the connection is closed.
+    /// The number of streams that a client may reset before their response, > 0. One more closes the connection.
     pub max_resets: usize,
 }
 
@@ -121,24 +123,24 @@ impl Default for Http2Config {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsConfig {
-    /// The chain of certificates in PEM, the own one first. Without it the listener speaks plain HTTP.
+    /// The certificate chain in PEM, leaf first. Without it the listener serves plain HTTP.
     pub cert_file: Option<PathBuf>,
     /// The private key in PEM.
     pub key_file: Option<PathBuf>,
-    /// The authorities in PEM that may have signed a client's certificate. Without them no client is asked for one.
+    /// The CA certificates in PEM that verify client certificates. Without them no client certificate is requested.
     pub client_ca_file: Option<PathBuf>,
     pub client_auth: ClientAuth,
-    /// From the connect to the end of the handshake, in milliseconds, > 0. Slower ones are cut off.
+    /// The timeout from the connect to the end of the handshake, in milliseconds, > 0.
     pub handshake_timeout_ms: u64,
-    /// Between two looks at the files, in milliseconds, > 0.
+    /// The interval at which the files are checked for changes, in milliseconds, > 0.
     pub reload_interval_ms: u64,
 }
 
-/// Whether a client may connect without a certificate, where authorities are named.
+/// Whether a client may connect without a certificate when `client_ca_file` is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAuth {
-    /// It may, and then is nobody.
+    /// A client without a certificate is accepted as unauthenticated.
     Optional,
     Required,
 }
@@ -156,19 +158,19 @@ impl Default for TlsConfig {
     }
 }
 
-/// Section `admin`: health, metrics and views of the node.
+/// Section `admin`: the listener for health checks, metrics and the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminConfig {
-    /// Off, there is no scraping; the control socket still answers.
+    /// If false, metrics cannot be scraped over TCP; the control socket still works.
     pub enabled: bool,
-    /// 0 to 65535, another than `http.port`; 0 lets the kernel choose.
+    /// 0 to 65535, different from `http.port`; 0 lets the kernel choose.
     pub port: u16,
-    /// An IPv4 or IPv6 literal. Beyond loopback it needs `tokens`.
+    /// An IPv4 or IPv6 literal. A non-loopback address requires `tokens`.
     pub ip: IpAddr,
-    /// How often the state gauges are sampled, in milliseconds, > 0.
+    /// The sampling interval of the state gauges, in milliseconds, > 0.
     pub gauge_interval_ms: u64,
-    /// Who may ask. Empty: whoever reaches the port, which is then on loopback.
+    /// The accepted bearer tokens. If empty, requests are not authenticated and the listener must be on loopback.
     pub tokens: Vec<TokenConfig>,
     pub tls: TlsConfig,
 }
@@ -186,11 +188,11 @@ impl Default for AdminConfig {
     }
 }
 
-/// An element of `admin.tokens`: one bearer token and what it may do.
+/// An element of `admin.tokens`: a bearer token and its scopes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenConfig {
-    /// For the logs; one token a name.
+    /// Identifies the token in logs. Must be unique.
     pub name: String,
     /// At least 16 bytes.
     pub token: Secret,
@@ -198,7 +200,7 @@ pub struct TokenConfig {
     pub scopes: Vec<String>,
 }
 
-/// A text that neither `Debug` nor `Serialize` tells.
+/// A string that `Debug` and `Serialize` redact.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);

@@ -1,8 +1,9 @@
-//! The configuration: defaults, then the file, then the environment; checked whole before anything is opened.
+//! The configuration: defaults, overridden by the file, overridden by the environment. It is fully validated before
+//! anything is opened.
 //!
-//! The structs stand beside what they configure, plain and with their defaults; here they are composed, read and
-//! checked. A mistake is one line that names its dotted key, and every mistake that can be seen is told at once.
-//! `config/reference.yml` documents every key for people.
+//! Each section is a plain struct with its defaults, defined next to the code that it configures. This module composes,
+//! loads and validates them. Each error is one line that names its dotted key, and each validation pass reports all of its
+//! errors together. `config/reference.yml` documents every key for operators.
 
 mod archive;
 mod backup;
@@ -62,20 +63,20 @@ pub use storage::{
     CompactionStyle, QueueConfig, RocksdbConfig, WalConfig, WalType, WriteBuffersConfig,
 };
 
-/// Where the image keeps its configuration.
+/// The path of the configuration in the container image.
 pub const DEFAULT_PATH: &str = "/etc/ankusa/ankusa.yml";
 
-/// What a process that refuses its configuration exits with: EX_CONFIG.
+/// The exit code for an invalid configuration: EX_CONFIG.
 pub const EXIT_CONFIG: u8 = 78;
 
-/// The largest file, in bytes.
+/// The maximum size of the configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// The names of the layers that are no environment variable.
+/// The names of the layers that are not environment variables.
 const DEFAULTS: &str = "defaults";
 const FILE: &str = "file";
 
-/// Everything a node can be told.
+/// The complete configuration of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -102,24 +103,24 @@ pub struct Config {
     pub intake: IntakeConfig,
     pub backup: BackupConfig,
     pub claim_check: ClaimCheckConfig,
-    /// Who may send hooks, by source id.
+    /// The sources, by id.
     pub sources: BTreeMap<String, SourceSpec>,
 }
 
 impl Config {
-    /// Reads and checks the file at `path`. Opens nothing else but the files it refers to.
+    /// Reads and validates the file at `path`. Opens only that file and the files that it references.
     ///
     /// # Errors
-    /// Every mistake, or that the file cannot be read.
+    /// Every configuration error found, or the reason that the file cannot be read.
     pub fn load(path: &Path, environment: &Environment) -> Result<Self, ConfigErrors> {
         let text = read(path).map_err(|text| ConfigError::at(path.display().to_string(), text))?;
         Self::parse(&text, &path.display().to_string(), environment)
     }
 
-    /// Reads and checks `text`, called `name` where it is not even YAML.
+    /// Parses and validates `text`. `name` identifies the text in YAML syntax errors.
     ///
     /// # Errors
-    /// Every mistake.
+    /// Every configuration error found.
     pub fn parse(text: &str, name: &str, environment: &Environment) -> Result<Self, ConfigErrors> {
         let mut file = yaml::parse(text).map_err(|text| ConfigError::at(name, text))?;
         let mut errors = Vec::new();
@@ -154,12 +155,12 @@ impl Config {
         Ok(config)
     }
 
-    /// The folder of this instance: the store, and the control socket unless it is elsewhere.
+    /// Returns this instance's directory, which contains the store and, by default, the control socket.
     pub fn instance_dir(&self) -> PathBuf {
         self.node.data_dir.join(&self.node.instance)
     }
 
-    /// Where the control socket is.
+    /// Returns the path of the control socket.
     pub fn control_socket(&self) -> PathBuf {
         let beside_the_store = || self.instance_dir().join("control.sock");
         self.control.socket.clone().unwrap_or_else(beside_the_store)
@@ -169,7 +170,7 @@ impl Config {
         self.node.roles.contains(&role)
     }
 
-    /// What is worth a log line at boot although it is no mistake.
+    /// Returns warnings to log at boot about settings that are valid but possibly unintended.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = backup::warnings(self);
         if !self.has_role(Role::Storage) && self.archive.retention_days.is_some() {
@@ -224,7 +225,7 @@ fn read(path: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// What serde refused although the schema let it through, at its dotted key.
+/// Converts a serde error that the schema did not catch into an error at its dotted key.
 fn at_path(error: &figment::Error, root: Option<&Value>) -> ConfigError {
     let mut key = String::new();
     let mut place = root;
@@ -252,10 +253,10 @@ fn at_path(error: &figment::Error, root: Option<&Value>) -> ConfigError {
     }
 }
 
-/// The keys of one source in a text of its own, YAML or JSON. Nothing in it stands for anything else.
+/// Parses a standalone source definition in YAML or JSON. `${...}` references are not expanded.
 ///
 /// # Errors
-/// It is no mapping.
+/// The text is not a valid YAML or JSON mapping.
 pub(crate) fn source_of(text: &str) -> Result<serde_json::Map<String, serde_json::Value>, String> {
     match serde_json::to_value(yaml::parse(text)?) {
         Ok(serde_json::Value::Object(source)) => Ok(source),
@@ -264,7 +265,7 @@ pub(crate) fn source_of(text: &str) -> Result<serde_json::Map<String, serde_json
     }
 }
 
-/// The layer everything else is laid on.
+/// The bottom layer, which the file and the environment override.
 struct Defaults;
 
 impl Provider for Defaults {

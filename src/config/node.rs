@@ -1,19 +1,19 @@
-//! Who this node is and how it is watched: the config sections `node`, `log`, `control` and `shutdown`.
+//! The config sections `node`, `log`, `control` and `shutdown`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// What a node does: an element of `node.roles`.
+/// A part of the node that can be turned on or off: an element of `node.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// Receives hooks and commits them.
     Edge,
-    /// Delivers them.
+    /// Delivers hooks to sinks.
     Dispatch,
-    /// Archives them in the object store.
+    /// Archives hooks in the object store.
     Storage,
 }
 
@@ -31,18 +31,18 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// At least one. All run in the one process that holds the store. A configuration that does not set this gets
-    /// `storage` too if it has a `storage` or `archive` section.
+    /// At least one role. All roles run in the process that has the store open. If this key is not set, a `storage` or
+    /// `archive` section adds the role `storage` to the default.
     pub roles: BTreeSet<Role>,
-    /// Names the folder under `data_dir` and the `instance` label of every metric: `[A-Za-z0-9_-]{1,64}`.
+    /// Names the directory under `data_dir` and the `instance` label of every metric: `[A-Za-z0-9_-]{1,64}`.
     pub instance: String,
     /// The store is `<data_dir>/<instance>/store`. Relative to the working directory.
     pub data_dir: PathBuf,
-    /// Threads that run the node, 1 to 1024; `null` for one per core that `dispatch_workers` leaves. The store and its
-    /// background work have their own.
+    /// Threads of the main runtime, 1 to 1024; `null` for one per core not used by `dispatch_workers`. The store and its
+    /// background work have their own threads.
     pub runtime_workers: Option<usize>,
-    /// Threads that run dispatch alone, 0 to 1024; with 0 it runs on the others. `null` for half the cores where the node is
-    /// an edge too, else 0.
+    /// Threads dedicated to dispatch, 0 to 1024; with 0, dispatch runs on the main runtime. `null` for half the cores if
+    /// the node also has the role `edge`, otherwise 0.
     pub dispatch_workers: Option<usize>,
 }
 
@@ -58,7 +58,7 @@ impl Default for NodeConfig {
     }
 }
 
-/// The least serious line that is logged: `log.level`.
+/// `log.level`: the lowest severity that is logged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogLevel {
@@ -72,10 +72,10 @@ pub enum LogLevel {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line, for machines.
+    /// One JSON object per line.
     Json,
 }
 
@@ -83,16 +83,16 @@ pub enum LogFormat {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
-    /// `debug` writes several lines a request.
+    /// `debug` logs several lines per request.
     pub level: LogLevel,
     pub format: LogFormat,
 }
 
-/// Section `control`: the unix socket `ankusa ctl` speaks to. Its file mode, 0600, is its authentication.
+/// Section `control`: the Unix socket that `ankusa ctl` uses. Its file mode, 0600, is its only access control.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ControlConfig {
-    /// Where the socket is, `null` for `<data_dir>/<instance>/control.sock`. At most 107 bytes: the kernel's limit.
+    /// The socket's path; `null` for `<data_dir>/<instance>/control.sock`. The kernel limits it to 107 bytes.
     pub socket: Option<PathBuf>,
     /// Whether `ctl crash` may panic a child of the supervision tree. For drills.
     pub allow_crash: bool,
@@ -102,8 +102,8 @@ pub struct ControlConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ShutdownConfig {
-    /// How long requests already being read may take to finish after SIGTERM, in milliseconds, >= 0. Too short cuts
-    /// off providers that then send again; too long outlives what a container manager grants before SIGKILL.
+    /// The time that requests in progress get to finish after SIGTERM, in milliseconds, >= 0. Too short a time cuts off
+    /// providers, which then resend; too long a time exceeds the container manager's grace period before SIGKILL.
     pub drain_ms: u64,
 }
 

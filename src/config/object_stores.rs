@@ -1,7 +1,8 @@
-//! Where objects are kept: the config sections `storage`, `backup.store`, `backup.secondary` and `claim_check.stores`, which are alike.
+//! The object store sections, which share one schema: `storage`, `backup.store`, `backup.secondary` and
+//! `claim_check.stores`.
 //!
-//! A store is its type and the block of that type. Blocks of other types are held to the spelling of their keys and then
-//! dropped, so that one file can carry several.
+//! A store consists of a `type` and the block of that type. Blocks of other types are validated against the schema and
+//! then dropped, so one file can contain several.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,11 +31,11 @@ use crate::blob::transport::World;
 /// The name of `backup.secondary` among the stores.
 pub(crate) const SECONDARY: &str = "secondary backup";
 
-/// Section `storage`: where segments are, and whatever has no store of its own.
+/// Section `storage`: the object store for segments, and for backups and claims that have no store of their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StorageConfig {
-    /// Goes before the keys of segments and backups, never of claims: nothing, or parts that each end with `/`.
+    /// The key prefix of segments and backups, but never of claims: empty, or components that each end with `/`.
     pub key_prefix: String,
     /// These five are described at [`ArchiveConfig`].
     pub roll_bytes: u64,
@@ -61,23 +62,23 @@ impl Default for StorageConfig {
     }
 }
 
-/// Section `claim_check`. This release makes no claims: only their stores are there.
+/// Section `claim_check`. This release writes no claim packs; only their stores can be configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClaimCheckConfig {
-    /// In the order they are written to, the next one when one fails; none for that of `storage`.
+    /// The stores in failover order for writes. If empty, the store of `storage` is used.
     pub stores: Vec<ObjectStore>,
 }
 
-/// One store.
+/// The configuration of one object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectStore {
-    /// Whether it is tried at a boot; `None` where that is worth it: an S3-compatible endpoint that is not AWS.
+    /// Whether the store is probed at boot. `None` probes only an S3-compatible endpoint that is not AWS.
     pub probe: Option<bool>,
     pub block: Block,
 }
 
-/// What is configured of a store.
+/// The settings that are specific to a store's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Block {
     Local(LocalConfig),
@@ -91,7 +92,7 @@ pub enum Block {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalConfig {
-    /// The folder of the objects, an absolute path; `None` for `<data_dir>/<instance>/segments`.
+    /// The directory of the objects, an absolute path; `None` for `<data_dir>/<instance>/segments`.
     pub root: Option<PathBuf>,
 }
 
@@ -102,7 +103,7 @@ impl Default for Block {
 }
 
 impl Block {
-    /// The word of `type`, which is also the name of the block.
+    /// Returns the value of `type`, which is also the name of the block.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Local(_) => "local",
@@ -113,7 +114,7 @@ impl Block {
         }
     }
 
-    /// Of a store that is reached over HTTP.
+    /// Returns the HTTP transport options, or `None` for a local store.
     pub const fn transport(&self) -> Option<&TransportOptions> {
         match self {
             Self::Local(_) => None,
@@ -126,7 +127,7 @@ impl Block {
 }
 
 impl ObjectStore {
-    /// Whether it is tried at a boot.
+    /// Returns whether the store is probed at boot.
     pub fn probes(&self) -> bool {
         self.probe.unwrap_or(match &self.block {
             Block::S3(spec) => spec.endpoint.as_deref().is_some_and(|endpoint| !is_aws(endpoint)),
@@ -134,7 +135,7 @@ impl ObjectStore {
         })
     }
 
-    /// The folder of a local store, if that is what it is.
+    /// Returns the directory of a local store, which defaults to `otherwise`, or `None` for a remote store.
     pub fn local_root(&self, otherwise: &Path) -> Option<PathBuf> {
         match &self.block {
             Block::Local(local) => Some(local.root.clone().unwrap_or_else(|| otherwise.to_owned())),
@@ -142,10 +143,10 @@ impl ObjectStore {
         }
     }
 
-    /// Makes it, a local one in `otherwise` unless it says where. Nothing is asked of it yet.
+    /// Builds the store's adapter without sending a request. A local store without a `root` uses `otherwise`.
     ///
     /// # Errors
-    /// The first mistake in its block, at a key below it.
+    /// The first configuration error in the block, with a key relative to the block.
     pub fn open(
         &self,
         otherwise: &Path,
@@ -175,7 +176,7 @@ impl ObjectStore {
         }
     }
 
-    /// Which it is, in words without secrets.
+    /// Describes the store for display, without secrets.
     pub fn shown(&self, otherwise: &Path) -> String {
         let at = |endpoint: Option<&str>| {
             endpoint.map(|endpoint| format!(" at {endpoint}")).unwrap_or_default()
@@ -229,7 +230,7 @@ enum Type {
     Oci,
 }
 
-/// As it is written.
+/// A store as written in the file, with the blocks of all types.
 #[derive(Debug, Deserialize)]
 struct Written {
     #[serde(rename = "type")]
@@ -262,22 +263,22 @@ impl<'de> Deserialize<'de> for ObjectStore {
     }
 }
 
-/// A store of this node, by the places that say what is in it.
+/// A configured store, with the kind of objects that it holds and the names that refer to it.
 #[derive(Clone, Debug)]
 pub struct NamedStore<'a> {
-    /// Where it is configured: `storage`, `backup.store`, `claim_check.stores[1]`.
+    /// The store's configuration key: `storage`, `backup.store`, `claim_check.stores[1]`.
     pub key: String,
     pub scope: BlobScope,
-    /// As `ankusa ctl blob --store` calls it.
+    /// The store's name in `ankusa ctl blob --store`.
     pub name: String,
-    /// What goes before keys in it.
+    /// The prefix of its object keys.
     pub prefix: &'a str,
     pub store: &'a ObjectStore,
 }
 
 impl Config {
-    /// Every store, that of segments first, then that of backups, then those of claims: one of them more than once where
-    /// others have none of their own.
+    /// Returns the stores for segments, backups and claims, in that order. The store of `storage` appears again for each
+    /// use that has no store of its own.
     pub fn object_stores(&self) -> Vec<NamedStore<'_>> {
         let storage = &self.storage;
         let prefix = storage.key_prefix.as_str();
@@ -308,14 +309,14 @@ impl Config {
         stores
     }
 
-    /// Where a local store is that does not say.
+    /// Returns the default directory of a local store.
     pub fn local_root(&self) -> PathBuf {
         self.instance_dir().join("segments")
     }
 }
 
-/// Drops the blocks that are not selected from every store of a tree that has been held against the schema, and checks what
-/// the types cannot say at the key that is wrong.
+/// Drops the unselected blocks from every store in a tree that has passed the schema. Also checks `type` and `sse`, for
+/// which serde's errors would not name the offending key.
 pub(super) fn select(root: &mut Value) -> Vec<ConfigError> {
     let mut errors = Vec::new();
     let Value::Dict(_, root) = root else { return errors };

@@ -1,4 +1,4 @@
-//! The configuration as it may be shown: everything that is not known to be harmless is hidden.
+//! Redacts the configuration for display. In sources and object stores, only allowlisted values are shown.
 
 use ankusa_actors::model::source::SourceSpec;
 use serde_json::{Map, Value};
@@ -7,10 +7,10 @@ use url::Url;
 use super::Config;
 use crate::blob::proxy::ProxyUrl;
 
-/// What stands where something is hidden.
+/// The replacement for a redacted value.
 pub const REDACTED: &str = "[REDACTED]";
 
-/// Keys of a source, of its `verify` and of its sinks that are shown as they are.
+/// Keys of a source, its `verify` and its sinks whose values are not redacted.
 const SHOWN: &[&str] = &[
     "allow_unsigned",
     "body",
@@ -55,7 +55,7 @@ const SHOWN: &[&str] = &[
     "version",
 ];
 
-/// Texts of a store of objects that are shown as they are.
+/// Keys of an object store whose string values are not redacted.
 const SHOWN_OF_STORES: &[&str] = &[
     "account_name",
     "addressing",
@@ -75,11 +75,11 @@ const SHOWN_OF_STORES: &[&str] = &[
     "user_ocid",
 ];
 
-/// The effective configuration as JSON: what `print-config` and `GET /v1/config` show.
+/// Returns the effective configuration as JSON, for `print-config` and `GET /v1/config`.
 ///
-/// Names are kept. Hidden are secrets, tokens, header values, and the credentials, query values and fragment of a URL.
+/// Key names are kept. Secrets, tokens, header values, and a URL's credentials, query values and fragment are redacted.
 pub fn redacted(config: &Config) -> Value {
-    // A config has text keys and no floats: it always is JSON.
+    // Every map in a config has string keys, so it always serializes to JSON.
     let mut json = serde_json::to_value(config).unwrap_or_default();
     if let Some(Value::Object(sources)) = json.get_mut("sources") {
         for source in sources.values_mut() {
@@ -103,7 +103,7 @@ fn redact_store(store: &mut Value) {
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
             Value::String(url) if key.ends_with("endpoint") => *url = redacted_endpoint(url),
             Value::String(url) if key == "proxy" => *url = ProxyUrl(url.clone()).to_string(),
-            // Which key something is encrypted with, is no key.
+            // `sse` holds only the id of an encryption key, which is not a secret.
             Value::Object(_) if key == "sse" => {}
             Value::String(_) if SHOWN_OF_STORES.contains(&key.as_str()) => {}
             Value::String(_) | Value::Object(_) | Value::Array(_) => *value = hidden(),
@@ -111,7 +111,7 @@ fn redact_store(store: &mut Value) {
     }
 }
 
-/// An address as it was written, unless there is something in it.
+/// Returns the endpoint as written, unless it contains credentials or a query or is not a valid URL.
 fn redacted_endpoint(text: &str) -> String {
     let is_plain = Url::parse(text).is_ok_and(|url| {
         url.username().is_empty() && url.password().is_none() && url.query().is_none()
@@ -119,7 +119,7 @@ fn redacted_endpoint(text: &str) -> String {
     if is_plain { text.to_owned() } else { redacted_url(text) }
 }
 
-/// A source as it may be shown.
+/// Returns a source as JSON, with secrets redacted.
 pub(crate) fn redacted_source(source: &SourceSpec) -> Value {
     let mut json = serde_json::to_value(source).unwrap_or_default();
     redact_source(&mut json);
@@ -172,11 +172,11 @@ fn hidden() -> Value {
     Value::from(REDACTED)
 }
 
-/// The URL without its user, password, query values and fragment. What cannot be read as a URL is hidden whole.
+/// Redacts a URL's user, password, query values and fragment. Text that is not a valid URL is redacted entirely.
 pub(super) fn redacted_url(text: &str) -> String {
     let Ok(mut url) = Url::parse(text) else { return REDACTED.to_owned() };
     let had_credentials = !url.username().is_empty() || url.password().is_some();
-    // A URL that can have no user has none to hide.
+    // These calls fail only for a URL that cannot have credentials, which has none to redact.
     let _ = url.set_username("");
     let _ = url.set_password(None);
     let query = url.query().map(str::to_owned);

@@ -1,4 +1,4 @@
-//! Which requests may reach ingest at all, and where that is managed: the config section `routes`.
+//! The config section `routes`: the route guard and the listener of its management API.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,40 +12,39 @@ use ankusa_actors::model::route::{Access, IpRuleFields, IpRules, RouteFields, Ro
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RoutesConfig {
-    /// On, everything that no route takes is denied.
+    /// If true, a request that matches no route is denied.
     pub enabled: bool,
-    /// Routes at once, > 0 and at most 100,000. One more is answered 409.
+    /// The maximum number of routes, > 0 and at most 100,000. Creating another returns 409.
     pub max_routes: usize,
-    /// Of so many denials one is logged; 0 for none.
+    /// One in this many denials is logged; 0 logs none.
     pub log_sample: u64,
-    /// What a client hears that the IP rules deny: 403, or 404 as if there were nothing.
+    /// The status for a client that the IP rules deny: 403, or 404 to hide that the route exists.
     pub ip_denied_status: u16,
-    /// Networks whose word on the client's address counts here. Default none.
+    /// Networks of proxies whose X-Forwarded-For header the route guard trusts. Default none.
     pub trusted_proxies: Vec<String>,
     pub ip_rules: IpRulesConfig,
-    /// Made at a start where there is no route of that id. Each has one.
+    /// Routes that are created at startup unless their id already exists. Each must have an id.
     pub seed: Vec<RouteFields>,
     pub admin: RoutesAdminConfig,
 }
 
-/// Section `routes.ip_rules`: the global rules until the API writes others.
+/// Section `routes.ip_rules`: the global rules, until they are replaced through the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct IpRulesConfig {
-    /// For clients that no rule has.
+    /// The action for clients that match no rule.
     pub default: Access,
-    /// The first that has the client counts.
+    /// The first rule that matches the client applies.
     pub rules: Vec<IpRuleFields>,
 }
 
-/// Section `routes.admin`: the listener of the routes API. It asks for the tokens of `admin.tokens` and speaks TLS as
-/// `admin.tls` says.
+/// Section `routes.admin`: the listener of the routes API. It uses `admin.tokens` and `admin.tls`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RoutesAdminConfig {
-    /// 0 to 65535, another than `http.port` and `admin.port`; 0 lets the kernel choose.
+    /// 0 to 65535, different from `http.port` and `admin.port`; 0 lets the kernel choose.
     pub port: u16,
-    /// An IPv4 or IPv6 literal. Beyond loopback it needs `admin.tokens`.
+    /// An IPv4 or IPv6 literal. A non-loopback address requires `admin.tokens`.
     pub ip: IpAddr,
 }
 
@@ -71,9 +70,9 @@ impl Default for RoutesAdminConfig {
 }
 
 impl RoutesConfig {
-    /// What the guard works by; nothing where it is off.
+    /// Returns the route guard's settings, or `None` if it is disabled.
     pub fn settings(&self) -> Option<RoutesSettings> {
-        // All of it has been checked.
+        // Validation has already rejected every entry that would be dropped here.
         let seed = self
             .seed
             .iter()

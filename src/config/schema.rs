@@ -1,7 +1,7 @@
-//! Every key there is, with its type and bounds: one row a key.
+//! The schema: one row per key, with its type and bounds.
 //!
-//! The file is held against this table before serde sees it, so that a mistake is told in one documented shape whatever
-//! it is, and all mistakes at once. `tests/config/file.rs` holds the table, the structs and `config/reference.yml` together.
+//! The file is validated against this table before serde sees it, so that all errors are reported together and in one
+//! format. `tests/config/file.rs` checks that the table, the structs and `config/reference.yml` agree.
 
 mod stores;
 
@@ -12,58 +12,58 @@ use ankusa_actors::model::sink_spec::{MAX_RESPONSE_BYTES, MAX_TIMEOUT_MS};
 
 pub(super) use stores::STORES;
 
-/// What the value of a key can be.
+/// The type of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Flag,
     FlagOrNull,
-    /// A whole number from `min` to `max`.
+    /// An integer from `min` to `max`.
     Whole {
         min: u64,
         max: u64,
     },
-    /// A whole number or `null`.
+    /// An integer or `null`.
     WholeOrNull {
         min: u64,
         max: u64,
     },
-    /// Like `Whole`, but the documented text of the bound is the range.
+    /// Like `Whole`, but the error message states the range instead of one bound.
     Port,
     Text,
     TextOrNull,
-    /// A text that must never be repeated in a message.
+    /// A string that must never appear in an error message.
     Secret,
     SecretOrNull,
-    /// One such text, or a list of them.
+    /// One secret string, or a list of them.
     Secrets,
-    /// One of these.
+    /// One of these words.
     Word(&'static [&'static str]),
     /// An IPv4 or IPv6 literal.
     Ip,
-    /// A flag, or a mapping that says what hooks are ordered by.
+    /// A boolean, or a mapping that specifies the ordering key.
     Ordered,
-    /// A preset, or a mapping that says where the key of a hook is.
+    /// A preset, or a mapping that specifies where a hook's dedupe key is found.
     Dedupe,
-    /// A number a second, more than 0 and at most so much, with or without a fraction.
+    /// A rate per second, greater than 0 and at most `max`. May be fractional.
     Rate {
         max: u64,
     },
     /// A mapping of rates and bursts, or `null`.
     Limit,
-    /// The same of a tenant, which has a share too.
+    /// Like `Limit`, with the additional field `overload_share_percent`.
     TenantLimit,
     /// Any mapping.
     Object,
 }
 
-/// A day: no wait of a node is longer, and no sum of two overflows anything.
+/// One day: the bound of timeouts and delays. It also ensures that the sum of two cannot overflow.
 const MAX_MS: u64 = 86_400_000;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
-/// Memory budgets end here.
+/// The bound of memory budgets.
 const MAX_BUDGET_BYTES: u64 = 1 << 40;
 const MANY: u64 = 1_000_000;
-/// Dedupe keys: more fill a disk of two terabytes.
+/// The bound of dedupe keys. More would fill a 2 TB disk.
 const MAX_KEYS: u64 = 10_000_000_000;
 
 const MS: Kind = over_zero(MAX_MS);
@@ -72,7 +72,7 @@ const MS_OR_ZERO: Kind = Kind::Whole { min: 0, max: MAX_MS };
 const WRITE_BUFFER: Kind = Kind::Whole { min: 65_536, max: 64 * GIB };
 const OWN_WRITE_BUFFER: Kind = Kind::WholeOrNull { min: 65_536, max: 64 * GIB };
 
-/// HTTP/2 begins with the least one, and nothing is gained past the most.
+/// The minimum is HTTP/2's initial window size, and a window above the maximum gains nothing.
 const WINDOW: Kind = Kind::Whole { min: 65_535, max: 16 * MIB };
 
 const ACCESS: Kind = Kind::Word(&["allow", "deny"]);
@@ -81,13 +81,13 @@ const fn over_zero(max: u64) -> Kind {
     Kind::Whole { min: 1, max }
 }
 
-/// A row is a leaf. In a pattern `*` stands for any name and `[]` for any place in a list.
+/// Every leaf key. In a pattern, `*` matches any name and `[]` matches any list index.
 pub static KEYS: LazyLock<Vec<(String, Kind)>> = LazyLock::new(|| {
     let own = OWN_KEYS.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
     own.chain(stores::keys()).collect()
 });
 
-/// All but those of stores.
+/// All keys except those in the module `stores`.
 #[rustfmt::skip]
 const OWN_KEYS: &[(&str, Kind)] = &[
     ("node.roles[]", Kind::Word(&["edge", "dispatch", "storage"])),
@@ -108,7 +108,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("http.max_connections", over_zero(MANY)),
     ("http.max_body_memory_bytes", over_zero(MAX_BUDGET_BYTES)),
     ("http.max_headers", over_zero(1_000)),
-    // Below 8 KiB the HTTP parser refuses to work.
+    // The HTTP parser does not accept a buffer below 8 KiB.
     ("http.max_header_bytes", Kind::Whole { min: 8_192, max: MIB }),
     ("http.trusted_proxies[]", Kind::Text),
     ("http.store_headers.drop[]", Kind::Text),
@@ -290,7 +290,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("sources.*.sinks[].ordered", Kind::Ordered),
 ];
 
-/// Keys and sections the documented system has and this release has not.
+/// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.
 const LATER_KEYS: &[&str] = &[
     "audit",
     "health",
@@ -304,7 +304,7 @@ const LATER_KEYS: &[&str] = &[
     "wal.publish_timeout_ms",
 ];
 
-/// Keys of the documented system that mean nothing here, and why.
+/// Ankusa keys that do not apply to this implementation, each with its error message.
 const MEANINGLESS_KEYS: &[(&str, &str)] = &[
     ("claim_check.store", "name it in claim_check.stores, which is a list"),
     (
@@ -314,7 +314,7 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
     ("routes.store", "there is nothing to choose: routes are kept in the node's own store"),
 ];
 
-/// Values that the documented system has and this release has not.
+/// Values of Ankusa keys that this release does not implement.
 const LATER_WORDS: &[(&str, &[&str])] = &[
     ("node.roles[]", &["claim_check"]),
     ("sources.*.sinks[].type", &["google_pubsub", "kafka", "nats", "rabbitmq", "redis", "sqs"]),
@@ -322,7 +322,7 @@ const LATER_WORDS: &[(&str, &[&str])] = &[
     ("wal.type", &["dual", "none"]),
 ];
 
-/// The fields of a limit, and what they can be.
+/// The fields of a rate limit, with their types.
 pub(super) const LIMIT_FIELDS: &[(&str, Kind)] = &[
     ("rate", Kind::Rate { max: MAX_HOOKS }),
     ("burst", over_zero(MAX_HOOKS)),
@@ -331,23 +331,23 @@ pub(super) const LIMIT_FIELDS: &[(&str, Kind)] = &[
     ("overload_share_percent", over_zero(100)),
 ];
 
-/// What stands at a pattern.
+/// The schema's entry for a key pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Leaf(Kind),
-    /// Named keys.
+    /// A mapping with fixed keys.
     Section,
-    /// Any names.
+    /// A mapping with arbitrary keys.
     Map,
     List,
     Unknown,
-    /// Documented, but not in this release.
+    /// An Ankusa key that this release does not implement.
     Later,
-    /// Documented, but without a meaning here, and why.
+    /// An Ankusa key that does not apply to this implementation, with the reason.
     Meaningless(&'static str),
 }
 
-/// What stands at `pattern`; the empty one is the whole file.
+/// Looks up `pattern` in the schema. The empty pattern is the root of the file.
 pub(super) fn place(pattern: &str) -> Place {
     if pattern.is_empty() {
         return Place::Section;
@@ -371,7 +371,7 @@ pub(super) fn place(pattern: &str) -> Place {
     if is_later { Place::Later } else { Place::Unknown }
 }
 
-/// The names a section knows, in the order of the table.
+/// Returns the key names of a section, in table order.
 pub(super) fn names_in(section: &str) -> Vec<&'static str> {
     let prefix = if section.is_empty() { String::new() } else { format!("{section}.") };
     let mut names: Vec<&str> = Vec::new();
@@ -385,7 +385,7 @@ pub(super) fn names_in(section: &str) -> Vec<&'static str> {
     names
 }
 
-/// Whether `word` is a documented value of `pattern` that this release has not.
+/// Returns whether `word` is a value of `pattern` that this release does not implement.
 pub(super) fn is_later_word(pattern: &str, word: &str) -> bool {
     LATER_WORDS.iter().any(|(key, words)| *key == pattern && words.contains(&word))
 }

@@ -1,4 +1,4 @@
-//! Holds a tree of values against the schema: unknown keys, wrong types, numbers out of bounds.
+//! Validates a tree of values against the schema, reporting unknown keys, wrong types and numbers out of bounds.
 
 use ankusa_actors::model::dedupe::{self, DedupePreset, MAX_TTL_SECONDS};
 use ankusa_actors::model::gcra::Rate;
@@ -10,17 +10,17 @@ use super::error::ConfigError;
 use super::key::{child, element};
 use super::schema::{self, Kind, Place};
 
-/// Where a dedupe key can be.
+/// The keys of `dedupe` that specify where a hook's dedupe key is found.
 const PLACES: [&str; 3] = ["preset", "header", "json"];
 
-/// Checks the whole tree and answers it with texts turned into the numbers and booleans they stand for, as references
-/// and variables only make texts. `figment` knows where each value came from.
+/// Validates the tree and returns it with strings converted to numbers and booleans where the schema expects them, because
+/// references and environment variables produce only strings. `figment` records the origin of each value.
 pub(super) fn shaped(root: Value, figment: &Figment, errors: &mut Vec<ConfigError>) -> Value {
     let mut shaper = Shaper { figment, errors };
     shaper.value(root, "", "").unwrap_or_else(|| Value::from(Dict::new()))
 }
 
-/// Checks one source, as the API is told it.
+/// Validates one source that was submitted through the API.
 pub(crate) fn shaped_source(source: &serde_json::Value, errors: &mut Vec<ConfigError>) {
     match Value::serialize(source) {
         Ok(source) => {
@@ -37,7 +37,7 @@ struct Shaper<'a> {
 }
 
 impl Shaper<'_> {
-    /// `None` leaves the key out: it is wrong, or an empty section.
+    /// Returns the converted value, or `None` to omit a key that is invalid or an empty section.
     fn value(&mut self, value: Value, key: &str, pattern: &str) -> Option<Value> {
         match schema::place(pattern) {
             Place::Leaf(kind) => self.leaf(value, key, pattern, kind),
@@ -67,7 +67,7 @@ impl Shaper<'_> {
         key: &str,
         pattern_of: impl Fn(&str) -> String,
     ) -> Option<Value> {
-        // A section with everything in it commented out.
+        // A section whose keys are all commented out parses as null.
         if is_null(&value) {
             return None;
         }
@@ -216,7 +216,7 @@ impl Shaper<'_> {
         }
     }
 
-    /// A mapping of the first `known` fields of a limit.
+    /// Validates a rate limit: a mapping that may contain the first `known` entries of `LIMIT_FIELDS`.
     fn limit(&mut self, value: Value, key: &str, known: usize) -> Option<Value> {
         let fields = schema::LIMIT_FIELDS.get(..known).unwrap_or(schema::LIMIT_FIELDS);
         let Value::Dict(tag, dict) = value else {
@@ -292,7 +292,7 @@ impl Shaper<'_> {
         None
     }
 
-    /// The environment variable `value` was overridden by.
+    /// Returns the environment variable that `value` came from, if any.
     fn variable(&self, value: &Value) -> Option<String> {
         let metadata = self.figment.get_metadata(value.tag())?;
         (metadata.name != super::FILE && metadata.name != super::DEFAULTS)
@@ -300,7 +300,7 @@ impl Shaper<'_> {
     }
 }
 
-/// `{by: source}`, `{by: {header: NAME}}` or `{by: {json: POINTER}}`.
+/// Returns whether `spec` is `{by: source}`, `{by: {header: NAME}}` or `{by: {json: POINTER}}`.
 fn is_ordered_by(spec: &Dict) -> bool {
     let is_key = |(name, value): (&String, &Value)| {
         matches!(name.as_str(), "header" | "json") && value.as_str().is_some()
@@ -320,7 +320,7 @@ fn is_null(value: &Value) -> bool {
     matches!(value, Value::Empty(..))
 }
 
-/// A whole number, or a text that is one.
+/// Returns the value as an integer, parsing it if it is a string.
 fn number(value: &Value) -> Option<i128> {
     match value {
         Value::Num(_, number) => whole(number),
@@ -331,7 +331,7 @@ fn number(value: &Value) -> Option<i128> {
 }
 
 fn whole(number: &Num) -> Option<i128> {
-    // What YAML cannot hold as a whole number it makes a float: those are past every bound.
+    // The YAML parser turns an integer that is too large into a float. Such values exceed every bound.
     const PAST_EVERY_BOUND: f64 = 9e18;
     if let Some(float) = number.to_f64() {
         let bound = if float > 0.0 { i128::MAX } else { i128::MIN };
@@ -341,7 +341,7 @@ fn whole(number: &Num) -> Option<i128> {
     number.to_i128().or_else(unsigned)
 }
 
-/// A value as a message shows it.
+/// Formats a value for an error message.
 fn show(value: &Value) -> String {
     match value {
         Value::String(_, text) => format!("{text:?}"),

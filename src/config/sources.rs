@@ -1,15 +1,15 @@
-//! Where sources come from besides `sources`: the config section `source_store`.
+//! The config section `source_store`: sources that are managed at runtime, in addition to those in `sources`.
 
 use serde::{Deserialize, Serialize};
 
-/// `source_store.type`: whether the API keeps sources.
+/// `source_store.type`: whether the API can manage sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceStoreType {
-    /// There are those of the configuration and no others.
+    /// Only the sources in the configuration file exist.
     #[default]
     Static,
-    /// The API keeps more, in the node's own store.
+    /// The API can add sources, which are kept in the node's store.
     Persistent,
 }
 
@@ -19,8 +19,8 @@ pub enum SourceStoreType {
 pub struct SourceStoreConfig {
     #[serde(rename = "type")]
     pub kind: SourceStoreType,
-    /// How many sources the API keeps, > 0 and at most 100,000. One more is answered 409. Every one costs memory and,
-    /// with metrics, some twenty series.
+    /// The maximum number of API sources, > 0 and at most 100,000. Creating another returns 409. Each costs memory and
+    /// about twenty metric series.
     pub max_sources: usize,
 }
 

@@ -1,4 +1,4 @@
-//! How hooks are kept: the config sections `wal` and `queue`.
+//! The config sections `wal` and `queue`: local storage of hooks.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,11 +6,11 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::upkeep::DlqConfig;
 
-/// `wal.type`: what makes an accepted hook durable.
+/// `wal.type`: the storage that makes an accepted hook durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WalType {
-    /// The local store, synced.
+    /// The local store, with an fsync before the ack.
     #[default]
     Disk,
 }
@@ -27,8 +27,8 @@ pub struct WalConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QueueConfig {
-    /// How new hook values and delivery rows are encoded, 0 or 1. Both are read. 1 cannot be read by a release older
-    /// than the one that introduced it: the first hook written so is the rollback boundary.
+    /// The encoding of new hook values and delivery rows, 0 or 1. Both are always readable. Releases older than the one
+    /// that introduced version 1 cannot read it, so the first hook written with it prevents a rollback to them.
     pub value_version: u8,
     pub dlq: DlqConfig,
     pub rocksdb: RocksdbConfig,
@@ -47,38 +47,38 @@ impl QueueConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RocksdbConfig {
-    /// Memory for blocks read back, in bytes, > 0, shared by all families.
+    /// The size of the block cache that all column families share, in bytes, > 0.
     pub block_cache_bytes: usize,
-    /// Bloom filter of the families `index` and `deliveries`, in bits a key, 0 to 64; 0 for none. Ten cost about
-    /// 1.25 bytes a key and leave one look-up in a hundred to the disk.
+    /// Bloom filter bits per key for the column families `index` and `deliveries`, 0 to 64; 0 disables the filter. Ten
+    /// bits cost about 1.25 bytes per key and let 1% of lookups of absent keys reach the disk.
     pub bloom_bits_per_key: u32,
-    /// Table files kept open, 64 to 1000000. The process must be allowed that many descriptors and its sockets.
+    /// The maximum number of open SST files, 64 to 1000000. The file descriptor limit must cover these and the sockets.
     pub max_open_files: u32,
-    /// Memory the family `hooks` collects before it is written out, in bytes, >= 65536. Two of them can exist a family.
-    /// The families `index` and `deliveries` take a quarter of it, each other one a sixteenth, unless `write_buffers`
-    /// says otherwise.
+    /// The memtable size of the column family `hooks`, in bytes, >= 65536. Each column family can have two memtables.
+    /// `index` and `deliveries` use a quarter of this size and the others a sixteenth, unless `write_buffers` overrides
+    /// it.
     pub write_buffer_bytes: usize,
     pub write_buffers: WriteBuffersConfig,
     pub compaction_style: CompactionStyle,
-    /// Bytes a second that flushes and compactions may write together, 1048576 or more; 0 for as many as they can.
+    /// The combined write rate limit of flushes and compactions, in bytes per second, >= 1048576; 0 for no limit.
     pub rate_limit_bytes_per_s: u64,
-    /// Flushes and compactions at once, > 0.
+    /// The maximum number of concurrent flushes and compactions, > 0.
     pub max_background_jobs: u32,
 }
 
-/// `queue.rocksdb.compaction_style`: how files that have grown many become few.
+/// `queue.rocksdb.compaction_style`: the strategy by which RocksDB merges SST files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CompactionStyle {
-    /// Level by level: the least disk and the cheapest reads.
+    /// Leveled compaction: the least disk space and the cheapest reads.
     #[default]
     Level,
-    /// Whole runs at a time: a fraction of the writing, for up to twice the disk while it works.
+    /// Merges entire sorted runs: much lower write amplification, but up to twice the disk space during a compaction.
     Universal,
 }
 
-/// Section `queue.rocksdb.write_buffers`: memtables of single families, in bytes, >= 65536; `None` for the share of
-/// `write_buffer_bytes`.
+/// Section `queue.rocksdb.write_buffers`: the memtable size of each column family, in bytes, >= 65536. `None` uses the
+/// column family's share of `write_buffer_bytes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WriteBuffersConfig {
@@ -94,10 +94,10 @@ pub struct WriteBuffersConfig {
 }
 
 impl RocksdbConfig {
-    /// The smallest memtable RocksDB works with.
+    /// The smallest memtable size that RocksDB supports.
     pub const MIN_WRITE_BUFFER_BYTES: usize = 65_536;
 
-    /// The memtable of a family, in bytes.
+    /// Returns the memtable size of a column family, in bytes.
     pub fn write_buffer_of(&self, cf: Cf) -> usize {
         let own = &self.write_buffers;
         let whole = self.write_buffer_bytes;

@@ -1,21 +1,21 @@
-//! The file's text as a tree of values, before anyone knows what the keys mean.
+//! Parses YAML into an untyped tree of values, before the schema is applied.
 
 use figment::value::{Dict, Value};
 use serde_saphyr::options::DuplicateKeyPolicy;
 
-/// No hand-written configuration comes near these.
+/// Parser limits, far above any hand-written configuration.
 const MAX_EVENTS: usize = 200_000;
 const MAX_ALIASES: usize = 1_000;
 const MAX_DEPTH: usize = 32;
 
-/// Reads one document. An empty one is an empty tree.
+/// Parses one document. An empty document is an empty tree.
 ///
 /// # Errors
-/// The text is not YAML, has a key twice, or expands beyond what a configuration needs. One line, with its place.
+/// The text is not YAML, has a duplicate key, or exceeds the parser limits. The message is one line with the position.
 pub(super) fn parse(text: &str) -> Result<Dict, String> {
     let options = serde_saphyr::options! {
         duplicate_keys: DuplicateKeyPolicy::Error,
-        // `no` is a text, as in YAML 1.2; the schema says so where a boolean is wanted.
+        // `no` is a string, as in YAML 1.2. The schema reports an error where a boolean is expected.
         strict_booleans: true,
         reject_unsupported_tags: true,
         with_snippet: false,
@@ -23,7 +23,7 @@ pub(super) fn parse(text: &str) -> Result<Dict, String> {
         budget: serde_saphyr::budget! {
             max_events: MAX_EVENTS,
             max_aliases: MAX_ALIASES,
-            // One list of sinks may serve a thousand sources: what aliases come to is bounded above.
+            // A thousand sources may alias one list of sinks. `alias_limits` above already bounds the expansion.
             enforce_alias_anchor_ratio: false,
             max_depth: MAX_DEPTH,
             max_documents: 1,

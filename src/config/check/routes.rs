@@ -1,4 +1,4 @@
-//! What the keys of the section `routes` owe each other.
+//! Validates constraints between the keys of the section `routes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Stores of objects that cannot be made as they are configured.
+//! Validates the object stores by building their adapters.
 
 use std::sync::Arc;
 
@@ -24,10 +24,11 @@ pub(super) fn check(config: &Config, environment: &Environment, errors: &mut Vec
     super::super::archive::check(config, errors);
     super::super::backup::check(config, errors);
     let stores = config.object_stores();
-    // As the node will: whatever it would refuse is told here, and what stores owe each other, too.
+    // Build the stores in one shared `World`, as the node does. This reports everything that the node would reject,
+    // including conflicts between stores.
     let world = world();
     for (at, named) in stores.iter().enumerate() {
-        // One that stands for others, too, is wrong once.
+        // A store that serves several purposes is checked once, so that its errors are not repeated.
         if stores.iter().position(|other| other.key == named.key) == Some(at) {
             check_store(
                 config,
@@ -72,7 +73,7 @@ fn check_store(
             let got = format!("{:?}", root.display().to_string());
             errors.push(ConfigError::must(child(&key, "root"), "an absolute path", got));
         }
-        // Making it would make its folder.
+        // Building a local store would create its directory.
         return;
     }
     if let Some(transport) = store.block.transport()
@@ -93,7 +94,7 @@ fn check_store(
     }
 }
 
-/// Whether it is with `other` that `named` cannot be made: they share something, and say different things of it.
+/// Returns whether `named` fails with `error` because of `other`: the two share a resource and configure it differently.
 fn is_with(
     config: &Config,
     other: &NamedStore<'_>,
@@ -101,7 +102,7 @@ fn is_with(
     error: &BlobSpecError,
     environment: &Environment,
 ) -> bool {
-    // Making a local store would make its folder, and it shares nothing.
+    // Building a local store would create its directory, and a local store shares nothing.
     let is_remote = other.store.block.transport().is_some();
     let wrong = |named: &NamedStore<'_>, world: &World| {
         named.store.open_in(&config.local_root(), named.scope, world, environment).err()
@@ -114,7 +115,7 @@ fn is_with(
 }
 
 /// # Errors
-/// What the sizes of parts owe each other, or a file that is not what it must be.
+/// The multipart sizes are inconsistent, or `cacertfile` cannot be read.
 fn check_transport(key: &str, transport: &TransportOptions) -> Result<(), ConfigError> {
     let (part, threshold) = (transport.multipart_part_bytes, transport.multipart_threshold_bytes);
     if part % PART_UNIT_BYTES != 0 {

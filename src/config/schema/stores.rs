@@ -1,15 +1,15 @@
-//! The keys of a store of objects, which are the same wherever one is configured.
+//! The schema of an object store, which is the same wherever a store is configured.
 
 use super::{Kind, MAX_MS, MIB, MS, MS_OR_ZERO, over_zero};
 
-/// Where a store is configured.
+/// The keys at which an object store can be configured.
 pub(in crate::config) const STORES: [&str; 4] =
     ["storage", "backup.store", "backup.secondary", "claim_check.stores[]"];
 
 /// The blocks of stores that are reached over HTTP.
 const REMOTE: [&str; 4] = ["s3", "gcs", "azure", "oci"];
 
-/// The largest part: S3's bound is 5 GiB, and each of those under way is in memory.
+/// The maximum part size. S3 allows 5 GiB, but each part in flight is held in memory.
 const MAX_PART_BYTES: u64 = 256 * MIB;
 
 #[rustfmt::skip]
@@ -51,7 +51,7 @@ const KEYS: &[(&str, Kind)] = &[
     ("oci.federation_endpoint", Kind::TextOrNull),
 ];
 
-/// In each block of [`REMOTE`].
+/// The keys that all blocks of [`REMOTE`] share.
 #[rustfmt::skip]
 pub(super) const TRANSPORT: &[(&str, Kind)] = &[
     ("sse.type", Kind::Word(&["aes256", "kms"])),
@@ -97,7 +97,7 @@ const SECTIONS: &[(&str, Kind)] = &[
 
 const MAX_DAYS: u64 = 36_500;
 
-/// What the documented system has beside stores, and this release has not.
+/// Ankusa keys of `claim_check` and `intake` that this release does not implement.
 pub(super) const LATER_KEYS: &[&str] = &[
     "claim_check.auth",
     "claim_check.ip",
@@ -114,7 +114,7 @@ pub(super) const LATER_KEYS: &[&str] = &[
     "intake.type",
 ];
 
-/// Every key of every store and of the archive, section by section.
+/// Returns the keys of every store, of the archive and of backups, section by section.
 pub(super) fn keys() -> impl Iterator<Item = (String, Kind)> {
     let stores = STORES.into_iter().flat_map(|store| {
         let own = |(key, kind): &(&str, Kind)| (format!("{store}.{key}"), *kind);
