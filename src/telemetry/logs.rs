@@ -1,4 +1,4 @@
-//! Log lines: one an event, on standard error, as text or JSON.
+//! Logging: one line per event on standard error, as text or JSON.
 
 use std::io::{self, Write};
 
@@ -11,13 +11,13 @@ use tracing_subscriber::{Layer, Registry, fmt};
 
 use crate::config::{LogConfig, LogFormat, LogLevel};
 
-/// Starts logging for the whole process. Later calls change nothing: a process has one log.
+/// Installs the global subscriber. Later calls have no effect.
 pub fn start(config: &LogConfig) {
     // A test, or a drill, that already has a subscriber keeps it.
     let _ = Registry::default().with(layer(config, io::stderr)).try_init();
 }
 
-/// What writes the lines. Ours down to the configured level; a library's only when something is wrong with it.
+/// Builds the output layer. Ankusa's crates log at the configured level; libraries log only warnings and errors.
 fn layer<W>(config: &LogConfig, writer: W) -> Box<dyn Layer<Registry> + Send + Sync>
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
@@ -37,7 +37,7 @@ where
     }
 }
 
-/// Keeps an event on one line, whatever text of others it repeats.
+/// Escapes line breaks, so that an event stays on one line even if it quotes external text.
 struct OneLine<W>(W);
 
 impl<'w, W: MakeWriter<'w>> MakeWriter<'w> for OneLine<W> {
@@ -48,7 +48,7 @@ impl<'w, W: MakeWriter<'w>> MakeWriter<'w> for OneLine<W> {
     }
 }
 
-/// Every `write` is one whole event, its newline included: that is how the subscriber calls it.
+/// Relies on the subscriber passing one complete event, including its newline, to each `write`.
 struct OneLineWriter<W>(W);
 
 impl<W: Write> Write for OneLineWriter<W> {
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    /// The lines that `log` leaves.
+    /// Returns the lines that `log` writes.
     fn written(level: LogLevel, format: LogFormat, log: impl FnOnce()) -> Vec<String> {
         let lines = Lines::default();
         let writer = lines.clone();
@@ -109,7 +109,7 @@ mod tests {
         String::from_utf8(bytes).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// A text line without its time.
+    /// Strips the timestamp from a text line.
     fn after_the_time(line: &str) -> &str {
         line.split_once(' ').unwrap().1
     }

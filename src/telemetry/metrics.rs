@@ -1,7 +1,7 @@
-//! The metrics: the documented names, labels and buckets, and one series for every limit.
+//! The Prometheus metrics listed in `docs/metrics.md`, including one series for each numeric setting.
 //!
-//! Whatever can be known at boot is looked up once: an event on the ingest path is a search among the configured
-//! sources and an atomic add, without an allocation. Series therefore exist, at zero, before anything has happened.
+//! Series whose labels are known at boot are resolved once, so an event on the ingest path costs a lookup among the
+//! sources and an atomic add, with no allocation. These series therefore exist, at zero, before their first event.
 
 mod archive;
 mod backup;
@@ -45,20 +45,20 @@ use series::{Family, SumCounter};
 use sources::SourceStoreSeries;
 pub use store_gauges::RoomGauges;
 
-/// What `GET /metrics` is answered as.
+/// The content type of the `GET /metrics` response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 
-/// Upper bounds of every histogram, in seconds.
+/// The bucket upper bounds of every histogram, in seconds.
 const BUCKETS_SECONDS: [f64; 10] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5];
 
 /// Every series of one instance.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// Sampled from outside, every `admin.gauge_interval_ms`.
+    /// Set by the sampler every `admin.gauge_interval_ms`.
     pub gauges: Gauges,
     pub dlq: DlqGauges,
-    /// Connections, by the listener they are of.
+    /// The connection series of each listener.
     pub listeners: Listeners,
     /// Bytes of the bodies that are being received.
     pub body_memory: Gauge<u64, AtomicU64>,
@@ -81,7 +81,7 @@ pub struct Listeners {
     pub ingest: Arc<ListenerSeries>,
     pub admin: Arc<ListenerSeries>,
     pub control: Arc<ListenerSeries>,
-    /// Where there is a route guard.
+    /// Present only if the route guard is enabled.
     pub routes: Option<Arc<ListenerSeries>>,
 }
 
@@ -98,7 +98,7 @@ fn histogram() -> Histogram {
     Histogram::new(BUCKETS_SECONDS)
 }
 
-/// Puts a metric into the registry and hands it back.
+/// Registers metrics and returns a handle to each.
 struct Registrar(Registry);
 
 impl Registrar {
@@ -137,7 +137,7 @@ impl Metrics {
             ),
             subtrees_down: to.counters(
                 "ankusa_instance_subtree_down",
-                "Failure domains that used up their restarts",
+                "Times that a failure domain exceeded its restart limit",
             ),
             listeners: Listeners::new(to, config),
             body_memory: to.add(
@@ -153,7 +153,7 @@ impl Metrics {
         Self { registry: registrar.0, ..metrics }
     }
 
-    /// How many restarts of a child have been counted, and how often its domain was counted as down.
+    /// Returns a child's restart count and the number of times that its failure domain exceeded its restart limit.
     pub fn restarts_counted(&self, child: &str) -> (u64, u64) {
         let count = |found: Option<Counter>| found.map_or(0, |counter| counter.get());
         (
@@ -162,14 +162,14 @@ impl Metrics {
         )
     }
 
-    /// The rows that wait for a first attempt: `all` of the node, and those of the tenants with the `most`. A tenant that
-    /// only a URL has named counts among the others.
+    /// Sets the pending deliveries per tenant from the node's total, `all`, and the tenants with the `most`. A tenant that
+    /// only a URL has named is counted as `other`.
     pub fn set_tenants_pending(&self, all: u64, mut most: Vec<(String, u64)>) {
         most.retain(|(tenant, _)| self.limits.is_named(tenant));
         self.gauges.set_tenants_pending(all, most);
     }
 
-    /// Everything, as [`CONTENT_TYPE`].
+    /// Encodes all metrics in the format of [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();
         // Writing to a string does not fail.
@@ -178,13 +178,13 @@ impl Metrics {
     }
 }
 
-/// Every number of the configuration, so that a dashboard can draw a gauge against its limit.
+/// Exports every numeric setting, so that a dashboard can plot a gauge against its limit.
 fn limits(to: &mut Registrar, config: &Config) {
-    // A config has text keys and no floats: it always is JSON.
+    // Every map in a config has string keys, so it always serializes to JSON.
     let json = serde_json::to_value(config).unwrap_or_default();
     let family = to.add(
         "ankusa_limit",
-        "What the configuration says, by its dotted key",
+        "Value of each numeric setting, by its dotted key",
         Family::new(Gauge::<u64, AtomicU64>::default),
     );
     for (key, kind) in KEYS.iter() {

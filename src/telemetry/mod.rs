@@ -1,4 +1,4 @@
-//! What the node tells about itself: log lines and metrics.
+//! Logging and Prometheus metrics.
 
 pub mod logs;
 pub mod metrics;

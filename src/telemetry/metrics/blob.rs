@@ -1,4 +1,4 @@
-//! What happens to object stores.
+//! The series of object stores.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use ankusa_actors::ports::{BlobEvent, BlobScope, BlobVerb};
 use super::Registrar;
 use super::series::Family;
 
-/// Of operations that were made: a node without an object store shows none.
+/// Each series is created by its first event, so a node without an object store exports none.
 #[derive(Debug)]
 pub(super) struct BlobSeries {
     operations: Family<Counter>,
@@ -26,22 +26,24 @@ pub(super) struct BlobSeries {
 impl BlobSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
-            operations: to
-                .counters("ankusa_blob_store_operations", "Operations on object stores, as they ended"),
+            operations: to.counters(
+                "ankusa_blob_store_operations",
+                "Completed object store operations, by outcome",
+            ),
             duration: to.histograms(
                 "ankusa_blob_store_duration_seconds",
-                "How long operations on object stores took, with every attempt and wait",
+                "Duration of object store operations, including retries and backoff",
             ),
             bytes: to.counters("ankusa_blob_store_bytes", "Bytes of objects written or read"),
-            retries: to.counters("ankusa_blob_store_retries", "Requests sent again"),
+            retries: to.counters("ankusa_blob_store_retries", "Retried object store requests"),
             breaker: to.add(
                 "ankusa_blob_store_breaker_open",
-                "Whether the breaker before a bucket lets nothing through: 0 closed, 1 open, 2 one request is let through",
+                "State of a bucket's circuit breaker: 0 closed, 1 open, 2 half-open",
                 Family::new(Gauge::<u64, AtomicU64>::default),
             ),
             transitions: to.counters(
                 "ankusa_blob_store_breaker_transitions",
-                "How often the breaker before a bucket came into a state",
+                "Transitions of a bucket's circuit breaker, by new state",
             ),
         }
     }

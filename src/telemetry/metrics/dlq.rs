@@ -18,7 +18,7 @@ impl DlqGauges {
             rows: gauge("ankusa_dlq_rows", "Dead letters"),
             bytes: gauge(
                 "ankusa_dlq_bytes",
-                "Stored size of the hook of each dead letter, in bytes",
+                "Total stored size of each dead letter's hook, in bytes",
             ),
             full: gauge("ankusa_dlq_full", "1 while hooks are rejected with dlq_full, else 0"),
         }

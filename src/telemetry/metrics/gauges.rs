@@ -1,5 +1,5 @@
-//! The state gauges, sampled every `admin.gauge_interval_ms`. What a probe could not read is not set: the gauge keeps
-//! its last value, and is absent while there has been none.
+//! The state gauges, sampled every `admin.gauge_interval_ms`. If a value cannot be read, its gauge keeps the last value,
+//! or stays absent if it has never been set.
 
 use std::sync::atomic::AtomicU64;
 
@@ -11,49 +11,49 @@ use super::parts::OTHER;
 use super::series::{Family, Sampled, SampledAge};
 use super::store_gauges::{RoomGauges, RoomSeries, StoreGauges};
 
-/// One that is known whenever its series is there.
+/// A gauge that needs no unset state, because its series is created with its value.
 type Count = Gauge<u64, AtomicU64>;
 
-/// The queue's counters at one moment.
+/// A sample of the queue's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueGauges {
     /// Rows waiting for their first attempt.
     pub pending: u64,
-    /// Rows waiting for another.
+    /// Rows waiting for a retry.
     pub scheduled: u64,
-    /// Rows claimed.
+    /// Claimed rows.
     pub inflight: u64,
-    /// Rows given up.
+    /// Dead letters.
     pub dead: u64,
     /// Lanes with a row due, claimed or waiting for a retry.
     pub lanes: u64,
-    /// Those among them that wait for a retry.
+    /// Lanes whose head is waiting for a retry.
     pub lanes_blocked: u64,
-    /// Rows waiting in a lane behind another.
+    /// Rows waiting behind the head of a lane.
     pub lane_members: u64,
     /// Hooks not archived yet.
     pub archive_pending: u64,
-    /// Dedupe keys, of which some may have expired.
+    /// Stored dedupe keys, including expired keys that have not been swept.
     pub dedupe_keys: u64,
-    /// How long the oldest due row has been due, in milliseconds; 0 when none is.
+    /// Time since the oldest due row became due, in milliseconds; 0 if no row is due.
     pub oldest_due_age_ms: u64,
 }
 
-/// What dispatch holds at one moment.
+/// A sample of dispatch's in-memory state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DispatchGauges {
-    /// Attempts running.
+    /// Attempts in progress.
     pub running: u64,
     /// Rows claimed and not finished.
     pub claimed: u64,
-    /// Bytes of their hooks.
+    /// The total size of the claimed rows' hooks.
     pub claimed_bytes: u64,
     /// Claimed rows that wait for a slot.
     pub runnable: u64,
     pub breakers_open: u64,
-    /// Tenants whose backlog is left alone.
+    /// Tenants whose backlog is paused because the circuit breakers of all their sinks are open.
     pub resting: u64,
-    /// The longest it has the batchers wait, in milliseconds.
+    /// The batching delay that dispatch currently requests from the batchers, in milliseconds.
     pub linger_ms: u64,
 }
 
@@ -90,7 +90,7 @@ pub struct Gauges {
 fn tenant_inflight(to: &mut Registrar) -> Family<Count> {
     to.add(
         "ankusa_dispatch_tenant_inflight",
-        "Deliveries of a tenant claimed and not finished, of the tenants that have the most",
+        "Unfinished claimed deliveries of the tenants with the most",
         Family::new(Count::default),
     )
 }
@@ -98,14 +98,14 @@ fn tenant_inflight(to: &mut Registrar) -> Family<Count> {
 fn tenant_pending(to: &mut Registrar) -> Family<Count> {
     let family = to.add(
         "ankusa_tenant_pending",
-        "Deliveries waiting for their first attempt, of the tenants that have the most and of all others",
+        "Deliveries waiting for their first attempt, for the tenants with the most; the rest are summed as other",
         Family::new(Count::default),
     );
     family.of([("tenant", OTHER)]);
     family
 }
 
-/// Shows these tenants; the series of others end.
+/// Exports exactly these tenants, and drops the series of all others.
 fn set_tenants(family: &Family<Count>, rows: impl IntoIterator<Item = (String, u64)>) {
     let series = rows.into_iter().map(|(tenant, rows)| {
         let gauge = Count::default();
@@ -126,37 +126,37 @@ impl Gauges {
                 "ankusa_queue_pending",
                 "Deliveries waiting for their first attempt",
             ),
-            queue_scheduled: gauge(
-                "ankusa_queue_scheduled",
-                "Deliveries waiting for another attempt",
-            ),
-            queue_inflight: gauge("ankusa_queue_inflight", "Deliveries claimed"),
-            queue_dead: gauge("ankusa_queue_dead", "Deliveries given up"),
+            queue_scheduled: gauge("ankusa_queue_scheduled", "Deliveries waiting for a retry"),
+            queue_inflight: gauge("ankusa_queue_inflight", "Claimed deliveries in the store"),
+            queue_dead: gauge("ankusa_queue_dead", "Deliveries in the dead-letter queue"),
             queue_archive_pending: gauge("ankusa_queue_archive_pending", "Hooks not archived yet"),
-            dedupe_keys: gauge("ankusa_dedupe_keys", "Dedupe keys that are remembered"),
+            dedupe_keys: gauge("ankusa_dedupe_keys", "Stored dedupe keys"),
             queue_lanes: gauge(
                 "ankusa_queue_lanes",
-                "Ordering lanes with a delivery under way or waiting",
+                "Ordering lanes with a running or waiting delivery",
             ),
             queue_lane_members: gauge(
                 "ankusa_queue_lane_members",
-                "Deliveries waiting in a lane behind another",
+                "Deliveries waiting behind the head of a lane",
             ),
             dispatch_lanes_blocked: gauge(
                 "ankusa_dispatch_lanes_blocked",
-                "Ordering lanes held up by a delivery that waits for another attempt",
+                "Ordering lanes whose head is waiting for a retry",
             ),
-            disk_free_bytes: gauge("ankusa_disk_free_bytes", "Bytes free where the store is"),
+            disk_free_bytes: gauge("ankusa_disk_free_bytes", "Free bytes on the store's disk"),
             disk_total_bytes: gauge(
                 "ankusa_disk_total_bytes",
-                "Bytes there are where the store is",
+                "Total size of the file system that holds the store, in bytes",
             ),
-            dispatch_running: gauge("ankusa_dispatch_running", "Attempts running"),
+            dispatch_running: gauge("ankusa_dispatch_running", "Delivery attempts in progress"),
             dispatch_claimed: gauge(
                 "ankusa_dispatch_claimed",
-                "Deliveries claimed and not finished",
+                "Unfinished claimed deliveries in memory",
             ),
-            dispatch_claimed_bytes: gauge("ankusa_dispatch_claimed_bytes", "Bytes of their hooks"),
+            dispatch_claimed_bytes: gauge(
+                "ankusa_dispatch_claimed_bytes",
+                "Bytes of claimed hooks",
+            ),
             dispatch_runnable: gauge(
                 "ankusa_dispatch_runnable",
                 "Claimed deliveries waiting for a slot",
@@ -165,22 +165,22 @@ impl Gauges {
             quarantine_bytes: gauge("ankusa_quarantine_bytes", "Bytes of the quarantine pen"),
             dispatch_breakers_open: gauge(
                 "ankusa_dispatch_breakers_open",
-                "Sinks left alone for a while",
+                "Sinks whose circuit breaker is open",
             ),
             dispatch_backlogs_resting: gauge(
                 "ankusa_dispatch_backlogs_resting",
-                "Tenants whose backlog is left alone because all their sinks are",
+                "Tenants whose backlog is paused because all their circuit breakers are open",
             ),
             dispatch_tenant_inflight: tenant_inflight(to),
             tenant_pending: tenant_pending(to),
             batcher_busy_delay: to.add(
                 "ankusa_batcher_busy_delay_seconds",
-                "The longest a batch waits because deliveries are behind for want of CPU",
+                "Current batching delay, added while deliveries are behind for lack of CPU",
                 SampledAge::default(),
             ),
             queue_oldest_due_age: to.add(
                 "ankusa_queue_oldest_due_age_seconds",
-                "How long the oldest due delivery has been due",
+                "Time since the oldest due delivery became due",
                 SampledAge::default(),
             ),
         }
@@ -231,12 +231,12 @@ impl Gauges {
         self.batcher_busy_delay.set_ms(dispatch.linger_ms);
     }
 
-    /// Tenants and their claimed deliveries.
+    /// Sets the number of claimed deliveries for these tenants.
     pub fn set_tenants_inflight(&self, rows: impl IntoIterator<Item = (String, u64)>) {
         set_tenants(&self.dispatch_tenant_inflight, rows);
     }
 
-    /// Tenants and their deliveries that wait for a first attempt; what they leave of `all` is that of the others.
+    /// Sets the pending deliveries for these tenants. The remainder of `all` is exported as `other`.
     pub(super) fn set_tenants_pending(&self, all: u64, mut rows: Vec<(String, u64)>) {
         let others = rows.iter().fold(all, |left, (_, rows)| left.saturating_sub(*rows));
         rows.push((OTHER.to_owned(), others));

@@ -1,7 +1,8 @@
 //! The series of rate limits, the quarantine pen and evicted dead letters.
 //!
-//! With tenants in URLs, whoever knows the URL of a shared source names tenants. So only those have a series that somebody
-//! with a say in this node has named: in its configuration, or by giving them a limit. All others count as one.
+//! With tenants in URLs, anyone who knows a shared source's URL can create tenants. To bound label cardinality, a tenant
+//! gets its own series only if an operator has named it: in the configuration, in a rate limit or as the owner of an API
+//! source. All other tenants are counted as `other`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock};
@@ -15,7 +16,7 @@ use super::parts::OTHER;
 use super::series::Family;
 use crate::config::Config;
 
-/// Series of tenants, at most: an operator who goes on naming tenants makes no more.
+/// The limit on tenants that get their own series, applied separately to `Tenants::fixed` and to owners of API sources.
 const MAX_TENANTS: usize = 20_000;
 
 #[derive(Debug)]
@@ -30,21 +31,19 @@ pub(super) struct LimitSeries {
 #[derive(Debug)]
 struct Tenants {
     counters: BTreeMap<String, Counter>,
-    /// Named for good; others are while a source of the API is theirs.
+    /// Tenants whose series are permanent. Any other tenant has series only while it owns an API source.
     fixed: BTreeSet<String>,
 }
 
 impl LimitSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
-        let rejected = to.counters(
-            "ankusa_rate_limit_rejected",
-            "Hooks that had verified and were over a limit",
-        );
+        let rejected =
+            to.counters("ankusa_rate_limit_rejected", "Verified hooks rejected by a rate limit");
         let deleted = to.counters(
             "ankusa_quarantine_deleted",
-            "Held hooks deleted, for their age or by an operator",
+            "Quarantined hooks deleted by retention or by a purge",
         );
-        let evicted = to.counters("ankusa_dlq_evicted", "Dead letters of archived hooks deleted");
+        let evicted = to.counters("ankusa_dlq_evicted", "Archived dead letters deleted, by reason");
         for reason in DlqEviction::ALL {
             evicted.of([("tenant_id", OTHER), ("reason", reason.as_str())]);
         }
@@ -64,7 +63,7 @@ impl LimitSeries {
         }
     }
 
-    /// A tenant has been named by an operator.
+    /// Gives permanent series to a tenant that an operator has named.
     pub(super) fn named(&self, tenant: &str) {
         let mut tenants = self.tenants.write().unwrap_or_else(PoisonError::into_inner);
         if tenants.fixed.len() < MAX_TENANTS && tenants.fixed.insert(tenant.to_owned()) {
@@ -72,7 +71,7 @@ impl LimitSeries {
         }
     }
 
-    /// These tenants have sources of the API, and no others.
+    /// Replaces the set of tenants that own API sources, and drops the series of tenants that no longer qualify.
     pub(super) fn keep<'a>(&self, with_sources: impl Iterator<Item = &'a str>) {
         let now: BTreeSet<&str> = with_sources.take(MAX_TENANTS).collect();
         let mut tenants = self.tenants.write().unwrap_or_else(PoisonError::into_inner);
@@ -93,7 +92,7 @@ impl LimitSeries {
         tenants.counters.entry(tenant.to_owned()).or_insert_with(counter);
     }
 
-    /// Whether a tenant may have series of its own.
+    /// Returns whether a tenant may have its own series.
     pub(super) fn is_named(&self, tenant: &str) -> bool {
         let tenants = self.tenants.read().unwrap_or_else(PoisonError::into_inner);
         tenant != OTHER && tenants.counters.contains_key(tenant)

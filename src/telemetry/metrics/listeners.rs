@@ -1,4 +1,4 @@
-//! What happens to connections, by listener.
+//! The connection and TLS series of each listener.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -10,12 +10,12 @@ use super::Registrar;
 use super::parts::count;
 use super::series::Family;
 
-/// What of a request could not be read: the `kind` label of `ankusa_http_parse_failures_total`.
+/// The reason that a request head was rejected: the `kind` label of `ankusa_http_parse_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ParseFailure {
-    /// No HTTP, or HTTP that must not be: 400, or a closed connection under HTTP/2.
+    /// Not HTTP, or a protocol violation: 400, or a closed connection with HTTP/2.
     Invalid,
-    /// Two parsers can read it differently: 400.
+    /// Different parsers could interpret the request differently: 400.
     Ambiguous,
     /// 414.
     UriTooLong,
@@ -23,28 +23,28 @@ pub enum ParseFailure {
     HeadersTooLarge,
 }
 
-/// Why a connection was closed on its client: the `reason` label of `ankusa_http_connections_cut_total`.
+/// The reason that the node closed a connection: the `reason` label of `ankusa_http_connections_cut_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cut {
     /// `idle_timeout_ms`.
     Idle,
     /// `header_timeout_ms`.
     SlowHead,
-    /// It took none of what was written to it.
+    /// The client stopped reading the response.
     SlowReader,
     /// `http2.max_resets`.
     Resets,
 }
 
-/// Why a handshake came to nothing: the `reason` label of `ankusa_tls_handshake_failures_total`.
+/// The reason that a TLS handshake failed: the `reason` label of `ankusa_tls_handshake_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HandshakeFailure {
     Timeout,
-    /// The client went away.
+    /// The client closed the connection.
     Closed,
-    /// It speaks no TLS, or none that this node speaks, or does not like the node's certificate.
+    /// The client does not use TLS, has no TLS parameters in common with the node, or rejected the node's certificate.
     Protocol,
-    /// Its certificate is missing or not good.
+    /// The client's certificate is missing or invalid.
     ClientCertificate,
 }
 
@@ -69,7 +69,7 @@ const HANDSHAKE_FAILURES: [(HandshakeFailure, &str); 4] = [
     (HandshakeFailure::ClientCertificate, "client_certificate"),
 ];
 
-/// The families of every listener.
+/// The metric families that all listeners share.
 #[derive(Debug)]
 pub(super) struct ListenerFamilies {
     open: Family<Gauge>,
@@ -91,31 +91,27 @@ impl ListenerFamilies {
             ),
             at_limit: to.counters(
                 "ankusa_http_connections_at_limit",
-                "Times that new connections had to wait for room",
+                "Times that new connections waited at the connection limit",
             ),
-            parse_failures: to.counters(
-                "ankusa_http_parse_failures",
-                "Requests whose head was refused, by what was wrong",
-            ),
+            parse_failures: to
+                .counters("ankusa_http_parse_failures", "Rejected request heads, by kind of error"),
             cuts: to.counters(
                 "ankusa_http_connections_cut",
-                "Connections closed on their clients, by why",
+                "Connections closed by the node, by reason",
             ),
             handshake_failures: to
-                .counters("ankusa_tls_handshake_failures", "TLS handshakes that failed, by why"),
-            reloads: to.counters(
-                "ankusa_tls_reloads",
-                "Changes of the certificate files, by whether they could be used",
-            ),
+                .counters("ankusa_tls_handshake_failures", "Failed TLS handshakes, by reason"),
+            reloads: to
+                .counters("ankusa_tls_reloads", "Reloads of changed certificate files, by result"),
             certificate_ends: to.add(
                 "ankusa_tls_certificate_expiry_timestamp_seconds",
-                "When the certificate in force runs out, in Unix time",
+                "Expiry of the active certificate, in Unix time",
                 Family::new(Gauge::default),
             ),
         }
     }
 
-    /// Those of one listener, at zero.
+    /// Creates the series of one listener, at zero.
     pub(super) fn of(&self, listener: &str) -> ListenerSeries {
         let label = ("listener", listener);
         ListenerSeries {
@@ -147,22 +143,22 @@ pub struct ListenerSeries {
     reloads_ok: Counter,
     reloads_failed: Counter,
     listener: String,
-    /// Without a series while there is no certificate.
+    /// Has no series for this listener until it has a certificate.
     certificate_ends: Family<Gauge<u64, AtomicU64>>,
 }
 
 impl ListenerSeries {
-    /// A connection is open from here on.
+    /// Records that a connection was opened.
     pub fn opened(&self) {
         self.open.inc();
     }
 
-    /// No longer.
+    /// Records that a connection was closed.
     pub fn closed(&self) {
         self.open.dec();
     }
 
-    /// There is no room for another connection.
+    /// Records that the listener reached its connection limit.
     pub fn at_limit(&self) {
         self.at_limit.inc();
     }
@@ -179,12 +175,12 @@ impl ListenerSeries {
         count(&self.handshake_failures, &why);
     }
 
-    /// The certificate files have changed, and can be used or not.
+    /// Records a change of the certificate files, and whether the new files are usable.
     pub fn reloaded(&self, usable: bool) {
         if usable { &self.reloads_ok } else { &self.reloads_failed }.inc();
     }
 
-    /// The certificate in force counts up to then, in Unix seconds.
+    /// Sets the expiry of the active certificate, in Unix seconds.
     pub fn certificate_ends(&self, not_after_s: i64) {
         let series = self.certificate_ends.of([("listener", &self.listener)]);
         series.set(u64::try_from(not_after_s).unwrap_or(0));

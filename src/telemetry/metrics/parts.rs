@@ -1,4 +1,4 @@
-//! The series by what they tell of: requests, groups, the store, deliveries.
+//! The series of ingest requests, group commits, the store and deliveries.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -18,7 +18,7 @@ use super::source_series::{SourceFamilies, SourceSeries};
 use super::{Registrar, histogram};
 use crate::config::Config;
 
-/// Stands for a source that is not configured (any more): label values are bounded.
+/// The label value for a source or tenant without its own series. It keeps label cardinality bounded.
 pub(super) const OTHER: &str = "other";
 
 const REASONS: [RefusedReason; 8] = [
@@ -39,17 +39,17 @@ const REOPENS: [ReopenResult; 3] = [ReopenResult::Ok, ReopenResult::Error, Reope
 
 type Float = Gauge<f64, AtomicU64>;
 
-/// The series of a sink and a result, kept since its first attempt that ended so.
+/// Cached series for each sink type and result, added at the first attempt with that result.
 type SinkSeries = BTreeMap<(&'static str, DeliveryResult), (Counter, Histogram)>;
 
-/// What happens to requests.
+/// The series of ingest requests.
 #[derive(Debug)]
 pub(super) struct IngestSeries {
     families: SourceFamilies,
     configured: BTreeMap<String, Arc<SourceSeries>>,
-    /// Of the configuration and of the API.
+    /// The sources of the configuration and of the API.
     sources: ArcSwap<BTreeMap<String, Arc<SourceSeries>>>,
-    /// Counts what is not configured and never shows it.
+    /// Absorbs the events of unknown sources. It is not exported.
     other_source: Arc<SourceSeries>,
     pub(super) refused: BTreeMap<RefusedReason, Counter>,
     pub(super) verify_failures: Family<Counter>,
@@ -59,8 +59,8 @@ pub(super) struct IngestSeries {
 impl IngestSeries {
     pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
         let families = SourceFamilies::new(to);
-        let refused =
-            to.counters("ankusa_ingest_refused", "Requests refused before their source was known");
+        let refused = to
+            .counters("ankusa_ingest_refused", "Requests rejected before verification, by reason");
         let source = |id: &String| (id.clone(), families.of(id));
         let configured: BTreeMap<_, _> = config.sources.keys().map(source).collect();
         Self {
@@ -71,10 +71,11 @@ impl IngestSeries {
             refused: REASONS
                 .map(|reason| (reason, refused.of([("reason", reason.as_str())])))
                 .into(),
-            verify_failures: to.counters("ankusa_verify_failures", "Hooks that did not verify"),
+            verify_failures: to
+                .counters("ankusa_verify_failures", "Hooks that failed verification"),
             load_shed: to.add(
                 "ankusa_load_shed",
-                "Hooks answered 503 overload",
+                "Hooks rejected with 503 overload",
                 Counter::default(),
             ),
         }
@@ -86,12 +87,12 @@ impl IngestSeries {
         source.answered(outcome, took);
     }
 
-    /// The label of a source: its id if it is configured.
+    /// Returns the label value of a source: its id if it is known, otherwise `other`.
     pub(super) fn label<'a>(&self, source_id: &'a str) -> &'a str {
         if self.sources.load().contains_key(source_id) { source_id } else { OTHER }
     }
 
-    /// The API has these sources now, beside those of the configuration: what is gone is shown no more.
+    /// Replaces the set of API sources with `ids`, and drops the series of sources that no longer exist.
     pub(super) fn keep(&self, ids: &[String]) {
         let before = self.sources.load_full();
         let mut now = self.configured.clone();
@@ -108,7 +109,7 @@ impl IngestSeries {
     }
 }
 
-/// What happens to groups of hooks.
+/// The series of group commits and WAL fsyncs.
 #[derive(Debug)]
 pub(super) struct WalSeries {
     pub(super) commit_duration: Histogram,
@@ -123,10 +124,14 @@ impl WalSeries {
         Self {
             commit_duration: to.add(
                 "ankusa_wal_commit_duration_seconds",
-                "Writing a group, without its fsync",
+                "Time to write a group to the WAL, without its fsync",
                 histogram(),
             ),
-            commit_batch_size: to.add(series::BATCH_SIZE, "Hooks committed", SumCounter::default()),
+            commit_batch_size: to.add(
+                series::BATCH_SIZE,
+                "Total hooks committed",
+                SumCounter::default(),
+            ),
             commit_bytes: to.add(
                 "ankusa_wal_commit_bytes",
                 "Bytes of hooks committed",
@@ -134,19 +139,19 @@ impl WalSeries {
             ),
             sync_duration: to.add(
                 "ankusa_wal_sync_duration_seconds",
-                "The fsync every answer waits for",
+                "Duration of each WAL fsync",
                 histogram(),
             ),
             synced_groups: to.add(
                 "ankusa_wal_synced_groups",
-                "Groups made durable",
+                "Groups made durable by an fsync",
                 Counter::default(),
             ),
         }
     }
 }
 
-/// What happens to the store.
+/// The series of the store's failures, reopens and maintenance.
 #[derive(Debug)]
 pub(super) struct StoreSeries {
     pub(super) write_failures: BTreeMap<FailureClass, Counter>,
@@ -163,7 +168,7 @@ pub(super) struct StoreSeries {
 impl StoreSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let write_failures =
-            to.counters("ankusa_store_write_failures", "Store writes that failed, by class; no_space also when a disk becomes too full for new hooks");
+            to.counters("ankusa_store_write_failures", "Failed store writes, by class; no_space also counts each time the disk becomes too full for new hooks");
         let reopens = to.counters("ankusa_store_reopen", "Reopens of the store after a failure");
         Self {
             write_failures: FailureClass::ALL
@@ -174,37 +179,37 @@ impl StoreSeries {
                 .into(),
             wal_replay: to.add(
                 "ankusa_store_wal_replay_seconds",
-                "How long the last reopen took, close to open",
+                "Duration of the last reopen of the store, from close to open",
                 Float::default(),
             ),
             unavailable: to.add(
                 "ankusa_store_unavailable_seconds",
-                "How long the store has been closed; 0 while open",
+                "Time since the store closed; 0 while it is open",
                 Float::default(),
             ),
             counters_repaired: to.add(
                 "ankusa_store_counters_repaired",
-                "Counters that a recount put right, after a stop that was not clean or as an operator asked",
+                "Counters corrected by a recount, after an unclean stop or on an operator's request",
                 Counter::default(),
             ),
             dedupe_pruned: to.add(
                 "ankusa_dedupe_pruned",
-                "Dedupe keys that had expired and were removed",
+                "Expired dedupe keys deleted",
                 Counter::default(),
             ),
             scrub_bytes: to.add(
                 "ankusa_store_scrub_bytes",
-                "Bytes of keys and values that the background scrub has read",
+                "Bytes of keys and values read by the background scrub",
                 Counter::default(),
             ),
             scrub_findings: to.add(
                 "ankusa_store_scrub_findings",
-                "Damaged files that the background scrub has met",
+                "Corrupt files found by the background scrub",
                 Counter::default(),
             ),
             scrub_rounds: to.add(
                 "ankusa_store_scrub_rounds",
-                "Times the background scrub has read the whole store",
+                "Completed background scrubs of the store",
                 Counter::default(),
             ),
         }
@@ -218,7 +223,7 @@ impl StoreSeries {
     }
 }
 
-/// What happens to deliveries.
+/// The series of deliveries.
 #[derive(Debug)]
 pub(super) struct DispatchSeries {
     deliveries: Family<Counter>,
@@ -233,28 +238,30 @@ pub(super) struct DispatchSeries {
 impl DispatchSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
-            deliveries: to
-                .counters("ankusa_dispatch_deliveries", "Delivery attempts, by how they ended"),
+            deliveries: to.counters("ankusa_dispatch_deliveries", "Delivery attempts, by result"),
             attempts: to.histograms(
                 "ankusa_dispatch_attempt_duration_seconds",
-                "Delivery attempts, by how long they took",
+                "Duration of delivery attempts, by sink type and result",
             ),
             sinks: RwLock::default(),
             breaker_transitions: to.counters(
                 "ankusa_dispatch_breaker_transitions",
-                "Changes of the breakers before sinks, by the state they led to",
+                "Transitions of sink circuit breakers, by new state",
             ),
-            dead_lettered: to.counters("ankusa_dispatch_dead_lettered", "Deliveries given up"),
+            dead_lettered: to.counters(
+                "ankusa_dispatch_dead_lettered",
+                "Deliveries moved to the dead-letter queue",
+            ),
             purged: {
                 let purged = to.counters(
                     "ankusa_dispatch_purged",
-                    "Delivery rows removed by an operator, by the state they were in",
+                    "Deliveries deleted by an operator's purge, by state",
                 );
                 PURGED.map(|state| (state, purged.of([("state", state)]))).into()
             },
             replayed: to.add(
                 "ankusa_dispatch_replayed",
-                "Dead letters that an operator had made pending again",
+                "Dead letters replayed by an operator",
                 Counter::default(),
             ),
         }

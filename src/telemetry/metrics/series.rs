@@ -1,5 +1,5 @@
-//! The kinds of series the metrics library has not: families told in order, gauges that say nothing until they are
-//! sampled, and a sum under a name of its own.
+//! Series types that the metrics library lacks: families that are encoded in a stable order, gauges that are absent until
+//! they are sampled, and a counter without the `_total` suffix.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use prometheus_client::metrics::exemplar::Exemplar;
 /// A label's name and value.
 type Label = (&'static str, String);
 
-/// Series of one name, told in the order of their labels.
+/// The series of one metric, encoded in label order.
 #[derive(Clone)]
 pub(super) struct Family<M> {
     series: Arc<RwLock<BTreeMap<Vec<Label>, M>>>,
@@ -27,14 +27,15 @@ impl<M: Clone> Family<M> {
         Self { series: Arc::default(), make }
     }
 
-    /// The series with these labels, made if it is the first time. Keep it where it is asked for often.
+    /// Returns the series with these labels, creating it on first use. This locks and allocates, so cache the result on
+    /// hot paths.
     pub(super) fn of<const N: usize>(&self, labels: [(&'static str, &str); N]) -> M {
         let labels: Vec<Label> = labels.map(|(name, value)| (name, value.to_owned())).into();
         let mut series = self.series.write().unwrap_or_else(PoisonError::into_inner);
         series.entry(labels).or_insert_with(self.make).clone()
     }
 
-    /// These series, by the value of their one label, and no others.
+    /// Replaces all series with `all`, each identified by its value of the single label `label`.
     pub(super) fn replace(&self, label: &'static str, all: impl IntoIterator<Item = (String, M)>) {
         let all = all.into_iter().map(|(value, metric)| (vec![(label, value)], metric)).collect();
         *self.series.write().unwrap_or_else(PoisonError::into_inner) = all;
@@ -46,7 +47,7 @@ impl<M: Clone> Family<M> {
         series.retain(|labels, _| !labels.iter().any(|(name, is)| *name == label && is == value));
     }
 
-    /// The series with these labels, if there is one.
+    /// Returns the series with these labels, if it exists.
     pub(super) fn find<const N: usize>(&self, labels: [(&'static str, &str); N]) -> Option<M> {
         let labels: Vec<Label> = labels.map(|(name, value)| (name, value.to_owned())).into();
         self.series.read().unwrap_or_else(PoisonError::into_inner).get(&labels).cloned()
@@ -77,7 +78,7 @@ impl<M: EncodeMetric + TypedMetric> EncodeMetric for Family<M> {
     }
 }
 
-/// A gauge that is absent until it is first set: a zero that nobody measured raises alarms.
+/// A gauge that is absent until it is first set, because an unmeasured zero could trigger alerts.
 #[derive(Clone, Debug)]
 pub(super) struct Sampled(Arc<AtomicU64>);
 
@@ -109,7 +110,7 @@ impl EncodeMetric for Sampled {
     }
 }
 
-/// The same for a time, set in milliseconds and told in seconds.
+/// A [`Sampled`] duration, set in milliseconds and exported in seconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SampledAge(Sampled);
 
@@ -134,10 +135,10 @@ impl EncodeMetric for SampledAge {
     }
 }
 
-/// The one documented counter whose name does not end in `_total`, which the library puts behind every counter's.
+/// The only counter whose name does not end in `_total`, a suffix that the library appends to every counter.
 pub(super) const BATCH_SIZE: &str = "ankusa_wal_commit_batch_size";
 
-/// A counter registered without a type, so that its name stays as it is.
+/// A counter that is registered as untyped, so that the library does not change its name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SumCounter(Counter);
 
@@ -146,7 +147,7 @@ impl SumCounter {
         self.0.inc_by(by);
     }
 
-    /// Says in the finished text what the registry could not be told.
+    /// Corrects the `# TYPE` line in the encoded text, because the registry cannot express this counter.
     pub(super) fn name_the_type(text: String) -> String {
         text.replacen(
             &format!("# TYPE {BATCH_SIZE} untyped\n"),

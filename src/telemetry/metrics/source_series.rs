@@ -1,4 +1,4 @@
-//! The series of each source: how its requests end, and how long they take.
+//! Per-source series: request outcomes and durations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const OUTCOMES: [IngestOutcome; 15] = [
     IngestOutcome::DlqFull,
 ];
 
-/// Of one source.
+/// The series of one source.
 #[derive(Debug)]
 pub(super) struct SourceSeries {
     outcomes: BTreeMap<IngestOutcome, Counter>,
@@ -40,7 +40,7 @@ pub(super) struct SourceSeries {
 }
 
 impl SourceSeries {
-    /// Counts, and is never shown.
+    /// Creates series that are not registered, and so are never exported.
     pub(super) fn hidden() -> Self {
         Self {
             outcomes: OUTCOMES.map(|outcome| (outcome, Counter::default())).into(),
@@ -61,7 +61,7 @@ impl SourceSeries {
     }
 }
 
-/// The series there are of each source.
+/// The metric families that have a series for each source.
 #[derive(Debug)]
 pub(super) struct SourceFamilies {
     requests: Family<Counter>,
@@ -73,19 +73,17 @@ pub(super) struct SourceFamilies {
 impl SourceFamilies {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
-            requests: to.counters(
-                "ankusa_ingest_requests",
-                "Requests of a known source, by how they ended",
-            ),
+            requests: to
+                .counters("ankusa_ingest_requests", "Requests to a known source, by outcome"),
             durations: to
-                .histograms("ankusa_ingest_duration_seconds", "From a request to its answer"),
+                .histograms("ankusa_ingest_duration_seconds", "Time from request to response"),
             quarantine_rate_limited: to.counters(
                 "ankusa_quarantine_rate_limited",
-                "Hooks that did not verify and were too many to be held or flagged",
+                "Unverified hooks rejected by the quarantine rate limit",
             ),
             quarantine_full: to.counters(
                 "ankusa_quarantine_full",
-                "Hooks that did not verify and found no room in the quarantine pen",
+                "Unverified hooks rejected because the quarantine pen is full",
             ),
         }
     }

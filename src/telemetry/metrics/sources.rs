@@ -1,4 +1,4 @@
-//! The series of the sources that the API keeps.
+//! The series of sources that are managed through the API.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -9,10 +9,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use super::Registrar;
 use super::parts::count;
 
-/// What a change of a source can be.
+/// The values of the `change` label.
 const CHANGES: [&str; 3] = ["created", "updated", "deleted"];
 
-/// What happens to sources.
+/// The number of API sources, and the changes to them.
 #[derive(Debug)]
 pub(super) struct SourceStoreSeries {
     stored: Gauge<u64, AtomicU64>,
@@ -22,16 +22,19 @@ pub(super) struct SourceStoreSeries {
 
 impl SourceStoreSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
-        let changes = to.counters("ankusa_source_changes", "Changes of sources over the API");
+        let changes = to.counters(
+            "ankusa_source_changes",
+            "Sources created, updated or deleted through the API",
+        );
         Self {
             stored: to.add(
                 "ankusa_sources_stored",
-                "Sources that the API keeps and that work",
+                "Usable API sources in the store",
                 Gauge::default(),
             ),
             unreadable: to.add(
                 "ankusa_sources_unreadable",
-                "Stored sources that cannot be used: their hooks are answered 503",
+                "Stored sources that cannot be used; their hooks get 503",
                 Gauge::default(),
             ),
             changes: CHANGES.map(|change| (change, changes.of([("change", change)]))).into(),

@@ -1,4 +1,4 @@
-//! The state gauges of the store: its sizes, how far it is behind, and the room of its disk.
+//! The state gauges of the store: its size, its compaction backlog and its free disk space.
 
 use ankusa_actors::ports::StoreStats;
 
@@ -25,7 +25,7 @@ impl StoreGauges {
     pub(super) fn new(to: &mut Registrar) -> Self {
         let wal_oldest_age = to.add(
             "ankusa_store_wal_oldest_age_seconds",
-            "How long ago the oldest write-ahead log still kept was begun",
+            "Age of the oldest WAL file",
             SampledAge::default(),
         );
         let mut gauge = |name: &str, help: &str| {
@@ -34,20 +34,20 @@ impl StoreGauges {
         Self {
             hooks: gauge("hooks", "Hooks stored, estimated"),
             deliveries: gauge("deliveries", "Delivery rows stored, estimated"),
-            disk_bytes: gauge("disk_bytes", "Bytes the store takes on disk"),
-            wal_bytes: gauge("wal_bytes", "Bytes of the store that are write-ahead log"),
+            disk_bytes: gauge("disk_bytes", "Size of the store on disk, in bytes"),
+            wal_bytes: gauge("wal_bytes", "Size of the store's WAL, in bytes"),
             wal_oldest_age,
             write_stopped: gauge(
                 "write_stopped",
-                "1 while the store holds every write back until it has caught up",
+                "1 while RocksDB has stopped writes until flushes and compactions catch up",
             ),
             delayed_write_bytes_per_second: gauge(
                 "delayed_write_bytes_per_second",
-                "The rate the store slows writes down to; 0 while it does not",
+                "RocksDB's throttled write rate; 0 if writes are not throttled",
             ),
             pending_compaction_bytes: gauge(
                 "pending_compaction_bytes",
-                "Bytes that compaction has to rewrite to catch up, estimated",
+                "Compaction backlog in bytes, estimated",
             ),
             running_compactions: gauge("running_compactions", "Compactions running"),
             running_flushes: gauge("running_flushes", "Flushes running"),
@@ -73,21 +73,21 @@ impl StoreGauges {
     }
 }
 
-/// The room of the store's disk at one moment.
+/// A sample of the free space on the store's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoomGauges {
-    /// Whether there is enough of it for new hooks.
+    /// Whether there is enough free space for new hooks.
     pub accepting: bool,
-    /// Beyond the reserve.
+    /// Free space, excluding the reserve.
     pub free_bytes: u64,
     pub reserve_bytes: u64,
-    /// The limits, cut to the size of the disk.
+    /// This and the next two are the configured limits, capped according to the size of the disk.
     pub reserve_wanted_bytes: u64,
     pub min_free_bytes: u64,
     pub resume_free_bytes: u64,
 }
 
-/// Room and limits, so that one can be drawn against the other.
+/// Free space and its limits, exported together so that they can be plotted against each other.
 #[derive(Debug)]
 pub(super) struct RoomSeries {
     accepting: Sampled,
@@ -106,21 +106,21 @@ impl RoomSeries {
         Self {
             accepting: gauge(
                 "accepting",
-                "1 while there is room for new hooks, 0 while they are refused for want of it",
+                "1 while there is enough free space for new hooks, 0 while they are rejected",
             ),
-            free_bytes: gauge("free_bytes", "Bytes the store may still take, beyond the reserve"),
-            reserve_bytes: gauge("reserve_bytes", "Bytes of the reserve file; 0 without one"),
+            free_bytes: gauge("free_bytes", "Bytes available to the store, excluding the reserve"),
+            reserve_bytes: gauge("reserve_bytes", "Size of the reserve file; 0 if absent"),
             reserve_wanted_bytes: gauge(
                 "reserve_wanted_bytes",
-                "Bytes the reserve file is to have on this disk",
+                "Target size of the reserve file on this disk",
             ),
             min_free_bytes: gauge(
                 "min_free_bytes",
-                "With fewer bytes free, new hooks are refused on this disk",
+                "Effective free-space threshold below which new hooks are rejected",
             ),
             resume_free_bytes: gauge(
                 "resume_free_bytes",
-                "With as many bytes free, new hooks are taken again on this disk",
+                "Effective free-space threshold at which new hooks are accepted again",
             ),
         }
     }

@@ -11,7 +11,7 @@ use ankusa_actors::ports::{
 use super::*;
 use crate::config::Environment;
 
-/// Two sources, one breaker limit to find again.
+/// Builds metrics with two sources and a circuit breaker setting that the tests look up.
 fn metrics() -> Metrics {
     let text = "node: {instance: one}\n\
                 dispatch: {sink_concurrency: 7}\n\
@@ -23,7 +23,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// The samples of one series: what follows its name, a line each.
+/// Returns the samples of one metric: the text after its name on each line.
 fn samples(text: &str, name: &str) -> Vec<String> {
     let of_the_name =
         |line: &&str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'));
@@ -164,7 +164,7 @@ fn every_series_comes_out_as_documented() {
         std::fs::write(golden, metrics.encode()).unwrap();
     }
     let (text, golden) = (metrics.encode(), std::fs::read_to_string(golden).unwrap());
-    // The first line that differs says more than two whole texts.
+    // Compare line by line, because the first differing line is easier to read than two complete texts.
     for (line, golden) in text.lines().zip(golden.lines()) {
         assert_eq!(line, golden);
     }
@@ -248,7 +248,7 @@ fn a_source_of_the_api_has_series_for_as_long_as_it_is_there() {
         Event::IngestAnswered { source_id: &id, outcome: IngestOutcome::Committed, took };
     metrics.emit(&Event::Sources { ids, unreadable: 0 });
     metrics.emit(&answered);
-    // Another change does not begin it anew.
+    // A later change of the sources does not reset the series.
     metrics.emit(&Event::Sources { ids, unreadable: 0 });
     metrics.emit(&answered);
     metrics.emit(&Event::VerifyFailed { source_id: &id, provider: "p", scheme: "s" });
