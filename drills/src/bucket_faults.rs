@@ -25,7 +25,7 @@ use crate::archive::{self, BucketReader};
 use crate::drill::{CannotInject, DrillOptions, OrCannot, Report};
 use crate::node::Node;
 use crate::scratch::Scratch;
-use crate::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
+use crate::seaweedfs::SeaweedFs;
 use crate::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 use crate::timings::millis;
 
@@ -60,8 +60,9 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let server = SeaweedFs::start(&scratch.subdirectory("seaweedfs")?).await?;
         let proxy = Proxy::start(server.address()).await.or_cannot("start the proxy")?;
         let mut stage = Stage::plain("bucket_faults", options, scratch).await?;
-        stage.setup =
-            stage.setup.clone().with_config(&archive::rolling())?.with_config(&storage(&proxy))?;
+        for patch in [archive::rolling(), server.config(), through(&proxy)] {
+            stage.setup = stage.setup.clone().with_config(&patch)?;
+        }
         stage.archive = Some(BucketReader::of_server(&server)?);
         let Some(node) = stage.start("the start").await? else { return Ok(stage.conclude(0)) };
         let node = Arc::new(node);
@@ -92,13 +93,9 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-fn storage(proxy: &Proxy) -> Value {
-    json!({"storage": {"type": "s3", "s3": {
-        "bucket": BUCKET,
-        "region": REGION,
+fn through(proxy: &Proxy) -> Value {
+    json!({"storage": {"s3": {
         "endpoint": format!("http://{}", proxy.address()),
-        "access_key_id": ACCESS_KEY_ID,
-        "secret_access_key": SECRET_ACCESS_KEY,
         "op_deadline_ms": OP_DEADLINE_MS,
         "timeout_ms": 400,
         "upload_timeout_ms": 400,

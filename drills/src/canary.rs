@@ -1,10 +1,11 @@
 //! The rules that can be broken on purpose, and whether this build breaks one.
 
 /// Every canary: its feature, and whether this build carries it.
-pub const ALL: [(&str, bool); 18] = [
+pub const ALL: [(&str, bool); 22] = [
     ("canary-ack-before-apply", cfg!(feature = "canary-ack-before-apply")),
     ("canary-ack-before-sync", cfg!(feature = "canary-ack-before-sync")),
     ("canary-clear-before-put", cfg!(feature = "canary-clear-before-put")),
+    ("canary-current-first", cfg!(feature = "canary-current-first")),
     ("canary-dedupe-unchecked", cfg!(feature = "canary-dedupe-unchecked")),
     ("canary-delete-before-send", cfg!(feature = "canary-delete-before-send")),
     ("canary-fence-unsynced", cfg!(feature = "canary-fence-unsynced")),
@@ -19,7 +20,10 @@ pub const ALL: [(&str, bool); 18] = [
     ("canary-no-seal", cfg!(feature = "canary-no-seal")),
     ("canary-no-shares", cfg!(feature = "canary-no-shares")),
     ("canary-refuse-before-fence", cfg!(feature = "canary-refuse-before-fence")),
+    ("canary-seq-reuse", cfg!(feature = "canary-seq-reuse")),
+    ("canary-skip-sha", cfg!(feature = "canary-skip-sha")),
     ("canary-split-batch", cfg!(feature = "canary-split-batch")),
+    ("canary-trust-manifest", cfg!(feature = "canary-trust-manifest")),
 ];
 
 /// The canaries this build carries. None, but for a build that is to be caught.

@@ -4,11 +4,14 @@
 //! clients therefore hold back half of a body until after the signal. Of the others nobody can tell whether a connection
 //! was closed before or after the node read what was under way on it, so they are judged by what became of them: a hook
 //! that is delivered although nobody was told is a request that was accepted and not answered.
+//!
+//! Backups run throughout, so that a signal often interrupts one. After a single SIGTERM, the latest backup must have
+//! the rows of the stopped store. After a second, it must be intact.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ankusa_drills_check::Outcome;
+use ankusa_drills_check::{Dump, Outcome, Row};
 use bytes::Bytes;
 use hyper::StatusCode;
 use rustix::process::Signal;
@@ -17,10 +20,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use crate::backup;
+use crate::backup::target::Target;
 use crate::drill::{CannotInject, DrillOptions, OrCannot, Report};
 use crate::http::Answer;
 use crate::load::{PATIENCE, PREFIX, outcome, sign};
 use crate::node::Node;
+use crate::reader::Reader;
 use crate::scratch::Scratch;
 use crate::stage::{Stage, on_a_runtime};
 use crate::timings::millis;
@@ -38,6 +44,8 @@ const TWICE_EVERY: u64 = 5;
 
 /// How long the node waits for requests it is reading, in milliseconds: its `shutdown.drain_ms`.
 const DRAIN_MS: u64 = 5_000;
+
+const BACKUP_INTERVAL_MS: u64 = 250;
 
 /// Longest wait for a node told to stop: its drain, an attempt that is under way, the close of the store.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
@@ -74,10 +82,15 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let scratch = Scratch::on_disk()?;
         let data_dir = scratch.subdirectory("data")?;
         let mut stage = Stage::new("drain", options, scratch, &data_dir, SINK_MS).await?;
-        // The load leaves a backlog; it is delivered at the end, not at the pace of the slow sink.
-        stage.setup = stage.setup.clone().with_config(
-            &json!({"shutdown": {"drain_ms": DRAIN_MS}, "dispatch": {"concurrency": 256}}),
-        )?;
+        let backups = stage.subdirectory("backups")?;
+        let setup = stage.setup.clone().with_config(&backup::on_request(&backups))?;
+        stage.setup = setup.with_config(&json!({
+            "shutdown": {"drain_ms": DRAIN_MS},
+            // The load leaves a backlog; it is delivered at the end, not at the pace of the slow sink.
+            "dispatch": {"concurrency": 256},
+            "backup": {"interval_ms": BACKUP_INTERVAL_MS},
+        }))?;
+        let target = Target::of_directory(&backups)?;
         let mut figures = Figures::default();
         let mut graceful = Vec::new();
         let mut rounds = 0;
@@ -85,13 +98,18 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
             rounds += 1;
             let Some(node) = stage.start(&format!("start {rounds}")).await? else { break };
             let first = stage.next_number();
-            if rounds % TWICE_EVERY == 0 {
+            let is_forced = rounds % TWICE_EVERY == 0;
+            if is_forced {
                 twice(&mut stage, node, rounds, &mut figures).await?;
             } else {
                 once(&mut stage, node, rounds, &mut figures).await?;
                 graceful.push(first..stage.next_number());
             }
-            stage.judge_files(&format!("after stop {rounds}"));
+            let place = format!("after stop {rounds}");
+            stage.judge_files(&place);
+            if let Err(finding) = check_backup(&stage, &target, is_forced).await {
+                stage.report.violated_as("I9", format!("{place}: {finding}"));
+            }
         }
         if let Some(node) = stage.start("the last start").await? {
             stage.drain_and_judge(&node, "after the last start").await?;
@@ -113,6 +131,30 @@ fn report(mut stage: Stage, rounds: u64, figures: &Figures) -> Report {
     report.count("held_back_answered", figures.halves_answered);
     report.count("closed_unread", figures.closed_unread);
     stage.conclude(rounds)
+}
+
+/// Checks that the latest backup is intact and, unless the stop was forced, equal to the stopped store.
+async fn check_backup(stage: &Stage, target: &Target, is_forced: bool) -> Result<(), CannotInject> {
+    let backup = target.dump(&target.latest().await?).await?;
+    if is_forced {
+        return Ok(());
+    }
+    let reader = Reader::new(&stage.subdirectory("logs")?);
+    let stopped = reader.dump(&stage.setup.store()).or_cannot("read the stopped store")?;
+    let differs = |one: &Dump, other: &Dump| {
+        let found = |row: &&Row| {
+            let at =
+                other.rows.binary_search_by_key(&(row.family, &row.key), |it| (it.family, &it.key));
+            at.is_ok_and(|at| other.rows.get(at) == Some(row))
+        };
+        // The Writer updates this row on a timer, which can fire after the final backup.
+        let row = one.rows.iter().find(|row| !found(row) && row.key != b"m:synced_through")?;
+        Some(format!("{} row {}", row.family.name(), row.key.escape_ascii()))
+    };
+    match differs(&stopped, &backup).or_else(|| differs(&backup, &stopped)) {
+        Some(row) => Err(CannotInject(format!("the final backup and the store differ in {row}"))),
+        None => Ok(()),
+    }
 }
 
 /// One SIGTERM.

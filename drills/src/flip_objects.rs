@@ -3,6 +3,10 @@
 //! One object at a time is corrupted and then restored. `verify` must name exactly that object, and `ankusa inspect` must
 //! reject a corrupt segment or index. A fetch returns the exact body or names the object; it never returns other bytes or
 //! "not found". Two nodes fetch: the writer through its catalogue, and one on an empty volume through the day scan.
+//!
+//! The objects of a backup follow; see [`backups`].
+
+mod backups;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,6 +20,7 @@ use serde_json::json;
 
 use crate::archive::routes::{Fetched, bad_objects, fetch, job};
 use crate::archive::{self, BucketReader};
+use crate::backup;
 use crate::drill::{CannotInject, DrillOptions, OrCannot, Report};
 use crate::node::{self, Node};
 use crate::scratch::Scratch;
@@ -58,6 +63,8 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let mut stage = Stage::plain(NAME, options, Scratch::in_memory()?).await?;
         let root = stage.subdirectory("bucket")?;
         let config = archive::in_directory(&root);
+        let backups = stage.subdirectory("backups")?;
+        stage.setup = stage.setup.clone().with_config(&backup::on_request(&backups))?;
         stage.archive = Some(BucketReader::of_directory(&root));
         let (writer, bucket) = archive::fill(&mut stage, &config, SEGMENTS).await?;
         let (_volume, reader) = archive::on_empty_volume(options, &config, "reader").await?;
@@ -80,6 +87,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
             drill.corrupt(stem, extension, draw, &mut stage.report).await?;
         }
         stage.report.count("reasons", json!(drill.reasons));
+        backups::corrupt(&mut stage, &writer, &backups, cycles.div_ceil(2)).await?;
         stage.drain_and_judge(&writer, "at the end").await?;
         stage.stop(writer, "at the end").await?;
         Ok(stage.conclude(cycles))
@@ -103,6 +111,15 @@ impl Corruption {
             Self::Delete => return None,
         }
         Some(object)
+    }
+
+    /// Replaces the file of an object with its corrupt form, and returns that.
+    fn write(self, path: &Path, object: &[u8]) -> Result<Option<Vec<u8>>, CannotInject> {
+        let corrupt = self.apply(object);
+        let written =
+            corrupt.as_ref().map_or_else(|| fs::remove_file(path), |bytes| fs::write(path, bytes));
+        written.or_cannot("corrupt an object")?;
+        Ok(corrupt)
     }
 
     /// Returns the reasons that `verify` may give.
@@ -134,11 +151,7 @@ impl Drill<'_> {
         let path = self.root.join(&key);
         let intact = fs::read(&path).or_cannot("read an object")?;
         let corruption = choose(intact.len());
-        let corrupt = corruption.apply(&intact);
-        let written = corrupt
-            .as_ref()
-            .map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes));
-        written.or_cannot("corrupt an object")?;
+        let corrupt = corruption.write(&path, &intact)?;
         let mut violated =
             |what| report.violated_as("I8", format!("{key}, {corruption:?}: {what}"));
 

@@ -25,9 +25,13 @@
 //! | [`hostile`] | thousands of connections that hold what they can |
 //! | [`bucket_faults`] | everything that goes wrong with a bucket, in turn, before a real S3 server ([`seaweedfs`]) |
 //! | [`archive_crash`] | kills and power cuts between the steps of archiving a segment |
-//! | [`flip_objects`] | flipped bits and truncations in segments, indexes and day manifests |
+//! | [`flip_objects`] | flipped bits and truncations in segments, indexes, day manifests and backups |
 //! | [`list_faults`] | list pages that fail, repeat or arrive out of order |
 //! | [`archive`] | shared by those: bucket readers, an in-memory S3 server and the node's archive routes |
+//! | [`backup_restore`] | the host is lost under load and replaced from the primary or the secondary backup |
+//! | [`restore_crash`] | a power cut at every operation of a restore |
+//! | [`backup_hostile`] | invalid and forged backups, and two nodes on one prefix |
+//! | [`backup`] | shared by those: a backup reader, boots on an empty volume and checks of a restored store |
 //! | [`starve`] | too few descriptors, short files, no memory, crowds of idle connections |
 //! | [`cut_fuse`] | live power cuts on a file system that forgets ([`forgetful`]) |
 //! | [`cut_ext4`] | live power cuts on clones of a real ext4 ([`snapshots`]) |
@@ -43,6 +47,9 @@
 
 pub mod archive;
 pub mod archive_crash;
+pub mod backup;
+pub mod backup_hostile;
+pub mod backup_restore;
 pub mod bench;
 pub mod bucket_faults;
 pub mod canary;
@@ -79,6 +86,7 @@ pub mod ports;
 pub mod reader;
 pub mod recorded;
 pub mod repeats;
+pub mod restore_crash;
 pub mod scratch;
 pub mod seaweedfs;
 pub mod series;

@@ -343,13 +343,18 @@ impl Client {
 /// `sha256=` and the HMAC of the body under [`SECRET`].
 #[must_use]
 pub fn sign(body: &[u8]) -> String {
+    format!("sha256={}", hmac_sha256(SECRET, body))
+}
+
+/// Returns the HMAC-SHA256 of a message, in lowercase hex.
+#[must_use]
+pub fn hmac_sha256(key: &str, message: &[u8]) -> String {
     // HMAC takes a key of any length.
-    let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()) else {
+    let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key.as_bytes()) else {
         return String::new();
     };
-    mac.update(body);
-    let digest = Digest::from_bytes(mac.finalize().into_bytes().into());
-    format!("sha256={digest}")
+    mac.update(message);
+    Digest::from_bytes(mac.finalize().into_bytes().into()).to_string()
 }
 
 /// Whether the answer says that the event was known.

@@ -88,6 +88,9 @@ enum Command {
         /// Dedupe keys a store is filled with.
         #[arg(long)]
         keys: Option<u64>,
+        /// Size of the store that `backup` restores, in MiB. Default: 2048.
+        #[arg(long)]
+        store_mib: Option<u64>,
         /// Answer with the line of JSON alone.
         #[arg(long)]
         json: bool,
@@ -122,9 +125,21 @@ fn main() -> ExitCode {
             let options = DrillOptions { seed, keeps_evidence, ..form.options() };
             run(&name, &options, json, expect_violation)
         }
-        Command::Bench { name, report, rounds, seconds, connections, rows, keys, json, dir } => {
+        Command::Bench {
+            name,
+            report,
+            rounds,
+            seconds,
+            connections,
+            rows,
+            keys,
+            store_mib,
+            json,
+            dir,
+        } => {
             let directory = dir;
-            let options = BenchOptions { rounds, seconds, connections, rows, keys, directory };
+            let options =
+                BenchOptions { rounds, seconds, connections, rows, keys, store_mib, directory };
             bench(&name, &options, report, json)
         }
         Command::Forgetful { at } => match forgetful::run(&at) {

@@ -101,6 +101,18 @@ impl SeaweedFs {
         format!("http://127.0.0.1:{}", self.port)
     }
 
+    /// Configures the bucket as a node's `storage`.
+    #[must_use]
+    pub fn config(&self) -> serde_json::Value {
+        serde_json::json!({"storage": {"type": "s3", "s3": {
+            "bucket": BUCKET,
+            "region": REGION,
+            "endpoint": self.endpoint(),
+            "access_key_id": ACCESS_KEY_ID,
+            "secret_access_key": SECRET_ACCESS_KEY,
+        }}})
+    }
+
     /// Returns a client of the bucket that shares no code with the node.
     ///
     /// # Errors

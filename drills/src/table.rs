@@ -2,9 +2,10 @@
 
 use crate::drill::{Ci, Drill, Form, Needs};
 use crate::{
-    archive_crash, bucket_faults, clock, crash_loop, crash_tree, cut_every_op, cut_ext4, cut_fuse,
-    cut_reorder, dead_disk, drain, flip_objects, flip_store, full_disk, hostile, kill9,
-    kill9_every_op, list_faults, noisy_neighbour, nth, pause, slow_disk, starve,
+    archive_crash, backup_hostile, backup_restore, bucket_faults, clock, crash_loop, crash_tree,
+    cut_every_op, cut_ext4, cut_fuse, cut_reorder, dead_disk, drain, flip_objects, flip_store,
+    full_disk, hostile, kill9, kill9_every_op, list_faults, noisy_neighbour, nth, pause,
+    restore_crash, slow_disk, starve,
 };
 
 /// Every drill there is. CI runs them in this order.
@@ -125,7 +126,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "drain",
-        what: "SIGTERM under full load with slow sinks: no accepted request stays unanswered, exit 0, nothing acked is lost",
+        what: "SIGTERM under full load with slow sinks: no accepted request stays unanswered, exit 0, nothing acked is lost, the final backup equals the stopped store",
         cycles_are: "stops",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 25 }),
@@ -205,12 +206,12 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "flip_objects",
-        what: "flipped bits, truncations and deletions in segments, indexes and day manifests: verify names each object, and a fetch returns the exact body or a named error",
-        cycles_are: "random corruptions",
+        what: "flipped bits, truncations and deletions in segments, indexes, day manifests and backups: verify reports each, and a fetch or a restore returns the exact data or a named error",
+        cycles_are: "random corruptions of the archive; backups get half as many",
         needs: Needs::Nothing,
-        ci: Some(Ci { form: Form::cycles(10), budget_s: 25 }),
-        canaries: &[],
-        canary_form: Form::DEFAULT,
+        ci: Some(Ci { form: Form::cycles(10), budget_s: 30 }),
+        canaries: &["canary-skip-sha"],
+        canary_form: Form::cycles(1),
         run: flip_objects::run,
     },
     Drill {
@@ -222,6 +223,46 @@ pub const DRILLS: &[Drill] = &[
         canaries: &[],
         canary_form: Form::DEFAULT,
         run: list_faults::run,
+    },
+    Drill {
+        name: "backup_restore",
+        what: "the host is lost at a random moment under load, every second time with the primary backups: the replacement has the latest backup and every archived hook, no refused hook, and reuses no archived seq",
+        cycles_are: "lost hosts",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form::cycles(2), budget_s: 25 }),
+        canaries: &["canary-seq-reuse"],
+        canary_form: Form::cycles(4),
+        run: backup_restore::run_local,
+    },
+    Drill {
+        name: "backup_restore_s3",
+        what: "as backup_restore, with the archive and the primary backups on a real S3 server",
+        cycles_are: "lost hosts",
+        needs: Needs::S3Server,
+        ci: Some(Ci { form: Form::cycles(2), budget_s: 35 }),
+        canaries: &[],
+        canary_form: Form::DEFAULT,
+        run: backup_restore::run_s3,
+    },
+    Drill {
+        name: "restore_crash",
+        what: "a power cut at every operation of a restore and its reconcile: the next boot restarts or completes it, and never serves an empty or partial store",
+        cycles_are: "images that a node boots on, all without it",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form { cycles: Some(20), ..Form::stride(3) }, budget_s: 30 }),
+        canaries: &["canary-current-first"],
+        canary_form: Form { cycles: Some(1), ..Form::stride(3) },
+        run: restore_crash::run,
+    },
+    Drill {
+        name: "backup_hostile",
+        what: "invalid and forged manifests and LATEST values are rejected with the exact reason and leave no database; a second node on the prefix changes no object",
+        cycles_are: "nothing: every case runs",
+        needs: Needs::Nothing,
+        ci: Some(Ci { form: Form::DEFAULT, budget_s: 20 }),
+        canaries: &["canary-trust-manifest"],
+        canary_form: Form::DEFAULT,
+        run: backup_hostile::run,
     },
     Drill {
         name: "clock",

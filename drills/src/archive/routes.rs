@@ -45,7 +45,15 @@ pub async fn fetch(node: &Node, id: &str) -> Result<Fetched, CannotInject> {
 /// # Errors
 /// The node does not respond, or the last line is neither.
 pub async fn job(node: &Node, job: &str) -> Result<Result<Value, Value>, CannotInject> {
-    let answer = node.control(Method::POST, &format!("/v1/archive/{job}")).await;
+    job_at(node, &format!("/v1/archive/{job}")).await
+}
+
+/// Like [`job`], for the job at any path.
+///
+/// # Errors
+/// As [`job`].
+pub async fn job_at(node: &Node, job: &str) -> Result<Result<Value, Value>, CannotInject> {
+    let answer = node.control(Method::POST, job).await;
     let answer = answer.or_cannot(format_args!("run {job}"))?;
     let lines = String::from_utf8_lossy(&answer.body);
     let last: Value =

@@ -3,6 +3,7 @@
 //! A bench measures the node and its own floors in turns, in one process tree, and holds ratios of the two against bars.
 //! It runs alone, in a release build; nothing here is ever part of a test.
 
+mod backup;
 mod blob;
 mod clients;
 mod dedupe;
@@ -32,11 +33,16 @@ pub struct Bench {
 }
 
 /// Every bench there is.
-pub const BENCHES: [Bench; 6] = [
+pub const BENCHES: [Bench; 7] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk against cp and fsync, its memory, and fetching a hook by id from a large catalogue and a large store",
         run: queue::archive::run,
+    },
+    Bench {
+        name: "backup",
+        what: "acks during backups against none, the upload of an idle store, and the time and memory of a restore against cp and fsync",
+        run: backup::run,
     },
     Bench {
         name: "blob",
@@ -78,6 +84,8 @@ pub struct BenchOptions {
     pub rows: Option<u64>,
     /// Dedupe keys a store is filled with.
     pub keys: Option<u64>,
+    /// The size of the store that is restored, in MiB.
+    pub store_mib: Option<u64>,
     /// Where the stores are made, on the disk that is to be measured. Unset: below the working directory.
     pub directory: Option<PathBuf>,
 }

@@ -137,6 +137,15 @@ impl Node {
         connection.send(method, &path, &[], body, CONTROL_PATIENCE).await
     }
 
+    /// Posts JSON to the control socket.
+    ///
+    /// # Errors
+    /// The node does not respond.
+    pub async fn post(&self, path: &str, body: &Value) -> Result<Answer, NoAnswer> {
+        let mut connection = Connection::to_socket(&self.setup.control_socket()).await?;
+        connection.send(Method::POST, path, &[], body.to_string().into(), CONTROL_PATIENCE).await
+    }
+
     /// The last lines the node wrote.
     #[must_use]
     pub fn log_tail(&self) -> String {

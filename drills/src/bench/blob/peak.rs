@@ -1,21 +1,27 @@
-//! The most memory this process had at a time.
+//! Peak resident memory.
 
+use std::fmt::Display;
 use std::fs;
 
 /// Forgets the most so far. Answers what there is now, in KiB.
 pub(in crate::bench) fn reset() -> Option<f64> {
     // 5: the peak is what there is now.
     fs::write("/proc/self/clear_refs", "5").ok()?;
-    field("VmRSS:")
+    field("self", "VmRSS:")
 }
 
 /// The most since then, in KiB.
 pub(in crate::bench) fn since() -> Option<f64> {
-    field("VmHWM:")
+    of("self")
 }
 
-fn field(name: &str) -> Option<f64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+/// Returns the peak resident memory of a process, in KiB.
+pub(in crate::bench) fn of(pid: impl Display) -> Option<f64> {
+    field(pid, "VmHWM:")
+}
+
+fn field(pid: impl Display, name: &str) -> Option<f64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
