@@ -94,7 +94,7 @@ impl BuildSource for SourceRules {
         if anyone_names_a_tenant(self.routing, spec) {
             warn!(
                 source = %id,
-                "a stored source verifies nothing and takes the tenant of its URL on trust: say trust_url_tenant: true, or have it verify"
+                "a stored source has no verification and trusts the tenant in its URL: set trust_url_tenant: true, or configure verify"
             );
         }
         let Protocol { verifier, answers } = spec.protocol().map_err(|error| error.to_string())?;
@@ -203,7 +203,7 @@ fn anyone_names_a_tenant(routing: Routing, source: &SourceSpec) -> bool {
 fn find_redacted(value: &Value, key: &str, errors: &mut Vec<ConfigError>) {
     match value {
         Value::String(text) if text.contains(REDACTED) => {
-            let text = format!("is {REDACTED}, as it is shown: say the secret itself");
+            let text = format!("is the placeholder {REDACTED}: specify the actual secret");
             errors.push(ConfigError::at(key, text));
         }
         Value::Array(values) => {

@@ -63,7 +63,7 @@ fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
 fn why_not(error: &OfflineError, store: &Path) -> String {
     match error {
         OfflineError::Open(open) if open.class == FailureClass::Busy => format!(
-            "a node has the store at {} open: stop it first, or ask it with `ankusa ctl recount`",
+            "a node has the store at {} open: stop it first, or use `ankusa ctl recount`",
             store.display()
         ),
         OfflineError::Open(_) | OfflineError::Refused(_) => error.to_string(),

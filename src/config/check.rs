@@ -78,7 +78,7 @@ fn check_node(config: &Config, errors: &mut Vec<ConfigError>) {
     let bytes = socket.as_os_str().as_bytes().len();
     if bytes > MAX_SOCKET_BYTES {
         let text = format!(
-            "the path {} has {bytes} bytes, and a unix socket can have {MAX_SOCKET_BYTES}: name a shorter one",
+            "the path {} has {bytes} bytes, and the limit for a Unix socket is {MAX_SOCKET_BYTES}: use a shorter path",
             socket.display()
         );
         errors.push(ConfigError::at("control.socket", text));
@@ -105,7 +105,7 @@ fn check_http(config: &Config, errors: &mut Vec<ConfigError>) {
     if admin.enabled && http.port == admin.port && http.port != 0 {
         errors.push(ConfigError::must(
             "admin.port",
-            "another than http.port",
+            "different from http.port",
             admin.port.to_string(),
         ));
     }
@@ -138,7 +138,7 @@ fn check_limits(config: &Config, errors: &mut Vec<ConfigError>) {
     }
     let QuarantineConfig { burst, rate, .. } = config.quarantine;
     if Gcra::of_ones(rate, burst).is_none() {
-        let text = "takes longer than 366 days to come back at quarantine.rate";
+        let text = "takes longer than 366 days to refill at quarantine.rate";
         errors.push(ConfigError::at("quarantine.burst", text));
     }
 }

@@ -181,14 +181,16 @@ impl Config {
         }
         let is_static = self.source_store.kind == SourceStoreType::Static;
         if self.has_role(Role::Edge) && self.sources.is_empty() && is_static {
-            warnings.push("sources is empty: every hook is answered 404 unknown_source".to_owned());
+            warnings.push(
+                "sources is empty: every hook is rejected with 404 unknown_source".to_owned(),
+            );
         }
         let asks_for_certificates = self.http.tls.client_ca_file.is_some();
         for (id, source) in self.sources.iter().filter(|_| !asks_for_certificates) {
             if source.verify.kind == VerifyType::Mtls {
                 warnings.push(format!(
-                    "sources.{id} is for clients with a certificate, and without http.tls.client_ca_file nobody is asked for \
-                     one: all of its hooks are refused"
+                    "sources.{id} requires a client certificate, but none is requested without \
+                     http.tls.client_ca_file: all of its hooks are rejected"
                 ));
             }
         }
@@ -200,8 +202,7 @@ impl Config {
             .collect();
         if self.has_role(Role::Edge) && !without_dedupe.is_empty() {
             warnings.push(format!(
-                "sources without dedupe: {}: a provider that sends a hook again because its answer was lost makes a second \
-                 hook of it",
+                "sources without dedupe: {}: a provider's retry after a lost response is stored as a duplicate hook",
                 without_dedupe.join(", ")
             ));
         }

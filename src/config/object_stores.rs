@@ -360,7 +360,7 @@ fn select_block(store: &mut Dict, key: &str, errors: &mut Vec<ConfigError>) {
             errors.push(ConfigError::at(child(&key, "key_id"), "is required with type kms"));
         }
         (Some("aes256"), true) => {
-            errors.push(ConfigError::at(child(&key, "key_id"), "is used with type kms alone"));
+            errors.push(ConfigError::at(child(&key, "key_id"), "is only valid with type kms"));
         }
         (Some(_), _) => {}
     }

@@ -306,12 +306,12 @@ const LATER_KEYS: &[&str] = &[
 
 /// Ankusa keys that do not apply to this implementation, each with its error message.
 const MEANINGLESS_KEYS: &[(&str, &str)] = &[
-    ("claim_check.store", "name it in claim_check.stores, which is a list"),
+    ("claim_check.store", "use claim_check.stores, which is a list"),
     (
         "routes.cache",
-        "there is nothing to set: every route is in memory, and a change counts at once",
+        "does not apply: every route is in memory, and changes take effect immediately",
     ),
-    ("routes.store", "there is nothing to choose: routes are kept in the node's own store"),
+    ("routes.store", "does not apply: routes are kept in the node's own store"),
 ];
 
 /// Values of Ankusa keys that this release does not implement.

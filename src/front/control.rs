@@ -47,7 +47,7 @@ fn make_room(path: &Path) -> io::Result<()> {
     let taken = |kind, what: &str| Err(io::Error::new(kind, format!("{} {what}", path.display())));
     match fs::symlink_metadata(path) {
         Ok(found) if !found.file_type().is_socket() => {
-            return taken(io::ErrorKind::AlreadyExists, "exists and is no socket");
+            return taken(io::ErrorKind::AlreadyExists, "exists and is not a socket");
         }
         Ok(_socket) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

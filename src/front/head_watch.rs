@@ -196,7 +196,10 @@ impl<T> HeadWatch<T> {
         let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         ready!(alarm.as_mut().poll(context));
         self.series.cut(Cut::SlowHead);
-        Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "the request head took too long"))
+        Poll::Ready(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "timed out reading the request headers",
+        ))
     }
 
     fn saw(&mut self, bytes: &[u8]) {
@@ -232,7 +235,7 @@ impl<T> HeadWatch<T> {
         let stuck = self.stuck.get_or_insert_with(|| Box::pin(sleep(self.patience.write)));
         ready!(stuck.as_mut().poll(context));
         self.series.cut(Cut::SlowReader);
-        let text = "the client does not take its answers";
+        let text = "the client is not reading its responses";
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
     }
 }

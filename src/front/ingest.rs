@@ -133,7 +133,7 @@ const GET_CATCH_STATUSES: [u16; 5] = [200, 400, 403, 404, 503];
 
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
-#[error("the outcome is unknown; closing unanswered")]
+#[error("commit outcome unknown; closing the connection without a response")]
 pub struct Unanswered;
 
 type Answered = Result<Response<Full<Bytes>>, Unanswered>;

@@ -93,13 +93,13 @@ impl Tls {
                 self.in_force.send_replace(server);
                 self.series.certificate_ends(not_after_s);
                 self.series.reloaded(true);
-                info!(not_after_s, "a new certificate is in force");
+                info!(not_after_s, "TLS certificate reloaded");
             }
             // Unreachable in practice: the configured file names do not change while the node runs.
             Ok(None) => {}
             Err(error) => {
                 self.series.reloaded(false);
-                error!(%error, "the new certificate cannot be used; the old one stays in force");
+                error!(%error, "the new certificate cannot be used; still serving the previous TLS certificate");
             }
         }
     }

@@ -51,7 +51,7 @@ pub(super) async fn start(
     // directory's entry, it loses the store too.
     let folder = config.instance_dir();
     let made = rocks::create_synced(&folder);
-    made.map_err(|error| format!("node.data_dir: cannot make {}: {error}", folder.display()))?;
+    made.map_err(|error| format!("node.data_dir: cannot create {}: {error}", folder.display()))?;
     // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
     let sockets = Sockets::bind(config)?;
     // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
@@ -110,7 +110,10 @@ fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
     if let Ok(hooks @ 1..) = admin.counter(Field::ArchivePending)
         && !config.has_role(Role::Storage)
     {
-        warn!(hooks, "hooks wait to be archived and stay on disk until the role storage runs");
+        warn!(
+            hooks,
+            "hooks are waiting to be archived and stay on disk until the storage role runs"
+        );
     }
 }
 

@@ -22,17 +22,17 @@ pub(super) fn raise(config: &Config) -> Result<(), String> {
     let need = files.saturating_add(SPARE);
     if have < need {
         return Err(format!(
-            "{have} open files are allowed, queue.rocksdb.max_open_files = {files} needs {need}: raise the limit \
-             (ulimit -n, LimitNOFILE=) or lower the key"
+            "the open file limit is {have}, but queue.rocksdb.max_open_files = {files} needs {need}: raise the limit \
+             (ulimit -n, LimitNOFILE=) or lower the setting"
         ));
     }
-    info!(before = current, now = have, "open files allowed");
+    info!(before = current, now = have, "open file limit");
     let connections = u64::try_from(config.http.max_connections).unwrap_or(u64::MAX);
     if have < need.saturating_add(connections) {
         warn!(
             have,
-            "fewer open files are allowed than queue.rocksdb.max_open_files and http.max_connections together: past \
-             them connections wait"
+            "the open file limit is below queue.rocksdb.max_open_files plus http.max_connections; connections over \
+             the limit will wait"
         );
     }
     Ok(())

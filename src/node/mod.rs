@@ -22,7 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::config::{Config, Role, SourceStoreType};
+use crate::config::{Config, Role};
 use crate::host::HostCpu;
 use runtimes::Runtimes;
 
@@ -77,7 +77,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
                     exit_at_once();
                 }
                 // An open cannot be abandoned, because RocksDB's threads would outlive the data they use.
-                info!("told to stop while starting; stopping once the store is open");
+                info!("shutdown requested during startup; stopping once the store is open");
                 stop.send_replace(true);
                 told_to_stop = true;
             }
@@ -111,15 +111,15 @@ async fn serve(
     let mut code = None;
     tokio::select! {
         biased;
-        () = signals.asked() => info!("told to stop by a signal"),
+        () = signals.asked() => info!("shutdown requested by a signal"),
         // An error is not a stop request: it means that the senders were dropped with the tree.
-        Ok(_) = stop_asked.wait_for(|asked| *asked) => info!("told to stop by ctl"),
+        Ok(_) = stop_asked.wait_for(|asked| *asked) => info!("shutdown requested by ctl"),
         Ok(why) = unsafe_found.wait_for(Option::is_some) => {
             error!("stopping: {}", why.as_deref().unwrap_or_default());
             code = Some(ExitCode::FAILURE);
         }
         () = node.gave_up() => {
-            error!("the supervision tree gave up; exiting to be started again");
+            error!("the supervision tree failed; exiting so that the node can be restarted");
             return ExitCode::from(EXIT_GAVE_UP);
         }
     }
@@ -137,7 +137,7 @@ async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
                 info!("stopped");
                 ExitCode::SUCCESS
             } else {
-                error!("did not stop in time");
+                error!("shutdown timed out");
                 ExitCode::FAILURE
             }
         }
@@ -147,7 +147,7 @@ async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
 /// Handles a second signal by sending SIGKILL to this process. The node guarantees to lose nothing when killed, whereas the
 /// handlers of an ordinary exit would destroy data that RocksDB's threads are using, and crash.
 fn exit_at_once() -> ! {
-    warn!("told to stop twice; exiting at once");
+    warn!("shutdown requested twice; exiting immediately");
     // A process can always kill itself. The abort only satisfies the return type.
     let _ = kill_process(getpid(), rustix::process::Signal::KILL);
     std::process::abort()
@@ -179,14 +179,12 @@ fn banner(config: &Config) {
         info!("archiving hooks to {store} as node {node}");
     } else {
         info!(
-            "hooks are not archived: the role storage is off; a storage section turns it on unless node.roles is set"
+            "hooks are not archived: the storage role is off; a storage section turns it on unless node.roles is set"
         );
     }
-    let stored = match config.source_store.kind {
-        SourceStoreType::Static => "hooks",
-        SourceStoreType::Persistent => "hooks, and the sources of the API with their secrets,",
-    };
-    info!("{stored} are stored in plaintext: no key is configured");
+    info!(
+        "store files rely on volume encryption; secrets are stored in plaintext (no secrets.kek is configured)"
+    );
 }
 
 struct Signals {

@@ -40,7 +40,7 @@ impl Compression {
         if let Err(error) =
             db.set_options_cf(family, &[("compression_per_level", suits.by_level())])
         {
-            warn!(%error, "a change of the compression of hooks failed");
+            warn!(%error, "cannot change the compression of hooks");
         }
     }
 

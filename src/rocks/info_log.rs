@@ -66,7 +66,7 @@ impl Lines {
         };
         if is_wrong && let Some(unsaid) = self.told.admit(Instant::now()) {
             if unsaid > 0 {
-                warn!(lines = unsaid, "rocksdb said more than is repeated here: see its LOG");
+                warn!(lines = unsaid, "some RocksDB log messages were omitted; see its LOG file");
             }
             match level {
                 LogLevel::Error | LogLevel::Fatal => error!("rocksdb: {line}"),

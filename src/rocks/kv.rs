@@ -383,7 +383,7 @@ pub(super) fn family<'a>(
     cf: Cf,
     op: &'static str,
 ) -> Result<&'a ColumnFamily, KvError> {
-    db.cf_handle(cf.name()).ok_or_else(|| not_running(op, "a family is not open"))
+    db.cf_handle(cf.name()).ok_or_else(|| not_running(op, "a column family is not open"))
 }
 
 fn owned(

@@ -20,7 +20,7 @@ fn partial(key: &[u8], _existing: Option<&[u8]>, operands: &MergeOperands) -> Op
 
 fn told(key: &[u8], Folded { bytes, unreadable }: Folded) -> Vec<u8> {
     if unreadable > 0 {
-        warn!(?key, unreadable, "a counter held bytes that are no number; they count as 0");
+        warn!(?key, unreadable, "corrupt counter value; treating it as 0");
     }
     bytes
 }

@@ -180,7 +180,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn overdue(deadline: Duration) -> String {
     format!(
-        "no result within {} ms; a damaged file can keep the database reading for ever, and a very slow disk needs a \
+        "no result within {} ms; a corrupt file can make RocksDB read indefinitely, and a very slow disk needs a \
          longer store.open_deadline_ms",
         deadline.as_millis()
     )
@@ -194,7 +194,7 @@ fn open_blocking(
     let io_error = |error: io::Error| (class_of_io(&error), error.to_string());
     probe::create_synced(path).map_err(io_error)?;
     if let Some(orphan) = data_without_a_database(path).map_err(io_error)? {
-        let detail = format!("CURRENT is missing, yet {orphan} is there: this is no new store");
+        let detail = format!("CURRENT is missing, but {orphan} exists: this is not a new store");
         return Err((FailureClass::Corruption, detail));
     }
     refuse_if_open_elsewhere(path)?;

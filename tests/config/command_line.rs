@@ -258,11 +258,12 @@ fn a_socket_that_is_not_there_or_not_answered_is_said_so() {
     let at = path.display();
 
     let missing =
-        format!("no control socket at {at}: is the node running? --socket names another\n");
+        format!("no control socket at {at}: is the node running? Use --socket for another path\n");
     assert_eq!(asked(&path), (Some(1), String::new(), missing));
 
     drop(UnixListener::bind(&path).unwrap());
-    let stale = format!("nobody listens at {at}: the node that made this socket is gone\n");
+    let stale =
+        format!("connection refused at {at}: the node that created this socket is not running\n");
     assert_eq!(asked(&path), (Some(1), String::new(), stale));
 }
 
@@ -275,7 +276,7 @@ fn the_socket_is_where_the_configuration_says() {
     let config = file.to_str().unwrap();
     let (code, _, err) = told(&ankusa(&["ctl", "--config", config, "status"]).output().unwrap());
     let missing = format!(
-        "no control socket at {data_dir}/one/control.sock: is the node running? --socket names another\n"
+        "no control socket at {data_dir}/one/control.sock: is the node running? Use --socket for another path\n"
     );
     assert_eq!((code, err), (Some(1), missing));
 
@@ -284,7 +285,7 @@ fn the_socket_is_where_the_configuration_says() {
     assert_eq!(code, Some(1));
     assert!(
         err.starts_with(
-            "cannot tell where the control socket is; name it with --socket\nnodes: unknown key"
+            "cannot determine the control socket's path; specify it with --socket\nnodes: unknown key"
         ),
         "{err}"
     );

@@ -149,7 +149,7 @@ fn a_number_out_of_bounds_is_told_with_its_bound() {
         ("quarantine: {retention_days: 0}", "quarantine.retention_days must be > 0, got 0"),
         (
             "quarantine: {burst: 1000000, rate: 0.001}",
-            "quarantine.burst: takes longer than 366 days to come back at quarantine.rate",
+            "quarantine.burst: takes longer than 366 days to refill at quarantine.rate",
         ),
         (
             "rate_limits: {default: {rate: -1, burst: 1}}",
@@ -307,7 +307,7 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
     for (text, line) in [
         (
             "claim_check: {store: {type: s3}}".to_owned(),
-            "claim_check.store: name it in claim_check.stores, which is a list",
+            "claim_check.store: use claim_check.stores, which is a list",
         ),
         ("lifecycle: {sinks: []}".to_owned(), "lifecycle: not in this release"),
         ("wal: {publish_timeout_ms: 1}".to_owned(), "wal.publish_timeout_ms: not in this release"),
@@ -318,11 +318,11 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
         ("source_store: {tick_ms: 1}".to_owned(), "source_store.tick_ms: not in this release"),
         (
             "routes: {store: {type: ets}}".to_owned(),
-            "routes.store: there is nothing to choose: routes are kept in the node's own store",
+            "routes.store: does not apply: routes are kept in the node's own store",
         ),
         (
             "routes: {cache: {ttl_ms: 1}}".to_owned(),
-            "routes.cache: there is nothing to set: every route is in memory, and a change counts at once",
+            "routes.cache: does not apply: every route is in memory, and changes take effect immediately",
         ),
         ("wal: {type: dual}".to_owned(), "wal.type: dual is not in this release, only: disk"),
         ("wal: {type: none}".to_owned(), "wal.type: none is not in this release, only: disk"),
@@ -379,7 +379,7 @@ fn keys_that_bound_each_other_are_told_together() {
             "dispatch: {tenants: {weights: {a/b: 2}}}",
             "dispatch.tenants.weights.\"a/b\": a tenant must be 1 to 64 of A-Z a-z 0-9 _ -",
         ),
-        ("admin: {port: 4000}", "admin.port must be another than http.port, got 4000"),
+        ("admin: {port: 4000}", "admin.port must be different from http.port, got 4000"),
         (
             "egress: {allow: [10.0.0.0/8, hosts]}",
             "egress.allow[1]: \"hosts\" is not a network: write it like 10.1.0.0/16 or fd12::/48",
@@ -405,15 +405,14 @@ fn names_and_paths_are_held_to_their_shape() {
         (
             format!("control: {{socket: /{}}}", &long[..107]),
             format!(
-                "control.socket: the path /{} has 108 bytes, and a unix socket can have 107: name a shorter one",
+                "control.socket: the path /{} has 108 bytes, and the limit for a Unix socket is 107: use a shorter path",
                 &long[..107]
             ),
         ),
         (
             format!("node: {{data_dir: /{long}}}"),
             format!(
-                "control.socket: the path /{long}/default/control.sock has 132 bytes, and a unix socket can have 107: \
-                 name a shorter one"
+                "control.socket: the path /{long}/default/control.sock has 132 bytes, and the limit for a Unix socket is 107: use a shorter path"
             ),
         ),
         (
@@ -731,11 +730,11 @@ fn routes_are_refused_at_the_key_that_is_wrong() {
         ),
         (
             guard("admin: {port: 4000}"),
-            "routes.admin.port must be another than http.port and admin.port, got 4000",
+            "routes.admin.port must be different from http.port and admin.port, got 4000",
         ),
         (
             guard("admin: {port: 4002}"),
-            "routes.admin.port must be another than http.port and admin.port, got 4002",
+            "routes.admin.port must be different from http.port and admin.port, got 4002",
         ),
         (
             guard("admin: {ip: 0.0.0.0}"),
@@ -769,10 +768,10 @@ fn routes_are_refused_at_the_key_that_is_wrong() {
             seed("{id: a, path: /a, ip_rules: [{action: deny, cidr: x}]}"),
             "routes.seed[0].ip_rules[0].cidr: \"x\" is not a network: write it like 10.1.0.0/16 or fd12::/48",
         ),
-        (seed("{id: a, path: /a}, {id: a, path: /b}"), "routes.seed[1].id: \"a\" is there twice"),
+        (seed("{id: a, path: /a}, {id: a, path: /b}"), "routes.seed[1].id: \"a\" is a duplicate"),
         (
             seed("{id: a, path: \"/:x\"}, {id: b, path: \"/:y\"}"),
-            "routes.seed[1].path: takes a method of the same path as the route \"a\"",
+            "routes.seed[1].path: has the same path as the route \"a\" and shares a method with it",
         ),
         (
             guard("max_routes: 1, seed: [{id: a, path: /a}, {id: b, path: /b}]"),
@@ -1446,7 +1445,7 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
         (s3("sse: {key_id: k}"), "storage.s3.sse.type: is required"),
         (
             s3("sse: {type: aes256, key_id: k}"),
-            "storage.s3.sse.key_id: is used with type kms alone",
+            "storage.s3.sse.key_id: is only valid with type kms",
         ),
         (
             s3("sse: {type: aes128}"),
@@ -1476,31 +1475,31 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
             "storage: {type: s3, s3: {bucket: one, endpoint: \"http://h:1\"}}\n\
              backup: {store: {type: s3, s3: {bucket: two, endpoint: \"http://h:1/\", cacertfile: Cargo.toml}}}"
                 .to_owned(),
-            "backup.store.s3.cacertfile: must be the same for every store at http://h:1, and \
-             storage.s3.cacertfile is another",
+            "backup.store.s3.cacertfile: must be the same for every store at http://h:1, but \
+             storage.s3.cacertfile differs",
         ),
         (
             shared("one", "pool_size: 8", "two", "pool_size: 9"),
-            "backup.store.s3.pool_size: must be the same for every store at http://h:1, and storage.s3.pool_size \
-             is another",
+            "backup.store.s3.pool_size: must be the same for every store at http://h:1, but storage.s3.pool_size \
+             differs",
         ),
         (
             shared("one", "pool_count: 2", "two", ""),
-            "backup.store.s3.pool_count: must be the same for every store at http://h:1, and storage.s3.pool_count \
-             is another",
+            "backup.store.s3.pool_count: must be the same for every store at http://h:1, but storage.s3.pool_count \
+             differs",
         ),
         (
             shared("one", "", "one", "breaker_open_ms: 9"),
-            "backup.store.s3.breaker_open_ms: must be the same for every store of one at http://h:1, and \
-             storage.s3.breaker_open_ms is another",
+            "backup.store.s3.breaker_open_ms: must be the same for every store of one at http://h:1, but \
+             storage.s3.breaker_open_ms differs",
         ),
         (
             "claim_check: {stores: [{type: gcs, gcs: {bucket: a, endpoint: \"http://h:2\"}}, \
              {type: s3, s3: {bucket: bbb, endpoint: \"http://h:1\"}}, \
              {type: gcs, gcs: {bucket: c, endpoint: \"http://h:2\", pool_timeout: 9}}]}"
                 .to_owned(),
-            "claim_check.stores[2].gcs.pool_timeout: must be the same for every store at http://h:2, and \
-             claim_check.stores[0].gcs.pool_timeout is another",
+            "claim_check.stores[2].gcs.pool_timeout: must be the same for every store at http://h:2, but \
+             claim_check.stores[0].gcs.pool_timeout differs",
         ),
         (
             "storage: {type: gcs, gcs: {bucket: b, auth: token}}".to_owned(),
@@ -1675,8 +1674,7 @@ fn what_is_worth_a_warning_is_no_mistake() {
     assert_eq!(
         warnings,
         [
-            "sources.a is for clients with a certificate, and without http.tls.client_ca_file nobody is asked for one: all of \
-          its hooks are refused"
+            "sources.a requires a client certificate, but none is requested without http.tls.client_ca_file: all of its hooks are rejected"
         ]
     );
     for quiet in [source("dedupe: github").as_str(), "node: {roles: [dispatch]}"] {
@@ -1691,8 +1689,7 @@ fn sources_without_dedupe_are_told_once_and_all_together() {
     assert_eq!(
         parse(sources).unwrap().warnings(),
         [
-            "sources without dedupe: a, c: a provider that sends a hook again because its answer was lost makes a second \
-          hook of it"
+            "sources without dedupe: a, c: a provider's retry after a lost response is stored as a duplicate hook"
         ]
     );
     let without_edge = format!("node: {{roles: [dispatch]}}\n{sources}");
@@ -1747,8 +1744,7 @@ fn check_config_says_what_it_read() {
         (
             Some(0),
             line.to_owned(),
-            "warning: sources without dedupe: demo: a provider that sends a hook again because its answer was lost makes \
-             a second hook of it\n"
+            "warning: sources without dedupe: demo: a provider's retry after a lost response is stored as a duplicate hook\n"
                 .to_owned()
         )
     );

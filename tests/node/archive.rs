@@ -168,7 +168,7 @@ async fn flush_writes_a_partial_segment_and_reports_a_failing_store() {
         node.configure(json!({"node": {"roles": roles}}));
         node.boot().await;
     }
-    assert_eq!(node.log().matches("hooks wait to be archived").count(), 1);
+    assert_eq!(node.log().matches("hooks are waiting to be archived").count(), 1);
     let obstacle = node.path("data/default/segments/archive");
     std::fs::create_dir_all(obstacle.parent().unwrap()).unwrap();
     std::fs::write(&obstacle, "").unwrap();

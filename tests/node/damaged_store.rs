@@ -57,7 +57,8 @@ async fn a_manifest_that_keeps_rocksdb_reading_for_ever_refuses_the_boot_with_pa
     let (code, why) = refusal(&mut node).await;
     assert_eq!(code, Some(1));
     assert!(why.contains(store(&node).to_str().unwrap()), "{why}");
-    let reason = "MANIFEST-000005 is damaged at byte 300 (a checksum that does not match), and records behind it are whole";
+    let reason =
+        "MANIFEST-000005 is corrupt at byte 300 (checksum mismatch), and later records are intact";
     assert!(why.contains(reason), "{why}");
 }
 

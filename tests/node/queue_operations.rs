@@ -304,7 +304,7 @@ async fn counters_are_proved_and_put_right_without_a_node() {
     let told = recount(&node, &[]).await;
     assert_eq!(told.code, Some(1));
     let why = format!(
-        "a node has the store at {} open: stop it first, or ask it with `ankusa ctl recount`\n",
+        "a node has the store at {} open: stop it first, or use `ankusa ctl recount`\n",
         store(&node).display()
     );
     assert!(told.err.ends_with(&why), "{}", told.err);

@@ -183,7 +183,7 @@ async fn everything_that_cannot_be_done_is_refused_as_documented() {
         ),
         (
             json!({"sinks": [{"type": "http", "url": "https://w.example", "secret": "[REDACTED]"}]}),
-            Some("sinks[0].secret: is [REDACTED], as it is shown: say the secret itself"),
+            Some("sinks[0].secret: is the placeholder [REDACTED]: specify the actual secret"),
         ),
         (
             json!({"sinks": [{"type": "http", "url": "https://w.example", "allow_unsigned": true, "timeout_ms": "5"}]}),

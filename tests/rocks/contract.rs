@@ -223,7 +223,7 @@ async fn rows_without_a_database_are_not_an_empty_store() {
     let before = store.contents();
     let refused = store.refused().await;
     assert_eq!(refused.class, FailureClass::Corruption);
-    assert!(refused.detail.starts_with("CURRENT is missing, yet 0000"), "{refused}");
+    assert!(refused.detail.starts_with("CURRENT is missing, but 0000"), "{refused}");
     assert!(store.contents() == before);
     fs::rename(&aside, &current).unwrap();
     assert_eq!(keys(&*store.open().await.unwrap()).await, ["a"]);

@@ -171,7 +171,7 @@ async fn a_damaged_seal_refuses_and_says_the_way_out() {
     let store = Store::of(&[0, 1], End::Closed).await;
     edit(&store.path("SEAL"), |bytes| bytes[20] ^= 1);
     let why = store.refusal().await;
-    assert!(why.starts_with("SEAL is damaged") && why.contains("remove the file SEAL"), "{why}");
+    assert!(why.starts_with("SEAL is corrupt") && why.contains("remove the file SEAL"), "{why}");
     fs::remove_file(store.path("SEAL")).unwrap();
     assert_eq!(store.opened().await.0, [1, 2]);
 }
@@ -212,7 +212,7 @@ async fn a_manifest_without_a_seal_that_has_whole_records_behind_its_damage_is_r
         for byte in 0..7 {
             edit(&manifest, |bytes| bytes[start + byte] ^= 1 << (n % 8));
             let why = store.refusal().await;
-            assert!(why.ends_with("records behind it are whole"), "{start}+{byte}: {why}");
+            assert!(why.ends_with("later records are intact"), "{start}+{byte}: {why}");
             fs::write(&manifest, &whole).unwrap();
         }
     }
@@ -265,10 +265,10 @@ async fn a_database_that_has_lost_its_current_is_no_new_store() {
         }
     }
     let why = store.refusal().await;
-    assert!(why.starts_with("CURRENT is missing, yet SEAL names MANIFEST-0"), "{why}");
+    assert!(why.starts_with("CURRENT is missing, but SEAL names MANIFEST-0"), "{why}");
     let store = Store::of(&[0], End::Closed).await;
     fs::write(store.path("CURRENT"), b"MANIFEST-00000x\n").unwrap();
-    assert_eq!(store.refusal().await, "CURRENT is damaged: it names no manifest");
+    assert_eq!(store.refusal().await, "CURRENT is corrupt: it names no manifest");
 }
 
 #[tokio::test]
@@ -331,8 +331,8 @@ async fn rot_in_what_was_synced_is_refused_with_the_seqs() {
         for byte in (range[0]..range[1]).step_by(5).chain(range[0]..range[0] + 7) {
             edit(&wal, |bytes| bytes[byte] ^= 1 << (byte % 8));
             let why = store.refusal().await;
-            let begins = format!("{file} is damaged at byte {}", range[0]);
-            let ends = format!("acked hooks of the seqs {} to 3 are damaged", n + 1);
+            let begins = format!("{file} is corrupt at byte {}", range[0]);
+            let ends = format!("acked hooks with seqs {} to 3 are corrupt", n + 1);
             assert!(why.starts_with(&begins) && why.ends_with(&ends), "byte {byte}: {why}");
             fs::write(&wal, &whole).unwrap();
         }
@@ -346,7 +346,7 @@ async fn a_type_of_a_recycled_file_never_keeps_an_open_waiting() {
         let store = Store::of(&[0, 1, 2, 3], End::Killed).await;
         let (wal, starts) = (store.wal(), records(&store.wal()));
         edit(&wal, |bytes| bytes[starts[1] + 6] = kind);
-        assert!(store.refusal().await.ends_with("acked hooks of the seqs 2 to 3 are damaged"));
+        assert!(store.refusal().await.ends_with("acked hooks with seqs 2 to 3 are corrupt"));
         // In the last record it is what a power cut may have left there.
         let store = Store::of(&[0, 1, 2, 3], End::Killed).await;
         edit(&store.wal(), |bytes| bytes[starts[3] + 6] = kind);

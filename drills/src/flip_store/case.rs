@@ -219,8 +219,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_an_exit_with_a_reason() {
-        let log = "before\nERROR cannot start: cannot open the store at /d/store: SEAL is damaged";
-        assert_eq!(ended(REFUSED, log), Fate::Refused("SEAL is damaged".to_owned()));
+        let log = "before\nERROR cannot start: cannot open the store at /d/store: SEAL is corrupt";
+        assert_eq!(ended(REFUSED, log), Fate::Refused("SEAL is corrupt".to_owned()));
         let log = "ERROR cannot start: hooks holds rows and index holds none";
         let reason = "hooks holds rows and index holds none";
         assert_eq!(ended(REFUSED, log), Fate::Refused(reason.to_owned()));

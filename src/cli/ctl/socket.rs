@@ -17,9 +17,9 @@ pub(super) fn path(asked_for: Option<&Path>, config: &Path) -> Result<PathBuf, S
     }
     match Config::load(config, &Environment::of_the_process()) {
         Ok(config) => Ok(config.control_socket()),
-        Err(errors) => {
-            Err(format!("cannot tell where the control socket is; name it with --socket\n{errors}"))
-        }
+        Err(errors) => Err(format!(
+            "cannot determine the control socket's path; specify it with --socket\n{errors}"
+        )),
     }
 }
 
@@ -31,11 +31,11 @@ pub(super) async fn connect(path: &Path) -> Result<UnixStream, String> {
 fn why_not(at: &str, error: &Error) -> String {
     let is = |kind| error.kind() == kind;
     if is(ErrorKind::NotFound) {
-        format!("no control socket at {at}: is the node running? --socket names another")
+        format!("no control socket at {at}: is the node running? Use --socket for another path")
     } else if is(ErrorKind::ConnectionRefused) {
-        format!("nobody listens at {at}: the node that made this socket is gone")
+        format!("connection refused at {at}: the node that created this socket is not running")
     } else if is(ErrorKind::PermissionDenied) {
-        format!("not allowed to use {at}: run this as the user the node runs as")
+        format!("permission denied for {at}: run this as the node's user")
     } else {
         format!("cannot connect to {at}: {error}")
     }
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn what_keeps_one_from_connecting_is_told_with_the_way_out() {
         let told = |kind: ErrorKind| why_not("/s", &Error::from(kind));
-        let denied = "not allowed to use /s: run this as the user the node runs as";
+        let denied = "permission denied for /s: run this as the node's user";
         assert_eq!(told(ErrorKind::PermissionDenied), denied);
         assert_eq!(told(ErrorKind::TimedOut), "cannot connect to /s: timed out");
     }

@@ -190,7 +190,7 @@ fn list(listed: &Value) -> String {
     let mut text = table("entries", &json!({"entries": rows}));
     let unreadable: Vec<&Value> = of("unreadable").collect();
     if !unreadable.is_empty() {
-        text.push_str("\nnot to be read:\n");
+        text.push_str("\nunreadable:\n");
         text.push_str(&table("unreadable", &json!({"unreadable": unreadable})));
     }
     text

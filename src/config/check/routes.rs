@@ -49,11 +49,14 @@ fn check_seed(config: &Config, errors: &mut Vec<ConfigError>) {
             errors.push(ConfigError::at(child(&key, "id"), "this id is reserved"));
         }
         if !ids.insert(id.clone()) {
-            errors.push(ConfigError::at(child(&key, "id"), format!("{id:?} is there twice")));
+            errors.push(ConfigError::at(child(&key, "id"), format!("{id:?} is a duplicate")));
             continue;
         }
         if let Some(other) = set.conflicting(&spec, &id) {
-            let text = format!("takes a method of the same path as the route {:?}", other.id);
+            let text = format!(
+                "has the same path as the route {:?} and shares a method with it",
+                other.id
+            );
             errors.push(ConfigError::at(child(&key, "path"), text));
             continue;
         }
@@ -69,7 +72,7 @@ fn check_listener(config: &Config, errors: &mut Vec<ConfigError>) {
     let (routes, http, admin) = (&config.routes.admin, &config.http, &config.admin);
     let is_taken = routes.port == http.port || (admin.enabled && routes.port == admin.port);
     if is_taken && routes.port != 0 {
-        let constraint = "another than http.port and admin.port";
+        let constraint = "different from http.port and admin.port";
         errors.push(ConfigError::must("routes.admin.port", constraint, routes.port.to_string()));
     }
     if !routes.ip.is_loopback() && admin.tokens.is_empty() {

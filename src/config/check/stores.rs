@@ -87,7 +87,7 @@ fn check_store(
         let other = before.iter().find(|other| is_with(config, other, named, &error, environment));
         let told = |other: &NamedStore<'_>| {
             let block = child(&other.key, other.store.block.as_str());
-            format!("{}, and {} is another", error.text, child(&block, &error.key))
+            format!("{}, but {} differs", error.text, child(&block, &error.key))
         };
         let text = other.map_or_else(|| error.text.clone(), told);
         errors.push(ConfigError::at(child(&key, &error.key), text));

@@ -48,7 +48,7 @@ fn new_folder(store: &Path) -> io::Result<PathBuf> {
             made => return made.map(|()| folder),
         }
     }
-    Err(io::Error::other("no name is free"))
+    Err(io::Error::other("no unused directory name is available"))
 }
 
 fn forget_all_but_the_newest(store: &Path) -> io::Result<()> {

@@ -166,7 +166,7 @@ impl<R: Read> LogReader<R> {
             (Kind::Middle | Kind::Last, None) if self.lost => None,
             (Kind::Middle | Kind::Last, None) => {
                 self.lost = true;
-                let why = "a record without its beginning";
+                let why = "missing first record fragment";
                 Some(Piece::Damage(Damage { at: start, cut_short: false, why }))
             }
             (Kind::Ignorable, begun) => {
@@ -203,7 +203,7 @@ impl<R: Read> LogReader<R> {
     }
 }
 
-const NO_END: &str = "a record without its end";
+const NO_END: &str = "missing last record fragment";
 
 fn as_offset(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
@@ -224,13 +224,13 @@ fn fragment(block: &[u8], at: usize) -> Result<Fragment<'_>, NoFragment> {
         return Err(if could_be {
             NoFragment::CutShort
         } else {
-            NoFragment::Bad("a length past its block")
+            NoFragment::Bad("record length exceeds its block")
         });
     };
     if checksum::masked(checksum::of(&[&[*kind], bytes])) != stored {
-        return Err(NoFragment::Bad("a checksum that does not match"));
+        return Err(NoFragment::Bad("checksum mismatch"));
     }
-    let Some(kind) = known else { return Err(NoFragment::Bad("a record of an unknown type")) };
+    let Some(kind) = known else { return Err(NoFragment::Bad("unknown record type")) };
     Ok(Fragment { kind, bytes, end })
 }
 
@@ -336,7 +336,7 @@ pub(super) mod tests {
             assert_eq!(outline(cut), expected, "{len} bytes");
         }
         let long = file_of(&[A, &[9; 50_000]]);
-        let expected = ["10 of 1", "cut short at 17: a record without its end"];
+        let expected = ["10 of 1", "cut short at 17: missing last record fragment"];
         assert_eq!(outline(&long[..BLOCK_BYTES]), expected);
     }
 
@@ -364,7 +364,7 @@ pub(super) mod tests {
         // Zero the middle fragment.
         let mut zeros = file.clone();
         zeros[BLOCK_BYTES..2 * BLOCK_BYTES].fill(0);
-        let why = "a checksum that does not match";
+        let why = "checksum mismatch";
         assert_eq!(
             outline(&zeros),
             ["10 of 1".to_owned(), format!("17: {why}"), "20 of 2".to_owned()]
@@ -372,7 +372,7 @@ pub(super) mod tests {
         // Remove the first fragment, which orphans the others.
         let mut headless = file;
         headless.drain(..BLOCK_BYTES);
-        assert_eq!(outline(&headless), ["0: a record without its beginning", "20 of 2"]);
+        assert_eq!(outline(&headless), ["0: missing first record fragment", "20 of 2"]);
     }
 
     #[test]
@@ -380,7 +380,7 @@ pub(super) mod tests {
         let inner = file_of(&[C]);
         let mut file = file_of(&[A, &inner, B]);
         file[17] ^= 1;
-        let why = "17: a checksum that does not match";
+        let why = "17: checksum mismatch";
         assert_eq!(outline(&file), ["10 of 1", why, "20 of 2"]);
     }
 
@@ -391,7 +391,7 @@ pub(super) mod tests {
             file[17 + 6] = kind;
             let crc = checksum::masked(checksum::of(&[&file[17 + 6..44]]));
             file[17..21].copy_from_slice(&crc.to_le_bytes());
-            assert_eq!(outline(&file), ["10 of 1", "17: a record of an unknown type", "30 of 3"]);
+            assert_eq!(outline(&file), ["10 of 1", "17: unknown record type", "30 of 3"]);
         }
     }
 

@@ -70,7 +70,7 @@ pub(super) fn read(path: &PathBuf) -> io::Result<Manifest> {
             Piece::Record { .. } if manifest.damage.is_some() => manifest.whole_behind += 1,
             Piece::Record { start, bytes, .. } => {
                 if edit(&bytes, &mut manifest).is_none() {
-                    let why = "a record that is no version edit";
+                    let why = "invalid version edit record";
                     manifest.damage = Some(Damage { at: start, cut_short: false, why });
                 }
             }
@@ -220,7 +220,7 @@ mod tests {
         let first = [2, 7].as_slice();
         for bad in [&[2][..], &[77, 1], &[1, 200], &[103, 0, 1, 2]] {
             let manifest = of(&[first, bad, first]);
-            let why = "a record that is no version edit";
+            let why = "invalid version edit record";
             let at = file_of(&[first]).len() as u64;
             assert_eq!(manifest.damage, Some(Damage { at, cut_short: false, why }), "{bad:?}");
             assert_eq!(manifest.whole_behind, 1);

@@ -77,8 +77,8 @@ pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
         Found::Sealed(seal) => Some(seal),
         Found::Damaged => {
             return Err(corrupt(
-                "SEAL is damaged, so nothing tells whether the database is whole; if you know that it is, remove the \
-                 file SEAL, and the next start opens what is there and seals it",
+                "SEAL is corrupt, so the database cannot be verified; if you know that the database is intact, remove \
+                 the file SEAL, and the next start opens the existing files and seals them",
             ));
         }
     };
@@ -88,7 +88,7 @@ pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
         return match seal {
             None => Ok(Before::default()),
             Some(seal) => Err(corrupt(format!(
-                "CURRENT is missing, yet SEAL names {}: this is no new store",
+                "CURRENT is missing, but SEAL names {}: this is not a new store",
                 seal.manifest
             ))),
         };
@@ -98,16 +98,16 @@ pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
     let by_io = |what: &str, error: io::Error| refused_by_io(store, what, &error);
     let manifest = match manifest::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(corrupt(format!("CURRENT names {name}, which is not there")));
+            return Err(corrupt(format!("CURRENT names {name}, which does not exist")));
         }
         read => read.map_err(|error| by_io(&name, error))?,
     };
     if let Some(seal) = seal.as_ref().filter(|seal| seal.manifest == name) {
         check_prefix(&path, seal).map_err(|error| by_io(&name, error))??;
     }
-    let mut logs = wal::files(store).map_err(|error| by_io("the log", error))?;
+    let mut logs = wal::files(store).map_err(|error| by_io("the WAL", error))?;
     logs.retain(|log| log.number >= manifest.first_log());
-    let wal = wal::read(&logs).map_err(|error| by_io("the log", error))?;
+    let wal = wal::read(&logs).map_err(|error| by_io("the WAL", error))?;
     let starts = wal.before.first_sequence.or(wal.behind.first_sequence);
     let manifest_end = check_manifest(&name, &manifest, starts)?;
     let is_untouched =
@@ -128,7 +128,7 @@ pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
         Verdict::Refuse(why) => return Err(corrupt(why)),
     };
     let cut = cut(store, &path, manifest_end, &logs, found, wal.behind.records)
-        .map_err(|error| by_io("what the power cut left of the log", error))?;
+        .map_err(|error| by_io("truncating a torn write", error))?;
     if let Some(seal) = seal.filter(|seal| seal.closed.is_some()) {
         let reopened = Seal { closed: None, ..seal };
         seal::write(store, &reopened).map_err(|error| by_io(seal::NAME, error))?;
@@ -148,13 +148,12 @@ fn refused_by_io(store: &Path, what: &str, error: &io::Error) -> Refusal {
 /// Checks that `CURRENT` names a manifest, and not one older than the sealed manifest.
 fn check_name(name: &str, seal: Option<&Seal>) -> Result<(), Refusal> {
     let Some(number) = manifest::number(name) else {
-        return Err(corrupt("CURRENT is damaged: it names no manifest"));
+        return Err(corrupt("CURRENT is corrupt: it names no manifest"));
     };
     let sealed = seal.and_then(|seal| Some((manifest::number(&seal.manifest)?, &seal.manifest)));
     match sealed {
         Some((sealed, older)) if number < sealed => Err(corrupt(format!(
-            "CURRENT names {name}, yet SEAL names {older}, which is newer: an older database has come in the place of \
-             this one"
+            "CURRENT names {name}, but SEAL names {older}, which is newer: the database was replaced by an older one"
         ))),
         Some(_) | None => Ok(()),
     }
@@ -170,9 +169,7 @@ fn check_prefix(path: &Path, seal: &Seal) -> io::Result<Result<(), Refusal>> {
     } else {
         return Ok(Ok(()));
     };
-    Ok(Err(corrupt(format!(
-        "{why}: the list of the database's files is damaged, and what it would open is not this store"
-    ))))
+    Ok(Err(corrupt(format!("{why}: the manifest is corrupt and does not describe this store"))))
 }
 
 /// Checks corruption after the sealed prefix. Returns the offset to truncate at, unless RocksDB drops the tail by itself.
@@ -184,13 +181,15 @@ fn check_manifest(
     let Some(damage) = manifest.damage.filter(|_| !cfg!(feature = "canary-no-seal")) else {
         return Ok(None);
     };
-    let what = format!("{name} is damaged at byte {} ({})", damage.at, damage.why);
+    let what = format!("{name} is corrupt at byte {} ({})", damage.at, damage.why);
     if manifest.whole_behind > 0 {
-        return Err(corrupt(format!("{what}, and records behind it are whole")));
+        return Err(corrupt(format!("{what}, and later records are intact")));
     }
     // The last manifest write may be torn. But if it had completed, the WAL it made obsolete is deleted, leaving a gap.
     if log_starts.is_some_and(|starts| starts > manifest.last_sequence.saturating_add(1)) {
-        return Err(corrupt(format!("{what}, and the log does not go on where it ends")));
+        return Err(corrupt(format!(
+            "{what}, and there is a gap between its last record and the WAL"
+        )));
     }
     Ok((!damage.cut_short).then_some(damage.at))
 }
@@ -201,7 +200,7 @@ fn check_closed_logs(closed: &Closed, logs: &[LogFile]) -> Result<(), Refusal> {
         let there = there.map_or(0, |log| log.bytes);
         if there != *bytes {
             return Err(corrupt(format!(
-                "the log {number:06}.log has {there} bytes; it had {bytes} when the store was closed"
+                "the WAL file {number:06}.log has {there} bytes; it had {bytes} when the store was closed"
             )));
         }
     }
@@ -222,7 +221,7 @@ fn cut(
     }
     let kept_in = aside::keep(store)?;
     if let Some(end) = manifest_end {
-        warn!(path = %manifest.display(), at = end, kept_in = %kept_in.display(), "cut off the torn end of the manifest");
+        warn!(path = %manifest.display(), at = end, kept_in = %kept_in.display(), "truncated the torn end of the manifest");
         aside::shorten(manifest, end)?;
     }
     let Some(WalDamage { file, damage, .. }) = found else { return Ok(None) };
@@ -243,7 +242,7 @@ fn cut(
     warn!(
         path = %file.path.display(), at = cut.at_byte, bytes = cut.bytes, records = cut.records, why = cut.why,
         kept_in = %cut.kept_in.display(),
-        "cut off the end of the log: a power cut left it in pieces, and nothing in them was known to be synced"
+        "truncated the torn end of the WAL after a power loss; none of the removed records was known to be synced"
     );
     Ok(Some(cut))
 }
@@ -329,7 +328,7 @@ pub(super) fn after_close(store: &Path, facts: CloseFacts) {
     let CloseFacts { next_seq, rows } = facts;
     if let Err(error) = reseal(store, next_seq, Some(rows)) {
         let class = class_of_io(&error).as_str();
-        warn!(%error, class, "the closed store could not be sealed; the next open counts it as not closed cleanly");
+        warn!(%error, class, "cannot seal the closed store; the next open treats it as an unclean shutdown");
     }
 }
 

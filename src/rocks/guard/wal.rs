@@ -96,7 +96,7 @@ pub(super) fn read(files: &[LogFile]) -> io::Result<Wal> {
                 }
                 Piece::Record { bytes, start, .. } => {
                     let Some(facts) = batch::read(&bytes) else {
-                        let why = "a record that is no batch";
+                        let why = "invalid write batch record";
                         let damage = Damage { at: start, cut_short: false, why };
                         let in_an_older_file = n + 1 < files.len();
                         let found = || WalDamage { file: file.clone(), damage, in_an_older_file };
@@ -150,23 +150,23 @@ pub(super) fn judge(wal: &Wal, known: Known) -> Verdict {
     let Some(found) = &wal.damage else { return Verdict::Open };
     let WalDamage { file, damage: Damage { at, why, cut_short }, in_an_older_file } = found;
     let first = wal.before.next_seq.unwrap_or(0).max(known.next_seq).max(1);
-    let what = format!("{} is damaged at byte {at} ({why})", file.path.display());
+    let what = format!("{} is corrupt at byte {at} ({why})", file.path.display());
     if known.closed {
         return Verdict::Refuse(format!(
-            "{what}, and the store was closed cleanly, with all of its log on the disk; seqs from {first} on may be \
-             among what is damaged"
+            "{what}, and the store was closed cleanly, with its entire WAL synced; seqs from {first} on may be \
+             corrupt"
         ));
     }
     if known.written_past > file.number {
         return Verdict::Refuse(format!(
-            "{what}, and tables have been written from what came after it, so it was on the disk; seqs from {first} on \
-             may be among what is damaged"
+            "{what}, and tables were flushed from later records, so it had been synced; seqs from {first} on may be \
+             corrupt"
         ));
     }
     if let Some(synced) = wal.behind.synced_through.filter(|synced| *synced >= first) {
         return Verdict::Refuse(format!(
-            "{what}, and a later record proves that it was on the disk: acked hooks of the seqs {first} to {synced} are \
-             damaged"
+            "{what}, and a later WAL record proves that it had been synced: acked hooks with seqs {first} to {synced} \
+             are corrupt"
         ));
     }
     if *cut_short && !in_an_older_file {
@@ -267,19 +267,16 @@ mod tests {
             let mut rotten = file.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
             let why = verdict(&[&rotten], Known::default());
-            assert!(why.starts_with("000009.log is damaged at byte 0 ("), "bit {bit}: {why}");
-            assert!(
-                why.ends_with("acked hooks of the seqs 1 to 20 are damaged"),
-                "bit {bit}: {why}"
-            );
+            assert!(why.starts_with("000009.log is corrupt at byte 0 ("), "bit {bit}: {why}");
+            assert!(why.ends_with("acked hooks with seqs 1 to 20 are corrupt"), "bit {bit}: {why}");
         }
         let mut rotten = file.clone();
         rotten[starts[1] + 30] ^= 1;
         let why = verdict(&[&rotten], Known::default());
-        assert!(why.ends_with("acked hooks of the seqs 11 to 20 are damaged"), "{why}");
+        assert!(why.ends_with("acked hooks with seqs 11 to 20 are corrupt"), "{why}");
         // Seqs that were already in tables at the last open are not affected.
         let known = Known { next_seq: 15, ..Known::default() };
-        assert!(verdict(&[&rotten], known).ends_with("seqs 15 to 20 are damaged"));
+        assert!(verdict(&[&rotten], known).ends_with("seqs 15 to 20 are corrupt"));
         let known = Known { next_seq: 21, ..Known::default() };
         assert_eq!(verdict(&[&rotten], known), format!("cut 9 at {}", starts[1]));
     }
@@ -290,7 +287,7 @@ mod tests {
         for kind in [5, 6, 7, 8, 11, 131] {
             let mut rotten = file.clone();
             rotten[starts[1] + 6] = kind;
-            assert!(verdict(&[&rotten], Known::default()).ends_with("11 to 20 are damaged"));
+            assert!(verdict(&[&rotten], Known::default()).ends_with("11 to 20 are corrupt"));
             let mut tail = file.clone();
             tail[starts[3] + 6] = kind;
             assert_eq!(verdict(&[&tail], Known::default()), format!("cut 9 at {}", starts[3]));
@@ -305,7 +302,7 @@ mod tests {
         let second = file_of(&slices[..1]).len();
         let mut rotten = file.clone();
         rotten[10] ^= 1;
-        assert!(verdict(&[&rotten], Known::default()).ends_with("1 to 10 are damaged"));
+        assert!(verdict(&[&rotten], Known::default()).ends_with("1 to 10 are corrupt"));
         rotten = file;
         rotten[second + 8] ^= 1;
         assert_eq!(verdict(&[&rotten], Known::default()), format!("cut 9 at {second}"));
@@ -321,10 +318,10 @@ mod tests {
         // RocksDB would treat this as the end of the older file and continue with the newer one.
         assert_eq!(verdict(&[torn, b""], Known::default()), format!("cut 9 at {at}"));
         let synced = file_of(&[&group(9, 31, 20)]);
-        assert!(verdict(&[torn, &synced], Known::default()).ends_with("11 to 20 are damaged"));
+        assert!(verdict(&[torn, &synced], Known::default()).ends_with("11 to 20 are corrupt"));
         let written_past = Known { written_past: 10, ..Known::default() };
         let why = verdict(&[torn, &unsynced], written_past);
-        assert!(why.contains("tables have been written from what came after it"), "{why}");
+        assert!(why.contains("tables were flushed from later records"), "{why}");
         assert_eq!(verdict(&[torn], Known { written_past: 9, ..Known::default() }), "open");
     }
 
@@ -337,6 +334,6 @@ mod tests {
         let at = older.len();
         assert_eq!(verdict(&[&older, &gap], Known::default()), format!("cut 9 at {at}"));
         let synced = file_of(&[&group(9, 31, 20)]);
-        assert!(verdict(&[&older, &synced], Known::default()).ends_with("11 to 20 are damaged"));
+        assert!(verdict(&[&older, &synced], Known::default()).ends_with("11 to 20 are corrupt"));
     }
 }
