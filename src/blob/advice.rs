@@ -22,43 +22,40 @@ const fn starts_with(text: &[u8], prefix: &[u8]) -> bool {
 /// Returns the advice for an error. It is printed after the error, which describes what happened.
 pub const fn what_to_do(error: &BlobError) -> &'static str {
     match error {
-        BlobError::NotFound => {
-            "there is no such object; `ankusa ctl blob ls` shows those there are"
-        }
+        BlobError::NotFound => "the object does not exist; list objects with `ankusa ctl blob ls`",
         BlobError::AlreadyExists => {
-            "another object has this key and was left as it is; take another key, or replace it by putting it without \
-             if_absent"
+            "an object with this key already exists and was not changed; use another key, or \
+             put without if_absent to replace it"
         }
         BlobError::Integrity(_) => {
-            "the bytes are not those that were sent; what was to be written can be written again, what was read is not to \
-             be trusted"
+            "the data is corrupt; retry a write, and do not trust the result of a read"
         }
         BlobError::Throttled { .. } => {
-            "the store wants to be left alone; try again after the time it names"
+            "the store is throttling requests; retry after the delay it specifies"
         }
         BlobError::Deadline => {
-            "the store did not answer in time; try again, and if that goes on look at how slow it is or raise \
-             op_deadline_ms"
+            "the request to the store timed out; retry, and if timeouts continue check the \
+             store's latency or raise op_deadline_ms"
         }
         BlobError::BreakerOpen => {
             "the circuit breaker is open because the store failed repeatedly; see the log for the cause, and retry after \
              breaker_open_ms"
         }
         BlobError::Forbidden(_) => {
-            "check the credentials, or the owner of the folder, and what they allow: writing, reading, listing and deleting \
-             objects are all needed"
+            "check the credentials or the directory's owner; permission to write, read, list \
+             and delete objects is required"
         }
-        BlobError::ClockSkew { .. } => "set this host's clock",
-        BlobError::WrongRegion { .. } => "set region to the one that is named",
+        BlobError::ClockSkew { .. } => "correct this host's clock",
+        BlobError::WrongRegion { .. } => "set region to the bucket's region",
         BlobError::Misconfigured(_) if lacks_conditional_writes(error) => {
             "the archive and --if-absent need a store that supports If-None-Match; use another provider or a newer version"
         }
         BlobError::Misconfigured(_) => {
-            "check the name of the bucket or folder, the endpoint and the region"
+            "check the bucket or directory name, the endpoint and the region"
         }
         BlobError::Transport(_) => {
-            "the store could not be reached or failed, a local one its disk; look at endpoint, network or disk and try \
-             again"
+            "the store is unreachable or failed; check the endpoint, the network or (for a \
+             local store) the disk, then retry"
         }
     }
 }

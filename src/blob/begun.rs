@@ -100,7 +100,7 @@ impl<U: Upload> Drop for Begun<U> {
             return;
         }
         let left =
-            Left { upload: Arc::clone(&self.upload), why: Some("the node has ended".to_owned()) };
+            Left { upload: Arc::clone(&self.upload), why: Some("the node has stopped".to_owned()) };
         let Ok(runtime) = Handle::try_current() else { return };
         let open = Open::count();
         let take_back = async move {
@@ -160,7 +160,7 @@ pub(super) async fn to_its_end<T: Send + 'static>(
     let begun = tokio::spawn(begins.in_current_span()).await;
     // The task is cancelled only when the runtime shuts down.
     begun.unwrap_or_else(|error| {
-        Err(BlobError::Transport(format!("an upload was not begun: {error}")))
+        Err(BlobError::Transport(format!("cannot start the upload: {error}")))
     })
 }
 
@@ -295,6 +295,6 @@ mod tests {
         let minute = Duration::from_secs(60);
         assert_eq!(told(0, minute), "");
         assert_eq!(told(6, minute), line("deadline"));
-        assert_eq!(told(0, Duration::ZERO), line("the node has ended"));
+        assert_eq!(told(0, Duration::ZERO), line("the node has stopped"));
     }
 }

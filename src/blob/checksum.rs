@@ -90,5 +90,8 @@ pub async fn check(kind: DigestKind, told: Option<&str>, body: &Bytes) -> Result
     if told.len() != expected_len || digest(kind, std::slice::from_ref(body)).await == told {
         return Ok(());
     }
-    Err(BlobError::Integrity(format!("{} bytes came whose digest is another", body.len())))
+    Err(BlobError::Integrity(format!(
+        "checksum mismatch: the {} bytes received are corrupt",
+        body.len()
+    )))
 }

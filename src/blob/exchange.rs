@@ -71,7 +71,7 @@ pub(super) async fn exchange(
         Err(_) if until == times.deadline => {
             return Exchanged::CutOff { is_silent: times.was_enough(ask.bytes()) };
         }
-        Err(_) => return Exchanged::Broken("no answer in time".to_owned()),
+        Err(_) => return Exchanged::Broken("timed out waiting for a response".to_owned()),
         // Omit the URL: it may contain a signature.
         Ok(Err(error)) => return Exchanged::Broken(root_cause(&error.without_url())),
         Ok(Ok(response)) => response,
@@ -80,7 +80,7 @@ pub(super) async fn exchange(
     let (status, headers) = (response.status(), response.headers().clone());
     match timeout_at(until, read(response, ask.answer_max_bytes)).await {
         Err(_) if until == times.deadline => Exchanged::CutOff { is_silent: false },
-        Err(_) => Exchanged::Broken("its answer stopped coming".to_owned()),
+        Err(_) => Exchanged::Broken("timed out reading the response body".to_owned()),
         Ok(Err(Unread::TooLong)) => Exchanged::TooLong,
         Ok(Err(Unread::Broken(why))) => Exchanged::Broken(why),
         Ok(Ok(body)) => Exchanged::Whole(Answer { status, headers, body }),

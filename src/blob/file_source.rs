@@ -36,7 +36,8 @@ impl BlobSource for FileSource {
 
     async fn read(&self, range: Range<u64>) -> Result<Bytes, BlobError> {
         let file = Arc::clone(&self.file);
-        let failed = |why: String| BlobError::Transport(format!("the file to be sent: {why}"));
+        let failed =
+            |why: String| BlobError::Transport(format!("cannot read the file to upload: {why}"));
         let read = spawn_blocking(move || {
             let length = usize::try_from(range.end.saturating_sub(range.start));
             let mut bytes = vec![0; length.map_err(io::Error::other)?];
@@ -62,7 +63,7 @@ mod tests {
         assert_eq!(source.read(3..6).await.unwrap(), "345");
         assert_eq!(source.read(0..10).await.unwrap(), "0123456789");
         std::fs::write(path.path(), b"0123").unwrap();
-        let why = "the file to be sent: failed to fill whole buffer";
+        let why = "cannot read the file to upload: failed to fill whole buffer";
         assert_eq!(source.read(3..6).await, Err(BlobError::Transport(why.to_owned())));
     }
 }

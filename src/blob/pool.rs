@@ -82,7 +82,7 @@ pub(super) fn certificates(
     let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
     let roots = Certificate::from_pem_bundle(&pem).map_err(|error| wrong(error.to_string()))?;
     if roots.is_empty() {
-        return Err(wrong("no certificate in it".to_owned()));
+        return Err(wrong("the file contains no certificate".to_owned()));
     }
     Ok(Some(roots))
 }
@@ -134,7 +134,9 @@ impl Pool {
             Err(_) if until == deadline => Err(BlobError::Deadline),
             Ok(Err(_)) | Err(_) => {
                 let waited_ms = self.checkout.as_millis();
-                Err(BlobError::Transport(format!("no connection was free for {waited_ms} ms")))
+                Err(BlobError::Transport(format!(
+                    "timed out after {waited_ms} ms waiting for a free connection"
+                )))
             }
         }
     }

@@ -135,15 +135,16 @@ pub fn multipart_warning(probed: &Result<MultipartConditions, BlobError>) -> Opt
 
 const IGNORES_THE_CONDITION: &str = "the store ignores If-None-Match: a second create replaced the first, so two nodes could own \
      one key";
-const REPLACED_ALL_THE_SAME: &str = "the store refused a second create and replaced the object all the same, so two nodes could \
-     own one key";
-const EXISTS_WITHOUT_BEING: &str = "the store says that an object exists which nobody wrote";
-const OTHER_BYTES: &str = "the store answers other bytes than were written";
-const OTHER_RANGE: &str =
-    "the store answers other bytes than those of the range that was asked for";
-const GONE: &str = "the store does not have the object it said it wrote";
-const NOT_LISTED: &str = "the store does not list the object it said it wrote, with its size";
-const NOT_DELETED: &str = "the store still has the object it said it deleted";
+const REPLACED_ALL_THE_SAME: &str = "the store rejected a second create but still replaced the object, so two nodes could own one key";
+const EXISTS_WITHOUT_BEING: &str =
+    "the store reports that an object exists although it was never written";
+const OTHER_BYTES: &str =
+    "the store returned corrupt data: the bytes read differ from those written";
+const OTHER_RANGE: &str = "the store returned the wrong bytes for a range request";
+const GONE: &str = "the store cannot find an object after acknowledging its write";
+const NOT_LISTED: &str =
+    "the store does not list an object with the correct size after acknowledging its write";
+const NOT_DELETED: &str = "the store still returns an object after acknowledging its deletion";
 
 /// The store and the object under test.
 struct Probe<'a> {

@@ -31,7 +31,7 @@ where
         // Request one extra byte at the end, to detect a longer object.
         let found = match range(at, end - at + u64::from(is_last), deadline).await {
             Err(BlobError::NotFound) => {
-                let why = "the object that was in the way is gone";
+                let why = "the conflicting object no longer exists";
                 return Err(BlobError::Transport(why.to_owned()));
             }
             found => found?,

@@ -72,12 +72,14 @@ impl SideChannel {
             let (status, headers) = (response.status(), response.headers().clone());
             let body = match read(response, ANSWER_MAX_BYTES).await {
                 Ok(body) => body,
-                Err(Unread::TooLong) => return Err(failed("too long an answer")),
+                Err(Unread::TooLong) => return Err(failed("the response is too large")),
                 Err(Unread::Broken(why)) => return Err(failed(&why)),
             };
             Ok(Answer { status, headers, body })
         };
-        timeout_at(until, exchange).await.unwrap_or_else(|_| Err(failed("no answer in time")))
+        timeout_at(until, exchange)
+            .await
+            .unwrap_or_else(|_| Err(failed("timed out waiting for a response")))
     }
 }
 

@@ -314,7 +314,7 @@ impl Transport {
                 Err(BlobError::Deadline)
             }
             Exchanged::TooLong => Err(BlobError::Misconfigured(format!(
-                "{} bytes are the most that is read at once",
+                "a single read is limited to {} bytes",
                 ask.answer_max_bytes
             ))),
         }

@@ -17,13 +17,13 @@ const TEXT_MAX_BYTES: usize = 64 << 10;
 pub enum XmlError {
     #[error("it is not UTF-8")]
     NotUtf8,
-    #[error("it is no XML: {0}")]
+    #[error("invalid XML: {0}")]
     Malformed(String),
     #[error("its elements are nested deeper than {DEPTH_MAX}")]
     TooDeep,
     #[error("an element's text is longer than {TEXT_MAX_BYTES} bytes")]
     TooLong,
-    #[error("it ends before its end")]
+    #[error("the XML document is truncated")]
     CutOff,
     /// The document is XML, but its content is unexpected.
     #[error("{0}")]
@@ -72,7 +72,9 @@ pub(super) fn read(
             Event::CData(text) => open.text(&text.xml10_content())?,
             Event::GeneralRef(reference) => open.text(&resolved(&reference)?)?,
             Event::Decl(_) | Event::Comment(_) | Event::PI(_) => {}
-            Event::DocType(_) => return Err(XmlError::Unexpected("it declares a type of its own")),
+            Event::DocType(_) => {
+                return Err(XmlError::Unexpected("the XML document has a DOCTYPE declaration"));
+            }
             Event::Eof if open.root_is_over && open.names.is_empty() => return Ok(()),
             Event::Eof => return Err(XmlError::CutOff),
         }
@@ -96,7 +98,7 @@ impl Open {
             return Err(XmlError::TooDeep);
         }
         if self.names.is_empty() && self.root_is_over {
-            return Err(XmlError::Unexpected("it has two roots"));
+            return Err(XmlError::Unexpected("the XML document has two root elements"));
         }
         self.names.push(start.local_name().as_ref().to_owned());
         self.texts.push((String::new(), says_encoded(start)?));
@@ -125,7 +127,7 @@ impl Open {
             Some(_) => Err(XmlError::TooLong),
             // Some stores start their documents with a byte order mark.
             None if more.trim_start_matches('\u{feff}').trim().is_empty() => Ok(()),
-            None => Err(XmlError::Unexpected("there is text outside of its root")),
+            None => Err(XmlError::Unexpected("the XML document has text outside its root element")),
         }
     }
 }
@@ -151,7 +153,9 @@ fn resolved(reference: &BytesRef<'_>) -> Result<String, XmlError> {
         return Ok(character.to_string());
     }
     let known = resolve_predefined_entity(reference);
-    known.map(str::to_owned).ok_or(XmlError::Unexpected("it refers to what it does not define"))
+    known
+        .map(str::to_owned)
+        .ok_or(XmlError::Unexpected("the XML document refers to an undefined entity"))
 }
 
 #[cfg(test)]
@@ -215,14 +219,17 @@ mod tests {
             assert!(told(&whole[..end]).is_err(), "{end}");
         }
         let bomb = "<!DOCTYPE a [<!ENTITY b \"bb\">]><a>&b;</a>";
-        assert_eq!(told(bomb), Err(XmlError::Unexpected("it declares a type of its own")));
+        assert_eq!(
+            told(bomb),
+            Err(XmlError::Unexpected("the XML document has a DOCTYPE declaration"))
+        );
     }
 
     #[test]
     fn a_name_is_not_repeated_beyond_a_sentence() {
         let xml = format!("<a></{}>", "b".repeat(9_999));
         let error = elements(xml.as_bytes(), |_, _| {}).unwrap_err().to_string();
-        assert_eq!(error.len(), "it is no XML: ".len() + 300);
+        assert_eq!(error.len(), "invalid XML: ".len() + 300);
         assert!(error.contains("</bbb"), "{error}");
         let lines = elements(b"<a></b\nc>", |_, _| {}).unwrap_err().to_string();
         assert!(!lines.contains('\n'), "{lines}");

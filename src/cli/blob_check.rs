@@ -79,7 +79,7 @@ fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) ->
     let verdict = match report.verdict() {
         Verdict::Safe => "safe",
         Verdict::Unsafe { .. } => "UNSAFE: a node must not use it",
-        Verdict::Unknown { .. } => "unknown: it could not be tried to the end",
+        Verdict::Unknown { .. } => "unknown: the check could not be completed",
     };
     checks.chain(multipart).chain([line("", verdict)]).collect()
 }

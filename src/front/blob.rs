@@ -136,7 +136,7 @@ async fn read(State(control): State<Control>, RawQuery(query): RawQuery) -> Answ
     let offset: Option<u64> = fields.read_as("offset")?;
     let length: Option<u64> = fields.read_as("length")?;
     if length.is_some_and(|length| length > RANGE_MAX_BYTES) {
-        return Err(invalid("length", &format!("at most {RANGE_MAX_BYTES} at once")));
+        return Err(invalid("length", &format!("must be at most {RANGE_MAX_BYTES}")));
     }
     let is_whole = offset.is_none() && length.is_none();
     let (offset, length) = (offset.unwrap_or(0), length.unwrap_or(RANGE_MAX_BYTES));
@@ -169,7 +169,7 @@ async fn write(
         store.put_in_steps(&key, body, Duration::MAX).await
     };
     put.map_err(|error| failed(&error))?;
-    info!(store = name, %key, bytes, if_absent, "an object was put");
+    info!(store = name, %key, bytes, if_absent, "object written");
     Ok(axum::Json(json!({"store": name, "key": key.as_str(), "bytes": bytes})).into_response())
 }
 
@@ -177,7 +177,7 @@ async fn remove(State(control): State<Control>, RawQuery(query): RawQuery) -> An
     let fields = Fields::read(query.as_deref(), &["store", "key"])?;
     let Asked { name, store, key } = asked(&control, &fields)?;
     store.delete(&key, None).await.map_err(|error| failed(&error))?;
-    info!(store = name, %key, "an object was removed");
+    info!(store = name, %key, "object deleted");
     Ok(axum::Json(json!({"store": name, "removed": key.as_str()})).into_response())
 }
 
@@ -187,7 +187,7 @@ fn not_taken(why: &NotTaken) -> Refusal {
         NotTaken::NoRoom => (
             StatusCode::INSUFFICIENT_STORAGE,
             "no_space",
-            "it would lie in a file until it is stored, and the disk needs its room for hooks"
+            "not enough free disk space to spool the upload; the remaining space is reserved for hooks"
                 .to_owned(),
         ),
         NotTaken::Disk(error) => (StatusCode::INTERNAL_SERVER_ERROR, "io_error", error.to_string()),

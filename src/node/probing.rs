@@ -118,17 +118,19 @@ fn told(store: &Distinct, verdict: &Verdict) -> Told {
     let Distinct { names, shown, .. } = store;
     match verdict {
         Verdict::Safe => {
-            info!("the store of {names} ({shown}) does what its answers say");
+            info!("the object store for {names} ({shown}) passed all checks");
             Told::Safe
         }
         Verdict::Unsafe { check, why } => {
             let check = check.as_str();
-            Told::Unsafe(format!("the store of {names} ({shown}) must not be used: {check}: {why}"))
+            Told::Unsafe(format!(
+                "the object store for {names} ({shown}) must not be used: {check}: {why}"
+            ))
         }
         Verdict::Unknown { check, error } => {
             let (check, advice) = (check.as_str(), what_to_do(error));
             let text = format!(
-                "the store of {names} ({shown}) could not be tried: {check}: {error}; {advice}"
+                "the object store for {names} ({shown}) could not be checked: {check}: {error}; {advice}"
             );
             match error.advice() {
                 ankusa_actors::ports::BlobAdvice::Operator => error!("{text}"),

@@ -128,7 +128,7 @@ async fn an_object_is_put_listed_told_read_and_removed() {
     let listed = blob(&node, &["ls", of[0], of[1]]).await.out;
     assert!(listed.ends_with("\nobjects: 1, bytes: 0\n"), "{listed}");
     let log = node.log();
-    for line in ["an object was put", "an object was removed"] {
+    for line in ["object written", "object deleted"] {
         assert!(log.contains(line), "{line}: {log}");
     }
 }
@@ -169,8 +169,8 @@ async fn a_create_leaves_what_is_there_and_its_own_bytes_are_no_other() {
     };
     assert_eq!(create(&first).await.code, Some(0));
     assert_eq!(create(&first).await.code, Some(0));
-    let advice = "another object has this key and was left as it is; take another key, or replace it by putting it \
-                  without if_absent";
+    let advice = "an object with this key already exists and was not changed; use another key, or put without \
+     if_absent to replace it";
     assert_eq!(create(&other).await, told(11, "", &format!("already_exists\n{advice}\n")));
     assert_eq!(blob(&node, &["get", "key", "-", "--store", "segments"]).await.out, "first");
 }
@@ -179,7 +179,7 @@ async fn a_create_leaves_what_is_there_and_its_own_bytes_are_no_other() {
 async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     let worker = taking().await;
     let node = local(&worker).await;
-    let advice = "there is no such object; `ankusa ctl blob ls` shows those there are";
+    let advice = "the object does not exist; list objects with `ankusa ctl blob ls`";
     let copy = text(&node.path("copy"));
     for args in [&["get", "key", &copy][..], &["get", "key", "-"], &["stat", "key"]] {
         let said = blob(&node, &[args, &["--store", "claims"]].concat()).await;
@@ -196,8 +196,8 @@ async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     assert_eq!(blob(&node, &["stat", "key", "--store", "claims"]).await.code, Some(10));
 
     let said = blob(&node, &["put", "a/../b", &source, "--store", "segments"]).await;
-    let why = "invalid_filter (field=key, message=no part of a key is empty, '.' or '..', and a key begins and ends with \
-               no '/')\n";
+    let why = "invalid_filter (field=key, message=no part of a key may be empty, '.' or '..', and a key \
+     must not begin or end with '/')\n";
     assert_eq!(said, told(2, "", why));
     for store in ["tapes", "claims[1]", "claims[x]", "Segments", ""] {
         let said = blob(&node, &["ls", "--store", store]).await;
@@ -266,7 +266,7 @@ async fn an_object_that_would_take_the_room_of_hooks_is_refused() {
     .await;
     let source = file(&node, "source", &vec![7; 9 << 20]);
     let said = blob(&node, &["put", "large", &source, "--store", "segments"]).await;
-    let why = "no_space (message=it would lie in a file until it is stored, and the disk needs its room for hooks)\n";
+    let why = "no_space (message=not enough free disk space to spool the upload; the remaining space is reserved for hooks)\n";
     assert_eq!(said, told(1, "", why));
     let source = file(&node, "source", &vec![7; 8 << 20]);
     assert_eq!(blob(&node, &["put", "large", &source, "--store", "segments"]).await.code, Some(0));
@@ -279,14 +279,19 @@ async fn what_a_bucket_refuses_has_an_exit_code_and_says_what_to_do() {
     let xml = |code: &str| format!("<Error><Code>{code}</Code><Message>no</Message></Error>");
     for (answer, code, begins, advice) in [
         (Answer::status(403).body(xml("AccessDenied")), 16, "forbidden: ", "check the credentials"),
-        (Answer::status(404).body(xml("NoSuchBucket")), 19, "misconfigured: ", "check the name of"),
+        (
+            Answer::status(404).body(xml("NoSuchBucket")),
+            19,
+            "misconfigured: ",
+            "check the bucket or directory name",
+        ),
         (
             Answer::status(301)
                 .header("x-amz-bucket-region", "eu-west-1")
                 .body(xml("PermanentRedirect")),
             18,
             "wrong_region: the bucket is in eu-west-1",
-            "set region to the one",
+            "set region to the bucket's region",
         ),
         (
             Answer::status(403)
@@ -294,19 +299,19 @@ async fn what_a_bucket_refuses_has_an_exit_code_and_says_what_to_do() {
                 .body(xml("RequestTimeTooSkewed")),
             17,
             "clock_skew: ",
-            "set this host's clock",
+            "correct this host's clock",
         ),
         (
             Answer::status(503).header("retry-after", "7").body(xml("SlowDown")),
             13,
             "throttled: not before 7 s",
-            "the store wants to be left alone",
+            "the store is throttling requests",
         ),
         (
             Answer::status(500).body(xml("InternalError")),
             20,
             "transport: ",
-            "the store could not be reached",
+            "the store is unreachable",
         ),
     ] {
         let bucket = Worker::start(answer).await;
@@ -330,9 +335,9 @@ async fn a_node_whose_bucket_cannot_be_reached_starts_and_takes_hooks() {
     node.drained().await;
     // The boot has tried it, and says so.
     let said = node.log();
-    let warning = "the store of segments, backup, claims (s3 bucket at http://127.0.0.1:";
+    let warning = "the object store for segments, backup, claims (s3 bucket at http://127.0.0.1:";
     assert!(
-        said.contains(warning) && said.contains("could not be tried: create: transport: "),
+        said.contains(warning) && said.contains("could not be checked: create: transport: "),
         "{said}"
     );
     // Now and then in the background, too: until its breaker opens, each call is a failure of its own.
@@ -365,7 +370,7 @@ async fn a_bucket_that_never_answers_holds_a_boot_up_for_seconds_alone() {
     )
     .await;
     node.accepted(b"a hook").await;
-    assert!(node.log().contains("could not be tried: create: deadline; "), "{}", node.log());
+    assert!(node.log().contains("could not be checked: create: deadline; "), "{}", node.log());
 }
 
 const IGNORES: &str = "must not be used: create again: the store ignores If-None-Match: a second create replaced the \
@@ -383,7 +388,8 @@ async fn a_node_does_not_start_on_a_bucket_that_ignores_conditions() {
     until("it has said why", async || {
         let log = node.log();
         let last = log.lines().last()?;
-        (last.contains("cannot start: the store of segments, backup, claims (s3 bucket at ")
+        (last
+            .contains("cannot start: the object store for segments, backup, claims (s3 bucket at ")
             && last.ends_with(IGNORES))
         .then_some(())
     })
@@ -430,7 +436,7 @@ async fn a_folder_that_cannot_be_made_keeps_no_node_from_starting() {
     let source = file(&node, "source", b"x");
     let said = blob(&node, &["put", "key", &source, "--store", "segments"]).await;
     let why = format!("misconfigured: cannot make {root}: Not a directory (os error 20)\n");
-    let advice = "check the name of the bucket or folder, the endpoint and the region\n";
+    let advice = "check the bucket or directory name, the endpoint and the region\n";
     assert_eq!(said, told(19, "", &format!("{why}{advice}")));
 }
 
@@ -466,7 +472,7 @@ async fn blob_check_tries_every_store_once_without_a_node() {
     assert!(said.out.starts_with("segments, backup: s3 bucket at http://127.0.0.1:"), "{said:?}");
     assert!(said.out.contains("\n  create        failed: transport: "), "{said:?}");
     assert!(
-        said.out.contains("\n                unknown: it could not be tried to the end\nclaims: "),
+        said.out.contains("\n                unknown: the check could not be completed\nclaims: "),
         "{said:?}"
     );
 

@@ -433,8 +433,8 @@ async fn a_folder_is_no_object_and_an_object_no_folder() {
     let store = Store::new();
     store.put("folder/k", b"1").await.unwrap();
     store.put("object", b"2").await.unwrap();
-    let folder = "misconfigured: folder is a folder: there are objects below it";
-    let object = "misconfigured: object is an object: there is none below it";
+    let folder = "misconfigured: folder is a directory that contains other objects";
+    let object = "misconfigured: object is an object, so it cannot contain other objects";
     for create in [false, true] {
         let put = async |name| match create {
             false => store.put(name, b"new").await.unwrap_err().to_string(),

@@ -156,13 +156,14 @@ async fn a_store_that_keeps_its_word_is_safe_and_left_as_it_was() {
 #[tokio::test]
 async fn every_lie_is_found_named_and_cleaned_up_after() {
     let ignores = "the store ignores If-None-Match: a second create replaced the first, so two nodes could own one key";
-    let replaced = "the store refused a second create and replaced the object all the same, so two nodes could own one \
-                    key";
-    let bytes = "the store answers other bytes than were written";
-    let range = "the store answers other bytes than those of the range that was asked for";
-    let gone = "the store does not have the object it said it wrote";
-    let listed = "the store does not list the object it said it wrote, with its size";
-    let deleted = "the store still has the object it said it deleted";
+    let replaced = "the store rejected a second create but still replaced the object, so two nodes could own one \
+     key";
+    let bytes = "the store returned corrupt data: the bytes read differ from those written";
+    let range = "the store returned the wrong bytes for a range request";
+    let gone = "the store cannot find an object after acknowledging its write";
+    let listed =
+        "the store does not list an object with the correct size after acknowledging its write";
+    let deleted = "the store still returns an object after acknowledging its deletion";
     let broken = Finding::Broken;
     for (lie, found) in [
         (
@@ -205,7 +206,7 @@ async fn every_lie_is_found_named_and_cleaned_up_after() {
         assert_eq!(liar.truth.keys().is_empty(), lie != Lie::DeletesNothing, "{lie:?}");
     }
     let liar = Liar { truth: SimBlob::empty(), lie: Lie::ExistsAlready };
-    let why = "the store says that an object exists which nobody wrote";
+    let why = "the store reports that an object exists although it was never written";
     assert_eq!(tried(&liar).await, Report(vec![(Check::Create, broken(why))]));
 }
 
@@ -246,6 +247,7 @@ async fn one_lie_outweighs_every_failure() {
     let truth = SimBlob::empty();
     truth.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline).until_healed());
     let liar = Liar { truth, lie: Lie::ListsNothing };
-    let why = "the store does not list the object it said it wrote, with its size";
+    let why =
+        "the store does not list an object with the correct size after acknowledging its write";
     assert_eq!(tried(&liar).await.verdict(), Verdict::Unsafe { check: Check::List, why });
 }

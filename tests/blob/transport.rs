@@ -325,7 +325,7 @@ async fn an_answer_that_is_too_long_is_not_read() {
         let way = Way::to(&server, &options());
         let ask = |answer_max_bytes| Ask { answer_max_bytes, ..way.ask(Method::GET, "/k") };
         assert_eq!(way.send(&ask(10)).await.unwrap().body, "0123456789");
-        let too_long = BlobError::Misconfigured("9 bytes are the most that is read at once".into());
+        let too_long = BlobError::Misconfigured("a single read is limited to 9 bytes".into());
         assert_eq!(way.send(&ask(9)).await.unwrap_err(), too_long);
         assert_eq!(server.count(), 2);
     }
@@ -494,7 +494,7 @@ async fn an_attempt_has_the_time_of_its_size() {
         late
     };
     let (large, small) = tokio::join!(way.send(&large), both);
-    assert_eq!(small.unwrap_err(), transport_error("no answer in time"));
+    assert_eq!(small.unwrap_err(), transport_error("timed out waiting for a response"));
     assert_eq!((large.unwrap().status.as_u16(), server.count()), (200, 2));
 
     // The other way round: each has its own.
@@ -502,7 +502,7 @@ async fn an_attempt_has_the_time_of_its_size() {
     let way =
         Way::to(&server, &TransportOptions { upload_timeout_ms: 500, retries: 1, ..options() });
     let late = way.send(&way.put(vec![0; (1 << 20) + 1])).await;
-    assert_eq!(late.unwrap_err(), transport_error("no answer in time"));
+    assert_eq!(late.unwrap_err(), transport_error("timed out waiting for a response"));
     assert_eq!(server.count(), 2);
 }
 
@@ -526,7 +526,7 @@ async fn a_large_answer_has_the_time_of_its_size() {
     };
     let ask_large = ask("/large");
     let (answer, late) = tokio::join!(way.send(&ask_large), both);
-    assert_eq!(late.unwrap_err(), transport_error("its answer stopped coming"));
+    assert_eq!(late.unwrap_err(), transport_error("timed out reading the response body"));
     assert!(answer.unwrap().body == large);
 }
 
@@ -609,7 +609,7 @@ async fn a_pool_that_is_exhausted_is_this_nodes_failure() {
     let way = Way::to(&server, &one);
     let others = async {
         server.has(1).await;
-        let full = Err(transport_error("no connection was free for 50 ms"));
+        let full = Err(transport_error("timed out after 50 ms waiting for a free connection"));
         assert_eq!(way.status().await, full);
         let soon = Instant::now() + Duration::from_millis(10);
         let late = way.until(&way.ask(Method::GET, "/k"), soon).await;
@@ -1007,7 +1007,10 @@ fn an_authority_that_cannot_be_read_is_refused_beforehand() {
     };
     let (dir, empty) = cacertfile("no certificate\n");
     let path = empty.clone().unwrap();
-    assert_eq!(refused(empty), format!("cacertfile: {}: no certificate in it", path.display()));
+    assert_eq!(
+        refused(empty),
+        format!("cacertfile: {}: the file contains no certificate", path.display())
+    );
     let missing = dir.path().join("missing.pem");
     assert_eq!(
         refused(Some(missing.clone())),

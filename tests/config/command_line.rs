@@ -140,7 +140,7 @@ fn a_listing_without_its_last_line_is_a_failure() {
     assert_eq!(asked, "GET /v1/blob/list?store=segments&prefix=a HTTP/1.1");
     let table = "       BYTES  KEY\n           7  a\\u{1b}\n";
     assert_eq!(told, (Some(0), format!("{table}objects: 1, bytes: 7\n"), String::new()));
-    let broke = "the listing broke off\n".to_owned();
+    let broke = "the listing was interrupted\n".to_owned();
     let (_, told) = ctl(&ls, json("200 OK", &entry));
     assert_eq!(told, (Some(1), table.to_owned(), broke.clone()));
     // Nor is half of the last line one.
@@ -149,7 +149,7 @@ fn a_listing_without_its_last_line_is_a_failure() {
     let whole = json("200 OK", &format!("{entry}{end}"));
     let (_, (code, _, err)) = ctl(&ls, whole[..whole.len() - 5].to_owned());
     assert_eq!(code, Some(1));
-    assert!(err.starts_with("the listing broke off: "), "{err}");
+    assert!(err.starts_with("the listing was interrupted: "), "{err}");
 }
 
 #[test]

@@ -280,7 +280,7 @@ pub enum BlobAdvice {
 impl BlobError {
     /// The error for a single read of more than [`GET_MAX_BYTES`].
     pub fn too_much() -> Self {
-        Self::Misconfigured(format!("{GET_MAX_BYTES} bytes are the most that is read at once"))
+        Self::Misconfigured(format!("a single read is limited to {GET_MAX_BYTES} bytes"))
     }
 
     /// The object no longer has the version being read. A new read may succeed, so this is a `transport` error.

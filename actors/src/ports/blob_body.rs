@@ -69,7 +69,8 @@ impl BlobBody {
                 if len(&read) == wanted {
                     Ok(vec![read])
                 } else {
-                    let why = format!("the source gave {} bytes of {wanted}", read.len());
+                    let why =
+                        format!("the source returned {} bytes, expected {wanted}", read.len());
                     Err(BlobError::Integrity(why))
                 }
             }

@@ -18,15 +18,15 @@ pub struct BlobKey(String);
 /// The reason that a key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlobKeyError {
-    #[error("a key is 1 to {BLOB_KEY_MAX_BYTES} bytes long")]
+    #[error("a key must be 1 to {BLOB_KEY_MAX_BYTES} bytes long")]
     Length,
-    #[error("a part of a key is at most {BLOB_KEY_PART_MAX_BYTES} bytes long")]
+    #[error("each part of a key must be at most {BLOB_KEY_PART_MAX_BYTES} bytes long")]
     PartLength,
-    #[error("no part of a key is empty, '.' or '..', and a key begins and ends with no '/'")]
+    #[error("no part of a key may be empty, '.' or '..', and a key must not begin or end with '/'")]
     Part,
-    #[error("a key holds no control characters")]
+    #[error("a key must not contain control characters")]
     Control,
-    #[error("keys that end with {UNFINISHED}<number> are unfinished writes")]
+    #[error("keys that end with {UNFINISHED}<number> are reserved for unfinished writes")]
     Unfinished,
 }
 

@@ -109,15 +109,15 @@ impl TokenAsk {
     fn new(client_id: Option<&str>, environment: &Environment) -> Result<Self, String> {
         let app = environment.identity_endpoint.as_ref().zip(environment.identity_header.as_ref());
         let (mut url, version, header) = if let Some((endpoint, secret)) = app {
-            let url = web_url(endpoint).ok_or("IDENTITY_ENDPOINT is no http URL")?;
+            let url = web_url(endpoint).ok_or("IDENTITY_ENDPOINT is not an http URL")?;
             let mut secret = HeaderValue::from_str(secret)
-                .map_err(|_| "IDENTITY_HEADER is no value of a header")?;
+                .map_err(|_| "IDENTITY_HEADER is not a valid header value")?;
             secret.set_sensitive(true);
             (url, "2019-08-01", (HeaderName::from_static("x-identity-header"), secret))
         } else {
             let host = environment.metadata_host.as_deref().unwrap_or(METADATA_HOST);
             let mut url =
-                web_url(host).ok_or("AZURE_POD_IDENTITY_AUTHORITY_HOST is no http URL")?;
+                web_url(host).ok_or("AZURE_POD_IDENTITY_AUTHORITY_HOST is not an http URL")?;
             url.set_path("/metadata/identity/oauth2/token");
             let header = (HeaderName::from_static("metadata"), HeaderValue::from_static("true"));
             (url, "2018-02-01", header)
@@ -159,16 +159,16 @@ struct TokenAnswer {
 /// # Errors
 /// `transport`: the response has no valid token or no expiry. The error quotes nothing from the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, BlobError> {
-    let unusable = |why: &str| BlobError::Transport(format!("the identity's token: {why}"));
+    let unusable = |why: &str| BlobError::Transport(format!("invalid identity token: {why}"));
     let answer: TokenAnswer =
-        serde_json::from_slice(body).map_err(|_| unusable("the answer holds none"))?;
+        serde_json::from_slice(body).map_err(|_| unusable("the response contains no token"))?;
     // Prefer the relative expiry, which does not depend on a correct clock.
     let end_s = seconds(&answer.expires_in)
         .map(|span_s| (now_ms / 1_000).saturating_add(span_s))
         .or_else(|| seconds(&answer.expires_on))
-        .ok_or_else(|| unusable("the answer does not say when it ends"))?;
+        .ok_or_else(|| unusable("the response has no expiry time"))?;
     let mut value = HeaderValue::try_from(format!("Bearer {}", answer.access_token))
-        .map_err(|_| unusable("it is no value of a header"))?;
+        .map_err(|_| unusable("not a valid header value"))?;
     value.set_sensitive(true);
     Ok(Fetched { value, expires_at_ms: Some(end_s.saturating_mul(1_000)) })
 }
@@ -180,7 +180,7 @@ fn seconds(value: &Value) -> Option<u64> {
 /// Converts a failed token response to an error. The metadata server restarts occasionally, and returns 404 or 410
 /// meanwhile.
 pub fn refused(answer: &Answer) -> BlobError {
-    let told = format!("no token of the identity: {}", oauth_message(answer));
+    let told = format!("identity token request failed: {}", oauth_message(answer));
     match answer.status.as_u16() {
         404 | 408 | 410 | 429 | 500..=599 => BlobError::Transport(told),
         _final => BlobError::Forbidden(told),
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(asked(Some("c"), &app), Ok(expected));
         assert_eq!(
             asked(None, &[("IDENTITY_ENDPOINT", "unix:/x"), ("IDENTITY_HEADER", "853b")]),
-            Err("IDENTITY_ENDPOINT is no http URL".to_owned())
+            Err("IDENTITY_ENDPOINT is not an http URL".to_owned())
         );
     }
 
@@ -265,7 +265,7 @@ mod tests {
             refused(&Answer { status, headers: HeaderMap::new(), body: Bytes::from(body) })
         };
         let unknown = r#"{"error":"invalid_request","error_description":"Identity not found"}"#;
-        let told = "no token of the identity: 400 invalid_request: Identity not found";
+        let told = "identity token request failed: 400 invalid_request: Identity not found";
         assert_eq!(refuse(400, unknown), BlobError::Forbidden(told.to_owned()));
         assert_eq!(refuse(403, "").as_str(), "forbidden");
         for passing in [404, 410, 429, 500, 503] {

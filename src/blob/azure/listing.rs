@@ -25,14 +25,14 @@ impl Container {
             entries.extend(page.entries);
             let Some(next) = page.next else { break };
             if !seen.insert(next.clone()) {
-                return Err(unlisted("its pages go round in a circle"));
+                return Err(unlisted("its pages form a loop"));
             }
             query.token = Some(next);
         }
         // Azure sorts by UTF-16 code units, and may list directories first.
         entries.sort_unstable_by(|one, two| one.key.cmp(&two.key));
         if entries.windows(2).any(|two| matches!(two, [one, two] if one.key == two.key)) {
-            return Err(unlisted("an object is in it twice"));
+            return Err(unlisted("an object is listed twice"));
         }
         Ok(entries)
     }
@@ -61,11 +61,11 @@ impl Container {
         let (page, prefixes) =
             parse_page(&answer.body).map_err(|error| unlisted(&error.to_string()))?;
         if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
-            return Err(unlisted("an object in it does not begin with the prefix"));
+            return Err(unlisted("a listed object does not match the prefix"));
         }
         // Accepting a different page would leave a gap.
         if page.this.as_ref().is_some_and(|this| this != marker) {
-            return Err(unlisted("a page came that was not asked for"));
+            return Err(unlisted("received an unrequested page"));
         }
         Ok((page, prefixes))
     }
@@ -73,7 +73,7 @@ impl Container {
 
 /// An inconsistent listing is an error, never a shorter listing.
 fn unlisted(why: &str) -> BlobError {
-    BlobError::Transport(format!("the listing: {why}"))
+    BlobError::Transport(format!("invalid listing: {why}"))
 }
 
 /// One List Blobs response.
@@ -99,9 +99,9 @@ fn parse_page(document: &[u8]) -> Result<(Page, Vec<String>), XmlError> {
     let mut reading = Reading::default();
     read(document, |element| reading.ended(element))?;
     if !reading.has_objects {
-        return Err(XmlError::Unexpected("it is no listing"));
+        return Err(XmlError::Unexpected("the response is not a listing"));
     }
-    let next = reading.next.ok_or(XmlError::Unexpected("it does not say whether it goes on"))?;
+    let next = reading.next.ok_or(XmlError::Unexpected("NextMarker is missing"))?;
     let next = Some(next).filter(|marker| !marker.is_empty());
     Ok((Page { entries: reading.entries, next, this: reading.this }, reading.prefixes))
 }
@@ -134,7 +134,8 @@ impl Reading {
             }
             ["EnumerationResults", "Blobs", "Blob", "Properties", "Content-Length"] => {
                 let bytes = element.text.parse();
-                self.bytes = Some(bytes.map_err(|_| XmlError::Unexpected("a size is no number"))?);
+                self.bytes =
+                    Some(bytes.map_err(|_| XmlError::Unexpected("a size is not a number"))?);
             }
             ["EnumerationResults", "Blobs", "Blob", "Properties", "ResourceType"] => {
                 self.is_folder = element.text == "directory";
@@ -160,7 +161,7 @@ impl Reading {
 fn name(element: &Element<'_>) -> Result<String, XmlError> {
     let name =
         if element.is_encoded { decoded(element.text) } else { Some(element.text.to_owned()) };
-    name.ok_or(XmlError::Unexpected("a name is encoded wrongly"))
+    name.ok_or(XmlError::Unexpected("a name has an invalid encoding"))
 }
 
 #[cfg(test)]
@@ -248,18 +249,21 @@ mod tests {
     #[test]
     fn what_lacks_something_is_no_page() {
         let lacking = [
-            (page("", ""), "it does not say whether it goes on"),
+            (page("", ""), "NextMarker is missing"),
             (page(&object("", "1"), "<NextMarker/>"), "an object has no name"),
             (page(&object("<Name/>", "1"), "<NextMarker/>"), "an object has no name"),
             (page("<Blob><Name>a</Name></Blob>", "<NextMarker/>"), "an object has no size"),
-            (page(&object("<Name>a</Name>", "-1"), "<NextMarker/>"), "a size is no number"),
-            (page(&object("<Name>a</Name>", ""), "<NextMarker/>"), "a size is no number"),
+            (page(&object("<Name>a</Name>", "-1"), "<NextMarker/>"), "a size is not a number"),
+            (page(&object("<Name>a</Name>", ""), "<NextMarker/>"), "a size is not a number"),
             (
                 page(&object("<Name Encoded=\"true\">%4</Name>", "1"), "<NextMarker/>"),
-                "a name is encoded wrongly",
+                "a name has an invalid encoding",
             ),
-            ("<EnumerationResults><NextMarker/></EnumerationResults>".into(), "it is no listing"),
-            ("<html><NextMarker/></html>".into(), "it is no listing"),
+            (
+                "<EnumerationResults><NextMarker/></EnumerationResults>".into(),
+                "the response is not a listing",
+            ),
+            ("<html><NextMarker/></html>".into(), "the response is not a listing"),
         ];
         for (document, why) in lacking {
             assert_eq!(parse_listing(document.as_bytes()), Err(XmlError::Unexpected(why)));

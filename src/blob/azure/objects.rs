@@ -92,9 +92,9 @@ impl Writer for Azure {
     ) -> Result<bool, BlobError> {
         match self.0.holds(key, body, deadlines).await {
             // It was deleted since, or another write was incomplete.
-            Err(BlobError::NotFound) => {
-                Err(BlobError::Transport("the object came and went meanwhile".to_owned()))
-            }
+            Err(BlobError::NotFound) => Err(BlobError::Transport(
+                "the object was created and deleted concurrently".to_owned(),
+            )),
             compared => compared,
         }
     }
@@ -227,7 +227,8 @@ impl Container {
     /// a path segment.
     pub(super) fn object(&self, key: &BlobKey) -> Result<Url, BlobError> {
         if key.parts().any(|part| part.contains('\\') || part.ends_with('.')) {
-            let why = "Azure keeps no name with a backslash, or with a dot at the end of a part";
+            let why =
+                "Azure does not support names with a backslash, or with a dot at the end of a part";
             return Err(BlobError::Misconfigured(format!("{why}: {key}")));
         }
         let mut url = self.url.clone();
@@ -318,12 +319,12 @@ impl Container {
         match answer.status {
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
             StatusCode::PARTIAL_CONTENT if is_range(&answer, &range) => Ok(answer.body),
-            StatusCode::PARTIAL_CONTENT => {
-                Err(BlobError::Integrity("another range came than was asked for".to_owned()))
-            }
-            status if status.is_success() => {
-                Err(BlobError::Misconfigured(format!("{status}: the range was not heard")))
-            }
+            StatusCode::PARTIAL_CONTENT => Err(BlobError::Integrity(
+                "the response does not match the requested range".to_owned(),
+            )),
+            status if status.is_success() => Err(BlobError::Misconfigured(format!(
+                "{status}: the store ignored the Range header"
+            ))),
             _refused => Err(self.language.error(&answer)),
         }
     }

@@ -41,14 +41,14 @@ impl Sas {
             byte.is_ascii_graphic() && !matches!(byte, b'"' | b'#' | b'\'' | b'<' | b'>')
         };
         if !query.bytes().all(is_query) {
-            return Err("it holds what must be percent-encoded in a query");
+            return Err("contains characters that must be percent-encoded in a query");
         }
         let value = |name: &str| {
             let mut fields = query.split('&').filter_map(|field| field.split_once('='));
             fields.find(|(known, _)| *known == name).map(|(_, value)| value)
         };
         let signature = value("sig").filter(|signature| !signature.is_empty());
-        let signature = signature.ok_or("it has no 'sig': it is no shared access signature")?;
+        let signature = signature.ok_or("is not a shared access signature: 'sig' is missing")?;
         let secrets = [Some(signature.to_owned()), decoded(signature)];
         let moment = |name| {
             let text = decoded(value(name)?)?;

@@ -87,7 +87,7 @@ impl AzureSpec {
     /// The container's URL.
     pub(super) fn container_url(&self) -> Result<Url, BlobSpecError> {
         if !is_container(&self.container) {
-            let text = "3 to 63 lower-case letters, digits and single hyphens, and none of those at an end";
+            let text = "must be 3 to 63 lower-case letters, digits and single hyphens, with no hyphen at either end";
             return Err(BlobSpecError::new("container", text));
         }
         let account = if let Some(endpoint) = &self.endpoint {
@@ -95,21 +95,21 @@ impl AzureSpec {
         } else if is_account(&self.account_name) {
             format!("https://{}.blob.core.windows.net", self.account_name)
         } else {
-            let text = "3 to 24 lower-case letters and digits, unless there is an 'endpoint'";
+            let text = "must be 3 to 24 lower-case letters and digits, unless 'endpoint' is set";
             return Err(BlobSpecError::new("account_name", text));
         };
         let wrong = |text: &str| BlobSpecError::new("endpoint", text);
         let mut url = Url::parse(account.trim_end_matches('/'))
-            .map_err(|error| wrong(&format!("it is no URL: {error}")))?;
+            .map_err(|error| wrong(&format!("is not a valid URL: {error}")))?;
         if !matches!(url.scheme(), "http" | "https") {
-            return Err(wrong("it begins with neither https:// nor http://"));
+            return Err(wrong("must begin with https:// or http://"));
         }
         if !url.username().is_empty()
             || url.password().is_some()
             || url.query().is_some()
             || url.fragment().is_some()
         {
-            return Err(wrong("it has more than a host, a port and a path"));
+            return Err(wrong("must contain only a host, a port and a path"));
         }
         let path = format!("{}/{}", url.path().trim_end_matches('/'), self.container);
         url.set_path(&path);
@@ -129,7 +129,7 @@ impl AzureSpec {
         clock: &Arc<dyn Clock>,
     ) -> Result<Credentials, BlobSpecError> {
         let of_another = |given: bool, key: &str, auth: &str| match given {
-            true => Err(BlobSpecError::new(key, format!("it goes with 'auth: {auth}' alone"))),
+            true => Err(BlobSpecError::new(key, format!("requires 'auth: {auth}'"))),
             false => Ok(()),
         };
         let token = self.sas_token.as_deref().filter(|token| !token.is_empty());
@@ -145,7 +145,7 @@ impl AzureSpec {
         match self.auth {
             AzureAuth::None => Ok(Credentials::None),
             AzureAuth::Sas => {
-                let token = token.ok_or("'auth: sas' needs one");
+                let token = token.ok_or("is required with 'auth: sas'");
                 let sas = token.and_then(Sas::new);
                 sas.map(Credentials::Sas).map_err(|text| BlobSpecError::new("sas_token", text))
             }
@@ -171,11 +171,12 @@ impl AzureSpec {
         let Some(Sse::Kms { key_id }) = &self.sse else { return Ok(None) };
         let is_scope = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         if !(3..=63).contains(&key_id.len()) || !key_id.bytes().all(is_scope) {
-            let text = "the name of an encryption scope: 3 to 63 letters, digits and hyphens";
+            let text =
+                "must be the name of an encryption scope: 3 to 63 letters, digits and hyphens";
             return Err(BlobSpecError::new("sse.key_id", text));
         }
         let scope = HeaderValue::from_str(key_id);
-        scope.map(Some).map_err(|_| BlobSpecError::new("sse.key_id", "it is no value of a header"))
+        scope.map(Some).map_err(|_| BlobSpecError::new("sse.key_id", "is not a valid header value"))
     }
 }
 

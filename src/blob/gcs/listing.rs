@@ -32,7 +32,7 @@ pub(super) async fn all(
         entries.extend(page.entries);
         let Some(next) = page.next else { break };
         if !tokens.insert(next.clone()) {
-            return Err(broken("it goes round in circles".to_owned()));
+            return Err(broken("its pages form a loop".to_owned()));
         }
         query.token = Some(next);
     }
@@ -41,7 +41,7 @@ pub(super) async fn all(
     let mut before: Option<&BlobEntry> = None;
     for entry in &entries {
         if before.is_some_and(|before| before.key == entry.key) {
-            return Err(broken(format!("{:?} comes twice", short(&entry.key))));
+            return Err(broken(format!("{:?} is listed twice", short(&entry.key))));
         }
         before = Some(entry);
     }
@@ -68,7 +68,7 @@ pub(super) async fn page(
 }
 
 fn broken(why: String) -> BlobError {
-    BlobError::Transport(format!("its listing: {why}"))
+    BlobError::Transport(format!("invalid listing: {why}"))
 }
 
 /// A page, and the token for the next one.
@@ -116,7 +116,7 @@ pub fn parse_listing(body: &[u8]) -> Result<Page, String> {
 fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), String> {
     let told: Told = serde_json::from_slice(body).map_err(|error| short(&error.to_string()))?;
     if told.kind != KIND {
-        return Err(format!("{:?} is no listing", short(&told.kind)));
+        return Err(format!("{:?} is not a listing", short(&told.kind)));
     }
     let entries = told.items.unwrap_or_default().into_iter().map(entry);
     let next = told.next_page_token.filter(|token| !token.is_empty());

@@ -156,7 +156,9 @@ pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobE
         return Ok(answer.body.clone());
     }
     let told = short(told);
-    let text = format!("{came} bytes came as {told:?}, asked for were {length} at {offset}");
+    let text = format!(
+        "received {came} bytes with range {told:?}, but requested {length} at offset {offset}"
+    );
     Err(BlobError::Integrity(text))
 }
 

@@ -46,7 +46,7 @@ pub fn persisted(range: Option<&str>) -> Result<u64, String> {
         // Resending a byte is harmless: the store skips what it already has.
         Some(0) => Ok(0),
         Some(last) => Ok(last.saturating_add(1)),
-        None => Err(format!("its upload has the bytes {:?}", short(range))),
+        None => Err(format!("the upload session reports an invalid range {:?}", short(range))),
     }
 }
 

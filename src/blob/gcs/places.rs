@@ -40,7 +40,9 @@ impl Places {
     /// `transport`: `location` is not a valid URL.
     pub fn session(&self, location: &str) -> Result<Url, BlobError> {
         let told = self.endpoint.join(location);
-        let told = told.map_err(|error| BlobError::Transport(format!("its session: {error}")))?;
+        let told = told.map_err(|error| {
+            BlobError::Transport(format!("invalid upload session URL: {error}"))
+        })?;
         let mut session = self.endpoint.clone();
         session.set_path(told.path());
         session.set_query(told.query());

@@ -118,7 +118,9 @@ impl Gcs {
         deadline: Instant,
     ) -> Result<(), BlobError> {
         let Some(uploaded) = parse_uploaded(&answer.body) else {
-            return Err(BlobError::Transport("its answer to an upload names no object".to_owned()));
+            return Err(BlobError::Transport(
+                "the upload response does not describe an object".to_owned(),
+            ));
         };
         if uploaded.bytes == bytes && uploaded.md5.as_deref().is_none_or(|told| told == md5) {
             return Ok(());
@@ -128,7 +130,8 @@ impl Gcs {
             let _ = self.transport.send(self, &Ask::new(Method::DELETE, url), deadline).await;
         }
         let has = short(&uploaded.md5.unwrap_or_default());
-        let told = format!("{bytes} bytes ({md5}) were sent, it has {} ({has})", uploaded.bytes);
+        let told =
+            format!("sent {bytes} bytes ({md5}), but the store has {} ({has})", uploaded.bytes);
         Err(BlobError::Integrity(told))
     }
 }

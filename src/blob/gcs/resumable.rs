@@ -110,7 +110,7 @@ impl<'a> Upload<'a> {
                 }
                 Ok(Filled::Gone) => {
                     session.over();
-                    let text = "its upload was forgotten before it was finished";
+                    let text = "the upload session was lost before the upload finished";
                     return Err(BlobError::Transport(text.to_owned()));
                 }
                 Err(error) => {
@@ -135,7 +135,7 @@ impl<'a> Upload<'a> {
                 return Err(upload_error(&answer, only_new, gcs.transport.now_ms()));
             }
             let Some(location) = answer.header(LOCATION.as_str()) else {
-                let text = "its upload began nowhere: there is no Location";
+                let text = "cannot start the upload: the response has no Location header";
                 return Err(BlobError::Transport(text.to_owned()));
             };
             let url = gcs.places.session(location)?;
@@ -174,7 +174,7 @@ impl<'a> Upload<'a> {
                 stalls += 1;
             }
             if stalls > stalls_max {
-                let text = format!("its upload does not get past {furthest} bytes");
+                let text = format!("the upload is stalled at {furthest} bytes");
                 return Err(BlobError::Transport(text));
             }
         }
@@ -241,7 +241,7 @@ impl begun::Upload for Session {
 pub fn reached(answer: &Answer, sent_to: u64) -> Result<u64, BlobError> {
     let at = persisted(answer.header(RANGE.as_str())).map_err(BlobError::Transport)?;
     if at > sent_to {
-        let text = format!("its upload has {at} bytes of {sent_to} that were sent");
+        let text = format!("the upload session reports {at} bytes, but only {sent_to} were sent");
         return Err(BlobError::Integrity(text));
     }
     Ok(at)

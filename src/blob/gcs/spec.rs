@@ -182,10 +182,10 @@ fn endpoint(text: &str) -> Result<Url, BlobSpecError> {
         return Err(refused("must be an http or https address"));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(refused("must hold no credentials"));
+        return Err(refused("must not contain credentials"));
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(refused("must end with its path"));
+        return Err(refused("must not have a query or a fragment"));
     }
     Ok(url)
 }
@@ -221,7 +221,7 @@ fn credentials(
             Ok(Credentials::Token(token))
         }
         (GcsAuth::Metadata | GcsAuth::ServiceAccount | GcsAuth::None, Some(_)) => {
-            Err(refused("is used with auth: token alone"))
+            Err(refused("requires auth: token"))
         }
         (GcsAuth::None, None) => Ok(Credentials::None),
         (GcsAuth::Metadata, None) => {

@@ -108,7 +108,7 @@ struct Told {
 /// # Errors
 /// The response has no valid token. The error does not quote the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, String> {
-    let none = || "the metadata server gave no token".to_owned();
+    let none = || "the metadata server returned no token".to_owned();
     let told: Told = serde_json::from_slice(body).map_err(|_unsaid| none())?;
     let value = bearer(&told.access_token).ok_or_else(none)?;
     let expires_at_ms = now_ms.saturating_add(told.expires_in.saturating_mul(1_000));
@@ -152,7 +152,7 @@ mod tests {
         ];
         for body in wrong {
             let why = parse_token(body, 0).unwrap_err();
-            assert_eq!(why, "the metadata server gave no token");
+            assert_eq!(why, "the metadata server returned no token");
         }
     }
 }

@@ -64,7 +64,7 @@ impl Folder {
     pub(super) fn again(&self) -> Result<Self, BlobError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = openat(&self.0, ".", flags, Mode::empty());
-        opened.map(Self).map_err(|errno| failed("open", "a folder", errno))
+        opened.map(Self).map_err(|errno| failed("open", "a directory", errno))
     }
 
     /// Opens the directory at the relative `path`, if it exists.
@@ -100,7 +100,7 @@ impl Folder {
     /// The name exists but is not a directory, or the directory cannot be created.
     pub(super) fn enter_or_make(&self, name: &str, path: &str) -> Result<Self, BlobError> {
         let object = || {
-            let why = format!("{path} is an object: there is none below it");
+            let why = format!("{path} is an object, so it cannot contain other objects");
             Err(BlobError::Misconfigured(why))
         };
         match self.enter(name, path)? {
@@ -132,7 +132,7 @@ impl Folder {
             Err(Errno::NXIO) => return Err(is_no_file(key)),
             Err(errno) => return Err(failed("open", key.as_str(), errno)),
         };
-        let stat = fstat(&fd).map_err(|errno| failed("look at", key.as_str(), errno))?;
+        let stat = fstat(&fd).map_err(|errno| failed("stat", key.as_str(), errno))?;
         match Kind::of(&stat) {
             Kind::Object => Ok(Found::Object(Object::new(fd, stat))),
             Kind::Folder => Ok(Found::Folder),
@@ -170,17 +170,17 @@ impl Folder {
         match statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(Kind::of(&stat))),
             Err(Errno::NOENT) => Ok(None),
-            Err(errno) => Err(failed("look at", path, errno)),
+            Err(errno) => Err(failed("stat", path, errno)),
         }
     }
 
     /// Fsyncs the directory, which makes its entries durable.
     pub(super) fn sync(&self, path: &str) -> Result<(), BlobError> {
-        fsync(&self.0).map_err(|errno| failed("sync the folder of", path, errno))
+        fsync(&self.0).map_err(|errno| failed("fsync the directory of", path, errno))
     }
 
     pub(super) fn inode(&self) -> Result<u64, BlobError> {
-        fstat(&self.0).map(|stat| stat.st_ino).map_err(|errno| failed("look at", "a folder", errno))
+        fstat(&self.0).map(|stat| stat.st_ino).map_err(|errno| failed("stat", "a directory", errno))
     }
 }
 
@@ -207,12 +207,12 @@ pub(super) fn failed(doing: &str, path: &str, errno: Errno) -> BlobError {
 }
 
 pub(super) fn is_a_folder(key: &BlobKey) -> BlobError {
-    BlobError::Misconfigured(format!("{key} is a folder: there are objects below it"))
+    BlobError::Misconfigured(format!("{key} is a directory that contains other objects"))
 }
 
 fn is_a_link(path: &str) -> BlobError {
     BlobError::Misconfigured(format!(
-        "{path} is or leads over a symbolic link, which is not followed"
+        "{path} is or passes through a symbolic link, which is not followed"
     ))
 }
 

@@ -129,6 +129,6 @@ fn stat(folder: &Folder, name: &str, directory: &str) -> Result<Option<Stat>, Bl
     match statat(folder.fd(), name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
         Err(Errno::NOENT) => Ok(None),
-        Err(errno) => Err(failed("look at", directory.trim_end_matches('/'), errno)),
+        Err(errno) => Err(failed("stat", directory.trim_end_matches('/'), errno)),
     }
 }

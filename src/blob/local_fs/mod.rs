@@ -134,10 +134,10 @@ fn sweep(place: &Weak<Place>) {
     match swept {
         Ok(0) => {}
         Ok(files) => {
-            info!(root = %root.display(), files, "removed what unfinished writes had left")
+            info!(root = %root.display(), files, "removed temporary files of unfinished writes")
         }
         Err(error) => {
-            warn!(root = %root.display(), %error, "cannot remove what unfinished writes have left");
+            warn!(root = %root.display(), %error, "cannot remove temporary files of unfinished writes");
         }
     }
 }

@@ -52,7 +52,7 @@ impl Object {
                 Ok(()) if found == *piece => {}
                 Ok(()) => return Ok(false),
                 Err(error) if error.raw_os_error().is_none() => return Ok(false),
-                Err(error) => return Err(failed("read", "what is there", errno(&error))),
+                Err(error) => return Err(failed("read", "the existing object", errno(&error))),
             }
             at += u64::try_from(piece.len()).unwrap_or(u64::MAX);
         }
@@ -65,7 +65,7 @@ impl Object {
 
     fn failed(&self, key: &BlobKey, error: &std::io::Error) -> BlobError {
         if error.raw_os_error().is_none() {
-            let why = format!("{key} had {} bytes and has fewer now", self.bytes);
+            let why = format!("{key} had {} bytes and was truncated during the read", self.bytes);
             return BlobError::Integrity(why);
         }
         failed("read", key.as_str(), errno(error))

@@ -65,10 +65,12 @@ impl Unfinished {
                     return Ok(Self { folder, beside, name, key, file, in_place: false });
                 }
                 Err(Errno::EXIST) => {}
-                Err(errno) => return Err(failed("make a file beside", key.as_str(), errno)),
+                Err(errno) => {
+                    return Err(failed("create a temporary file for", key.as_str(), errno));
+                }
             }
         }
-        Err(failed("make a file beside", key.as_str(), Errno::EXIST))
+        Err(failed("create a temporary file for", key.as_str(), Errno::EXIST))
     }
 
     /// Appends `pieces`.

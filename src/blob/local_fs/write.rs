@@ -44,7 +44,7 @@ impl LocalFs {
         {
             return Ok(());
         }
-        Err(BlobError::Transport(format!("{key} was there and is gone")))
+        Err(BlobError::Transport(format!("{key} existed but was deleted concurrently")))
     }
 
     /// Writes all of `body` to a temporary file in the directory of `key`.

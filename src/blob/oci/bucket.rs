@@ -197,7 +197,7 @@ impl Bucket {
             StatusCode::PARTIAL_CONTENT => {}
             StatusCode::RANGE_NOT_SATISFIABLE => return Ok(Bytes::new()),
             StatusCode::OK => {
-                let why = "a range was asked for, and the whole object came";
+                let why = "the store ignored the Range header and returned the entire object";
                 return Err(BlobError::Misconfigured(why.to_owned()));
             }
             _refused => return Err(error(&answer, self.now_ms())),
@@ -274,7 +274,9 @@ pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobE
     let told = answer.header(CONTENT_RANGE.as_str());
     let is_another = told.is_some_and(|range| !range.starts_with(&begins));
     if is_another || total(std::slice::from_ref(&answer.body)) > length {
-        return Err(BlobError::Integrity("another range came than was asked for".to_owned()));
+        return Err(BlobError::Integrity(
+            "the response does not match the requested range".to_owned(),
+        ));
     }
     Ok(answer.body.clone())
 }

@@ -125,7 +125,7 @@ impl Provider<Identity> for Federation {
         let token = self.exchange(endpoint, &leaf, &key, deadline).await?;
         let end_ms = parse_token_end_ms(&token)
             .filter(|_| is_token(&token))
-            .ok_or_else(|| misconfigured("the federation endpoint gave no session token"))?;
+            .ok_or_else(|| misconfigured("the federation endpoint returned no session token"))?;
         let value = Identity { key_id: format!("{SESSION_PREFIX}{token}"), key };
         Ok(Fetched { value, expires_at_ms: Some(end_ms) })
     }
@@ -167,7 +167,7 @@ impl Federation {
             return Err(refused(&answer, self.clock.now_ms(), what));
         }
         String::from_utf8(answer.body.to_vec())
-            .map_err(|_| misconfigured(&format!("the instance's metadata: {what} is no text")))
+            .map_err(|_| misconfigured(&format!("instance metadata: {what} is not valid UTF-8")))
     }
 
     async fn exchange(
@@ -228,7 +228,7 @@ fn misconfigured(why: &str) -> BlobError {
 pub fn region_of(said: &str) -> Result<String, BlobError> {
     let instance: Result<Instance, _> = serde_json::from_str(said);
     let region = instance.map(|instance| instance.canonical_region_name);
-    region.map_err(|error| misconfigured(&format!("the instance's metadata: {error}")))
+    region.map_err(|error| misconfigured(&format!("instance metadata: {error}")))
 }
 
 /// The instance's metadata names the domain of its realm, which may be newer than the table of realms.
@@ -251,9 +251,9 @@ fn federation_of(region: &str, domain: &str) -> Result<Url, BlobError> {
 pub fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, BlobError> {
     let mut found = Vec::new();
     for der in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        let der = der.map_err(|error| misconfigured(&format!("no certificate: {error}")))?;
+        let der = der.map_err(|error| misconfigured(&format!("invalid certificate: {error}")))?;
         if found.len() == INTERMEDIATES_MAX {
-            return Err(misconfigured("more certificates than there can be"));
+            return Err(misconfigured("too many certificates"));
         }
         found.push(der.to_vec());
     }
@@ -272,7 +272,7 @@ pub fn tenancy(certificate: &[u8]) -> Result<String, BlobError> {
         part.strip_prefix("OU=opc-tenant:").or_else(|| part.strip_prefix("OU=opc-identity:"))
     });
     let tenancy = tenancy.filter(|tenancy| is_token(tenancy));
-    tenancy.map(str::to_owned).ok_or_else(|| misconfigured("cert.pem names no tenancy"))
+    tenancy.map(str::to_owned).ok_or_else(|| misconfigured("cert.pem contains no tenancy"))
 }
 
 /// Returns the SHA-1 fingerprint (`5a:01:...`) by which OCI identifies the certificate.
@@ -289,7 +289,7 @@ fn fingerprint(certificate: &[u8]) -> String {
 pub fn parse_token(body: &[u8]) -> Result<String, BlobError> {
     let federated: Result<Federated, _> = serde_json::from_slice(body);
     let token = federated.map(|federated| federated.token);
-    token.map_err(|_| misconfigured("the federation endpoint gave no token"))
+    token.map_err(|_| misconfigured("the federation endpoint returned no token"))
 }
 
 /// Returns the expiry of a JWT, in milliseconds since the Unix epoch. The signature is OCI's own and is not verified.

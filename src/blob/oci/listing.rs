@@ -43,7 +43,7 @@ pub(super) fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), BlobError> 
         return Err(BlobError::Transport(format!("a page of {} bytes", body.len())));
     }
     let listed: Listed = serde_json::from_slice(body)
-        .map_err(|error| BlobError::Transport(short(&format!("no page of a listing: {error}"))))?;
+        .map_err(|error| BlobError::Transport(short(&format!("invalid listing page: {error}"))))?;
     let entry = |object: Object| BlobEntry { key: object.name, bytes: object.size };
     let entries = listed.objects.into_iter().map(entry).collect();
     Ok((Page { entries, next_start: listed.next_start_with }, listed.prefixes.unwrap_or_default()))
@@ -78,7 +78,7 @@ impl Pages {
         let is_before =
             |entry: &BlobEntry| self.start.as_ref().is_some_and(|from| entry.key < *from);
         if goes_back || page.entries.iter().any(is_before) {
-            let why = "a page of the listing goes back to where the listing has been";
+            let why = "invalid listing: its pages form a loop";
             return Err(BlobError::Transport(why.to_owned()));
         }
         self.entries.extend(page.entries);
@@ -97,7 +97,9 @@ impl Pages {
         for entry in &self.entries {
             if before.is_some_and(|before| before.key == entry.key) {
                 let key = short(&entry.key);
-                return Err(BlobError::Transport(format!("its listing: {key:?} comes twice")));
+                return Err(BlobError::Transport(format!(
+                    "invalid listing: {key:?} is listed twice"
+                )));
             }
             before = Some(entry);
         }
@@ -170,7 +172,7 @@ mod tests {
         let mut pages = Pages::default();
         assert_eq!(pages.add(page(&["a", "b"], Some("c"))), Ok(true));
         assert_eq!(pages.add(page(&["c", "c"], None)), Ok(false));
-        let why = "its listing: \"c\" comes twice".to_owned();
+        let why = "invalid listing: \"c\" is listed twice".to_owned();
         assert_eq!(pages.into_entries(), Err(BlobError::Transport(why)));
     }
 

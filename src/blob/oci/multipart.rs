@@ -102,8 +102,9 @@ async fn create(
 /// # Errors
 /// `transport`: the response has no id.
 pub fn parse_upload_id(body: &[u8]) -> Result<String, BlobError> {
-    let created: Created = serde_json::from_slice(body)
-        .map_err(|error| BlobError::Transport(short(&format!("no upload was named: {error}"))))?;
+    let created: Created = serde_json::from_slice(body).map_err(|error| {
+        BlobError::Transport(short(&format!("the response has no upload id: {error}")))
+    })?;
     Ok(created.upload_id)
 }
 
@@ -131,7 +132,9 @@ impl Upload {
                     continue;
                 }
                 Some(Ok(Err(error))) => error,
-                Some(Err(error)) => BlobError::Transport(format!("a part was given up: {error}")),
+                Some(Err(error)) => {
+                    BlobError::Transport(format!("a part upload was aborted: {error}"))
+                }
             };
             // No part may arrive after the upload has been aborted.
             on_their_way.shutdown().await;
@@ -157,7 +160,9 @@ impl Upload {
             return Err(error(&answer, self.bucket.now_ms()));
         }
         let etag = answer.headers.get(ETAG).and_then(|etag| HeaderValue::to_str(etag).ok());
-        let etag = etag.ok_or_else(|| BlobError::Transport("a part got no etag".to_owned()))?;
+        let etag = etag.ok_or_else(|| {
+            BlobError::Transport("the response to a part upload has no ETag".to_owned())
+        })?;
         Ok((number, etag.to_owned()))
     }
 

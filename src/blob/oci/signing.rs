@@ -78,7 +78,7 @@ impl SigningKey {
         // This takes roughly 100 ms.
         let made = tokio::task::spawn_blocking(|| KeyPair::generate(KeySize::Rsa2048)).await;
         let pair = made.ok().and_then(Result::ok);
-        pair.map(|pair| Self(Arc::new(pair))).ok_or_else(|| failed("no key could be made"))
+        pair.map(|pair| Self(Arc::new(pair))).ok_or_else(|| failed("cannot generate a key"))
     }
 
     /// Returns the public key as a DER SubjectPublicKeyInfo.
@@ -86,7 +86,7 @@ impl SigningKey {
     /// # Errors
     /// The key cannot be encoded.
     pub fn public_der(&self) -> Result<Vec<u8>, BlobError> {
-        let der = self.0.public_key().as_der().map_err(|_| failed("a key has no encoding"))?;
+        let der = self.0.public_key().as_der().map_err(|_| failed("cannot encode a key"))?;
         Ok(der.as_ref().to_vec())
     }
 
@@ -102,7 +102,7 @@ impl SigningKey {
             pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signature)
                 .map(|()| STANDARD.encode(&signature))
         });
-        signed.await.ok().and_then(Result::ok).ok_or_else(|| failed("the key does not sign"))
+        signed.await.ok().and_then(Result::ok).ok_or_else(|| failed("cannot sign with the key"))
     }
 }
 
@@ -168,7 +168,7 @@ pub async fn sign(
 /// # Errors
 /// `text` is not a valid header value.
 pub(super) fn value(text: &str) -> Result<HeaderValue, BlobError> {
-    HeaderValue::from_str(text).map_err(|_| failed("a header cannot hold its value"))
+    HeaderValue::from_str(text).map_err(|_| failed("invalid header value"))
 }
 
 fn failed(why: &str) -> BlobError {

@@ -187,8 +187,12 @@ pub(super) fn is_token(text: &str) -> bool {
 
 /// Parses a URL that has only a scheme, a host and an optional port.
 pub(super) fn origin(key: &str, text: &str) -> Result<Url, BlobSpecError> {
-    let wrong =
-        || BlobSpecError::new(key, "must be http:// or https://, a host and a port at most");
+    let wrong = || {
+        BlobSpecError::new(
+            key,
+            "must be http:// or https:// followed by only a host and an optional port",
+        )
+    };
     let url = Url::parse(text).map_err(|_| wrong())?;
     let is_origin = matches!(url.scheme(), "http" | "https")
         && url.has_host()

@@ -33,14 +33,15 @@ impl Address {
             path.push_str(&encoded(&spec.bucket, Slash::Kept));
         } else {
             let Some(Host::Domain(domain)) = base.host() else {
-                let text =
-                    "false needs an endpoint with a name: no bucket goes in front of an address";
+                let text = "false requires an endpoint with a host name, not an IP address";
                 return Err(BlobSpecError::new("path_style", text));
             };
             let named = format!("{}.{domain}", spec.bucket);
             if base.set_host(Some(&named)).is_err() || base.host_str() != Some(named.as_str()) {
-                let text =
-                    format!("false needs a bucket that a host can be named after, {named} is none");
+                let text = format!(
+                    "false requires a bucket name that is valid in a host name, and {named} is \
+                     not a valid host name"
+                );
                 return Err(BlobSpecError::new("path_style", text));
             }
         }
@@ -121,15 +122,16 @@ pub(super) fn service(name: &str, region: &str) -> String {
 /// # Errors
 /// `endpoint` is not a valid endpoint URL.
 pub(super) fn endpoint_url(endpoint: &str) -> Result<Url, String> {
-    let url = Url::parse(endpoint).map_err(|error| format!("'{endpoint}' is no URL: {error}"))?;
+    let url = Url::parse(endpoint)
+        .map_err(|error| format!("'{endpoint}' is not a valid URL: {error}"))?;
     if !matches!(url.scheme(), "http" | "https") || url.host().is_none() {
         return Err(format!("'{endpoint}' does not begin with http:// or https:// and a host"));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("holds a user name or a password".to_owned());
+        return Err("must not contain a user name or a password".to_owned());
     }
     if url.query().is_some() || url.fragment().is_some() {
-        return Err(format!("'{endpoint}' has more than a path behind its host"));
+        return Err(format!("'{endpoint}' must not have a query or a fragment"));
     }
     Ok(url)
 }
@@ -138,7 +140,7 @@ pub(super) fn endpoint_url(endpoint: &str) -> Result<Url, String> {
 pub(super) fn host_header(url: &Url) -> Result<HeaderValue, String> {
     let host = url.host_str().unwrap_or_default();
     let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-    HeaderValue::try_from(&host).map_err(|_| format!("'{host}' is no host"))
+    HeaderValue::try_from(&host).map_err(|_| format!("'{host}' is not a valid host"))
 }
 
 /// Accepts current and legacy S3 bucket names.
@@ -152,7 +154,7 @@ fn check_bucket(bucket: &str) -> Result<(), &'static str> {
         || bucket.starts_with(['.', '-'])
         || bucket.contains("..")
     {
-        return Err("is no name of a bucket: 3 to 255 letters, digits, dots and dashes");
+        return Err("must be a bucket name: 3 to 255 letters, digits, dots and dashes");
     }
     Ok(())
 }
@@ -296,7 +298,7 @@ mod tests {
 
     #[test]
     fn what_is_no_endpoint_and_no_bucket_is_said() {
-        let name = "is no name of a bucket: 3 to 255 letters, digits, dots and dashes";
+        let name = "must be a bucket name: 3 to 255 letters, digits, dots and dashes";
         for (endpoint, bucket, path_style, why) in [
             (None, "", true, "bucket: is missing".to_owned()),
             (None, "ab", true, format!("bucket: {name}")),
@@ -304,14 +306,14 @@ mod tests {
             (None, "...", true, format!("bucket: {name}")),
             (Some("localhost:9000"), "bkt", true,
              "endpoint: 'localhost:9000' does not begin with http:// or https:// and a host".to_owned()),
-            (Some(""), "bkt", true, "endpoint: '' is no URL: relative URL without a base".to_owned()),
-            (Some("http://u:p@h"), "bkt", true, "endpoint: holds a user name or a password".to_owned()),
+            (Some(""), "bkt", true, "endpoint: '' is not a valid URL: relative URL without a base".to_owned()),
+            (Some("http://u:p@h"), "bkt", true, "endpoint: must not contain a user name or a password".to_owned()),
             (Some("http://h?a"), "bkt", true,
-             "endpoint: 'http://h?a' has more than a path behind its host".to_owned()),
+             "endpoint: 'http://h?a' must not have a query or a fragment".to_owned()),
             (Some("http://127.0.0.1:1"), "bkt", false,
-             "path_style: false needs an endpoint with a name: no bucket goes in front of an address".to_owned()),
+             "path_style: false requires an endpoint with a host name, not an IP address".to_owned()),
             (Some("http://h"), "Bkt", false,
-             "path_style: false needs a bucket that a host can be named after, Bkt.h is none".to_owned()),
+             "path_style: false requires a bucket name that is valid in a host name, and Bkt.h is not a valid host name".to_owned()),
         ] {
             assert_eq!(address(endpoint, bucket, path_style).unwrap_err(), why);
         }

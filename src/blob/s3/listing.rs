@@ -30,7 +30,7 @@ impl ListPage {
         {
             return Ok(());
         }
-        let why = "its listing is wrong: a page came that was not asked for";
+        let why = "invalid listing: received an unrequested page";
         Err(BlobError::Transport(why.to_owned()))
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn parse_page(
     is_delimited: bool,
 ) -> Result<(ListPage, Vec<String>), BlobError> {
     read(xml, is_delimited)
-        .map_err(|why| BlobError::Transport(format!("its listing cannot be read: {why}")))
+        .map_err(|why| BlobError::Transport(format!("cannot parse the listing: {why}")))
 }
 
 fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), String> {
@@ -75,9 +75,9 @@ fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), Strin
     if let Some(wrong) = page.wrong {
         return Err(wrong.to_owned());
     }
-    let is_truncated = page.is_truncated.ok_or("it does not say whether there is more")?;
+    let is_truncated = page.is_truncated.ok_or("IsTruncated is missing or invalid")?;
     if is_truncated && page.next.as_deref().unwrap_or_default().is_empty() {
-        return Err("there is more, and it does not say how to ask for it".to_owned());
+        return Err("it is truncated but has no continuation token".to_owned());
     }
     // Some stores declare URL encoding but do not apply it. A key that cannot be encoder output reveals this; without
     // such a key, the page is assumed to be encoded.
@@ -85,7 +85,7 @@ fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), Strin
     let names: Vec<&mut String> = keys.chain(&mut page.prefixes).collect();
     if page.is_encoded && names.iter().all(|name| may_be_encoded(name)) {
         for name in names {
-            *name = decoded(name).ok_or("a key is encoded wrong")?;
+            *name = decoded(name).ok_or("a key has an invalid encoding")?;
         }
     }
     let Page { entries, prefixes, next, asked_for, .. } = page;
@@ -106,7 +106,7 @@ impl Page {
             ["ListBucketResult", "IsTruncated"] => match text.trim() {
                 "true" => self.is_truncated = Some(true),
                 "false" => self.is_truncated = Some(false),
-                _other => self.wrong = Some("it does not say whether there is more"),
+                _other => self.wrong = Some("IsTruncated is missing or invalid"),
             },
             ["ListBucketResult", "NextContinuationToken"] => self.next = Some(text.to_owned()),
             ["ListBucketResult", "ContinuationToken"] => {
@@ -115,10 +115,10 @@ impl Page {
             ["ListBucketResult", "EncodingType"] => self.is_encoded = text.trim() == "url",
             ["ListBucketResult", "CommonPrefixes", "Prefix"] => self.prefixes.push(text.to_owned()),
             ["ListBucketResult", "CommonPrefixes"] if !self.is_delimited => {
-                self.wrong = Some("it has folders, which nobody asked for");
+                self.wrong = Some("it contains CommonPrefixes, which were not requested");
             }
             ["ListBucketResult", ..] => {}
-            _other => self.wrong = Some("it is no listing"),
+            _other => self.wrong = Some("the response is not a listing"),
         }
     }
 }
@@ -152,7 +152,7 @@ impl Pages {
         if self.asked_for.insert(next.clone()) {
             return Ok(Some(next));
         }
-        Err(BlobError::Transport("its listing runs in a circle".to_owned()))
+        Err(BlobError::Transport("invalid listing: its pages form a loop".to_owned()))
     }
 
     /// Returns the entries that start with `prefix`, sorted by key and deduplicated. Some stores treat `a//` as `a/`, and
@@ -173,7 +173,7 @@ impl Pages {
             Some(key) => {
                 let key = short(&key.escape_debug().to_string());
                 Err(BlobError::Transport(format!(
-                    "its listing is wrong: {key} is there with two sizes"
+                    "invalid listing: {key} is listed with two sizes"
                 )))
             }
             None => Ok(entries),
@@ -247,12 +247,12 @@ mod tests {
         let whole = page(&(contents("a", 1) + LAST));
         let cut = whole.strip_suffix("</ListBucketResult>").unwrap();
         for (xml, why) in [
-            (cut.to_owned(), "it ends before its end"),
-            (page(&contents("a", 1)), "it does not say whether there is more"),
-            (page("<IsTruncated>yes</IsTruncated>"), "it does not say whether there is more"),
+            (cut.to_owned(), "the XML document is truncated"),
+            (page(&contents("a", 1)), "IsTruncated is missing or invalid"),
+            (page("<IsTruncated>yes</IsTruncated>"), "IsTruncated is missing or invalid"),
             (
                 page("<IsTruncated>true</IsTruncated>"),
-                "there is more, and it does not say how to ask for it",
+                "it is truncated but has no continuation token",
             ),
             (
                 page(&format!("<Contents><Key>a</Key></Contents>{LAST}")),
@@ -269,14 +269,14 @@ mod tests {
             ),
             (
                 page(&format!("{LAST}<CommonPrefixes><Prefix>a/</Prefix></CommonPrefixes>")),
-                "it has folders, which nobody asked for",
+                "it contains CommonPrefixes, which were not requested",
             ),
-            ("<html><body>fine</body></html>".to_owned(), "it is no listing"),
+            ("<html><body>fine</body></html>".to_owned(), "the response is not a listing"),
         ] {
             let error = parse_listing(xml.as_bytes()).unwrap_err();
             assert_eq!(
                 error,
-                BlobError::Transport(format!("its listing cannot be read: {why}")),
+                BlobError::Transport(format!("cannot parse the listing: {why}")),
                 "{xml}"
             );
         }
@@ -321,12 +321,12 @@ mod tests {
         let mut pages = Pages::default();
         pages.add(page("1")).unwrap();
         pages.add(page("2")).unwrap();
-        let circle = BlobError::Transport("its listing runs in a circle".to_owned());
+        let circle = BlobError::Transport("invalid listing: its pages form a loop".to_owned());
         assert_eq!(pages.add(page("1")), Err(circle));
 
         let twice = vec![entry("p/a", 1), entry("p/a", 2)];
         let wrong = Pages { entries: twice, ..Pages::default() }.into_listing("p/");
-        let why = "its listing is wrong: p/a is there with two sizes";
+        let why = "invalid listing: p/a is listed with two sizes";
         assert_eq!(wrong, Err(BlobError::Transport(why.to_owned())));
     }
 

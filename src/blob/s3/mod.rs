@@ -144,7 +144,7 @@ fn sse_headers(sse: Option<&Sse>) -> Result<HeaderMap, BlobError> {
 
 fn header_value(text: &str) -> Result<HeaderValue, BlobError> {
     HeaderValue::from_str(text)
-        .map_err(|_| BlobError::Misconfigured("a header cannot hold what it is to say".to_owned()))
+        .map_err(|_| BlobError::Misconfigured("invalid header value".to_owned()))
 }
 
 fn if_none_match() -> (HeaderName, HeaderValue) {
@@ -190,7 +190,7 @@ impl S3 {
 /// Converts `not_found` to `misconfigured`, for a request that needs only the bucket: it has reached the wrong address.
 fn elsewhere(error: BlobError) -> BlobError {
     if error == BlobError::NotFound {
-        return BlobError::Misconfigured("404: no store is at this address".to_owned());
+        return BlobError::Misconfigured("404: no object store found at this endpoint".to_owned());
     }
     error
 }

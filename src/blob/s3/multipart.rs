@@ -112,8 +112,8 @@ pub fn parse_upload_id(xml: &[u8]) -> Result<String, BlobError> {
     });
     match told {
         Ok(()) if !id.is_empty() => Ok(id),
-        Ok(()) => Err(BlobError::Transport("an upload was begun without an id".to_owned())),
-        Err(why) => Err(BlobError::Transport(format!("an upload's id cannot be read: {why}"))),
+        Ok(()) => Err(BlobError::Transport("the response has no upload id".to_owned())),
+        Err(why) => Err(BlobError::Transport(format!("cannot parse the upload id: {why}"))),
     }
 }
 
@@ -150,7 +150,9 @@ impl Upload {
         ask.headers.insert("content-md5", header_value(&md5)?);
         let mut answer = self.store.send(&ask, deadline).await.map_err(elsewhere)?;
         let tag = answer.headers.remove("etag");
-        tag.ok_or_else(|| BlobError::Transport(format!("part {number} was taken without a tag")))
+        tag.ok_or_else(|| {
+            BlobError::Transport(format!("the response to part {number} has no ETag"))
+        })
     }
 
     /// Completes the upload.
@@ -222,7 +224,7 @@ pub fn list_of(tags: &[HeaderValue]) -> Result<Bytes, BlobError> {
     for (number, tag) in (1_u32..).zip(tags) {
         let tag = tag
             .to_str()
-            .map_err(|_| BlobError::Transport(format!("the tag of part {number} is none")))?;
+            .map_err(|_| BlobError::Transport(format!("the ETag of part {number} is invalid")))?;
         xml.push_str(&format!(
             "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>",
             escape(tag)

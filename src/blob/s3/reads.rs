@@ -113,7 +113,9 @@ fn start_key(listing: &BlobListing, is_aws: bool) -> Option<&str> {
 /// `integrity`: it is a different range, or does not specify one.
 pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
     let wrong = || {
-        BlobError::Integrity(format!("{length} bytes from {first} on were asked for, others came"))
+        BlobError::Integrity(format!(
+            "requested {length} bytes at offset {first}, but received a different range"
+        ))
     };
     let told = answer.header("content-range").and_then(|range| {
         let (range, whole) = range.strip_prefix("bytes ")?.split_once('/')?;

@@ -50,7 +50,7 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
     match refusal.code.as_str() {
         "NoSuchKey" => BlobError::NotFound,
         "" if answer.status == StatusCode::NOT_FOUND => {
-            BlobError::Misconfigured("404: no store is at this address".to_owned())
+            BlobError::Misconfigured("404: no object store found at this endpoint".to_owned())
         }
         "NoSuchBucket" | "NotImplemented" => BlobError::Misconfigured(told),
         // A cleanup of unfinished uploads may have aborted this one.
@@ -196,7 +196,12 @@ mod tests {
         let region = (BUCKET_REGION, "eu-west-1");
         for (status, code, headers, expected) in [
             (404, "NoSuchKey", vec![], BlobError::NotFound),
-            (404, "", vec![], BlobError::Misconfigured("404: no store is at this address".into())),
+            (
+                404,
+                "",
+                vec![],
+                BlobError::Misconfigured("404: no object store found at this endpoint".into()),
+            ),
             (
                 404,
                 "NoSuchBucket",

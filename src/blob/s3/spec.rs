@@ -97,7 +97,7 @@ impl S3Spec {
     pub(super) fn check(&self) -> Result<(), BlobSpecError> {
         let wrong = |key: &str, text: &str| Err(BlobSpecError::new(key, text));
         if !is_region(&self.region) {
-            return wrong("region", "is no name of a region: letters, digits and dashes");
+            return wrong("region", "must be a region name: letters, digits and dashes");
         }
         if self.profile.is_some() && self.access_key_id.is_some() {
             return wrong("profile", "cannot be combined with access_key_id");
@@ -108,13 +108,13 @@ impl S3Spec {
         }
         match (&self.access_key_id, &self.secret_access_key, &self.session_token) {
             (Some(_), None, _) => {
-                return wrong("secret_access_key", "is missing, and access_key_id is there");
+                return wrong("secret_access_key", "is required with access_key_id");
             }
             (None, Some(_), _) => {
-                return wrong("access_key_id", "is missing, and secret_access_key is there");
+                return wrong("access_key_id", "is required with secret_access_key");
             }
             (None, None, Some(_)) => {
-                return wrong("access_key_id", "is missing, and session_token is there");
+                return wrong("access_key_id", "is required with session_token");
             }
             (Some(_), Some(_), _) | (None, None, None) => {}
         }
@@ -124,12 +124,12 @@ impl S3Spec {
             ("session_token", &self.session_token),
         ] {
             if value.as_deref().is_some_and(|value| !is_one_word(value)) {
-                return wrong(key, "is empty, or holds what no key does");
+                return wrong(key, "is empty or contains invalid characters");
             }
         }
         match &self.sse {
             Some(Sse::Kms { key_id }) if !is_one_word(key_id) => {
-                wrong("sse.key_id", "is empty, or holds what no key's id does")
+                wrong("sse.key_id", "is empty or contains invalid characters")
             }
             Some(Sse::Kms { .. } | Sse::Aes256 {}) | None => Ok(()),
         }
@@ -211,29 +211,29 @@ mod tests {
         for (change, why) in [
             (
                 (|s| s.region.clear()) as fn(&mut S3Spec),
-                "region: is no name of a region: letters, digits and dashes",
+                "region: must be a region name: letters, digits and dashes",
             ),
             (
                 |s| s.access_key_id = Some("a".into()),
-                "secret_access_key: is missing, and access_key_id is there",
+                "secret_access_key: is required with access_key_id",
             ),
             (
                 |s| s.secret_access_key = Some("a".into()),
-                "access_key_id: is missing, and secret_access_key is there",
+                "access_key_id: is required with secret_access_key",
             ),
             (
                 |s| s.session_token = Some("a".into()),
-                "access_key_id: is missing, and session_token is there",
+                "access_key_id: is required with session_token",
             ),
             (
                 |s| {
                     (s.access_key_id, s.secret_access_key) = (Some("a".into()), Some(String::new()))
                 },
-                "secret_access_key: is empty, or holds what no key does",
+                "secret_access_key: is empty or contains invalid characters",
             ),
             (
                 |s| s.sse = Some(Sse::Kms { key_id: " ".into() }),
-                "sse.key_id: is empty, or holds what no key's id does",
+                "sse.key_id: is empty or contains invalid characters",
             ),
         ] {
             assert_eq!(told(change), Err(why.to_owned()));

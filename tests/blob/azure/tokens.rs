@@ -180,7 +180,7 @@ async fn a_metadata_server_that_is_restarted_is_asked_again_and_one_that_knows_n
     let unknown = r#"{"error":"invalid_request","error_description":"Identity not found"}"#;
     let metadata = Fake::scripted(vec![answer(400, &[], unknown)]).await;
     let refused = store(&service, &metadata).get(&key("k"), None).await;
-    let told = "no token of the identity: 400 invalid_request: Identity not found";
+    let told = "identity token request failed: 400 invalid_request: Identity not found";
     assert_eq!(refused, Err(BlobError::Forbidden(told.to_owned())));
     assert_eq!((service.take_asked().len(), metadata.take_asked().len()), (0, 1));
 

@@ -72,7 +72,7 @@ async fn a_listing_that_fails_midway_is_no_shorter_one() {
     {
         failed.fault_after(2, "list", Fault::Says(Said::new(200, body)));
         let why = why(&failed).await;
-        assert!(why.starts_with("transport: its listing: "), "{body:?}: {why}");
+        assert!(why.starts_with("transport: invalid listing: "), "{body:?}: {why}");
     }
     failed.fault_after(1, "list", Fault::Says(Said::new(503, "")));
     failed.fault("list", Fault::Says(Said::new(503, "")));
@@ -91,12 +91,12 @@ async fn pages_that_come_twice_or_in_another_order_are_no_listing_with_a_gap() {
     // The first in the place of the second: there may have been another.
     fake.fault("list", page(&["d/0", "d/1"], Some("a")));
     fake.fault("list", page(&["d/0", "d/1"], None));
-    assert_eq!(why(&fake).await, r#"transport: its listing: "d/0" comes twice"#);
+    assert_eq!(why(&fake).await, r#"transport: invalid listing: "d/0" is listed twice"#);
     // Round and round.
     fake.fault("list", page(&["d/0"], Some("a")));
     fake.fault("list", page(&["d/1"], Some("b")));
     fake.fault("list", page(&["d/2"], Some("a")));
-    assert_eq!(why(&fake).await, "transport: its listing: it goes round in circles");
+    assert_eq!(why(&fake).await, "transport: invalid listing: its pages form a loop");
 }
 
 #[tokio::test]

@@ -127,7 +127,10 @@ async fn an_upload_the_store_forgot_begins_anew() {
         fake.fault("part", Fault::SessionEnds(404));
     }
     let error = uploaded(&spec(&fake.url())).await.unwrap_err();
-    assert_eq!(error.to_string(), "transport: its upload was forgotten before it was finished");
+    assert_eq!(
+        error.to_string(),
+        "transport: the upload session was lost before the upload finished"
+    );
     assert_eq!(fake.journal(), [&WELL[..2], &WELL[..2], &WELL[..2]].concat());
 }
 
@@ -139,13 +142,13 @@ async fn an_upload_that_fails_is_cancelled() {
         (Said::error(400, "invalid", "what"), "misconfigured: 400 invalid: what"),
         (
             Said::new(308, "").with("range", "bytes=1-5"),
-            r#"transport: its upload has the bytes "bytes=1-5""#,
+            r#"transport: the upload session reports an invalid range "bytes=1-5""#,
         ),
         (
             Said::new(308, "").with("range", "bytes=0-524287"),
-            "integrity: its upload has 524288 bytes of 262144 that were sent",
+            "integrity: the upload session reports 524288 bytes, but only 262144 were sent",
         ),
-        (Said::new(200, "{}"), "transport: its answer to an upload names no object"),
+        (Said::new(200, "{}"), "transport: the upload response does not describe an object"),
     ];
     for (said, error) in refusals {
         let ends = said.status != 200;
@@ -173,7 +176,7 @@ async fn an_upload_that_never_gets_on_ends() {
         fake.fault("part", said.clone());
     }
     let failed = uploaded(&spec(&fake.url())).await.unwrap_err();
-    assert_eq!(failed.to_string(), "transport: its upload does not get past 262144 bytes");
+    assert_eq!(failed.to_string(), "transport: the upload is stalled at 262144 bytes");
     let expected = [&WELL[..2], &[WELL[2]; 3], &["cancel"]].concat();
     assert_eq!(fake.journal(), expected);
 }

@@ -71,8 +71,8 @@ async fn each_mistake_names_its_key() {
     for (endpoint, why) in [
         ("", "endpoint: relative URL without a base"),
         ("ftp://h", "endpoint: must be an http or https address"),
-        ("http://u:p@h", "endpoint: must hold no credentials"),
-        ("http://h/?a=b", "endpoint: must end with its path"),
+        ("http://u:p@h", "endpoint: must not contain credentials"),
+        ("http://h/?a=b", "endpoint: must not have a query or a fragment"),
     ] {
         assert_eq!(with(&|spec| spec.endpoint = endpoint.to_owned()), why);
     }
@@ -90,7 +90,7 @@ async fn each_mistake_names_its_key() {
             spec.auth = auth;
             spec.token = Some("t".to_owned());
         });
-        assert_eq!(unused, "token: is used with auth: token alone");
+        assert_eq!(unused, "token: requires auth: token");
     }
     for key_id in ["", "a\nb"] {
         let wrong = with(&|spec| spec.sse = Some(Sse::Kms { key_id: key_id.to_owned() }));

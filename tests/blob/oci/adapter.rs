@@ -218,7 +218,8 @@ async fn an_object_that_changed_on_its_way_is_no_object() {
 
     store.put(&key("a"), body("123"), None).await.unwrap();
     scene.objects.fault(Method::GET, "/o/", Fault::FlipBack);
-    let flipped = Err(BlobError::Integrity("3 bytes came whose digest is another".to_owned()));
+    let flipped =
+        Err(BlobError::Integrity("checksum mismatch: the 3 bytes received are corrupt".to_owned()));
     assert_eq!(store.get(&key("a"), None).await, flipped);
     assert_eq!(store.get(&key("a"), None).await, Ok(Bytes::from_static(b"123")));
     // Whoever reads a part of it has a checksum of it.
@@ -285,7 +286,7 @@ async fn a_create_whose_answer_was_lost_has_succeeded() {
         "/o/b",
         Fault::Answer(404, None, r#"{"code":"ObjectNotFound"}"#.to_owned()),
     );
-    let gone = "the object that was in the way is gone".to_owned();
+    let gone = "the conflicting object no longer exists".to_owned();
     let lost = store.put_if_absent(&key("b"), body("mine"), None).await;
     assert_eq!(lost, Err(BlobError::Transport(gone)));
 }
@@ -524,7 +525,7 @@ async fn a_range_that_is_another_one_is_not_taken() {
     let beyond = store.get_range(&key("a"), u64::MAX, 100, None).await;
     assert_eq!(beyond, Ok(Bytes::new()));
 
-    let another = "another range came than was asked for".to_owned();
+    let another = "the response does not match the requested range".to_owned();
     scene.objects.fault(Method::GET, "/o/", Fault::Header("content-range", "bytes 2-3/10"));
     let range = store.get_range(&key("a"), 1, 2, None).await;
     assert_eq!(range, Err(BlobError::Integrity(another.clone())));
@@ -532,7 +533,7 @@ async fn a_range_that_is_another_one_is_not_taken() {
     let range = store.get_range(&key("a"), 1, 2, None).await;
     assert_eq!(range, Err(BlobError::Integrity(another)));
     scene.objects.fault(Method::GET, "/o/", Fault::Answer(200, None, "0123456789".to_owned()));
-    let whole = "a range was asked for, and the whole object came".to_owned();
+    let whole = "the store ignored the Range header and returned the entire object".to_owned();
     let range = store.get_range(&key("a"), 1, 2, None).await;
     assert_eq!(range, Err(BlobError::Misconfigured(whole)));
 }
@@ -674,16 +675,16 @@ async fn an_instance_without_a_token_says_why() {
     *instance.instead.lock().unwrap() = None;
 
     let tokens = [
-        (200, "{}", misconfigured(": the federation endpoint gave no token")),
+        (200, "{}", misconfigured(": the federation endpoint returned no token")),
         (
             200,
             r#"{"token":"h.eyJleHAiOjF9.\n"}"#,
-            misconfigured(": the federation endpoint gave no session token"),
+            misconfigured(": the federation endpoint returned no session token"),
         ),
         (
             200,
             r#"{"token":"one"}"#,
-            misconfigured(": the federation endpoint gave no session token"),
+            misconfigured(": the federation endpoint returned no session token"),
         ),
         (412, "", misconfigured(", x509: 412")),
         (404, "", misconfigured(", x509: 404")),
@@ -710,11 +711,11 @@ async fn an_instance_whose_region_is_not_told_says_which_it_is() {
     for (said, why) in [
         (
             r#"{"canonicalRegionName":"no region"}"#,
-            "region: must be http:// or https://, a host and a port at most",
+            "region: must be http:// or https:// followed by only a host and an optional port",
         ),
         (
             r#"{"region":"phx"}"#,
-            "the instance's metadata: missing field `canonicalRegionName` at line 1 column 16",
+            "instance metadata: missing field `canonicalRegionName` at line 1 column 16",
         ),
     ] {
         *instance.instead.lock().unwrap() = Some(("instance/", 200, said.to_owned()));
@@ -790,14 +791,14 @@ async fn a_spec_says_which_key_of_it_is_wrong() {
                 s.auth = OciAuth::InstancePrincipal;
                 s.metadata_endpoint = Some("h".into())
             },
-            "metadata_endpoint: must be http:// or https://, a host and a port at most",
+            "metadata_endpoint: must be http:// or https:// followed by only a host and an optional port",
         ),
         (
             |s| {
                 s.auth = OciAuth::InstancePrincipal;
                 s.federation_endpoint = Some("http://h/v1/x509".into())
             },
-            "federation_endpoint: must be http:// or https://, a host and a port at most",
+            "federation_endpoint: must be http:// or https:// followed by only a host and an optional port",
         ),
         (
             |s| s.sse = Some(Sse::Kms { key_id: String::new() }),
@@ -815,7 +816,8 @@ async fn a_spec_says_which_key_of_it_is_wrong() {
     assert!(open(&spec, BlobScope::Backup, &scene.world).is_ok());
 }
 
-const ENDPOINT: &str = "endpoint: must be http:// or https://, a host and a port at most";
+const ENDPOINT: &str =
+    "endpoint: must be http:// or https:// followed by only a host and an optional port";
 
 #[test]
 fn a_spec_is_read_and_a_misspelled_key_is_none() {

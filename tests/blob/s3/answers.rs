@@ -175,7 +175,10 @@ async fn what_came_is_held_against_its_digest() {
         (None, Ok(Bytes::from_static(b"hello"))),
         // Of an object in parts.
         (Some(format!("{wrong}-2")), Ok(Bytes::from_static(b"hello"))),
-        (Some(wrong), Err(BlobError::Integrity("5 bytes came whose digest is another".into()))),
+        (
+            Some(wrong),
+            Err(BlobError::Integrity("checksum mismatch: the 5 bytes received are corrupt".into())),
+        ),
     ] {
         let headers: Vec<_> =
             digest.map(|digest| ("x-amz-checksum-sha256", digest)).into_iter().collect();
@@ -269,14 +272,18 @@ async fn a_listing_that_fails_midway_is_an_error_and_no_shorter_list() {
     for (second, asked, why) in [
         (Act::status as fn(u16) -> Act, 4, "transport: 500"),
         (|_| Act::error(403, "AccessDenied"), 2, "forbidden: 403 AccessDenied: Because."),
-        (|_| Act::ok(page(&["b"], Some("1"))), 2, "transport: its listing runs in a circle"),
+        (
+            |_| Act::ok(page(&["b"], Some("1"))),
+            2,
+            "transport: invalid listing: its pages form a loop",
+        ),
         (
             |_| Act::ok("<html>fine</html>"),
             2,
-            "transport: its listing cannot be read: it is no listing",
+            "transport: cannot parse the listing: the response is not a listing",
         ),
-        (|_| Act::ok(""), 2, "transport: its listing cannot be read: it ends before its end"),
-        (|_| Act::status(404), 2, "misconfigured: 404: no store is at this address"),
+        (|_| Act::ok(""), 2, "transport: cannot parse the listing: the XML document is truncated"),
+        (|_| Act::status(404), 2, "misconfigured: 404: no object store found at this endpoint"),
     ] {
         let relay =
             Relay::alone(
@@ -299,7 +306,7 @@ async fn a_listing_that_fails_midway_is_an_error_and_no_shorter_list() {
         Relay::alone(move |_| Act::Bytes(format!("HTTP/1.1 200 OK\r\n\r\n{cut}").into_bytes()))
             .await;
     let error = store(&spec(relay.port, "bkt")).list("", None).await.unwrap_err().to_string();
-    assert!(error.starts_with("transport: its listing cannot be read: "), "{error}");
+    assert!(error.starts_with("transport: cannot parse the listing: "), "{error}");
 }
 
 #[tokio::test]
@@ -341,7 +348,7 @@ async fn a_store_without_conditional_writes_is_reported_as_such() {
     assert_eq!(error, BlobError::Misconfigured(message.to_owned()));
     assert!(what_to_do(&error).contains("If-None-Match"), "{}", what_to_do(&error));
     let error = ours.put(&key("k"), body(b"x"), None).await.unwrap_err();
-    assert!(what_to_do(&error).starts_with("check the name"), "{error}");
+    assert!(what_to_do(&error).starts_with("check the bucket or directory name"), "{error}");
 }
 
 #[tokio::test]

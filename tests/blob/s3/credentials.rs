@@ -141,7 +141,10 @@ async fn without_keys_nothing_is_sent() {
     let endpoint = format!("http://127.0.0.1:{}", metadata.port);
     let ours = store(bucket.port, &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &endpoint)]);
     let error = ours.get(&key("k"), None).await.unwrap_err();
-    assert_eq!(error.to_string(), "forbidden: the instance gives no credentials: 404 Not Found");
+    assert_eq!(
+        error.to_string(),
+        "forbidden: the instance metadata service returned no credentials: 404 Not Found"
+    );
     assert_eq!(metadata.heard().len(), 1);
 
     let ours = store(bucket.port, &[("AWS_EC2_METADATA_DISABLED", "true")]);

@@ -219,10 +219,10 @@ async fn a_part_without_a_tag_and_a_begin_without_an_id_are_errors() {
     })
     .await;
     let error = put(&relay, false).await.unwrap_err().to_string();
-    assert!(error.ends_with("was taken without a tag"), "{error}");
+    assert!(error.ends_with("has no ETag"), "{error}");
     for (answer, why) in [
-        ("<InitiateMultipartUploadResult/>", "an upload was begun without an id"),
-        ("", "an upload's id cannot be read: it ends before its end"),
+        ("<InitiateMultipartUploadResult/>", "the response has no upload id"),
+        ("", "cannot parse the upload id: the XML document is truncated"),
     ] {
         let relay = Relay::alone(move |_| Act::ok(answer)).await;
         assert_eq!(put(&relay, false).await, Err(BlobError::Transport(why.into())));

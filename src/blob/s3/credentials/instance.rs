@@ -101,8 +101,11 @@ impl Instance {
     ) -> Result<Fetched<Keys>, BlobError> {
         let ttl = ("x-aws-ec2-metadata-token-ttl-seconds", HeaderValue::from_static(TOKEN_TTL_S));
         let token = self.ask(side, Method::PUT, "latest/api/token", ttl, deadline).await?;
-        let token = HeaderValue::from_bytes(&token)
-            .map_err(|_| BlobError::Transport("the instance's token is none".to_owned()))?;
+        let token = HeaderValue::from_bytes(&token).map_err(|_| {
+            BlobError::Transport(
+                "the instance metadata token is not a valid header value".to_owned(),
+            )
+        })?;
         let token = || ("x-aws-ec2-metadata-token", token.clone());
 
         let roles = self.ask(side, Method::GET, ROLES, token(), deadline).await?;
@@ -132,12 +135,15 @@ impl Instance {
             200 => Ok(answer.body),
             // There is no role, or no such service.
             403..=405 => Err(BlobError::Forbidden(format!(
-                "the instance gives no credentials: {}",
+                "the instance metadata service returned no credentials: {}",
                 answer.status
             ))),
             _other => {
                 self.may_have_role.store(true, Ordering::Relaxed);
-                Err(BlobError::Transport(format!("the instance answers {}", answer.status)))
+                Err(BlobError::Transport(format!(
+                    "the instance metadata service returned {}",
+                    answer.status
+                )))
             }
         }
     }
@@ -154,7 +160,7 @@ pub fn parse_role(roles: &[u8]) -> Option<String> {
 /// # Errors
 /// `transport` if they are incomplete, `forbidden` if the instance reports that it has none.
 pub fn parse_instance_keys(json: &[u8]) -> Result<Fetched<Keys>, BlobError> {
-    parse_keys_of("the instance", json)
+    parse_keys_of("the instance metadata service", json)
 }
 
 /// Parses the JSON that instances and container endpoints share. `source` names the sender in errors.
@@ -167,7 +173,7 @@ pub(super) fn parse_keys_of(source: &str, json: &[u8]) -> Result<Fetched<Keys>, 
         Some("Success") | None => {}
         Some(code) => {
             return Err(BlobError::Forbidden(format!(
-                "{source} cannot take on its role: {}",
+                "{source} cannot assume its role: {}",
                 short(code)
             )));
         }
@@ -203,7 +209,7 @@ mod tests {
         let failed = json.replace("Success", "AssumeRoleUnauthorizedAccess");
         assert_eq!(
             parse_instance_keys(failed.as_bytes()).unwrap_err().to_string(),
-            "forbidden: the instance cannot take on its role: AssumeRoleUnauthorizedAccess"
+            "forbidden: the instance metadata service cannot assume its role: AssumeRoleUnauthorizedAccess"
         );
         let half = parse_instance_keys(br#"{"Code":"Success","SecretAccessKey":["secret"]}"#);
         assert!(!half.unwrap_err().to_string().contains("secret"));

@@ -71,7 +71,7 @@ impl WebIdentity {
         let answer = side.ask(form_request(self.sts.clone(), &form), deadline).await?;
         if answer.status.is_success() {
             return parse_sts_keys(&answer.body).ok_or_else(|| {
-                BlobError::Transport("STS answered without whole credentials".to_owned())
+                BlobError::Transport("STS returned incomplete credentials".to_owned())
             });
         }
         let refusal = parse_error(&answer.body);

@@ -20,7 +20,7 @@ use crate::front::blob::RANGE_MAX_BYTES;
 pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitCode, Failed> {
     let (found, version) = stat(path, &args.object).await?;
     let size = found.get("bytes").and_then(Value::as_u64);
-    let size = size.ok_or_else(|| "the node did not say how large it is".to_owned())?;
+    let size = size.ok_or_else(|| "the node did not report the object's size".to_owned())?;
     let mut to = Destination::open(&args.file)?;
     let progress = Progress::of("reading", Some(size));
     let copied = copy(path, &args.object, size, version, &mut to, &progress).await;
@@ -59,7 +59,7 @@ async fn copy(
         ]);
         let range = read(path, &target).await?;
         if u64::try_from(range.len()) != Ok(length) {
-            return Err("the object became another one while it was read".to_owned().into());
+            return Err("the object was replaced while it was being read".to_owned().into());
         }
         progress.add(range.len());
         to.write(&range)?;

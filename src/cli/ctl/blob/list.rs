@@ -22,7 +22,7 @@ pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCo
         return Ok(ExitCode::FAILURE);
     }
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| format!("the listing broke off: {error}"))?;
+        let frame = frame.map_err(|error| format!("the listing was interrupted: {error}"))?;
         let Ok(data) = frame.into_data() else { continue };
         rest.extend_from_slice(&data);
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -35,7 +35,7 @@ pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCo
     if lines.is_whole {
         Ok(ExitCode::SUCCESS)
     } else {
-        Err("the listing broke off".to_owned().into())
+        Err("the listing was interrupted".to_owned().into())
     }
 }
 
