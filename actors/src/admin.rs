@@ -101,7 +101,7 @@ impl Admin {
         // An fsync after a reopen does not cover writes from before the reopen.
         if self.handles.store.state().generation != generation {
             return Err(AdminError::StoreUnavailable(
-                "the store was reopened meanwhile".to_owned(),
+                "the store was reopened during the request".to_owned(),
             ));
         }
         Ok(())

@@ -1,17 +1,17 @@
 //! The supervision tree: every child with its start order, restart strategy and shutdown. No other code starts an actor.
 //!
 //! ```text
-//! node                 one_for_one    3 in 60 s; then the process exits 70 and its manager restarts it
-//! |-- core             rest_for_one   5 in 60 s; later depends on earlier
+//! node                 one_for_one    3 restarts in 60 s; then the process exits 70 and its manager restarts it
+//! |-- core             rest_for_one   5 in 60 s; each child depends on the earlier ones
 //! |   |-- store        Store
 //! |   |-- queue        one_for_all    5 in 10 s; the pair shares one invariant
 //! |   |   |-- syncer   Syncer
 //! |   |   `-- writer   Writer
-//! |   `-- services     one_for_one    20 in 60 s a child, then later and later
+//! |   `-- services     one_for_one    20 in 60 s per child, then restarts with backoff
 //! |       |-- backup   Backup         with backup.enabled
 //! |       |-- backup_verifier BackupVerifier  with backup.verify_interval_ms
-//! |       |-- source_store SourceStore  where the API keeps sources
-//! |       |-- route_store RouteStore   role edge, where the route guard is on
+//! |       |-- source_store SourceStore  with source_store.type: persistent
+//! |       |-- route_store RouteStore   role edge, with routes.enabled
 //! |       |-- rate_limiter RateLimiter             role edge
 //! |       |-- quarantine Quarantine               role edge
 //! |       |-- quarantine_reaper QuarantineReaper  role edge
@@ -22,10 +22,10 @@
 //! |       |-- dedupe_sweeper DedupeSweeper
 //! |       |-- scrubber Scrubber
 //! |       `-- recounter Recounter
-//! `-- front            one_for_one    10 in 10 s a child; survives core: it is how 503 gets said
-//!     |-- control, admin              given by the adapters
+//! `-- front            one_for_one    10 in 10 s per child; independent of core, so it can return 503
+//!     |-- control, admin              supplied by the adapters
 //!     |-- batcher-1..n Batcher        role edge
-//!     `-- ingest                      role edge, given by the adapters
+//!     `-- ingest                      role edge, supplied by the adapters
 //! ```
 //!
 //! Children stop in reverse start order: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper,

@@ -163,7 +163,7 @@ mod tests {
             (b"", "EOF while parsing a value at line 1 column 0"),
             (
                 br#"{"rate": "1"}"#,
-                "invalid type: string \"1\", expected a number of at least a millionth",
+                "invalid type: string \"1\", expected a number of at least 0.000001",
             ),
         ] {
             assert_eq!(read(body), Err(told.to_owned()));

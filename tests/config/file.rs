@@ -580,7 +580,7 @@ fn a_source_is_refused_at_the_key_that_is_wrong() {
         ),
         (
             sink("url: https://w.example/"),
-            "sources.a.sinks[0].secret: is missing: give the worker a secret to check, or say allow_unsigned: true",
+            "sources.a.sinks[0].secret: is missing: set a secret for the worker to verify, or set allow_unsigned: true",
         ),
         (
             sink("url: ftp://w.example/\nsecret: s"),
@@ -632,7 +632,7 @@ fn a_source_says_where_the_key_of_a_hook_is() {
         spec(DedupeBy::Json("data.id".to_owned()), 31_622_400)
     );
     let must = "sources.a.dedupe must be a preset (github, standard_webhooks, svix, shopify, stripe) or a mapping with \
-                exactly one of preset, header and json, and perhaps ttl_seconds, got";
+                exactly one of preset, header and json, and optionally ttl_seconds, got";
     let one = "sources.a.dedupe: must have exactly one of preset, header, json, got";
     for (text, line) in [
         ("gitlab", format!("{must} \"gitlab\"")),
@@ -666,7 +666,7 @@ fn a_source_says_where_the_key_of_a_hook_is() {
         ),
         (
             "{json: a..b}",
-            "sources.a.dedupe.json: must be names of objects with dots between them as data.object.id, at most 32 and \
+            "sources.a.dedupe.json: must be a dot-separated path such as data.object.id, with at most 32 names and \
              256 bytes, got \"a..b\""
                 .to_owned(),
         ),

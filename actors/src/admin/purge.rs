@@ -48,7 +48,7 @@ impl Admin {
         // A purge deletes only rows up to the synced mark, so it would delete nothing until the Writer has restored that.
         if self.handles.mark.get() < Seq::FIRST {
             return Err(AdminError::StoreUnavailable(
-                "no hook is known to be synced yet".to_owned(),
+                "the synced mark has not been restored yet".to_owned(),
             ));
         }
         let mut step = PurgeStep { tenant, states: states.clone(), cursor };

@@ -38,7 +38,7 @@ impl Admin {
     pub fn sources(&self) -> Result<Arc<SourceSet>, AdminError> {
         let set = self.handles.sources.table().now();
         if set.is_loading {
-            let why = "the sources of the API have not been read yet";
+            let why = "runtime sources have not been loaded yet";
             return Err(AdminError::StoreUnavailable(why.to_owned()));
         }
         Ok(set)

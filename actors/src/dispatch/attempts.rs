@@ -299,7 +299,7 @@ impl Shared {
         if let Some(until) = opened_until {
             let (source, sink) = (&target.source.id, target.sink.kind());
             let for_ms = until.duration_since(now).as_millis();
-            warn!(%source, sink, for_ms, "a sink keeps failing and is left alone for a while");
+            warn!(%source, sink, for_ms, "circuit breaker opened; pausing deliveries to this sink");
             self.breaker_is(&target, "open");
         } else if place.probe {
             self.breaker_is(&target, "closed");

@@ -61,7 +61,7 @@ impl fmt::Display for DeadCursor {
 
 /// The text is not a valid dead-letter cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no cursor of the dead letters")]
+#[error("not a valid dead-letter cursor")]
 pub struct NoDeadCursor;
 
 impl FromStr for DeadCursor {

@@ -199,7 +199,7 @@ impl DeadLetter {
     /// Logs and counts the dead letter. Call it after the write.
     pub(super) fn announce(&self, instance: &str, events: &dyn Events) {
         let Self { source_id, hook_id, sink, reason, row: _, at_ms: _ } = self;
-        warn!(%instance, source = %source_id, hook = %hook_id, sink, %reason, "a delivery is given up");
+        warn!(%instance, source = %source_id, hook = %hook_id, sink, %reason, "delivery is now a dead letter; moved to the dead-letter queue");
         events.emit(&Event::DeadLettered { source_id, sink });
     }
 }

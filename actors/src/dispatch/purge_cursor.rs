@@ -102,7 +102,7 @@ impl fmt::Display for PurgeCursor {
 
 /// The text is not a valid purge cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no cursor of a purge")]
+#[error("not a valid purge cursor")]
 pub struct NoCursor;
 
 impl FromStr for PurgeCursor {

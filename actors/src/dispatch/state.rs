@@ -174,7 +174,7 @@ impl DispatchState {
         if let Err(error) = &worked
             && !self.complained
         {
-            warn!(%error, "dispatch cannot use the store; it goes on once that works again");
+            warn!(%error, "dispatch cannot use the store; paused until the store recovers");
         }
         self.complained = worked.is_err();
         self.attempts.set_hungry(self.more || self.left.is_something());

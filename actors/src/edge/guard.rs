@@ -148,6 +148,6 @@ impl Guard {
         let path = path.get(..LOGGED_PATH_BYTES).unwrap_or(path).escape_ascii();
         let (reason, method) = (reason.as_str(), &head.method);
         let client = client.map(|client| client.to_string()).unwrap_or_default();
-        info!(reason, %method, %path, %client, one_of = self.log_sample, "a request was denied");
+        info!(reason, %method, %path, %client, one_of = self.log_sample, "the route guard denied a request");
     }
 }

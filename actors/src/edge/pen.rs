@@ -276,7 +276,7 @@ fn ended() -> KvError {
     KvError {
         class: FailureClass::NotRunning,
         op: "quarantine",
-        detail: "the quarantine is between incarnations".to_owned(),
+        detail: "the Quarantine actor is restarting".to_owned(),
     }
 }
 

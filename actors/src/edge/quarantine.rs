@@ -225,7 +225,7 @@ impl QuarantineState {
         match written {
             Ok(()) => held.into_iter().map(Held::into_reply).for_each(|reply| reply.send(HELD)),
             Err(error) => {
-                warn!(%error, hooks = held.len(), "hooks were not put into the quarantine; fencing");
+                warn!(%error, hooks = held.len(), "quarantine write failed; rolling it back (fence)");
                 let keys = held.iter().map(|one| one.key.clone()).collect();
                 self.begin_fence(keys, held, false, myself);
             }
@@ -252,7 +252,7 @@ impl QuarantineState {
         match self.clear_away(&fencing.keys).await {
             Ok(()) => {
                 let took_ms = fencing.since.elapsed().as_millis();
-                info!(took_ms, "the quarantine is fenced; holding hooks again");
+                info!(took_ms, "quarantine rollback (fence) complete; quarantining hooks again");
                 for caller in fencing.callers {
                     caller.reply.send(CommitAnswer::Refused(Refusal::StoreUnavailable));
                 }
@@ -266,7 +266,7 @@ impl QuarantineState {
                 let deadline = Duration::from_millis(self.args.config.fence_deadline_ms);
                 if fencing.since.elapsed() >= deadline && !fencing.callers.is_empty() {
                     let callers = fencing.callers.len();
-                    error!(callers, reason = %not_yet, "the fence of the quarantine is not durable in time; closing unanswered");
+                    error!(callers, reason = %not_yet, "quarantine rollback (fence) timed out; closing connections without a response");
                     // Dropping a started reply reports the outcome as unknown.
                     fencing.callers.clear();
                 }
@@ -298,7 +298,7 @@ impl QuarantineState {
         self.settle(myself).await?;
         let counted = self.args.handle.size().unwrap_or_default();
         if before != counted {
-            warn!(?before, ?counted, "the size of the quarantine was put right");
+            warn!(?before, ?counted, "corrected the quarantine's size counters");
         }
         Ok((before, counted))
     }
@@ -306,7 +306,7 @@ impl QuarantineState {
     /// Waits until the pen's size is known.
     async fn settle(&mut self, myself: &ActorRef<QuarantineMsg>) -> Result<(), KvError> {
         if self.fencing.is_some() {
-            return Err(not_yet("a failed write is being cleared away"));
+            return Err(not_yet("a failed write is being rolled back"));
         }
         while !self.is_settled(myself) {
             self.count_page().await?;
@@ -335,7 +335,7 @@ impl QuarantineState {
             return Ok(gone);
         }
         if let Err(error) = self.writer.apply_synced(batch, Lane::Commit).await {
-            warn!(%error, "held hooks were not deleted; counting again once the store is open again");
+            warn!(%error, "cannot delete quarantined hooks; recounting after the store reopens");
             self.args.handle.forget_size();
             self.begin_fence(Vec::new(), Vec::new(), true, myself);
             return Err(error);
@@ -357,7 +357,7 @@ impl QuarantineState {
         let counted = self.count_page().await;
         if let Err(error) = &counted {
             if error.class != FailureClass::NotRunning {
-                warn!(%error, "the quarantine cannot be counted; holding nothing until it can");
+                warn!(%error, "cannot count the quarantine; no hooks are quarantined until it can be counted");
             }
             self.args.handle.refuse_waiting();
             myself.send_after(RETRY, || QuarantineMsg::Count);

@@ -134,7 +134,7 @@ impl RateLimiterState {
             }
         }
         if let Err(error) = self.writer.apply_synced(batch, Lane::Commit).await {
-            warn!(%error, tenant, "a rate limit was not written; it is looked up once the store is open again");
+            warn!(%error, tenant, "cannot write a rate limit; reloading it after the store reopens");
             self.rows = None;
             myself.send_after(RETRY, || RateLimiterMsg::ReadBack);
             return Err(error.into());
@@ -149,7 +149,7 @@ impl RateLimiterState {
             info!(tenant, limit = ?serde_json::to_string(limit), "a rate limit was set");
             self.args.events.emit(&Event::TenantLimited { tenant_id: &tenant });
         } else {
-            info!(tenant, "a rate limit was taken away");
+            info!(tenant, "a rate limit was removed");
         }
         Ok(had_one)
     }
@@ -159,7 +159,7 @@ impl RateLimiterState {
             && let Err(error) = self.read_back().await
         {
             if error.class != FailureClass::NotRunning {
-                warn!(%error, "the rate limits cannot be read; those in force stay so");
+                warn!(%error, "cannot read the rate limits; keeping the active ones");
             }
             myself.send_after(RETRY, || RateLimiterMsg::ReadBack);
         }
@@ -205,7 +205,7 @@ fn corrupt(what: &str) -> KvError {
 }
 
 fn unknown() -> KvError {
-    let detail = "what was written last is not known yet".to_owned();
+    let detail = "the outcome of the last write is not known yet".to_owned();
     KvError { class: FailureClass::NotRunning, op: "rate_limits", detail }
 }
 
@@ -218,7 +218,7 @@ impl LimitsHandle {
         let ended = || KvError {
             class: FailureClass::NotRunning,
             op: "rate_limits",
-            detail: "the rate limiter is between incarnations".to_owned(),
+            detail: "the rate limiter is restarting".to_owned(),
         };
         let limiter = self.slot().get().ok_or_else(ended)?;
         let tenant = tenant.to_owned();

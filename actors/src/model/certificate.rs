@@ -21,13 +21,13 @@ const MAX_NAMES: usize = 1_000;
 /// The reason that a certificate cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadCertificate {
-    #[error("the certificate ends early")]
+    #[error("the certificate is truncated")]
     Short,
-    #[error("the certificate is not in the distinguished encoding")]
+    #[error("the certificate is not valid DER")]
     Encoding,
-    #[error("the certificate has another structure than X.509")]
+    #[error("the certificate does not have the X.509 structure")]
     Structure,
-    #[error("the certificate has a date that is none")]
+    #[error("the certificate has an invalid date")]
     Date,
     #[error("the certificate has more than {MAX_NAMES} names")]
     Names,

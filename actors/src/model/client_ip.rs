@@ -9,7 +9,7 @@ use super::network::Network;
 
 /// A trusted proxy forwarded an invalid address, so the client is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an entry of x-forwarded-for is no address")]
+#[error("an x-forwarded-for entry is not a valid IP address")]
 pub struct Unreadable;
 
 /// Returns the client address. `forwarded_for` holds the values of all `X-Forwarded-For` headers in arrival order; they are

@@ -305,7 +305,8 @@ impl ResponseSpec {
     /// header value.
     pub fn build(&self) -> Result<Response, VerifySpecError> {
         if !(200..=299).contains(&self.status) {
-            let sentence = format!("must be 200 to 299, got {}: the hook was taken", self.status);
+            let sentence =
+                format!("must be 200 to 299, got {}: the hook was accepted", self.status);
             return refuse("status", sentence);
         }
         if self.body.len() > MAX_RESPONSE_BYTES {

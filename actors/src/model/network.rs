@@ -55,7 +55,7 @@ impl Network {
             Some(_other) => u32::MAX,
         };
         if prefix_bits > width_bits {
-            return Err("has no prefix length between 0 and the address's own");
+            return Err("needs a prefix length of 0 to 32 (IPv4) or 0 to 128 (IPv6)");
         }
         // A shift by the full width gives an empty mask.
         let mask = u128::MAX.checked_shl(width_bits - prefix_bits).unwrap_or(0);

@@ -117,7 +117,7 @@ fn whole(field: &'static str, got: u64, min: u64, max: u64) -> Result<(), LimitE
 
 fn slow(field: &'static str) -> LimitError {
     let days = MAX_FILL_NS / 86_400_000_000_000;
-    LimitError::new(field, format!("takes longer than {days} days to come back at this rate"))
+    LimitError::new(field, format!("takes longer than {days} days to refill at this rate"))
 }
 
 impl TenantLimit {
@@ -198,21 +198,20 @@ impl<'de> Deserialize<'de> for Rate {
             type Value = Rate;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a number of at least a millionth")
+                f.write_str("a number of at least 0.000001")
             }
 
             fn visit_u64<E: Error>(self, number: u64) -> Result<Rate, E> {
-                Rate::whole(number).ok_or_else(|| E::custom(format!("a rate cannot be {number}")))
+                Rate::whole(number).ok_or_else(|| E::custom(format!("invalid rate {number}")))
             }
 
             fn visit_i64<E: Error>(self, number: i64) -> Result<Rate, E> {
                 let whole = u64::try_from(number).ok().and_then(Rate::whole);
-                whole.ok_or_else(|| E::custom(format!("a rate cannot be {number}")))
+                whole.ok_or_else(|| E::custom(format!("invalid rate {number}")))
             }
 
             fn visit_f64<E: Error>(self, number: f64) -> Result<Rate, E> {
-                Rate::from_f64(number)
-                    .ok_or_else(|| E::custom(format!("a rate cannot be {number}")))
+                Rate::from_f64(number).ok_or_else(|| E::custom(format!("invalid rate {number}")))
             }
         }
         deserializer.deserialize_any(Number)
@@ -276,7 +275,7 @@ mod tests {
             (json!({"rate": 1_000_000_001, "burst": 1}), "rate must be <= 1000000000"),
             (
                 json!({"rate": 0.000001, "burst": 1000}),
-                "burst takes longer than 366 days to come back at this rate",
+                "burst takes longer than 366 days to refill at this rate",
             ),
             (
                 json!({"bytes_rate": 1, "bytes_burst": 999}),

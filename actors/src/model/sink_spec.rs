@@ -189,7 +189,7 @@ impl HttpSinkSpec {
                 return Ok(None);
             }
             let problem =
-                "is missing: give the worker a secret to check, or say allow_unsigned: true";
+                "is missing: set a secret for the worker to verify, or set allow_unsigned: true";
             return Err(SinkSpecError::new("secret", problem));
         };
         if !(1..=MAX_SECRETS).contains(&secret.secrets().len()) {
@@ -401,8 +401,7 @@ mod tests {
 
     #[test]
     fn sending_unsigned_must_be_asked_for() {
-        let missing =
-            "secret: is missing: give the worker a secret to check, or say allow_unsigned: true";
+        let missing = "secret: is missing: set a secret for the worker to verify, or set allow_unsigned: true";
         assert_eq!(error(&http(|spec| spec.secret = None)).unwrap(), missing);
         let unsigned = http(|spec| (spec.secret, spec.allow_unsigned) = (None, true));
         assert!(unsigned.signer().unwrap().is_none());

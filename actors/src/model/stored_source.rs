@@ -35,9 +35,9 @@ impl SourceName {
 /// An error decoding a stored source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoredSourceError {
-    #[error("a key that names no source")]
+    #[error("its key is not a valid source key")]
     Key,
-    #[error("a value of {0} bytes, and at most {MAX_VALUE_BYTES} are read")]
+    #[error("its value has {0} bytes; the limit is {MAX_VALUE_BYTES}")]
     TooLarge(usize),
     #[error("{0}")]
     Spec(String),
@@ -66,16 +66,16 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<(SourceName, SourceSpec), Stor
     let unreadable = |error: serde_json::Error| {
         let what = match error.classify() {
             // The parser's own message can quote a value.
-            serde_json::error::Category::Data => "its spec is not one of this release",
+            serde_json::error::Category::Data => "its spec is not valid for this release",
             serde_json::error::Category::Io
             | serde_json::error::Category::Syntax
-            | serde_json::error::Category::Eof => "its value is no JSON object",
+            | serde_json::error::Category::Eof => "its value is not a JSON object",
         };
         StoredSourceError::Spec(what.to_owned())
     };
     let mut json: Value = serde_json::from_slice(value).map_err(unreadable)?;
     let Value::Object(keys) = &mut json else {
-        return Err(StoredSourceError::Spec("its value is no JSON object".to_owned()));
+        return Err(StoredSourceError::Spec("its value is not a JSON object".to_owned()));
     };
     keys.shift_remove("name");
     keys.insert("tenant".to_owned(), Value::from(name.tenant.as_str()));
@@ -122,15 +122,15 @@ mod tests {
     fn what_is_no_source_says_why_and_repeats_nothing() {
         let said = |key: &[u8], value: &[u8]| decode(key, value).unwrap_err().to_string();
         let good = key("acme", "github");
-        assert_eq!(said(b"s:acme", b"{}"), "a key that names no source");
-        assert_eq!(said(&key("ac.me", "github"), b"{}"), "a key that names no source");
+        assert_eq!(said(b"s:acme", b"{}"), "its key is not a valid source key");
+        assert_eq!(said(&key("ac.me", "github"), b"{}"), "its key is not a valid source key");
         for broken in [&b""[..], b"[]", b"7", b"{", b"\xff\x00", b"null"] {
-            assert_eq!(said(&good, broken), "its value is no JSON object", "{broken:?}");
+            assert_eq!(said(&good, broken), "its value is not a JSON object", "{broken:?}");
         }
         for strange in [r#"{"sinks":[],"hunter2":1}"#, r#"{"sinks":"hunter2"}"#] {
-            assert_eq!(said(&good, strange.as_bytes()), "its spec is not one of this release");
+            assert_eq!(said(&good, strange.as_bytes()), "its spec is not valid for this release");
         }
         let large = vec![b' '; MAX_VALUE_BYTES + 1];
-        assert_eq!(said(&good, &large), "a value of 1048577 bytes, and at most 1048576 are read");
+        assert_eq!(said(&good, &large), "its value has 1048577 bytes; the limit is 1048576");
     }
 }

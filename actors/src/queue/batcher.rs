@@ -258,7 +258,7 @@ async fn look_at_keys(entries: &mut Vec<CommitEntry>, store: &StoreHandle, write
             }
         }
         Err(error) => {
-            warn!(%error, "dedupe keys cannot be read; their hooks are refused");
+            warn!(%error, "cannot read dedupe keys; rejecting their hooks");
             entries.retain(|entry| entry.key.is_none());
         }
     }

@@ -63,7 +63,7 @@ async fn delete_chunk(store: &StoreHandle, first: Seq, last: Seq) -> Result<bool
             continue;
         }
         let HookKey(seq) =
-            HookKey::decode(key).ok_or_else(|| corrupt("a key of the hooks family"))?;
+            HookKey::decode(key).ok_or_else(|| corrupt("a key of the hooks column family"))?;
         fence_hook(store, seq, value, &mut ops).await?;
     }
     let batch = ops.finish();
@@ -92,8 +92,8 @@ async fn fence_hook(
         .await?;
     let mut owed = Vec::with_capacity(rows.pairs.len());
     for (key, row) in &rows.pairs {
-        let key =
-            DeliveryKey::decode(key).ok_or_else(|| corrupt("a key of the deliveries family"))?;
+        let key = DeliveryKey::decode(key)
+            .ok_or_else(|| corrupt("a key of the deliveries column family"))?;
         let row = DeliveryRow::decode(row).map_err(|error| corrupt(&error.to_string()))?;
         owed.push(FencedRow { sink: key.sink, at_ms: row.at_ms, lane: row.lane });
     }

@@ -117,7 +117,7 @@ impl SyncerState {
             }
             let (generation, started) = (store.state().generation, Instant::now());
             if let Err(error) = canary::heeded(store.sync().await) {
-                warn!(%error, "an fsync failed; every group it covers is fenced");
+                warn!(%error, "WAL fsync failed; rolling back (fencing) every group it covers");
                 ledger.fail();
                 writer.fence(generation);
                 return;

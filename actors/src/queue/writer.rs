@@ -179,7 +179,7 @@ impl WriterState {
             && let Err(error) = self.read_back().await
         {
             if self.args.handle.blocked().is_none() {
-                warn!(%error, "the state cannot be read; committing nothing until it can");
+                warn!(%error, "cannot read the queue state; commits are paused until it is readable");
             }
             self.args.handle.is_blocked(error.class);
             self.args.handle.refuse_waiting();
@@ -257,7 +257,7 @@ impl WriterState {
             return false;
         }
         if let Err(error) = canary::heeded(canary::apply(&mut self.rows, batch).await) {
-            warn!(%error, hooks, "a group was not applied; fencing");
+            warn!(%error, hooks, "group commit failed; rolling it back (fence)");
             self.args.ledger.fail();
             self.fence(None, myself).await;
             return false;
@@ -307,7 +307,10 @@ impl WriterState {
         let since = *self.fencing.get_or_insert_with(Instant::now);
         match self.try_fence().await {
             Ok(()) => {
-                info!(took_ms = since.elapsed().as_millis(), "fenced; committing again");
+                info!(
+                    took_ms = since.elapsed().as_millis(),
+                    "rollback (fence) complete; commits resumed"
+                );
                 self.fencing = None;
                 self.args.ledger.fenced();
                 let _ = myself.cast(WriterMsg::Commit);
@@ -329,7 +332,7 @@ impl WriterState {
         }
         let callers = self.args.ledger.abandon_callers();
         if callers > 0 {
-            error!(callers, reason = %not_yet, "the fence is not durable in time; closing unanswered");
+            error!(callers, reason = %not_yet, "rollback (fence) timed out; closing connections without a response");
         }
     }
 

@@ -18,7 +18,9 @@ pub enum BootError {
         "store format {0} is older than {STORE_FORMAT} and this release has no migrations; run the release that wrote it"
     )]
     Older(u64),
-    #[error("the store holds rows but no readable format stamp; it is not taken as empty")]
+    #[error(
+        "the store has rows but no readable format stamp; it may be corrupt and is not treated as empty"
+    )]
     Unstamped,
     #[error("{0} holds rows and {1} holds none: rows are missing")]
     FamilyLost(&'static str, &'static str),

@@ -364,11 +364,11 @@ impl StoreHandle {
     /// # Errors
     /// The reason that the reopen failed.
     pub async fn reopen(&self) -> Result<(), String> {
-        let store = self.slot.get().ok_or("the store is between incarnations")?;
+        let store = self.slot.get().ok_or("the Store actor is restarting")?;
         match store.call(StoreMsg::Reopen, None).await {
             Ok(CallResult::Success(reopened)) => reopened,
             Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => {
-                Err("the store process ended".to_owned())
+                Err("the Store actor has stopped".to_owned())
             }
         }
     }

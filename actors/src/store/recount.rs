@@ -74,7 +74,7 @@ pub(super) async fn at_boot(kv: &dyn Kv, events: &dyn Events) -> Result<Recount,
         return Ok(Recount::Right { rows });
     }
     let counters = put_right(kv, &wrong).await?;
-    warn!(counters, rows, "counters were put right after a stop that was not clean");
+    warn!(counters, rows, "repaired counters after an unclean shutdown");
     events.emit(&Event::CountersRepaired { counters });
     Ok(Recount::Repaired { rows, counters })
 }
@@ -82,7 +82,7 @@ pub(super) async fn at_boot(kv: &dyn Kv, events: &dyn Events) -> Result<Recount,
 fn skipped() -> Recount {
     info!(
         rows_max = RECOUNT_ROWS_MAX,
-        "the stop was not clean, and there are too many rows to recount at a boot: the counters are taken as they are"
+        "unclean shutdown, but too many rows to recount at boot; using the stored counters"
     );
     Recount::Skipped
 }
@@ -94,7 +94,7 @@ pub(super) async fn at_one_moment<T: Send + 'static>(
 ) -> Result<T, KvError> {
     let (look, answer) = telling(look);
     kv.at_one_moment(look).await?;
-    answer.await.map_err(|_| gone("the look did not come to its end"))
+    answer.await.map_err(|_| gone("the snapshot read did not complete"))
 }
 
 /// The same without a snapshot.
@@ -104,7 +104,7 @@ pub(super) async fn undisturbed<T: Send + 'static>(
 ) -> Result<T, KvError> {
     let (look, answer) = telling(look);
     kv.undisturbed(look).await?;
-    answer.await.map_err(|_| gone("the look did not come to its end"))
+    answer.await.map_err(|_| gone("the snapshot read did not complete"))
 }
 
 fn telling<T: Send + 'static>(
@@ -129,7 +129,7 @@ pub(super) fn corrections(wrong: &[Miscount]) -> Ops {
         if n < TOLD {
             let Miscount { key, stored, recounted } = *miscount;
             let (tenant, field) = (key.tenant.0, key.field.as_str());
-            warn!(tenant, field, stored, recounted, "a counter was not what its rows say");
+            warn!(tenant, field, stored, recounted, "a counter did not match its rows");
         }
         ops.correct_counter(miscount);
     }

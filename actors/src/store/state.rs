@@ -161,9 +161,9 @@ impl StoreActorState {
             self.args.events.emit(&Event::StoreReopened { result: ReopenResult::Deferred, took });
             // This repeats several times per second, so warn only the first time.
             if self.deferred {
-                debug!(%error, "reopen deferred again");
+                debug!(%error, "store reopen deferred again");
             } else {
-                warn!(%error, class = error.class.as_str(), "reopen deferred until the disk takes it");
+                warn!(%error, class = error.class.as_str(), "store reopen deferred: the disk is not ready");
             }
             self.deferred = true;
             if self.args.handle.state().open {
@@ -202,7 +202,7 @@ impl StoreActorState {
             room.filter(|_| class == FailureClass::NoSpace).map(|room| room.free_bytes);
         let wait = self.plan.after_failed_open(&self.args.config, self.args.entropy.unit());
         let error = ActorProcessingErr::from(why).to_string();
-        error!(error, class = class.as_str(), wait_ms = wait.as_millis(), "the store stays closed");
+        error!(error, class = class.as_str(), wait_ms = wait.as_millis(), "store open failed");
         self.tell_accepting();
         self.tell_unavailable();
         self.wake_after(wait, myself);
@@ -320,7 +320,7 @@ impl StoreActorState {
         let room = match timeout(LOOK_TIMEOUT, self.args.engine.room()).await {
             Ok(Ok(room)) => room,
             Ok(Err(error)) => {
-                debug!(%error, "cannot tell how much room there is");
+                debug!(%error, "cannot read the free disk space");
                 return None;
             }
             Err(_elapsed) => return None,
@@ -356,16 +356,16 @@ impl StoreActorState {
         let free_bytes = state.room.map(|room| state.limits.usable_bytes(&room));
         let RoomLimits { min_free_bytes, resume_free_bytes, .. } = state.limits;
         if state.accepting {
-            info!(free_bytes, resume_free_bytes, "there is room; new hooks are taken again");
+            info!(free_bytes, resume_free_bytes, "disk space recovered; accepting new hooks");
         } else {
-            warn!(free_bytes, min_free_bytes, "too little room; new hooks are refused");
+            warn!(free_bytes, min_free_bytes, "low disk space; rejecting new hooks");
         }
     }
 
     async fn give_up_reserve(&mut self) {
         match self.args.engine.set_reserve(0).await {
-            Ok(()) => warn!("the reserve is given up so that the store can recover"),
-            Err(error) => warn!(%error, "cannot give the reserve up"),
+            Ok(()) => warn!("deleted the reserve file so that the store can recover"),
+            Err(error) => warn!(%error, "cannot delete the reserve file"),
         }
         self.see_room().await;
     }
@@ -379,9 +379,9 @@ impl StoreActorState {
         }
         let bytes = limits.reserve_bytes;
         match self.args.engine.set_reserve(bytes).await {
-            Ok(()) => info!(bytes, "the reserve is made"),
+            Ok(()) => info!(bytes, "created the reserve file"),
             Err(error) => {
-                warn!(%error, bytes, "cannot make the reserve");
+                warn!(%error, bytes, "cannot create the reserve file");
                 self.reserve_retry_at = Some(Instant::now() + RESERVE_RETRY);
             }
         }

@@ -152,13 +152,10 @@ impl DedupeSweeperState {
     fn tell(&self, ended: Ended) {
         let Ended { keys, entries, unreadable, looked: _ } = ended;
         if unreadable > 0 {
-            warn!(
-                unreadable,
-                "dedupe keys, or entries of their expiry, could not be read: removed"
-            );
+            warn!(unreadable, "removed corrupt dedupe keys or expiry entries");
         }
         if entries > 0 {
-            warn!(entries, "entries in the expiry of dedupe keys stood for no key: removed");
+            warn!(entries, "removed dedupe expiry entries that had no key");
         }
         let pruned = keys.saturating_add(unreadable);
         if pruned > 0 {

@@ -104,7 +104,7 @@ impl QuarantineReaperState {
         match deleted {
             Ok(PenSize { entries, bytes }) => {
                 if entries > 0 {
-                    info!(entries, bytes, days, "held hooks were deleted for their age");
+                    info!(entries, bytes, days, "deleted expired quarantined hooks");
                     let reason = QuarantineDeletion::Retention;
                     self.args.events.emit(&Event::QuarantineDeleted { reason, entries });
                 }
@@ -112,7 +112,7 @@ impl QuarantineReaperState {
                 if is_full { Duration::ZERO } else { EVERY }
             }
             Err(error) => {
-                warn!(%error, "held hooks could not be deleted for their age; trying again");
+                warn!(%error, "cannot delete expired quarantined hooks; retrying");
                 RETRY
             }
         }

@@ -39,7 +39,7 @@ impl RecountHandle {
         let ended = || KvError {
             class: FailureClass::NotRunning,
             op: "recount",
-            detail: "the recounter is between incarnations".to_owned(),
+            detail: "the recounter is restarting".to_owned(),
         };
         let recounter = self.slot.get().ok_or_else(ended)?;
         match recounter.call(|reply| RecounterMsg::Recount { repair, reply }, None).await {

@@ -87,11 +87,11 @@ impl RecounterState {
         if repaired {
             self.args.store.correct(&counted.wrong).await?;
             let counters = u64::try_from(counted.wrong.len()).unwrap_or(u64::MAX);
-            warn!(counters, rows = counted.rows, "counters were put right, as an operator asked");
+            warn!(counters, rows = counted.rows, "repaired counters at an operator's request");
             self.args.events.emit(&Event::CountersRepaired { counters });
         }
         let took: Duration = began.elapsed();
-        info!(rows = counted.rows, took_ms = took.as_millis(), "every row was counted");
+        info!(rows = counted.rows, took_ms = took.as_millis(), "recount complete");
         Ok(RecountReport { counted, repaired, took })
     }
 }

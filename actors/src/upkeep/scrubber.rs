@@ -129,7 +129,7 @@ impl ScrubberState {
             *shown = ScrubSnapshot { disk_bytes, last, ..ScrubSnapshot::default() };
             shown.reading = Some(first);
         });
-        info!(disk_bytes, "scrub: reading the whole store");
+        info!(disk_bytes, "scrub started");
         let _ = myself.cast(ScrubberMsg::Read(number));
     }
 
@@ -186,7 +186,7 @@ impl ScrubberState {
         });
         if let Some(Finding { family, file, detail }) = found {
             let family = family.name();
-            error!(family, file, detail, "scrub: a file of the store is damaged");
+            error!(family, file, detail, "scrub found a corrupt store file");
             self.args.events.emit(&Event::ScrubFound);
         }
     }
@@ -198,12 +198,7 @@ impl ScrubberState {
             let findings = shown.findings.len();
             let took = round.began.elapsed();
             let last = LastScrub { took, rows: shown.rows, bytes: shown.bytes, findings };
-            info!(
-                rows = last.rows,
-                bytes = last.bytes,
-                findings,
-                "scrub: the whole store was read"
-            );
+            info!(rows = last.rows, bytes = last.bytes, findings, "scrub complete");
             shown.last = Some(last);
         });
         self.args.events.emit(&Event::ScrubFinished);

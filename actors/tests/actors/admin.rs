@@ -526,7 +526,8 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     }
     secs(10).await;
     node.handles().store.reopen().await.unwrap();
-    let reopened = AdminError::StoreUnavailable("the store was reopened meanwhile".to_owned());
+    let reopened =
+        AdminError::StoreUnavailable("the store was reopened during the request".to_owned());
     assert_eq!(replay.await, Err(reopened));
 }
 

@@ -271,7 +271,7 @@ async fn a_source_whose_row_cannot_be_read_is_unavailable_never_unknown_and_its_
     let table = node.handles().sources.table().now();
     let reasons: Vec<_> =
         table.unreadable.iter().map(|(name, why)| (&*name.name, &**why)).collect();
-    let expected = [("a", "its value is no JSON object"), ("b", "sinks[0].url: leads nowhere")];
+    let expected = [("a", "its value is not a JSON object"), ("b", "sinks[0].url: leads nowhere")];
     assert_eq!(reasons, expected);
     secs(3_600).await;
     assert_eq!(dead(&node, &world.bench).await, [], "it waits");

@@ -295,7 +295,7 @@ async fn an_operator_is_told_why_the_store_is_not_open_after_a_reopen() {
     bench.supervisor.stop(None);
     bench.task.await.unwrap();
     let why = bench.store.reopen().await.unwrap_err();
-    assert_eq!(why, "the store is between incarnations");
+    assert_eq!(why, "the Store actor is restarting");
 }
 
 #[tokio::test(start_paused = true)]

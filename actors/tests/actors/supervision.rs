@@ -120,7 +120,10 @@ async fn a_child_that_ends_by_itself_is_missed_like_one_that_died() {
     millis(1).await;
     assert_eq!(bench.journal.text(), "+a -a +a");
     let report = bench.board.report().remove(0);
-    assert_eq!((report.restarts, report.last_failure.unwrap().as_str()), (1, "ended by itself"));
+    assert_eq!(
+        (report.restarts, report.last_failure.unwrap().as_str()),
+        (1, "exited unexpectedly")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -435,7 +438,7 @@ async fn a_supervisor_that_gives_up_fails_its_parent_which_starts_it_afresh() {
     assert_eq!(kill().await, "+a +b +after xa -b +a +b");
     assert_eq!(kill().await, "xa -b +a +b");
     let inner = nested.board.report().remove(0);
-    assert_eq!(inner.last_failure.as_deref(), Some("a died too often"));
+    assert_eq!(inner.last_failure.as_deref(), Some("a crashed too often"));
     assert_eq!(inner.restarts, 1);
     // Its budget is new, and its parent's is spent by the fourth time it fails.
     for _ in 0..5 {

@@ -209,7 +209,7 @@ fn an_entry_that_is_no_plain_network_is_refused_by_its_place() {
         "fd12::/129",
         "10.0.0.0/99999999999",
     ] {
-        let problem = "has no prefix length between 0 and the address's own";
+        let problem = "needs a prefix length of 0 to 32 (IPv4) or 0 to 128 (IPv6)";
         assert_eq!(refused(entry), format!("allow[1] `{entry}` {problem}"));
     }
     assert_eq!(refused("10.1.0.1/16"), "allow[1] `10.1.0.1/16` has bits set after its prefix");

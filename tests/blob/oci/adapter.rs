@@ -648,7 +648,12 @@ async fn an_instance_without_a_token_says_why() {
     let metadata = [
         ("identity/cert.pem", 404, "", misconfigured(", identity/cert.pem: 404")),
         ("identity/cert.pem", 200, "", misconfigured(": cert.pem is empty")),
-        ("identity/cert.pem", 200, &other, misconfigured(": cert.pem: the certificate ends early")),
+        (
+            "identity/cert.pem",
+            200,
+            &other,
+            misconfigured(": cert.pem: the certificate is truncated"),
+        ),
         (
             "identity/key.pem",
             200,

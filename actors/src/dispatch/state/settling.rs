@@ -21,7 +21,7 @@ impl DispatchState {
         let now_ms = self.clock.now_ms();
         let recovered = recover_claims(&mut self.writer, &self.held, now_ms).await?;
         if recovered > 0 {
-            info!(recovered, "claimed rows that nobody was working on are due again");
+            info!(recovered, "released orphaned claims; their deliveries are due again");
         }
         if !self.started {
             self.pull_back(now_ms).await?;
@@ -56,7 +56,10 @@ impl DispatchState {
         let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
         let pulled = pull_back(&mut self.writer, now_ms, horizon_ms).await?;
         if pulled > 0 {
-            warn!(pulled, "rows were due later than they can be: the clock was set back; due now");
+            warn!(
+                pulled,
+                "the clock moved backwards; deliveries scheduled too far ahead are due now"
+            );
         }
         Ok(())
     }

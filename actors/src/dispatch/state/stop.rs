@@ -29,7 +29,7 @@ impl DispatchState {
             let rows = self.attempts.done() + self.outcomes.settled();
             if (ended && rows == 0) || left.is_zero() {
                 if rows > 0 {
-                    warn!(rows, error = ?flushed.err(), "outcomes were not written: these rows are attempted again");
+                    warn!(rows, error = ?flushed.err(), "delivery outcomes were not written; these deliveries will be attempted again");
                 }
                 return;
             }

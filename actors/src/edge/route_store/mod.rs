@@ -111,7 +111,7 @@ impl Actor for RouteStore {
 impl RouteStoreState {
     async fn load_or_later(&mut self, myself: &ActorRef<RouteStoreMsg>) {
         if let Err(error) = self.load().await {
-            warn!(%error, "the routes cannot be read; trying again");
+            warn!(%error, "cannot read the routes; retrying");
             myself.send_after(LOAD_AGAIN, || RouteStoreMsg::Load);
         }
     }
@@ -126,13 +126,13 @@ impl RouteStoreState {
         self.args.store.sync().await?;
         let rows = rows::read(&self.args.store).await?;
         for (id, why) in &rows.unreadable {
-            warn!(%id, %why, "a stored route cannot be used: requests that no other takes are answered 503");
+            warn!(%id, %why, "a stored route is unusable; requests that match no other route get 503");
         }
         let (rules, rules_unreadable) = match rows.rules {
             None => (self.args.settings.rules.clone(), None),
             Some(Ok(rules)) => (rules, None),
             Some(Err(why)) => {
-                warn!(%why, "the stored IP rules cannot be used: every request is answered 503");
+                warn!(%why, "the stored IP rules are unusable; every request gets 503");
                 (IpRules::default(), Some(why))
             }
         };
@@ -143,7 +143,7 @@ impl RouteStoreState {
             self.args.handle.seeded();
         }
         let (routes, unreadable) = (self.set.routes().len(), self.unreadable.len());
-        info!(routes, unreadable, "the routes were read");
+        info!(routes, unreadable, "loaded the routes");
         self.writer.settled();
         self.publish();
         Ok(())
@@ -158,7 +158,7 @@ impl RouteStoreState {
                 continue;
             }
             if let Err(error) = self.has_room(&set, spec, id) {
-                warn!(%id, %error, "a route of routes.seed is passed over");
+                warn!(%id, %error, "skipped a route in routes.seed");
                 continue;
             }
             let route = self.made(id.clone(), spec.clone(), None);

@@ -56,7 +56,7 @@ impl Rows {
                 Some(RouteKey(id)) => {
                     drop(self.unreadable.insert(id.to_owned(), error.to_string()));
                 }
-                None => warn!(key = %key.escape_ascii(), %error, "a stored route is passed over"),
+                None => warn!(key = %key.escape_ascii(), %error, "skipped a stored route"),
             },
         }
     }

@@ -116,7 +116,7 @@ impl Actor for SourceStore {
 impl SourceStoreState {
     async fn load_or_later(&mut self, myself: &ActorRef<SourceStoreMsg>) {
         if let Err(error) = self.load().await {
-            warn!(%error, "the sources of the API cannot be read; trying again");
+            warn!(%error, "cannot read the runtime sources; retrying");
             myself.send_after(LOAD_AGAIN, || SourceStoreMsg::Load);
         }
     }
@@ -141,10 +141,10 @@ impl SourceStoreState {
             }
         }
         for (name, why) in &self.unreadable {
-            warn!(tenant = %name.tenant, name = %name.name, %why, "a stored source cannot be used; its hooks are answered 503");
+            warn!(tenant = %name.tenant, name = %name.name, %why, "a stored source is unusable; its hooks get 503");
         }
         let (sources, unreadable) = (self.stored.len(), self.unreadable.len());
-        info!(sources, unreadable, "the sources of the API were read");
+        info!(sources, unreadable, "loaded the runtime sources");
         self.writer.settled();
         self.publish();
         Ok(())

@@ -33,7 +33,7 @@ pub(super) async fn read(store: &StoreHandle) -> Result<Rows, KvError> {
             .zip(read_tolerant(value));
         match of {
             Some((name, revision)) => drop(rows.revisions.insert(name, revision)),
-            None => warn!(key = %key.escape_ascii(), "a revision of a source cannot be read"),
+            None => warn!(key = %key.escape_ascii(), "cannot read a source revision"),
         }
     })
     .await?;
@@ -44,7 +44,7 @@ pub(super) async fn read(store: &StoreHandle) -> Result<Rows, KvError> {
             match name {
                 Some(name) => drop(rows.unreadable.insert(name, error.to_string())),
                 // The key is not a valid name, so no hook can address this source.
-                None => warn!(key = %key.escape_ascii(), %error, "a stored source is passed over"),
+                None => warn!(key = %key.escape_ascii(), %error, "skipped a stored source"),
             }
         }
     })

@@ -12,7 +12,7 @@ const MAX_PATH_BYTES: usize = 256;
 
 /// Describes a valid path, for error messages.
 pub const PATH_EXPECTED: &str =
-    "names of objects with dots between them as data.object.id, at most 32 and 256 bytes";
+    "a dot-separated path such as data.object.id, with at most 32 names and 256 bytes";
 
 /// A path through the objects of a JSON body. It cannot express a name that contains a dot.
 #[derive(Clone, Debug, PartialEq, Eq)]

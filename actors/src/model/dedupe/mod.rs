@@ -84,7 +84,7 @@ pub struct DedupeSpec {
 
 /// Describes the valid forms, for error messages.
 pub const EXPECTED: &str = "a preset (github, standard_webhooks, svix, shopify, stripe) or a mapping with exactly one of \
-                            preset, header and json, and perhaps ttl_seconds";
+                            preset, header and json, and optionally ttl_seconds";
 
 /// The mapping form of a [`DedupeSpec`].
 #[derive(Serialize, Deserialize)]

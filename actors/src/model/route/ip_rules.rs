@@ -104,7 +104,7 @@ pub(super) fn read_rules(value: &Value, name: &str) -> Result<Vec<IpRuleFields>,
         })?;
         if let Some(unknown) = fields.keys().find(|key| !["action", "cidr"].contains(&key.as_str()))
         {
-            let message = "is not known here: action and cidr are";
+            let message = "is not a known field; expected action or cidr";
             return Err(Invalid::new(format!("{place}.{unknown}"), message));
         }
         let action = Access::read(fields.get("action"));
@@ -140,7 +140,7 @@ impl IpRules {
         if let Some(unknown) =
             fields.keys().find(|key| !["default", "rules"].contains(&key.as_str()))
         {
-            return Err(Invalid::new(unknown, "is not known here: default and rules are"));
+            return Err(Invalid::new(unknown, "is not a known field; expected default or rules"));
         }
         let default = Access::read(fields.get("default"));
         let default =

@@ -103,7 +103,7 @@ pub fn question(fields: &Map<String, Value>) -> Result<(String, String, IpAddr),
     let (method, path, ip) = (text("method")?, text("path")?, text("ip")?);
     let known = ["method", "path", "ip"];
     if let Some(name) = fields.keys().find(|name| !known.contains(&name.as_str())) {
-        return Err(Invalid::new(name, "is not known here: method, path, ip are"));
+        return Err(Invalid::new(name, "is not a known field; expected method, path or ip"));
     }
     let ip = ip.parse().map_err(|_| Invalid::new("ip", "must be an IPv4 or IPv6 address"))?;
     Ok((method, path, ip))

@@ -62,7 +62,10 @@ impl PathPattern {
                 }
                 Segment::Rest
             } else if raw.contains('*') {
-                return Err("can have * only as a whole segment: write %2A for the star".to_owned());
+                return Err(
+                    "can have * only as a complete segment: write %2A for a literal asterisk"
+                        .to_owned(),
+                );
             } else {
                 literal(raw)?
             });
@@ -89,7 +92,7 @@ fn literal(raw: &str) -> Result<Segment, String> {
     }
     match segment(raw) {
         Some(segment) => Ok(Segment::Literal(segment.into_owned())),
-        None => Err(format!("cannot have the segment {raw:?}: %2F, . and .. are no segments")),
+        None => Err(format!("cannot have the segment {raw:?}: %2F, . and .. are not allowed")),
     }
 }
 

@@ -16,7 +16,8 @@ const MAX_ID_BYTES: usize = 64;
 
 /// Read-only fields of a route in the API. They are ignored if a client sends them back in a complete route.
 const SHOWN_ONLY: [&str; 3] = ["inserted_at", "updated_at", "revision"];
-const KNOWN: &str = "is not known here: id, path, methods, enabled, ip_rules, metadata are";
+const KNOWN: &str =
+    "is not a known field; expected id, path, methods, enabled, ip_rules or metadata";
 
 /// A validation error and the field that caused it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -112,11 +113,11 @@ impl RoutePatch {
                 Err(Invalid::new(name, "immutable; use PUT"))
             }
             Some(name) if SHOWN_ONLY.contains(&name.as_str()) => {
-                Err(Invalid::new(name, "is the node's own"))
+                Err(Invalid::new(name, "is read-only"))
             }
             Some(name) => Err(Invalid::new(
                 name,
-                "is not known here: enabled, methods, ip_rules, metadata are",
+                "is not a known field; expected enabled, methods, ip_rules or metadata",
             )),
             None => Ok(patch),
         }
@@ -227,7 +228,7 @@ fn check_methods(methods: &[String]) -> Result<(), Invalid> {
             return Err(Invalid::new(place(), message));
         }
         if methods.iter().take(at).any(|before| before == method) {
-            return Err(Invalid::new(place(), "is there twice"));
+            return Err(Invalid::new(place(), "is listed twice"));
         }
     }
     Ok(())

@@ -14,9 +14,9 @@ const MAX_VALUE_BYTES: usize = 1 << 20;
 /// The reason that a row is not a valid route or rule list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoredRouteError {
-    #[error("a key that names no route")]
+    #[error("its key is not a valid route key")]
     Key,
-    #[error("a value of {0} bytes, and at most {MAX_VALUE_BYTES} are read")]
+    #[error("its value has {0} bytes; the limit is {MAX_VALUE_BYTES}")]
     TooLarge(usize),
     #[error("its value cannot be read: {0}")]
     Value(String),

@@ -196,15 +196,19 @@ fn what_is_no_route_is_told_with_its_field() {
         (path("/a/"), "path", "must have no empty segment"),
         (path("/a?b"), "path", "must have no query and no fragment"),
         (path("/a b"), "path", "must be visible ASCII: escape everything else with %"),
-        (path("/a/.."), "path", "cannot have the segment \"..\": %2F, . and .. are no segments"),
-        (path("/%2e"), "path", "cannot have the segment \"%2e\": %2F, . and .. are no segments"),
+        (path("/a/.."), "path", "cannot have the segment \"..\": %2F, . and .. are not allowed"),
+        (path("/%2e"), "path", "cannot have the segment \"%2e\": %2F, . and .. are not allowed"),
         (
             path("/a%2Fb"),
             "path",
-            "cannot have the segment \"a%2Fb\": %2F, . and .. are no segments",
+            "cannot have the segment \"a%2Fb\": %2F, . and .. are not allowed",
         ),
         (path("/*/a"), "path", "can have * only as its last segment"),
-        (path("/a*"), "path", "can have * only as a whole segment: write %2A for the star"),
+        (
+            path("/a*"),
+            "path",
+            "can have * only as a complete segment: write %2A for a literal asterisk",
+        ),
         (path("/:"), "path", "has no parameter name in \":\": letters, digits and _"),
         (path("/:1"), "path", "has no parameter name in \":1\": letters, digits and _"),
         (path("/:x/:x"), "path", "names the parameter \"x\" twice"),
@@ -222,7 +226,7 @@ fn what_is_no_route_is_told_with_its_field() {
             "methods[0]",
             "must be 1 to 16 of A-Z, as POST",
         ),
-        (json!({"path": "/a", "methods": ["POST", "POST"]}), "methods[1]", "is there twice"),
+        (json!({"path": "/a", "methods": ["POST", "POST"]}), "methods[1]", "is listed twice"),
         (json!({"path": "/a", "methods": "POST"}), "methods", "must be a list"),
         (json!({"path": "/a", "enabled": "yes"}), "enabled", "must be true or false"),
         (json!({"path": "/a", "metadata": []}), "metadata", "must be an object"),
@@ -254,12 +258,12 @@ fn what_is_no_route_is_told_with_its_field() {
         (
             json!({"path": "/a", "ip_rules": [{"action": "deny", "cidr": "1.2.3.4", "x": 1}]}),
             "ip_rules[0].x",
-            "is not known here: action and cidr are",
+            "is not a known field; expected action or cidr",
         ),
         (
             json!({"path": "/a", "colour": 1}),
             "colour",
-            "is not known here: id, path, methods, enabled, ip_rules, metadata are",
+            "is not a known field; expected id, path, methods, enabled, ip_rules or metadata",
         ),
     ] {
         assert_eq!(refused(value), (field.to_owned(), message.to_owned()));
@@ -271,7 +275,7 @@ fn what_is_no_route_is_told_with_its_field() {
     for (patch, field, message) in [
         (json!({"path": "/b"}), "path", "immutable; use PUT"),
         (json!({"id": "b"}), "id", "immutable; use PUT"),
-        (json!({"revision": 2}), "revision", "is the node's own"),
+        (json!({"revision": 2}), "revision", "is read-only"),
     ] {
         let error = RoutePatch::read(object(patch)).unwrap_err();
         assert_eq!((error.field.as_str(), error.message.as_str()), (field, message));
@@ -312,11 +316,11 @@ fn a_row_is_read_as_it_was_written_and_what_is_none_says_why() {
     let (key, value) = (RouteKey("r1").encode(), encode(&written));
     assert_eq!(decode(&key, &value), Ok(written));
     let said = |key: &[u8], value: &[u8]| decode(key, value).unwrap_err().to_string();
-    assert_eq!(said(&RateLimitKey("r1").encode(), &value), "a key that names no route");
-    assert_eq!(said(&RouteKey("R 1").encode(), &value), "a key that names no route");
+    assert_eq!(said(&RateLimitKey("r1").encode(), &value), "its key is not a valid route key");
+    assert_eq!(said(&RouteKey("R 1").encode(), &value), "its key is not a valid route key");
     assert_eq!(
         said(&key, &vec![b' '; (1 << 20) + 1]),
-        "a value of 1048577 bytes, and at most 1048576 are read"
+        "its value has 1048577 bytes; the limit is 1048576"
     );
     assert!(said(&key, b"{}").starts_with("its value cannot be read: missing field"));
     let damaged = String::from_utf8(value).unwrap().replace("/in/", "in/");

@@ -129,7 +129,7 @@ impl VerifySpec {
         ];
         match keys.iter().find(|(_, is_given, is_ours, _)| *is_given && !is_ours) {
             Some((key, _, _, whose)) => {
-                refuse(*key, format!("belongs to {whose}, not to {}", kind.as_str()))
+                refuse(*key, format!("applies only to {whose}, not to {}", kind.as_str()))
             }
             None => Ok(()),
         }
@@ -203,7 +203,7 @@ impl VerifySpec {
             ),
             (Some(_), false) => refuse("url", "has no effect: the URL is not signed"),
             (Some(url), true) if url.contains(['?', '#']) => {
-                refuse("url", "must end before its query: that of each request is put behind it")
+                refuse("url", "must not have a query: each request's query is appended to it")
             }
             (Some(url), true) if is_url(url) => Ok(Some(url.clone())),
             (Some(_), true) => {
@@ -224,7 +224,10 @@ impl VerifySpec {
         let signed = match Template::parse(self.signed.as_deref().unwrap_or("{body}")) {
             Ok(signed) if signed.covers_body() => signed,
             Ok(_) => {
-                return refuse("signed", "must cover {body}: nothing else proves whose body it is");
+                return refuse(
+                    "signed",
+                    "must cover {body}: otherwise the body is not authenticated",
+                );
             }
             Err(error) => return refuse("signed", error.to_string()),
         };
@@ -262,14 +265,14 @@ impl VerifySpec {
         ];
         for (key, value, belongs_to, name) in given {
             if value.is_some() && belongs_to != parse {
-                return refuse(key, format!("belongs to parse: {name}"));
+                return refuse(key, format!("applies only to parse: {name}"));
             }
             if value.as_ref().is_some_and(String::is_empty) {
                 return refuse(key, "must not be empty");
             }
         }
         if self.separator.is_some() && parse != ParseName::CsvPairs {
-            return refuse("separator", "belongs to parse: csv_pairs");
+            return refuse("separator", "applies only to parse: csv_pairs");
         }
         match (parse, &self.sig_key) {
             (ParseName::Whole, _) => Ok(Parse::Whole { prefix: self.sig_prefix.clone() }),
@@ -290,7 +293,7 @@ impl VerifySpec {
     ) -> Result<Option<Timestamp>, VerifySpecError> {
         let source = match (&self.timestamp_header, &self.timestamp_pair, &self.timestamp_json) {
             (None, None, None) if self.timestamp_format.is_some() => {
-                return refuse("timestamp_format", "has no effect: nothing is dated");
+                return refuse("timestamp_format", "has no effect: no timestamp is configured");
             }
             (None, None, None) => return Ok(None),
             (Some(name), None, None) => self.timestamp_in_header(name, signed)?,
@@ -298,7 +301,7 @@ impl VerifySpec {
                 // `parse` has already rejected `timestamp_pair` with any other parse mode.
                 if !matches!(parse, Parse::Pairs { .. }) || !signed.covers_timestamp("") {
                     let sentence =
-                        "must be covered by `signed`, as {ts}: else anyone can change it";
+                        "must be covered by `signed`, as {ts}: otherwise it can be forged";
                     return refuse("timestamp_pair", sentence);
                 }
                 TimestampSource::Pair(key.clone())
@@ -329,7 +332,7 @@ impl VerifySpec {
         if !signed.covers_timestamp(name) {
             return refuse(
                 "timestamp_header",
-                "must be covered by `signed`, as {ts}: else anyone can change it",
+                "must be covered by `signed`, as {ts}: otherwise it can be forged",
             );
         }
         Ok(TimestampSource::Header(name.to_owned()))

@@ -111,7 +111,7 @@ pub enum Peer {
 pub enum PeerError {
     #[error("must begin with subject:, cn:, dns:, email:, uri:, cert_sha256: or spki_sha256:")]
     UnknownKind,
-    #[error("must name something after the colon")]
+    #[error("must have a value after the colon")]
     Empty,
     #[error("must be the 32 bytes of a SHA-256, as hex or base64")]
     NotADigest,

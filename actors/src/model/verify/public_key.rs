@@ -80,7 +80,7 @@ impl Algorithm {
 pub enum PublicKeyError {
     #[error("must not be empty")]
     Empty,
-    #[error("is a private key: give the public one, and treat this one as known to others")]
+    #[error("is a private key: use the public key, and treat this one as compromised")]
     Private,
     #[error("must be PEM, base64 or hex")]
     NotEncoded,

@@ -39,15 +39,15 @@ pub enum Piece {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     #[error(
-        "has the unknown placeholder {{{0}}}; there are {{body}}, {{ts}}, {{header:NAME}}, {{method}}, {{path}}, {{query}}, \
-         {{url}}, {{url:unescaped}} and {{form}}"
+        "has the unknown placeholder {{{0}}}; expected one of {{body}}, {{ts}}, {{header:NAME}}, {{method}}, {{path}}, \
+         {{query}}, {{url}}, {{url:unescaped}} and {{form}}"
     )]
     UnknownPlaceholder(String),
-    #[error("names {0:?} as a header, which cannot be one")]
+    #[error("has the invalid header name {0:?}")]
     NotAHeaderName(String),
     #[error("opens a placeholder with {{ and does not close it")]
     Unclosed,
-    #[error("is put together from too many parts")]
+    #[error("has too many parts")]
     TooManyParts,
 }
 

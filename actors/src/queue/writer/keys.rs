@@ -26,7 +26,7 @@ impl WriterState {
             return;
         }
         if let Err(error) = self.read_keys(entries).await {
-            warn!(%error, "dedupe keys cannot be read; their hooks are refused");
+            warn!(%error, "cannot read dedupe keys; rejecting their hooks");
             entries.retain(|entry| entry.key.is_none());
         }
     }

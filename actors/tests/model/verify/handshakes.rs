@@ -218,7 +218,7 @@ fn a_source_whose_answers_could_not_be_trusted_is_refused() {
         ),
         (
             json!({"response": {"status": 302}}),
-            "response.status: must be 200 to 299, got 302: the hook was taken",
+            "response.status: must be 200 to 299, got 302: the hook was accepted",
         ),
         (
             json!({"response": {"body": "a".repeat(MAX_RESPONSE_BYTES + 1)}}),

@@ -249,7 +249,7 @@ fn a_public_key_that_is_none_is_refused_by_its_place() {
         (json!(p256), "public_key: must be an Ed25519 public key"),
         (
             json!(private),
-            "public_key: is a private key: give the public one, and treat this one as known to others",
+            "public_key: is a private key: use the public key, and treat this one as compromised",
         ),
     ] {
         assert_eq!(refusal(json!({"type": "discord", "public_key": keys})), expected);
@@ -272,16 +272,16 @@ fn a_block_that_would_not_do_what_it_says_is_refused() {
     let only = "must be the only timestamp";
     for (keys, expected) in [
         (json!({"public_key": "x"}), "public_key: has no effect with type hmac"),
-        (json!({"padding": "pss"}), "padding: belongs to type rsa, not to hmac"),
-        (json!({"token_header": "X-T"}), "token_header: belongs to type bearer, not to hmac"),
-        (json!({"peers": "cn:a"}), "peers: belongs to type mtls, not to hmac"),
+        (json!({"padding": "pss"}), "padding: applies only to type rsa, not to hmac"),
+        (json!({"token_header": "X-T"}), "token_header: applies only to type bearer, not to hmac"),
+        (json!({"peers": "cn:a"}), "peers: applies only to type mtls, not to hmac"),
         (json!({"url": "https://h/"}), "url: has no effect: the URL is not signed"),
         (json!({"signed": "{url}{body}"}), "url: is required with type hmac: the URL is signed"),
-        (json!({"separator": ";"}), "separator: belongs to parse: csv_pairs"),
-        (json!({"timestamp_pair": "t"}), "timestamp_pair: belongs to parse: csv_pairs"),
+        (json!({"separator": ";"}), "separator: applies only to parse: csv_pairs"),
+        (json!({"timestamp_pair": "t"}), "timestamp_pair: applies only to parse: csv_pairs"),
         (
             json!({"parse": "csv_pairs", "sig_key": "s", "timestamp_pair": "t"}),
-            "timestamp_pair: must be covered by `signed`, as {ts}: else anyone can change it",
+            "timestamp_pair: must be covered by `signed`, as {ts}: otherwise it can be forged",
         ),
         (
             json!({"parse": "csv_pairs", "sig_key": "s", "timestamp_pair": "", "signed": "{ts}{body}"}),
@@ -306,9 +306,9 @@ fn a_block_that_would_not_do_what_it_says_is_refused() {
         ),
         (
             json!({"timestamp_format": "rfc3339"}),
-            "timestamp_format: has no effect: nothing is dated",
+            "timestamp_format: has no effect: no timestamp is configured",
         ),
-        (json!({"signed": "{body}".repeat(33)}), "signed: is put together from too many parts"),
+        (json!({"signed": "{body}".repeat(33)}), "signed: has too many parts"),
         (json!({"secret_decode": "hex", "secret": "0"}), "secret: must be hex"),
         (json!({"secret_decode": "base64", "secret": ["AAAA", "!"]}), "secret[1]: must be base64"),
     ] {
@@ -325,7 +325,7 @@ fn a_block_that_would_not_do_what_it_says_is_refused() {
         (json!({"type": "mtls", "peers": []}), "peers: must be 1 to 64 clients, got 0"),
         (
             json!({"type": "mtls", "peers": ["cn:a", "dns: "]}),
-            "peers[1]: must name something after the colon",
+            "peers[1]: must have a value after the colon",
         ),
         (
             json!({"type": "mtls", "peers": "cert_sha256:00"}),
@@ -344,7 +344,7 @@ fn a_block_that_would_not_do_what_it_says_is_refused() {
         (json!({"type": "none", "url": "https://h"}), "url: has no effect with type none"),
         (
             json!({"type": "square", "secret": "a", "url": "https://h/p?q=1"}),
-            "url: must end before its query: that of each request is put behind it",
+            "url: must not have a query: each request's query is appended to it",
         ),
         (
             json!({"type": "square", "secret": "a", "url": "h/p"}),

@@ -85,7 +85,7 @@ fn the_keys_of_a_custom_scheme_are_refused_elsewhere() {
                 "hash" | "secret_decode" => "type hmac",
                 _ => "types hmac, ed25519, ecdsa_p256 and rsa",
             };
-            assert_eq!(refusal(block), format!("{key}: belongs to {whose}, not to {kind}"));
+            assert_eq!(refusal(block), format!("{key}: applies only to {whose}, not to {kind}"));
         }
     }
 }
@@ -101,20 +101,14 @@ fn a_custom_scheme_that_makes_no_sense_is_refused() {
         ),
         (
             json!({"signed": "{ts}{bodi}"}),
-            "signed: has the unknown placeholder {bodi}; there are {body}, {ts}, {header:NAME}, {method}, {path}, {query}, {url}, {url:unescaped} and {form}",
+            "signed: has the unknown placeholder {bodi}; expected one of {body}, {ts}, {header:NAME}, {method}, {path}, {query}, {url}, {url:unescaped} and {form}",
         ),
         (
             json!({"signed": "{}"}),
-            "signed: has the unknown placeholder {}; there are {body}, {ts}, {header:NAME}, {method}, {path}, {query}, {url}, {url:unescaped} and {form}",
+            "signed: has the unknown placeholder {}; expected one of {body}, {ts}, {header:NAME}, {method}, {path}, {query}, {url}, {url:unescaped} and {form}",
         ),
-        (
-            json!({"signed": "{header:}{body}"}),
-            "signed: names \"\" as a header, which cannot be one",
-        ),
-        (
-            json!({"signed": "{body}{header:a b}"}),
-            "signed: names \"a b\" as a header, which cannot be one",
-        ),
+        (json!({"signed": "{header:}{body}"}), "signed: has the invalid header name \"\""),
+        (json!({"signed": "{body}{header:a b}"}), "signed: has the invalid header name \"a b\""),
         (
             json!({"signed": "{body}{ts"}),
             "signed: opens a placeholder with { and does not close it",
@@ -125,11 +119,11 @@ fn a_custom_scheme_that_makes_no_sense_is_refused() {
         ),
         (
             json!({"signed": "{header:X-Id}"}),
-            "signed: must cover {body}: nothing else proves whose body it is",
+            "signed: must cover {body}: otherwise the body is not authenticated",
         ),
         (
             json!({"timestamp_header": "X-Time"}),
-            "timestamp_header: must be covered by `signed`, as {ts}: else anyone can change it",
+            "timestamp_header: must be covered by `signed`, as {ts}: otherwise it can be forged",
         ),
         (
             json!({"timestamp_header": "a:b", "signed": "{ts}{body}"}),
@@ -139,13 +133,13 @@ fn a_custom_scheme_that_makes_no_sense_is_refused() {
         (json!({"parse": "csv_pairs", "sig_key": ""}), "sig_key: must not be empty"),
         (
             json!({"parse": "csv_pairs", "sig_key": "v1", "version": "v1,"}),
-            "version: belongs to parse: space_versions",
+            "version: applies only to parse: space_versions",
         ),
         (
             json!({"parse": "space_versions", "sig_prefix": "v1="}),
-            "sig_prefix: belongs to parse: whole",
+            "sig_prefix: applies only to parse: whole",
         ),
-        (json!({"sig_key": "v1"}), "sig_key: belongs to parse: csv_pairs"),
+        (json!({"sig_key": "v1"}), "sig_key: applies only to parse: csv_pairs"),
         (json!({"sig_prefix": ""}), "sig_prefix: must not be empty"),
         (
             json!({"secret_decode": "whsec_base64"}),
