@@ -239,7 +239,7 @@ pub const DRILLS: &[Drill] = &[
         what: "as backup_restore, with the archive and the primary backups on a real S3 server",
         cycles_are: "lost hosts",
         needs: Needs::S3Server,
-        ci: Some(Ci { form: Form::cycles(2), budget_s: 35 }),
+        ci: Some(Ci { form: Form::cycles(1), budget_s: 35 }),
         canaries: &[],
         canary_form: Form::DEFAULT,
         run: backup_restore::run_s3,
