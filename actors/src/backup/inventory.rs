@@ -29,9 +29,9 @@ impl Inventory {
     /// # Errors
     /// `foreign_backup` or `prefix_shared`. The check fails closed: an unreadable latest manifest is also an error.
     pub(super) async fn read(target: &Target, owner: &Owner<'_>) -> Result<Self, BackupError> {
-        let unknown = |error| match error {
-            BackupError::ManifestInvalid { .. } => BackupError::OwnerUnknown(Box::new(error)),
-            other => other,
+        let unknown = |error| {
+            let is_invalid = matches!(error, BackupError::ManifestInvalid { .. });
+            if is_invalid { BackupError::OwnerUnknown(Box::new(error)) } else { error }
         };
         let (latest, mut manifests) = (target.latest().await.map_err(unknown)?, BTreeMap::new());
         if let Some(id) = latest {

@@ -406,7 +406,7 @@ impl World {
             .archive
             .map(|rolling| ArchiveSetup { blob: bucket.clone(), config: rolling.into() });
         let builder = NodeBuilder::on(Arc::new(plugged))
-            .options(NodeOptions { archive, dlq: self.dlq.clone() })
+            .options(NodeOptions { backup: None, archive, dlq: self.dlq.clone() })
             .clock(self.clock.clone())
             .entropy(self.entropy.clone())
             .events(Arc::new(self.judge.clone()))
