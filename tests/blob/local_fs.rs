@@ -241,9 +241,11 @@ async fn what_a_crash_left_is_never_listed_and_swept_when_a_store_is_opened() {
     there.retain(|name| !kept.contains(&name.as_str()));
     assert_eq!(there, ["a/held.tmp.9"]);
 
-    // Its writer has died.
-    drop(held);
-    assert_eq!(store.another().list("", None).await.unwrap().len(), kept.len());
+    // Its writer has died. Closing would not release the lock while another test's forked child shares the descriptor.
+    flock(&held, FlockOperation::Unlock).unwrap();
+    // The sweep stops when its store is dropped.
+    let reopened = store.another();
+    assert_eq!(reopened.list("", None).await.unwrap().len(), kept.len());
     until("it is swept", || files(store.fs.root()) == kept).await;
 }
 
