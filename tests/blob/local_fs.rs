@@ -407,7 +407,8 @@ async fn links_are_left_as_they_are() {
     fs::write(outside.join("left.tmp.1"), b"another's").unwrap();
     fs::write(store.path("swept.tmp.1"), b"").unwrap();
     let _refused = store.put("folder/x", b"1").await;
-    store.another().list("", None).await.unwrap();
+    let reopened = store.another();
+    reopened.list("", None).await.unwrap();
     until("it is swept", || !store.path("swept.tmp.1").exists()).await;
     assert_eq!(files(store.fs.root()), ["folder", "k", "link.tmp.1"]);
     assert_eq!(files(&outside), ["left.tmp.1"]);
