@@ -1,8 +1,8 @@
 //! Opening and closing the database.
 //!
-//! A failed open leaves the directory unchanged, except for RocksDB's `LOG` and `LOCK`. Nothing is ever deleted, and an
-//! unreadable store is never treated as empty. The only repair is to truncate a WAL or manifest tail torn by a power cut,
-//! after all files have been preserved.
+//! A store that fails the checks before the open is left unchanged. A later check fails after `SEAL` and RocksDB's
+//! manifest have been rewritten. An unreadable store is never deleted or treated as empty. The only repair is to truncate a
+//! WAL or manifest tail torn by a power cut, after all files have been preserved.
 
 use std::fs;
 use std::io;
