@@ -1,4 +1,4 @@
-//! An open that never ends. Alone in its process, because it stays for as long as that lives.
+//! An open that never returns. It has its own test binary, because the blocked thread lives until the process exits.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::fs;
@@ -21,7 +21,7 @@ async fn an_open_that_never_ends_is_given_up_on() {
     let engine = RocksEngine::new(dir.path(), RocksOptions::default());
     engine.close(engine.open().await.unwrap()).await;
 
-    // A pipe nobody writes to: whoever opens it waits for ever.
+    // Opening a FIFO that has no writer blocks forever.
     let current = dir.path().join("CURRENT");
     fs::remove_file(&current).unwrap();
     assert!(Command::new("mkfifo").arg(&current).status().unwrap().success());
@@ -31,7 +31,7 @@ async fn an_open_that_never_ends_is_given_up_on() {
     let first = refused(&engine).await;
     assert_eq!((&*first.path, first.class), (dir.path(), FailureClass::Corruption));
     assert!(first.detail.starts_with("no result within 500 ms"), "{first}");
-    // It may hold the files: there is no second open beside it.
+    // The blocked thread may still hold the files, so no second open is attempted.
     let again = refused(&engine).await;
     assert_eq!((again.class, again.detail), (first.class, first.detail));
 }

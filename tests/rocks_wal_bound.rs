@@ -1,5 +1,5 @@
-//! One cold family must not keep the log of a hot one: a log without bound is a disk without bound, and a start after a
-//! crash that replays all of it. A file of its own, because it writes most of a gigabyte.
+//! A cold column family must not pin the WAL of a hot one. An unbounded WAL means unbounded disk usage, and crash recovery
+//! replays all of it. This test has its own binary, because it writes most of a gigabyte.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep};
 
 const MIB: usize = 1 << 20;
 
-/// What the log may hold by the options, and the memtable that may be full before the bound is looked at.
+/// The configured WAL limit, plus one memtable that may fill before RocksDB checks the limit.
 const WAL_MAX_BYTES: u64 = (512 + 64) << 20;
 
-/// Longest wait for the flushes that let go of it.
+/// Timeout for the flushes that release the WAL files.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn a_row_in_each_cold_family_does_not_keep_the_log_of_the_hooks() {
         hook.put_shared(Cf::Hooks, &n.to_be_bytes(), body.clone());
         kv.apply(hook, Lane::Commit).await.unwrap();
     }
-    // What was written in a hurry is flushed after it.
+    // The flushes lag behind a burst of writes.
     let began = Instant::now();
     while kv.stats().await.unwrap().wal_bytes > WAL_MAX_BYTES {
         assert!(began.elapsed() < FLUSHED_WITHIN, "the log stays larger than it may be");

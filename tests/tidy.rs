@@ -1,9 +1,9 @@
-//! The tree's own rules, held by reading the sources: what may import what, how long a file and a function may be, what
-//! every actor says of itself, and words that must not appear.
+//! Checks the repository's rules by reading the sources: allowed imports, maximum file and function lengths, the header of
+//! every actor, and forbidden words.
 //!
-//! Plain `std`, no crate: `make check` compiles this file alone, in seconds. Each failure names the file, the line, the
-//! rule, and the way out. The rules are functions over a list of files, and each is tested on good and bad snippets, so
-//! that none can pass by looking at nothing.
+//! Uses only `std`, so that `make check` compiles this file alone in seconds. Each failure names the file, the line, the
+//! rule and the fix. The rules are functions over a list of files. Each is tested on good and bad snippets, so that none
+//! can pass vacuously.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -65,8 +65,7 @@ fn the_tree_keeps_its_rules() {
     assert!(failures.is_empty(), "{} failures:{list}\n", failures.len());
 }
 
-/// Every text file of the checkout, except what `.gitignore` names at the root, git's own, and hidden or linked folders
-/// of tools.
+/// Reads every text file of the checkout, except `.git`, symbolic links and the paths listed in the root `.gitignore`.
 fn tracked_files(root: &Path) -> Vec<Source> {
     let ignored: Vec<String> = fs::read_to_string(root.join(".gitignore"))
         .unwrap_or_default()

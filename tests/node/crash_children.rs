@@ -1,5 +1,5 @@
-//! Any child may crash at any moment while hooks come in: every caller gets an answer or a closed connection, whatever was
-//! answered 201 is delivered, whatever was answered 503 is not, and children that crash without end take the process down.
+//! Crashes of supervised children under load. Every caller gets a response or a closed connection, every hook that got 201
+//! is delivered, none that got 503 is, and children that crash endlessly terminate the process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,26 +9,26 @@ use crate::common::worker::{self, Worker};
 use crate::common::{Chance, TestNode, until};
 use serde_json::json;
 
-/// The same every time; others find other moments.
+/// Fixed for reproducibility. Other seeds give other crash timings.
 const SEEDS: [u64; 2] = [1, 2];
 
 async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// As in production: a crash must not depend on patience.
+/// Uses production's deadlines: recovery from a crash must not depend on the generous ones of the tests.
 fn config(worker: &Worker) -> serde_json::Value {
     json!({"sources": demo(worker), "batcher": {"stall_ms": 1_000, "start_deadline_ms": 2_000}})
 }
 
-/// Tells a child to crash, once it runs.
+/// Crashes a child, waiting first until it is running.
 async fn crash(node: &TestNode, child: &str) {
     until("it could be told to crash", async || {
-        // Whoever crashes the server it asks may not hear of it.
+        // Crashing the server that handles this request may lose the response.
         let answer = node.control("POST", &format!("/v1/crash?child={child}")).await.ok();
         match answer.map(|answer| answer.status) {
             Some(200) => Some(()),
-            // Between two incarnations of it, or of the control socket.
+            // The child or the control socket is restarting.
             Some(404) => None,
             Some(status) => panic!("{status}"),
             None => (child == "control" || child == "front").then_some(()),
@@ -37,7 +37,7 @@ async fn crash(node: &TestNode, child: &str) {
     .await;
 }
 
-/// What a ledger and a worker's journal must agree on, once everything is delivered.
+/// Checks the clients' ledger against the worker's requests, once all is delivered. Returns the number of acked hooks.
 fn judge(sent: &[(Vec<u8>, Outcome)], worker: &Worker) -> usize {
     let arrived: BTreeMap<String, Vec<u8>> = worker
         .seen()
@@ -65,7 +65,7 @@ fn judge(sent: &[(Vec<u8>, Outcome)], worker: &Worker) -> usize {
     acked
 }
 
-/// Crashes these children, in an order and at moments that follow from the seed, while hooks come in.
+/// Crashes these children under load. The seed determines the order and the timing.
 async fn crash_under_load(seed: u64, mut children: Vec<&'static str>) {
     let worker = taking().await;
     let mut node = TestNode::start(config(&worker)).await;
@@ -73,7 +73,7 @@ async fn crash_under_load(seed: u64, mut children: Vec<&'static str>) {
     chance.shuffle(&mut children);
     let load = Load::start(node.http_port, "/webhooks/demo", 8, seed);
     for child in &children {
-        // It takes hooks again after every crash.
+        // The node accepts hooks again after every crash.
         load.acked(load.acked_so_far() + 1 + chance.below(20)).await;
         crash(&node, child).await;
     }
@@ -140,7 +140,7 @@ async fn crashes_without_end_take_the_process_down_and_lose_nothing() {
     node.assert_sound().await;
 }
 
-/// Whoever waits for an answer from a child that dies, and dies again when it comes back.
+/// Callers must not hang on a child that crashes again after each restart.
 #[tokio::test]
 async fn a_child_that_keeps_crashing_is_left_alone_for_a_while_and_the_others_go_on() {
     let worker = taking().await;
@@ -155,7 +155,7 @@ async fn a_child_that_keeps_crashing_is_left_alone_for_a_while_and_the_others_go
         (dispatch["state"] == "down").then(|| assert_eq!(dispatch["downs"], 1))
     })
     .await;
-    // Nobody delivers, and hooks are taken all the same.
+    // Dispatch is down, but hooks are still accepted.
     let meanwhile = node.accepted(b"meanwhile").await;
     assert_eq!(node.admin("/ready").await.status, 200);
     until("it is back", async || {

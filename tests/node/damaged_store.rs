@@ -1,4 +1,4 @@
-//! A node on a store that is damaged: it refuses to boot, says where and why, and exits.
+//! A node with a corrupt store fails to boot, logs the path and the reason, and exits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use crate::common::TestNode;
 use crate::common::worker::{self, Worker};
 use serde_json::json;
 
-/// A store with one flipped bit in its manifest, on which RocksDB alone reads for ever.
+/// A store with one flipped bit in its manifest, which makes an unguarded RocksDB open loop forever.
 const HANGING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/drills/fixtures/manifest-hang.tgz");
 
-/// A node that has not been started, on a sink that takes everything.
+/// Creates a node with an open deadline of one second, without starting it.
 async fn node() -> TestNode {
     let worker = Worker::start(worker::Answer::status(200)).await;
     TestNode::new(json!({
@@ -20,7 +20,7 @@ async fn node() -> TestNode {
     }))
 }
 
-/// Where its database is.
+/// The path of the node's database.
 fn store(node: &TestNode) -> PathBuf {
     node.path("data/default/store")
 }
@@ -32,7 +32,7 @@ fn unpack(archive: &Path, into: &Path) {
     assert!(tar.status().unwrap().success());
 }
 
-/// Puts a pipe nobody writes to in the place of the log: whoever opens it waits for ever.
+/// Replaces each WAL file with a FIFO that has no writer, so that opening it blocks forever.
 fn make_the_log_unreadable(store: &Path) {
     let entries = fs::read_dir(store).unwrap().map(|entry| entry.unwrap().path());
     for path in entries.filter(|path| path.extension().is_some_and(|is| is == "log")) {
@@ -41,7 +41,7 @@ fn make_the_log_unreadable(store: &Path) {
     }
 }
 
-/// It was started, and ends by itself. Answers its exit code and the line that says why.
+/// Starts the node and waits for it to exit. Returns the exit code and the log line with the reason.
 async fn refusal(node: &mut TestNode) -> (Option<i32>, String) {
     node.spawn();
     let code = node.exit().await.code();
@@ -86,7 +86,7 @@ async fn a_reopen_that_never_ends_leaves_the_store_closed_and_says_corruption() 
     assert!(told.err.contains("no result within 1000 ms"), "{told:?}");
     let ready = node.control("GET", "/ready").await.unwrap();
     assert_eq!((ready.status, &ready.value()["reasons"]), (503, &json!({"store": "corruption"})));
-    // The thread that never returns may hold the files: there is no second open beside it.
+    // The blocked thread may still hold the files, so no second open is attempted.
     let again = node.ctl(&["store", "reopen"]).await;
     assert_eq!((again.code, again.err), (told.code, told.err));
     assert_eq!(node.control("GET", "/health").await.unwrap().status, 200);

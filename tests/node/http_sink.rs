@@ -1,4 +1,4 @@
-//! What a worker gets, what its answers come to, and where no delivery goes: the HTTP sink against real servers.
+//! The HTTP sink against real servers: the request that it sends, the outcome of each response, and the egress policy.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::common::worker::{Answer, RawWorker, Seen, Then, Worker, nobody, same_port};
 
-/// Sun, 06 Nov 1994 08:49:37.250 GMT: when everything here is sent.
+/// The fixed time of every delivery in these tests: Sun, 06 Nov 1994 08:49:37.250 GMT.
 const NOW_MS: u64 = 784_111_777_250;
 const ID: &str = "01890eb6-ac96-7000-8000-000000000000";
 
@@ -38,7 +38,7 @@ fn clock() -> Arc<dyn Clock> {
     Arc::new(At(NOW_MS))
 }
 
-/// Loopback over plain http, as for a worker on the same machine.
+/// An egress policy that allows plain HTTP to loopback, as for a worker on the same machine.
 fn open() -> Egress {
     Egress::new(&EgressConfig { allow_http: true, allow_private: true, allow: vec![] }).unwrap()
 }
@@ -100,7 +100,7 @@ fn refused(spec: &HttpSinkSpec, outbound: &Outbound) -> String {
     HttpSink::new(spec, outbound).err().unwrap().to_string()
 }
 
-/// Delivers to a worker that answers 200, and tells what it saw.
+/// Delivers to a worker that responds 200, and returns the request that it received.
 async fn seen(envelope: Envelope, change: impl FnOnce(&mut HttpSinkSpec)) -> Seen {
     let worker = Worker::start(Answer::status(200)).await;
     let outcome = sink(&spec_with(worker.url("/"), change)).deliver(&delivery(envelope)).await;
@@ -545,7 +545,7 @@ mod answer {
         let sink = sink(&spec);
         for delivered in 1..=2 {
             assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Ok);
-            // Each on a connection of its own.
+            // Each delivery uses a new connection.
             assert_eq!(worker.requests().len(), delivered);
         }
     }
@@ -600,7 +600,7 @@ mod connections {
         (listener, sink(&spec_with(url, |spec| spec.timeout_ms = 60_000)))
     }
 
-    /// Delivers on a new connection, whose worker answers at the first byte and reads the rest afterwards.
+    /// Delivers on a new connection. The worker responds after the first byte and then reads the rest of the request.
     async fn delivered(listener: &TcpListener, sink: &HttpSink, body_bytes: usize) -> TcpStream {
         let body = [vec![0; body_bytes], vec![0xff]].concat();
         let delivery = delivery(hook_with(|hook| hook.body = body.into()));
@@ -638,7 +638,7 @@ mod connections {
             let mut stream = delivered(&listener, &sink, 10).await;
             stream.write_all(last_words.as_bytes()).await.unwrap();
             drop(stream);
-            // The runtime looks at its sockets.
+            // Let the runtime poll its sockets.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -764,7 +764,7 @@ mod transport {
 
     #[tokio::test]
     async fn the_environment_names_no_proxy() {
-        // In a process of its own, whose environment points to a proxy that is not there.
+        // Run a delivery test in a child process whose proxy variables point to a closed port.
         let nobody = nobody();
         let nobody = format!("http://{}", nobody.address);
         let mut itself = tokio::process::Command::new(std::env::current_exe().unwrap());
@@ -861,7 +861,7 @@ mod egress {
             "[2001:db8::1]",
             "[3fff::1]",
             "[2606:4700::5efe:10.0.0.1]",
-            // Names that are this machine by definition.
+            // Names that resolve to loopback by definition.
             "localhost",
             "LOCALHOST",
             "localhost.",
@@ -950,7 +950,7 @@ mod egress {
 
         let denied = format!("egress denied: worker.example resolves only to {SECOND} (loopback)");
         assert_eq!(outcomes, [Outcome::Ok, Outcome::Retry(denied)]);
-        // One look a connection: nobody asked again between the check and the connection.
+        // One lookup per connection: the name is not resolved again between the check and the connect.
         assert_eq!(*lookups.asked.lock().unwrap(), ["worker.example", "worker.example"]);
         assert_eq!((public.connections(), private.connections()), (1, 0));
     }
@@ -1085,7 +1085,7 @@ mod spec {
     }
 }
 
-/// A resolver with a script.
+/// A resolver that returns scripted results.
 #[derive(Default)]
 struct Scripted {
     answers: Mutex<Vec<Result<Vec<IpAddr>, &'static str>>>,

@@ -1,5 +1,5 @@
-//! SIGKILL: whatever was answered 201 is delivered with its exact bytes, however often the node is killed, and no seq is
-//! ever given out twice.
+//! SIGKILL: every hook that got 201 is delivered with its exact bytes, however often the node is killed, and no seq is ever
+//! reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::common::{Chance, TestNode, until};
 use ankusa_actors::model::delivery::RowState;
 use serde_json::json;
 
-/// The same every time; another finds other moments.
+/// Fixed for reproducibility. Another seed gives other kill timings.
 const SEED: u64 = 1;
 
 #[tokio::test]
@@ -23,7 +23,7 @@ async fn every_acked_hook_is_delivered_with_its_exact_bytes_after_kills_under_lo
     for cycle in 0..4_u64 {
         node.boot().await;
         let load = Load::start(node.http_port, "/webhooks/demo", 8, SEED + cycle);
-        // In the middle of it, and each time at another moment.
+        // Kill under load, at a different point in each cycle.
         load.acked(20 + chance.below(150)).await;
         node.kill();
         sent.extend(load.stop().await);
@@ -49,7 +49,7 @@ async fn every_acked_hook_is_delivered_with_its_exact_bytes_after_kills_under_lo
         }
     }
     assert!(acked >= 80, "{acked}");
-    // What was not answered may have arrived, but nothing that nobody sent.
+    // A hook without a response may be delivered, but every delivered body must be one that a client sent.
     let bodies: BTreeSet<_> = sent.iter().map(|(body, _)| body).collect();
     assert!(arrived.values().all(|body| bodies.contains(body)));
     node.assert_sound().await;
@@ -135,8 +135,8 @@ async fn rows_that_were_claimed_when_the_node_died_are_delivered_after_it() {
     node.assert_sound().await;
 }
 
-/// A kill between "the worker took it" and "the row says so" makes a duplicate, never a loss; and its attempts go on
-/// being counted.
+/// A kill after the worker receives a hook and before the row records it causes a duplicate, never a loss. The attempt
+/// count continues after the restart.
 #[tokio::test]
 async fn a_row_that_was_tried_before_the_kill_goes_on_from_there() {
     let worker = Worker::start(worker::Answer::status(500)).await;
@@ -152,14 +152,14 @@ async fn a_row_that_was_tried_before_the_kill_goes_on_from_there() {
     node.boot().await;
     until("it is given up", async || (node.counter("dead").await == 1).then_some(())).await;
     let tried = worker.seen().len();
-    // One attempt may have been under way, and its row have been told nothing of it.
+    // One attempt may have been in flight at the kill, and so not recorded in the row.
     assert!((8..=9).contains(&tried), "{tried} attempts, {before} before the kill");
     let states: Vec<_> = node.dump().await.deliveries().into_values().collect();
     assert_eq!(states, [RowState::Dead]);
     node.assert_sound().await;
 }
 
-/// A process that is killed while it starts leaves a store that starts.
+/// A kill during startup leaves a store that can be opened.
 #[tokio::test]
 async fn kills_during_the_start_lose_nothing() {
     let worker = Worker::start(worker::Answer::status(200)).await;

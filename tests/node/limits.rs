@@ -1,9 +1,9 @@
-//! Limits and the quarantine pen of a whole node: every answer they give, what is left behind it, and who may change them.
+//! Limits and the quarantine pen, end to end: their responses, what is stored, and who may change them.
 
 use crate::common::{Answer, Client, TestNode, Told, request, until};
 use serde_json::{Value, json};
 
-/// Hooks are stored and stay there.
+/// Starts an edge-only node, so that hooks stay in the store.
 async fn node(config: Value) -> TestNode {
     let mut all = json!({
         "node": {"roles": ["edge"]},
@@ -35,7 +35,7 @@ fn too_many(error: &str, retry_after_s: &str) -> Answer {
     Answer::json(429, &body, &[("retry-after", retry_after_s)])
 }
 
-/// A hook that is signed with another key.
+/// Builds a hook with an invalid signature.
 fn forged(target: &str, body: &[u8]) -> Vec<u8> {
     let signature = format!("sha256={}", "0".repeat(64));
     request("POST", target, &[("x-hub-signature-256", &signature)], body)
@@ -102,7 +102,7 @@ async fn a_tenant_that_fills_the_batchers_is_told_so_and_another_finds_room() {
     let (acme, blue) = ("/webhooks/acme/open", "/webhooks/blue/open");
     let (first, other) = tokio::join!(ask(acme), ask(blue));
     assert_eq!((first.status, other.status), (201, 201));
-    // They wait for the batch to fill, which it does not.
+    // The batch never fills, so these hooks stay queued until `max_delay_ms` has passed.
     let flood = async { tokio::join!(ask(acme), ask(acme), ask(acme), ask(acme), ask(acme)) };
     let (a, b, c, d, e) = flood.await;
     let mut answers = vec![a, b, c, d, e];
@@ -206,7 +206,7 @@ async fn held_hooks_are_listed_and_purged_over_the_admin_port_and_by_ctl() {
     assert_eq!(node.ctl(&["quarantine", "list"]).await.out, "no entries\n");
 }
 
-/// `method` on the limit of a tenant.
+/// Sends a request to a tenant's rate limit endpoint.
 async fn limit_of(node: &TestNode, method: &str, tenant: &str, body: &str) -> Answer {
     let target = format!("/v1/tenants/{tenant}/rate-limit");
     Client::once(node.admin_port, method, &target, &[], body).await
@@ -339,7 +339,7 @@ async fn no_series_is_made_by_whoever_has_no_say_in_this_node() {
         "quarantine": {"burst": 5, "rate": 0.001},
     }))
     .await;
-    // One of each first: a scheme that failed is a series, and there are as many as are configured.
+    // Cause each outcome once first: a verification failure creates one series per configured scheme.
     let once = async |tenant: &str| {
         let mut statuses = Vec::new();
         for source in ["open", "open", "pen", "strict", "nobody"] {

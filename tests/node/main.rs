@@ -1,4 +1,4 @@
-//! Whole-node tests: the real binary on a real disk and real sockets.
+//! End-to-end tests: the real binary on a real disk and real sockets.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod admin_port;

@@ -1,4 +1,4 @@
-//! What an operator asks of the queue of a running node, and of its store without one.
+//! Operator commands on the queue of a running node, and on the store of a stopped one.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use ankusa_actors::ports::{Engine, Lane};
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use serde_json::{Value, json};
 
-/// Takes what is `ok`, refuses what is `dead` for good, and has everything else come again.
+/// Starts a worker that accepts the body `ok`, rejects `dead` permanently (410), and responds 503 to any other.
 async fn picky() -> Worker {
     Worker::deciding(|seen| match seen.body.as_ref() {
         b"ok" => worker::Answer::status(200),
@@ -24,7 +24,7 @@ async fn picky() -> Worker {
     .await
 }
 
-/// Two sources of two tenants, and retries an hour away.
+/// Starts a node with two tenants, one source each, and a retry delay of one hour.
 async fn two_tenants(worker: &Worker) -> TestNode {
     let config = json!({
         "sources": {
@@ -36,7 +36,7 @@ async fn two_tenants(worker: &Worker) -> TestNode {
     TestNode::start(config).await
 }
 
-/// Two dead letters and three retries of each.
+/// Creates two dead letters and three scheduled retries for each tenant.
 async fn fill(node: &TestNode) {
     for source in ["acme", "other"] {
         for body in [&b"dead"[..], b"later", b"dead", b"later", b"later", b"ok"] {
@@ -70,7 +70,7 @@ async fn a_tenant_is_purged_through_ctl_and_nobody_else() {
     assert_eq!(node.hooks().await.len(), 5);
     let metrics = node.admin("/metrics").await.text();
     assert!(metrics.contains(r#"ankusa_dispatch_purged_total{instance="default",state="dead"} 2"#));
-    // Told again, there is nothing left to do; and what comes later is delivered as ever.
+    // A repeated purge finds nothing, and later hooks are delivered normally.
     let again = node.ctl(&["purge", "acme", "--state", "dead", "--json"]).await.value();
     assert_eq!(again["purged"], json!({"dead": 0}));
     node.post("/webhooks/acme", b"ok").await.id();
@@ -273,7 +273,7 @@ async fn the_dead_letters_of_a_tenant_are_replayed_through_ctl_and_nobody_elses(
     node.assert_sound().await;
 }
 
-/// `ankusa recount` on the node's store.
+/// Runs `ankusa recount` on the node's store.
 async fn recount(node: &TestNode, args: &[&str]) -> Told {
     let mut command = node.command();
     command.arg("recount").arg("--config").arg(node.config_file()).args(args);
@@ -284,7 +284,7 @@ fn store(node: &TestNode) -> PathBuf {
     node.path("data/default/store")
 }
 
-/// Makes two counters of the first tenant wrong, in a store that no node has open.
+/// Corrupts two counters of the first tenant. The node must be stopped.
 async fn damage(node: &TestNode) {
     let engine = RocksEngine::new(store(node), RocksOptions::default());
     let kv = engine.open().await.unwrap();
@@ -338,7 +338,7 @@ async fn counters_are_proved_and_put_right_while_the_node_runs() {
     assert_eq!(node.ctl(&["recount"]).await.code, Some(0));
     assert_eq!(node.stop().await, Some(0));
     damage(&node).await;
-    // Closed cleanly, so the boot counts nothing.
+    // The store was closed cleanly, so the boot does not recount.
     node.boot().await;
     let told = node.ctl(&["recount"]).await;
     assert_eq!(told.code, Some(3));

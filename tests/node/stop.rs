@@ -1,5 +1,5 @@
-//! A stop: nothing more is taken, what was read is answered, nothing acked is lost, and the process ends with 0 in its
-//! bound, every time.
+//! Graceful shutdown: the node accepts no new requests, responds to those it has read, loses no acked hook, and always
+//! exits with 0 within its time limit.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
@@ -20,7 +20,7 @@ fn ids(worker: &Worker) -> BTreeSet<String> {
     worker.seen().iter().map(|seen| seen.header("x-ankusa-id").unwrap()).collect()
 }
 
-/// Waits until the admin port says that the node is stopping.
+/// Waits until the admin port reports that the node is draining.
 async fn draining(node: &TestNode) {
     let expected = Answer::json(
         503,
@@ -48,7 +48,7 @@ async fn what_was_read_is_answered_and_nothing_more_is_taken() {
     let mut begun = head("POST", "/webhooks/demo", &[]);
     begun.extend_from_slice(b"content-length: 8\r\n\r\nhalf");
     sending.send(&begun).await.unwrap();
-    // So that the head has been read.
+    // This round trip gives the node time to read the head of the partial request.
     node.accepted(b"meanwhile").await;
 
     node.signal(Signal::TERM);
@@ -88,7 +88,7 @@ async fn stops_under_load_end_with_0_and_lose_nothing_that_was_acked() {
         for (_, outcome) in load.stop().await {
             match outcome {
                 Outcome::Acked(id) => drop(acked.insert(id)),
-                // It was on its way when the connection closed.
+                // The request was in transit when the connection closed.
                 Outcome::Unanswered => {}
                 Outcome::Refused(status) => panic!("a stop answered {status}"),
             }
@@ -129,7 +129,7 @@ async fn ctl_stop_is_a_stop() {
     assert_eq!(ids(&worker), [id].into());
 }
 
-/// Clients and workers that never come to an end.
+/// Uses clients and a worker that never finish.
 #[tokio::test]
 async fn nobody_holds_a_stop_up_for_longer_than_its_bound() {
     let worker = Worker::start(worker::Answer::never()).await;
@@ -206,7 +206,7 @@ async fn a_signal_during_the_start_is_heard() {
         .await;
         node.signal(Signal::TERM);
         let status = node.exit().await;
-        // Before it listens for signals, a signal is the end of any process.
+        // Until the node has installed its signal handler, SIGTERM terminates it.
         let ended = status.code() == Some(0) || (lines < 4 && status.signal() == Some(15));
         assert!(ended, "{status} after {lines} lines: {}", node.log());
     }

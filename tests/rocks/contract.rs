@@ -1,4 +1,4 @@
-//! The store's contract over real RocksDB, and what only real files can show: torn tails, damage, effective settings.
+//! The store's contract on real RocksDB, and cases that need real files: torn WAL tails, corruption, effective settings.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,7 @@ use ankusa_node::rocks::{Compaction, RocksEngine, RocksOptions, WriteBuffers};
 use async_trait::async_trait;
 use tempfile::TempDir;
 
-/// A store in a directory of its own.
+/// A store in its own temporary directory.
 struct Store {
     engine: RocksEngine,
     dir: TempDir,
@@ -44,7 +44,7 @@ impl Store {
         }
     }
 
-    /// Its files of one kind, oldest first.
+    /// The store's files whose names match `is`, oldest first.
     fn files(&self, is: impl Fn(&str) -> bool) -> Vec<PathBuf> {
         let paths = fs::read_dir(self.engine.path()).unwrap().map(|file| file.unwrap().path());
         let mut files: Vec<_> =
@@ -57,7 +57,7 @@ impl Store {
         self.files(|name| name.ends_with(".log")).pop().unwrap()
     }
 
-    /// All there is, but for what RocksDB writes about itself.
+    /// The contents of every file except RocksDB's info logs and `LOCK`.
     fn contents(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let files = self.files(|name| !name.starts_with("LOG") && name != "LOCK");
         files.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
@@ -115,7 +115,7 @@ fn flip(path: &Path, at: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// A closed store whose log holds one record for each of these keys.
+/// Creates a cleanly closed store whose WAL holds one record for each key.
 async fn store_of(keys: &[&str]) -> Store {
     let store = Store::new();
     let kv = store.open().await.unwrap();
@@ -127,7 +127,7 @@ async fn store_of(keys: &[&str]) -> Store {
     store
 }
 
-/// The same, killed: nobody has said that it is closed.
+/// Like `store_of`, but simulates a kill: no clean close is recorded.
 async fn killed_store_of(keys: &[&str]) -> Store {
     let store = Store::new();
     let kv = store.open().await.unwrap();
@@ -243,7 +243,7 @@ async fn a_first_boot_that_died_before_the_database_was_named_is_made_again() {
 #[tokio::test]
 async fn damage_in_a_table_is_an_error_and_never_a_shorter_page() {
     let store = store_of(&["a", "b", "c"]).await;
-    // Recovery writes the log out as tables.
+    // Recovery flushes the WAL to SST files.
     let kv = store.open().await.unwrap();
     store.close(kv).await;
     let table = store.files(|name| name.ends_with(".sst")).pop().unwrap();
@@ -284,7 +284,7 @@ async fn the_statistics_see_the_log_grow() {
     assert_eq!(after.disk_bytes - before.disk_bytes, after.wal_bytes - before.wal_bytes);
 }
 
-/// The settings RocksDB says it runs with: section, then option.
+/// Parses the effective settings from RocksDB's `OPTIONS` file, by section and option.
 fn effective(store: &Store) -> BTreeMap<String, BTreeMap<String, String>> {
     let text = fs::read_to_string(store.files(|name| name.starts_with("OPTIONS")).pop().unwrap());
     let mut sections = BTreeMap::<_, BTreeMap<_, _>>::new();
@@ -318,7 +318,7 @@ const FIXED: &[(&str, &str)] = &[
     ("db_write_buffer_size", "268435456"),
     ("keep_log_file_num", "5"),
     ("max_log_file_size", "16777216"),
-    // Never to be set: the promise rests on it, or it went wrong for others.
+    // These must stay off: durability depends on it, or they have caused failures in other systems.
     ("enable_pipelined_write", "false"),
     ("unordered_write", "false"),
     ("two_write_queues", "false"),
@@ -414,7 +414,7 @@ async fn the_effective_settings_are_the_documented_ones() {
     }
 }
 
-/// Of many tables some are open. What has not been opened or read yet is no answer.
+/// Only some of the SST files are open. A lookup must not take its result from a file that is not yet opened or read.
 #[tokio::test]
 async fn a_key_that_is_not_there_is_not_there_whichever_tables_are_open() {
     const FAMILIES: [Cf; 7] = [
@@ -451,12 +451,12 @@ async fn a_key_that_is_not_there_is_not_there_whichever_tables_are_open() {
     store.close(kv).await;
 }
 
-/// What an open reads would lie in the cache, and pass for what memory knows: here it knows what was written since.
+/// Disables the block cache, which an open would fill. Only rows written since the open are then in memory.
 fn without_cache() -> RocksOptions {
     RocksOptions { block_cache_bytes: 0, ..RocksOptions::default() }
 }
 
-/// Rows that were never in memory, and an empty one, between keys that are not there.
+/// Reads rows that are only on disk, one of them empty, interleaved with absent keys.
 #[tokio::test]
 async fn what_memory_does_not_know_is_read() {
     let store = Store::new();
@@ -479,8 +479,8 @@ async fn what_memory_does_not_know_is_read() {
     store.close(kv).await;
 }
 
-/// Rows that lie side by side on the disk, more than are looked for in memory one after the other, before rows that are
-/// in memory and keys that are not there.
+/// Reads a run of adjacent on-disk rows, longer than the limit on consecutive misses in memory, followed by in-memory rows
+/// and absent keys.
 #[tokio::test]
 async fn behind_many_rows_that_memory_does_not_know_all_others_are_found() {
     let store = Store::new();
@@ -507,7 +507,7 @@ async fn behind_many_rows_that_memory_does_not_know_all_others_are_found() {
     store.close(kv).await;
 }
 
-/// A short scan is tried in memory first. What ends that try is not the end of the range.
+/// A short scan is tried in memory first. An incomplete attempt must not be mistaken for the end of the range.
 #[tokio::test]
 async fn a_short_scan_goes_on_behind_many_deleted_rows_and_on_the_disk() {
     let store = Store::with(without_cache());
@@ -529,7 +529,7 @@ async fn a_short_scan_goes_on_behind_many_deleted_rows_and_on_the_disk() {
     store.close(kv).await;
 }
 
-/// A thousand rows of this round, put and perhaps deleted again, between those of the others.
+/// Builds a batch that puts 1,000 rows and optionally deletes them again. Keys of different rounds interleave.
 fn thousand(round: u32, deleted: bool) -> Batch {
     let mut rows = Batch::default();
     let keys: Vec<_> =
@@ -539,8 +539,8 @@ fn thousand(round: u32, deleted: bool) -> Batch {
     rows
 }
 
-/// RocksDB does not write this setting down, so what it does is looked at: above rows that stay, no flush that is full of
-/// deletions stays, be it the only one.
+/// RocksDB does not record this setting, so the test checks its effect: a flushed SST file full of tombstones above live
+/// rows is compacted away, even if it is the only one.
 #[tokio::test]
 async fn a_table_of_deliveries_that_only_deletes_does_not_stay() {
     let small = WriteBuffers::of_each(|_| 1 << 20);
@@ -564,7 +564,7 @@ async fn a_table_of_deliveries_that_only_deletes_does_not_stay() {
     store.close(kv).await;
 }
 
-/// Puts these keys of the index, and deletes them again unless they stay.
+/// Puts these index keys, and deletes them again unless `stay` is set.
 async fn pass(kv: &dyn Kv, numbers: std::ops::Range<u32>, stay: bool) {
     let mut rows = Batch::default();
     for key in numbers.map(u32::to_be_bytes) {
@@ -576,7 +576,8 @@ async fn pass(kv: &dyn Kv, numbers: std::ops::Range<u32>, stay: bool) {
     kv.apply(rows, Lane::Commit).await.unwrap();
 }
 
-/// A closed store with a table of index rows that stay, and in its log so many that have passed. And that table.
+/// Creates a closed store with an SST file of `staying` live index rows, and `passed` deleted rows in its WAL. Returns the
+/// store and that file.
 async fn passed_beside(staying: u32, passed: u32) -> (Store, PathBuf) {
     let store = Store::new();
     for (numbers, stay) in [(0..staying, true), (staying..staying + passed, false)] {
@@ -614,7 +615,7 @@ async fn an_index_that_fills_with_tombstones_is_compacted_while_it_is_open() {
     let write_buffers = WriteBuffers::of_each(|_| 1 << 20);
     let store = store.reopened_with(RocksOptions { write_buffers, ..RocksOptions::default() });
     let kv = store.open().await.unwrap();
-    // One flush, which the second write sets off: too few files for the levels to care.
+    // The second write triggers one flush, which leaves too few files to trigger a level compaction.
     pass(&*kv, 100..10_000, false).await;
     pass(&*kv, 10_000..10_001, false).await;
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
@@ -654,7 +655,7 @@ async fn what_may_be_tuned_takes_effect_at_the_next_open_and_the_rest_stays() {
         check(&found, &family(cf), &changed);
         check(&found, &tables(cf), &plain);
     }
-    // The options file knows neither of these; RocksDB's own log does.
+    // The `OPTIONS` file records neither of these settings, but RocksDB's info log does.
     let said = fs::read_to_string(store.files(|name| name == "LOG").pop().unwrap()).unwrap();
     assert!(!said.contains("Options.rate_limiter: (nil)"), "no rate limiter");
     let caches: Vec<_> = said.lines().filter_map(|line| line.split_once("capacity : ")).collect();

@@ -1,5 +1,5 @@
-//! What is checked before and after RocksDB opens a store: the seal, and the end of the log. On files that the real
-//! RocksDB has written, damaged afterwards.
+//! The checks before and after RocksDB opens a store: the seal and the WAL tail. The tests corrupt files that real RocksDB
+//! has written.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use ankusa_actors::ports::{Engine, Kv, Lane, OpenReport};
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use tempfile::TempDir;
 
-/// How a process leaves its store.
+/// The way in which the previous process ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum End {
     Closed,
@@ -25,7 +25,7 @@ struct Store {
 }
 
 impl Store {
-    /// A store with these groups of one hook each in its log; each says it was built when so many seqs were synced.
+    /// Creates a store whose WAL holds a one-hook group for each element, which is the synced mark that the group records.
     async fn of(synced_through: &[u64], end: End) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let engine = RocksEngine::new(dir.path().join("store"), RocksOptions::default());
@@ -58,7 +58,7 @@ impl Store {
         self.engine.path().join(name)
     }
 
-    /// The names of its files that begin and end so, in order.
+    /// The sorted names of the store's files that have this prefix and suffix.
     fn names(&self, begin: &str, end: &str) -> Vec<String> {
         let entries = fs::read_dir(self.engine.path()).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -76,7 +76,7 @@ impl Store {
         self.path(fs::read_to_string(self.path("CURRENT")).unwrap().trim_end())
     }
 
-    /// Every file but what RocksDB writes about itself, with its bytes.
+    /// The name and contents of every file except RocksDB's info logs and `LOCK`.
     fn contents(&self) -> Vec<(String, Vec<u8>)> {
         let names = self.names("", "").into_iter();
         let names = names.filter(|name| !name.starts_with("LOG") && name != "LOCK");
@@ -84,7 +84,7 @@ impl Store {
         files.map(|name| (name.clone(), fs::read(self.path(&name)).unwrap())).collect()
     }
 
-    /// Why it does not open. A refusal leaves everything as it was.
+    /// Asserts that the open fails as corrupt and changes no file. Returns the reason.
     async fn refusal(&self) -> String {
         let before = self.contents();
         let refused = match self.engine.open().await {
@@ -96,7 +96,7 @@ impl Store {
         refused.detail.replace(&format!("{}/", self.engine.path().display()), "")
     }
 
-    /// The seqs that are there, the next one, and what was said of the open.
+    /// Opens the store and returns the stored seqs, the next seq and the open report.
     async fn opened(&self) -> (Vec<u64>, u64, OpenReport) {
         let kv = self.engine.open().await.unwrap();
         let mut seqs = Vec::new();
@@ -119,7 +119,7 @@ fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Where each record of a log file begins; none of them is longer than a block.
+/// The offset of each record in a WAL or manifest file. Assumes that no record is longer than a block.
 fn records(path: &Path) -> Vec<usize> {
     let bytes = fs::read(path).unwrap();
     let mut starts = Vec::new();
@@ -153,7 +153,7 @@ async fn a_store_is_sealed_by_its_open_and_again_by_its_close() {
     let (seqs, next_seq, report) = store.opened().await;
     assert_eq!((seqs, next_seq), (vec![1, 2, 3], 4));
     assert_eq!(report, OpenReport { closed_cleanly: true, cut: None });
-    // Opened, and not closed again.
+    // The previous open was not followed by a clean close.
     assert!(!store.opened().await.2.closed_cleanly);
     assert_eq!(store.names("SEAL", ""), ["SEAL"]);
 }
@@ -182,7 +182,7 @@ async fn no_flipped_bit_of_a_sealed_manifest_is_opened() {
         let store = Store::of(&[0, 1], end).await;
         let manifest = store.manifest();
         let whole = fs::read(&manifest).unwrap();
-        // Every header, and what is between them by the way.
+        // Flip a bit in every byte of each record header, and in every 17th byte of the file.
         let starts = records(&manifest);
         let headers = starts.iter().flat_map(|start| (0..7).map(move |byte| start + byte));
         for (n, byte) in headers.chain((0..whole.len()).step_by(17)).enumerate() {
@@ -224,10 +224,10 @@ async fn what_an_interrupted_open_leaves_is_opened() {
     let store = Store::of(&[0, 1], End::Closed).await;
     let seal = fs::read(store.path("SEAL")).unwrap();
     assert_eq!(store.opened().await.0, [1, 2]);
-    // The power was cut after the new manifest and before the new seal: the sealed one is gone.
+    // Simulate a power loss after the new manifest is written and before the new seal is. The sealed manifest is gone.
     fs::write(store.path("SEAL"), &seal).unwrap();
     let (seqs, next_seq, report) = store.opened().await;
-    // The seal's word about the close is void: something has been written since.
+    // The seal's record of a clean close is stale, because the store has been written since.
     assert_eq!((seqs, next_seq, report.closed_cleanly), (vec![1, 2], 3, false));
     // A temporary seal that was never renamed.
     fs::write(store.path("SEAL.tmp"), b"half a se").unwrap();
@@ -245,7 +245,7 @@ async fn an_older_manifest_or_a_lower_next_seq_than_the_sealed_one_is_refused() 
     fs::copy(new.path("SEAL"), old.path("SEAL")).unwrap();
     let why = old.refusal().await;
     assert!(why.contains("which is newer"), "{why}");
-    // An empty database, opened so often that its manifest is the newer one.
+    // An empty database, opened often enough that its manifest is newer than the sealed one.
     let empty = Store::of(&[], End::Killed).await;
     for _ in 0..6 {
         empty.opened().await;
@@ -277,7 +277,7 @@ async fn a_log_that_was_closed_cleanly_and_ends_early_is_refused() {
     let wal = store.wal();
     let whole = fs::read(&wal).unwrap();
     let starts = records(&wal);
-    // Also where a whole record ends, which alone looks like any log.
+    // Includes truncation at a record boundary, which looks like a valid WAL without the seal.
     for len in [starts[2], starts[2] + 3, whole.len() - 1] {
         fs::write(&wal, &whole[..len]).unwrap();
         let why = store.refusal().await;
@@ -302,7 +302,7 @@ async fn a_torn_tail_is_dropped_without_a_word() {
 
 #[tokio::test]
 async fn pages_that_were_written_out_of_order_are_cut_off_kept_and_told() {
-    // Four groups, none of which knows that another was synced.
+    // Four groups, none of which records that an earlier one was synced.
     let store = Store::of(&[0, 0, 0, 0], End::Killed).await;
     let (wal, starts) = (store.wal(), records(&store.wal()));
     let file = wal.file_name().unwrap().to_str().unwrap().to_owned();
@@ -317,7 +317,7 @@ async fn pages_that_were_written_out_of_order_are_cut_off_kept_and_told() {
     for name in ["CURRENT", "SEAL"] {
         assert!(cut.kept_in.join(name).exists(), "{name}");
     }
-    // And that was that.
+    // The next open finds nothing more to truncate.
     assert_eq!(store.opened().await, (vec![1], 2, OpenReport::default()));
 }
 
@@ -347,7 +347,7 @@ async fn a_type_of_a_recycled_file_never_keeps_an_open_waiting() {
         let (wal, starts) = (store.wal(), records(&store.wal()));
         edit(&wal, |bytes| bytes[starts[1] + 6] = kind);
         assert!(store.refusal().await.ends_with("acked hooks with seqs 2 to 3 are corrupt"));
-        // In the last record it is what a power cut may have left there.
+        // In the last record, the same corruption could come from a power loss.
         let store = Store::of(&[0, 1, 2, 3], End::Killed).await;
         edit(&store.wal(), |bytes| bytes[starts[3] + 6] = kind);
         let (seqs, next_seq, report) = store.opened().await;
@@ -361,7 +361,7 @@ async fn logs_that_are_in_tables_already_may_be_damaged() {
     let store = Store::of(&[0, 1], End::Killed).await;
     let older = (store.wal(), fs::read(store.wal()).unwrap());
     store.opened().await;
-    // The open wrote it out and removed it; a cut may have left it there.
+    // The open flushed and deleted this WAL file, but a power loss could have left it in place.
     fs::write(&older.0, &older.1[..older.1.len() / 2]).unwrap();
     assert_eq!(store.opened().await.0, [1, 2]);
 }
@@ -369,7 +369,7 @@ async fn logs_that_are_in_tables_already_may_be_damaged() {
 #[tokio::test]
 async fn a_scrub_names_the_damaged_file_and_goes_on_behind_it() {
     let store = Store::of(&[0, 1, 2], End::Killed).await;
-    // The open writes the log into tables; another round of it makes a second table of hooks.
+    // The open flushes the WAL to SST files. A second write and open create a second SST file of hooks.
     let kv = store.engine.open().await.unwrap();
     store.group(&*kv, 4, 3).await;
     store.end(kv, End::Killed).await;
@@ -383,7 +383,7 @@ async fn a_scrub_names_the_damaged_file_and_goes_on_behind_it() {
     assert_eq!(rest.rows, 3);
     store.end(kv, End::Killed).await;
 
-    // The table of the first three hooks; its first block begins the file.
+    // Find the SST file of the first three hooks. Its first block is at the start of the file.
     let tables = store.names("", ".sst");
     let hooks_of = |name: &&String| {
         let bytes = fs::read(store.path(name)).unwrap();
@@ -406,7 +406,7 @@ async fn nothing_says_that_a_store_is_closed_while_it_is_being_opened() {
     store.end(kv, End::Closed).await;
     let closed = fs::read_to_string(store.path("SEAL")).unwrap();
     assert!(closed.contains("closed cleanly\n"), "{closed}");
-    // RocksDB itself refuses, behind what is checked before.
+    // The guard's checks pass, and then RocksDB's own open fails.
     let table = store.path(store.names("", ".sst").first().unwrap());
     let bytes = fs::read(&table).unwrap();
     fs::remove_file(&table).unwrap();

@@ -1,7 +1,7 @@
-//! The random commands of `actors/tests/actors/model_based.rs`, to a node on a real database.
+//! Runs the random commands of `actors/tests/actors/model_based.rs` against a node on a real database.
 //!
-//! The node's time is virtual, so the runtime must never be idle while the database works, or deadlines pass in no time:
-//! every call is waited for where it is made.
+//! The node's time is virtual. If the runtime went idle while the database works, time would jump and deadlines would
+//! expire, so every database call blocks until it completes.
 
 use std::future::Future;
 use std::pin::pin;
@@ -31,7 +31,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits here, and lets nothing else of the runtime run meanwhile.
+/// Blocks the thread on a future, so that no other task of the runtime runs meanwhile.
 fn at_once<T>(what: impl Future<Output = T>) -> T {
     let mut what = pin!(tokio::task::unconstrained(what));
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
@@ -45,7 +45,7 @@ fn at_once<T>(what: impl Future<Output = T>) -> T {
 
 type Database = Arc<Box<dyn Kv>>;
 
-/// The database of one process: gone when that is.
+/// The database handle of one simulated process. It is cleared when that process ends.
 #[derive(Clone, Default)]
 struct Open(Arc<Mutex<Option<Database>>>);
 
@@ -144,7 +144,7 @@ impl Kv for Waited {
     }
 }
 
-/// A database in a directory of its own.
+/// A database in its own temporary directory.
 struct OnDisk {
     rocks: Arc<RocksEngine>,
     process: Mutex<(Open, Arc<AtomicBool>)>,

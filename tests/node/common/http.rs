@@ -1,4 +1,4 @@
-//! A client that writes what it is told to, byte for byte, and shows every byte of what comes back.
+//! A byte-level HTTP/1.1 client: it sends its input unchanged and exposes every byte of the response.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::in_time;
 
-/// A request as most clients write it.
+/// Builds an ordinary request with a `content-length`.
 pub fn request(method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut bytes = head(method, target, headers);
     bytes.extend_from_slice(format!("content-length: {}\r\n\r\n", body.len()).as_bytes());
@@ -19,7 +19,7 @@ pub fn request(method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]
     bytes
 }
 
-/// The same with a chunked body, in chunks of the given sizes.
+/// Builds a POST request whose body consists of the given chunks.
 pub fn chunked(target: &str, headers: &[(&str, &str)], chunks: &[&[u8]]) -> Vec<u8> {
     let mut bytes = head("POST", target, headers);
     bytes.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
@@ -32,7 +32,7 @@ pub fn chunked(target: &str, headers: &[(&str, &str)], chunks: &[&[u8]]) -> Vec<
     bytes
 }
 
-/// Request line and headers, without the empty line.
+/// Builds the request line and headers, without the final empty line.
 pub fn head(method: &str, target: &str, headers: &[(&str, &str)]) -> Vec<u8> {
     let mut bytes = format!("{method} {target} HTTP/1.1\r\nhost: node.test\r\n").into_bytes();
     for (name, value) in headers {
@@ -41,17 +41,17 @@ pub fn head(method: &str, target: &str, headers: &[(&str, &str)]) -> Vec<u8> {
     bytes
 }
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Answer {
     pub status: u16,
-    /// In the order of the wire, without `date`.
+    /// In wire order, without `date`.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// An answer as the node writes it: JSON, and besides only the headers named.
+    /// Builds an expected JSON response, with `content-type`, `content-length` and the headers in `more`.
     pub fn json(status: u16, body: &str, more: &[(&str, &str)]) -> Self {
         let length = body.len().to_string();
         let mut headers = vec![("content-type", "application/json"), ("content-length", &length)];
@@ -60,7 +60,7 @@ impl Answer {
         Self { status, headers: headers.collect(), body: body.as_bytes().to_vec() }.sorted()
     }
 
-    /// With its headers in alphabetical order: theirs promises nothing.
+    /// Sorts the headers for comparison, because the node does not guarantee their order.
     pub fn sorted(mut self) -> Self {
         self.headers.sort();
         self
@@ -79,7 +79,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("not JSON: {self:?}"))
     }
 
-    /// The id an accepted hook was told.
+    /// Asserts status 201 and returns the id of the accepted hook.
     pub fn id(&self) -> String {
         assert_eq!(self.status, 201, "{}", String::from_utf8_lossy(&self.body));
         self.value()["id"].as_str().unwrap().to_owned()
@@ -93,7 +93,7 @@ impl std::fmt::Debug for Answer {
     }
 }
 
-/// The connection ended before a whole answer had come.
+/// The connection closed before a complete response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gone;
 
@@ -104,13 +104,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 /// A connection.
 pub struct Client {
     stream: Box<dyn Stream>,
-    /// Came, and not looked at yet.
+    /// Bytes received but not yet parsed.
     buffer: Vec<u8>,
 }
 
 impl Client {
     /// # Errors
-    /// Nobody listens.
+    /// The connection failed.
     pub async fn try_tcp(port: u16) -> std::io::Result<Self> {
         let stream = in_time("connecting", TcpStream::connect(("127.0.0.1", port))).await?;
         stream.set_nodelay(true)?;
@@ -121,7 +121,7 @@ impl Client {
         Self::try_tcp(port).await.unwrap()
     }
 
-    /// One request on a connection of its own.
+    /// Sends one request on a new connection.
     pub async fn once(
         port: u16,
         method: &str,
@@ -135,43 +135,43 @@ impl Client {
     }
 
     /// # Errors
-    /// Nobody listens.
+    /// The connection failed.
     pub async fn try_unix(path: &Path) -> std::io::Result<Self> {
         let stream = in_time("connecting", UnixStream::connect(path)).await?;
         Ok(Self { stream: Box::new(stream), buffer: Vec::new() })
     }
 
-    /// Over TLS, trusting `client`'s authorities and showing what it has to show.
+    /// Connects over TLS, with the trusted roots and the client certificate of `client`.
     ///
     /// # Errors
-    /// Nobody listens, or the two cannot agree.
+    /// The connection or the handshake failed.
     pub async fn try_tls(port: u16, client: Arc<ClientConfig>) -> std::io::Result<Self> {
         let stream = super::tls::connect(port, client).await?;
         Ok(Self { stream: Box::new(stream), buffer: Vec::new() })
     }
 
     /// # Errors
-    /// Nobody takes it any more.
+    /// The peer closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) -> Result<(), Gone> {
         in_time("sending", self.stream.write_all(bytes)).await.map_err(|_| Gone)
     }
 
-    /// Says that nothing more is sent; still listens.
+    /// Shuts down the write half. The read half stays open.
     pub async fn finish(&mut self) {
         let _ = in_time("shutting down", self.stream.shutdown()).await;
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
     /// The connection ended first.
     pub async fn ask(&mut self, bytes: &[u8]) -> Result<Answer, Gone> {
-        // Refused before it had been sent whole: the answer is there all the same.
+        // The node may reject the request before it is fully sent. The response can still be read.
         let _ = self.send(bytes).await;
         self.answer().await
     }
 
-    /// The next answer, interim ones (1xx) too.
+    /// Reads the next response, which may be an interim one (1xx).
     ///
     /// # Errors
     /// The connection ended first.
@@ -179,7 +179,7 @@ impl Client {
         self.answer_to("POST").await
     }
 
-    /// The next answer, to a request with this method.
+    /// Reads the next response to a request with this method.
     ///
     /// # Errors
     /// The connection ended first.
@@ -220,7 +220,7 @@ impl Client {
         }
     }
 
-    /// Everything up to and with `end`.
+    /// Reads up to and including `end`.
     async fn through(&mut self, end: &[u8]) -> Result<Vec<u8>, Gone> {
         loop {
             if let Some(at) = self.buffer.windows(end.len()).position(|window| window == end) {
@@ -237,7 +237,7 @@ impl Client {
         Ok(self.buffer.drain(..count).collect())
     }
 
-    /// Waits for bytes, whatever they are. What was waited for in vain may be waited for again.
+    /// Waits for more bytes and buffers them. Cancel-safe: it can be called again after a timeout.
     ///
     /// # Errors
     /// The connection ended.
@@ -251,20 +251,20 @@ impl Client {
             }
             Err(error) if error.kind() == ErrorKind::ConnectionReset => Err(Gone),
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Gone),
-            // TLS without its own end.
+            // TLS was closed without `close_notify`.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(Gone),
-            // What a handshake comes to that the other side gave up.
+            // The peer aborted the TLS handshake.
             Err(error) if error.kind() == ErrorKind::InvalidData => Err(Gone),
             Err(error) => panic!("cannot read: {error}"),
         }
     }
 
-    /// What came and has not been looked at.
+    /// Bytes received but not yet parsed.
     pub fn unread(&self) -> &[u8] {
         &self.buffer
     }
 
-    /// Waits until the other side has closed, and shows what it still said.
+    /// Waits until the peer closes the connection and returns the unparsed bytes.
     pub async fn rest(mut self) -> Vec<u8> {
         while self.more().await.is_ok() {}
         self.buffer

@@ -1,4 +1,4 @@
-//! An HTTP/2 client that is in order, and one that writes whatever frames it is told to.
+//! A conforming HTTP/2 client, and helpers that build and parse arbitrary frames.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::http::{Answer, Gone};
 use super::in_time;
 
-/// One connection with prior knowledge, or after a handshake.
+/// One HTTP/2 connection, with prior knowledge or after a TLS handshake.
 pub struct Http2Client {
     sender: http2::SendRequest<Full<Bytes>>,
     connection: JoinHandle<()>,
@@ -34,7 +34,7 @@ impl Http2Client {
         Self { sender, connection }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
     /// The stream or the connection ended first.
@@ -68,14 +68,14 @@ impl Http2Client {
         self.ask("POST", target, &[], body).await
     }
 
-    /// Waits until the other side has ended the connection.
+    /// Waits until the peer has closed the connection.
     pub async fn ended(self) {
         drop(self.sender);
         in_time("the end of the connection", self.connection).await.unwrap();
     }
 }
 
-/// What a client with prior knowledge says first.
+/// The client connection preface.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Frame types and flags.
@@ -90,7 +90,7 @@ pub const CONTINUATION: u8 = 9;
 pub const END_STREAM: u8 = 1;
 pub const END_HEADERS: u8 = 4;
 
-/// A frame, in order or not.
+/// Encodes a frame without validating it.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     let mut bytes = length[1..].to_vec();
@@ -100,7 +100,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A block of headers, none of them in any table, none longer than 126 bytes.
+/// Encodes headers as HPACK literals without indexing. Each name and value must be at most 126 bytes long.
 pub fn block(headers: &[(&str, &str)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (name, value) in headers {
@@ -113,7 +113,7 @@ pub fn block(headers: &[(&str, &str)]) -> Vec<u8> {
     bytes
 }
 
-/// The head of a hook for the source `demo`.
+/// Encodes the headers of a hook for the source `demo`.
 pub fn hook_block(more: &[(&str, &str)]) -> Vec<u8> {
     let pseudo = [
         (":method", "POST"),
@@ -124,7 +124,7 @@ pub fn hook_block(more: &[(&str, &str)]) -> Vec<u8> {
     block(&[&pseudo[..], more].concat())
 }
 
-/// The frames in `bytes`: type, flags, stream, payload. What is cut off at the end is left out.
+/// Parses `bytes` into frames: type, flags, stream, payload. Ignores a truncated last frame.
 pub fn frames(mut bytes: &[u8]) -> Vec<(u8, u8, u32, Vec<u8>)> {
     let mut found = Vec::new();
     while let Some((head, rest)) = bytes.split_at_checked(9) {

@@ -1,4 +1,4 @@
-//! Concurrent clients that keep a ledger of every answer.
+//! Concurrent clients that keep a ledger of every response.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,17 +10,17 @@ use tokio::time::sleep;
 use super::http::{Client, request};
 use super::{Chance, in_time, until};
 
-/// Before connecting again to a node that is not there.
+/// Delay before reconnecting to a node that is down.
 const RECONNECT: Duration = Duration::from_millis(10);
 
-/// What a client was told.
+/// The result of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// 201, with this id.
     Acked(String),
     /// Another status.
     Refused(u16),
-    /// The connection ended first.
+    /// The connection closed without a response.
     Unanswered,
 }
 
@@ -31,15 +31,15 @@ struct Shared {
     ledger: Mutex<Vec<(Vec<u8>, Outcome)>>,
 }
 
-/// A load under way.
+/// A running load generator.
 pub struct Load {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
 }
 
 impl Load {
-    /// Starts so many clients, each with a keep-alive connection and a hook under way at all times. No two hooks have the
-    /// same body; bodies follow from the seed.
+    /// Starts `clients` clients, each with a keep-alive connection and one request in flight at all times. Bodies are
+    /// unique and derived from the seed.
     pub fn start(port: u16, target: &'static str, clients: u64, seed: u64) -> Self {
         let shared = Arc::<Shared>::default();
         let mut running = JoinSet::new();
@@ -49,7 +49,7 @@ impl Load {
         Self { shared, clients: running }
     }
 
-    /// Waits for so many 201s in all.
+    /// Waits until the clients have received `count` 201 responses in total.
     pub async fn acked(&self, count: u64) {
         until("enough hooks are acked", async || {
             (self.shared.acked.load(Ordering::SeqCst) >= count).then_some(())
@@ -61,7 +61,7 @@ impl Load {
         self.shared.acked.load(Ordering::SeqCst)
     }
 
-    /// Waits until every hook under way is answered or its connection gone, and tells what was sent and said.
+    /// Waits until every request in flight has a response or has lost its connection. Returns each body and its outcome.
     pub async fn stop(mut self) -> Vec<(Vec<u8>, Outcome)> {
         self.shared.stopped.store(true, Ordering::SeqCst);
         in_time("the answers to the last hooks", async {

@@ -1,4 +1,4 @@
-//! A whole node under test: the real binary on a real disk and real sockets, a client that sees every byte, a worker.
+//! Helpers for end-to-end tests: the real binary on a real disk and real sockets, a byte-level client, and mock workers.
 
 pub mod http;
 pub mod http2;
@@ -16,13 +16,13 @@ use tokio::time::{Instant, sleep};
 pub use http::{Answer, Client, Gone, request};
 pub use node::{TestNode, Told};
 
-/// Longer than anything here takes on a busy machine; reached only by what hangs.
+/// The timeout of every wait. It is long enough for a busy machine, so only a hang reaches it.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Between two looks at something that will come about.
+/// The polling interval of [`until`].
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Looks until there is something to see.
+/// Polls `look` until it returns a value. Panics after [`PATIENCE`].
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let since = Instant::now();
     loop {
@@ -34,13 +34,13 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
     }
 }
 
-/// The end of something that must end.
+/// Awaits `work`. Panics after [`PATIENCE`].
 pub async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(PATIENCE, work).await;
     done.unwrap_or_else(|_| panic!("this took too long: {what}"))
 }
 
-/// Numbers that follow from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 pub struct Chance(u64);
 
 impl Chance {
@@ -64,7 +64,7 @@ impl Chance {
         (0..count).map(|_| self.draw().to_le_bytes()[0]).collect()
     }
 
-    /// In another order.
+    /// Shuffles in place (Fisher-Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for at in (1..items.len()).rev() {
             let other = self.below(at as u64 + 1);

@@ -1,4 +1,4 @@
-//! The node: its configuration, its process, and what it says about itself.
+//! The node under test: its configuration, process, log and status.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -15,10 +15,10 @@ use super::http::{Answer, Client, Gone, request};
 use super::worker::Worker;
 use super::{Chance, until};
 
-/// Lines of the log that a failed test shows.
+/// Number of log lines that a failed test prints.
 const LOG_LINES: usize = 40;
 
-/// What a command said.
+/// The exit code and output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     pub code: Option<i32>,
@@ -37,20 +37,20 @@ impl Told {
     }
 }
 
-/// A node and its directory. The process is killed and the directory removed when it is dropped.
+/// A node and its directory. Dropping it kills the process and removes the directory.
 pub struct TestNode {
     folder: TempDir,
     pub http_port: u16,
     pub admin_port: u16,
-    /// Where routes are managed, if they are.
+    /// Port of the route management API, if routes are enabled.
     pub routes_port: u16,
     config: Value,
     child: Option<Child>,
-    /// Not a file: a node that may write no more files still tells what it does.
+    /// Read from a pipe, not a file, so that a node under a file size limit can still log.
     log: Arc<Mutex<Vec<String>>>,
 }
 
-/// The sources of a test that is about something else: one open source `demo`, delivering to `worker`.
+/// The default sources for tests: one source `demo`, without verification, that delivers to `worker`.
 pub fn demo(worker: &Worker) -> Value {
     json!({"demo": {"sinks": [sink(worker)]}})
 }
@@ -61,7 +61,7 @@ pub fn sink(worker: &Worker) -> Value {
 }
 
 impl TestNode {
-    /// A node that has not been started. `config` goes over what every test wants.
+    /// Creates a node without starting it. `config` is merged over the test defaults.
     pub fn new(config: Value) -> Self {
         let folder = tempfile::Builder::new().prefix("node").tempdir().unwrap();
         let (http_port, admin_port, routes_port) = free_ports();
@@ -71,7 +71,7 @@ impl TestNode {
             "admin": {"port": admin_port, "gauge_interval_ms": 100},
             "control": {"allow_crash": true},
             "egress": {"allow_http": true, "allow_private": true},
-            // A busy machine may take its time without being refused.
+            // Generous deadlines, so that a busy machine does not cause rejections.
             "batcher": {"stall_ms": 20_000, "start_deadline_ms": 20_000},
             "dispatch": {"retry": {"base_ms": 20, "max_ms": 200}, "breaker_failures": 0},
             "routes": {"admin": {"port": routes_port}},
@@ -89,19 +89,19 @@ impl TestNode {
         }
     }
 
-    /// A node that takes hooks.
+    /// Creates a node and waits until it is ready.
     pub async fn start(config: Value) -> Self {
         let mut node = Self::new(config);
         node.boot().await;
         node
     }
 
-    /// One with the single open source `demo`.
+    /// Starts a node whose only source is the unverified `demo`.
     pub async fn demo(worker: &Worker) -> Self {
         Self::start(json!({"sources": demo(worker)})).await
     }
 
-    /// Starts it on what it left behind, and waits until it takes hooks.
+    /// Starts the process on the node's existing data directory and waits until it is ready.
     pub async fn boot(&mut self) {
         self.spawn();
         until("the node is ready", async || {
@@ -112,7 +112,7 @@ impl TestNode {
         .await;
     }
 
-    /// Starts it and does not wait.
+    /// Starts the process without waiting for readiness.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "it runs already");
         let mut command = self.command();
@@ -133,19 +133,19 @@ impl TestNode {
         merge(&mut self.config, config);
     }
 
-    /// The next start knows this source no more.
+    /// Removes a source from the configuration of the next start.
     pub fn forget_source(&mut self, id: &str) {
         self.config["sources"].as_object_mut().expect("it has sources").remove(id);
     }
 
-    /// The binary, in an environment of its own.
+    /// Builds a command that runs the binary with an empty environment.
     pub fn command(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ankusa"));
         command.env_clear();
         command
     }
 
-    /// Writes the configuration down.
+    /// Writes the configuration file and returns its path.
     pub fn config_file(&self) -> PathBuf {
         let path = self.path("ankusa.yml");
         // JSON is YAML.
@@ -153,7 +153,7 @@ impl TestNode {
         path
     }
 
-    /// A path in the node's folder.
+    /// A path in the node's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -162,7 +162,7 @@ impl TestNode {
         self.path("data/default/control.sock")
     }
 
-    /// Everything it logged, of all its starts.
+    /// The log of all runs so far.
     pub fn log(&self) -> String {
         self.log.lock().unwrap().join("\n")
     }
@@ -175,14 +175,14 @@ impl TestNode {
         kill_process(self.pid(), signal).unwrap();
     }
 
-    /// The limit on the size of its files, from now on; `None` lifts it.
+    /// Sets the running process's file size limit. `None` removes it.
     pub fn limit_file_size(&self, bytes: Option<u64>) {
         use rustix::process::{Resource, Rlimit, prlimit};
         let limit = Rlimit { current: bytes, maximum: None };
         prlimit(Some(self.pid()), Resource::Fsize, limit).unwrap();
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL and reaps the process.
     pub fn kill(&mut self) {
         let mut child = self.child.take().expect("it runs");
         assert_eq!(child.try_wait().unwrap(), None, "it died by itself: {}", self.log());
@@ -190,24 +190,24 @@ impl TestNode {
         child.wait().unwrap();
     }
 
-    /// How it ended, if it has.
+    /// The exit status, or `None` while the process runs.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.as_mut().expect("it was started").try_wait().unwrap()
     }
 
-    /// It has ended, and may be started again.
+    /// Discards the handle of the exited process, so that the node can be started again.
     pub fn forget(&mut self) {
         assert_ne!(self.ended(), None, "it runs");
         self.child = None;
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub async fn exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("it runs");
         until("the node has ended", async || child.try_wait().unwrap()).await
     }
 
-    /// SIGTERM, and waits for its end. What it leaves on the disk must be sound. Answers its exit code.
+    /// Sends SIGTERM, waits for the exit, checks the invariants of the store on disk, and returns the exit code.
     pub async fn stop(&mut self) -> Option<i32> {
         self.signal(Signal::TERM);
         let code = self.exit().await.code();
@@ -220,10 +220,10 @@ impl TestNode {
         Client::tcp(self.http_port).await
     }
 
-    /// Sends bytes on a connection of their own.
+    /// Sends bytes on a new connection and returns the response.
     ///
     /// # Errors
-    /// It was closed unanswered.
+    /// The connection closed without a response.
     pub async fn ask(&self, bytes: &[u8]) -> Result<Answer, Gone> {
         self.client().await.ask(bytes).await
     }
@@ -232,7 +232,7 @@ impl TestNode {
         self.ask(&request("POST", target, &[], body)).await.unwrap()
     }
 
-    /// A hook for `demo` that must be taken. Answers its id.
+    /// Posts a hook to `demo`, asserts that it is accepted, and returns its id.
     pub async fn accepted(&self, body: &[u8]) -> String {
         self.post("/webhooks/demo", body).await.id()
     }
@@ -249,10 +249,10 @@ impl TestNode {
         Client::once(self.admin_port, method, target, headers, "").await
     }
 
-    /// Asks the control socket, as `curl --unix-socket` would.
+    /// Sends a request to the control socket, as `curl --unix-socket` would.
     ///
     /// # Errors
-    /// Nobody listens, or it was closed unanswered.
+    /// The connection failed, or closed without a response.
     pub async fn control(&self, method: &str, target: &str) -> Result<Answer, Gone> {
         let mut client = Client::try_unix(&self.socket()).await.map_err(|_| Gone)?;
         client.ask(&request(method, target, &[], b"")).await
@@ -263,7 +263,7 @@ impl TestNode {
         self.ctl_at(&self.socket(), args).await
     }
 
-    /// The same on another socket.
+    /// Runs `ankusa ctl` against `socket`.
     pub async fn ctl_at(&self, socket: &Path, args: &[&str]) -> Told {
         let mut command = self.command();
         command.args(["ctl", "--socket"]).arg(socket).args(args);
@@ -281,12 +281,12 @@ impl TestNode {
         answer["hooks"].as_array().unwrap().clone()
     }
 
-    /// One number of the status's queue counters.
+    /// One queue counter from the status.
     pub async fn counter(&self, name: &str) -> i64 {
         self.status().await["queue"][name].as_i64().unwrap()
     }
 
-    /// Waits until nothing waits for delivery any more.
+    /// Waits until no delivery is pending, scheduled or in flight.
     pub async fn drained(&self) {
         until("everything is delivered", async || {
             let queue = self.status().await["queue"].clone();
@@ -296,7 +296,7 @@ impl TestNode {
         .await;
     }
 
-    /// The restarts of a child, as the tree tells them.
+    /// The restart count of a child in the supervision tree.
     pub async fn restarts(&self, child: &str) -> u64 {
         let tree = self.control("GET", "/v1/tree").await.unwrap().value();
         let children = tree["children"].as_array().unwrap().clone();
@@ -308,7 +308,7 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // What is gone already cannot be killed, and is what we want.
+            // Errors are ignored: the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -321,13 +321,13 @@ impl Drop for TestNode {
     }
 }
 
-/// Runs a command to its end without holding up the runtime.
+/// Runs a command to completion without blocking the runtime.
 pub async fn run(mut command: Command) -> Told {
     let ran = tokio::task::spawn_blocking(move || command.output());
     Told::of(ran.await.unwrap().unwrap())
 }
 
-/// `over` wins, key by key.
+/// Merges `over` into `into` recursively. `over` wins each conflict.
 pub fn merge(into: &mut Value, over: Value) {
     match (into, over) {
         (Value::Object(into), Value::Object(over)) => {
@@ -339,8 +339,8 @@ pub fn merge(into: &mut Value, over: Value) {
     }
 }
 
-/// Three ports nobody listens on, below those the kernel gives to clients: a port it gave out and took back could be some
-/// client's a moment later.
+/// Picks three free ports below the ephemeral range. A released ephemeral port could be assigned to a client before the
+/// node binds it.
 fn free_ports() -> (u16, u16, u16) {
     static GIVEN_OUT: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut given_out = GIVEN_OUT.lock().unwrap();

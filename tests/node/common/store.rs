@@ -1,4 +1,4 @@
-//! What the store holds, from a dump.
+//! Reads the store's contents from a dump and checks its invariants.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,12 +18,12 @@ use super::{TestNode, until};
 /// Every row of a store.
 pub struct Rows {
     pub rows: Vec<(Cf, Vec<u8>, Vec<u8>)>,
-    /// The last line, which says that the dump is whole.
+    /// The last line, which marks the dump as complete.
     pub end: Value,
 }
 
 impl Rows {
-    /// Reads a dump, which must be whole.
+    /// Parses a dump and asserts that it is complete.
     pub fn read(text: &str) -> Self {
         let mut lines: Vec<Value> =
             text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -63,15 +63,15 @@ impl Rows {
 }
 
 impl TestNode {
-    /// Every row, as the control socket tells them.
+    /// Dumps every row through the control socket.
     pub async fn dump(&self) -> Rows {
         let answer = self.control("GET", "/v1/dump").await.unwrap();
         assert_eq!(answer.status, 200);
         Rows::read(&answer.text())
     }
 
-    /// What the store holds is sound: rows, index keys and counters agree. A dump is read in pages, so it waits until two
-    /// in a row are the same: the node is at rest.
+    /// Asserts that rows, index keys and counters are consistent. A dump is read in pages and is not a snapshot, so this
+    /// waits until two consecutive dumps are equal, which means that the node is idle.
     pub async fn assert_sound(&self) {
         let mut last = self.dump().await.rows;
         until("the node is at rest", async || {
@@ -83,7 +83,7 @@ impl TestNode {
         assert_eq!(invariants::check(&Dump::from_rows(rows)), []);
     }
 
-    /// The store of a node that is not running is sound. A copy of it is read, so that it stays as it was left.
+    /// Asserts the invariants of a stopped node's store. Opens a copy, so that the original stays unchanged.
     pub async fn assert_left_sound(&self) {
         let copy = tempfile::tempdir().unwrap();
         let path = copy.path().join("default/store");

@@ -1,4 +1,4 @@
-//! An authority, the certificates it signs, and connections that trust it.
+//! A test certificate authority, its certificates, and connections that trust it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::{TestNode, in_time};
 
-/// One that clients or nodes trust.
+/// A certificate authority for client or node certificates.
 pub struct Authority {
     pub pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -37,7 +37,7 @@ impl Authority {
         Self { pem, issuer: Issuer::new(params, key) }
     }
 
-    /// A certificate of this common name, for `localhost`.
+    /// Issues a certificate for `localhost` with the common name `name`.
     pub fn sign(&self, name: &str) -> Pair {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -46,7 +46,7 @@ impl Authority {
         Pair { certificate, key: key.serialize_pem() }
     }
 
-    /// Clients that trust this authority and show `pair`.
+    /// Builds a client configuration that trusts this authority and presents `pair`.
     pub fn client(&self, pair: Option<&Pair>, alpn: &[&str]) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
@@ -69,7 +69,7 @@ impl Authority {
 }
 
 /// # Errors
-/// Nobody listens, or the two cannot agree.
+/// The connection or the handshake failed.
 pub async fn connect(
     port: u16,
     client: Arc<ClientConfig>,
@@ -80,10 +80,10 @@ pub async fn connect(
 }
 
 impl TestNode {
-    /// Puts a text where the configuration can name it.
+    /// Writes a file in the node's directory and returns its path, for use in the configuration.
     pub fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        // Another file in its place, as those do it who renew certificates.
+        // Replace the file by rename, as certificate renewal tools do.
         let beside = self.path(&format!("{name}.new"));
         std::fs::write(&beside, text).unwrap();
         std::fs::rename(&beside, &path).unwrap();

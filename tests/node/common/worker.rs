@@ -1,4 +1,4 @@
-//! Workers to deliver to, on loopback: one that speaks HTTP and remembers, one that does what it should not.
+//! Mock workers on loopback: an HTTP server that records requests, and a TCP server that misbehaves.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -19,12 +19,12 @@ use tokio::task::JoinHandle;
 /// A request as it arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// 1 for the first connection the worker took.
+    /// The connection's number, from 1, in accept order.
     pub connection: usize,
     pub method: String,
     /// Path and query.
     pub target: String,
-    /// In the order of the wire.
+    /// In wire order.
     pub headers: Vec<(String, Vec<u8>)>,
     pub body: Bytes,
 }
@@ -36,13 +36,13 @@ impl Seen {
     }
 }
 
-/// What a worker says.
+/// A worker's response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: u16,
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
-    /// Nothing is ever said.
+    /// If set, the worker never responds.
     hangs: bool,
 }
 
@@ -51,7 +51,7 @@ impl Answer {
         Self { status, headers: Vec::new(), body: Bytes::new(), hangs: false }
     }
 
-    /// The request is read and never answered.
+    /// Reads the request and never responds.
     pub fn never() -> Self {
         Self { hangs: true, ..Self::status(500) }
     }
@@ -73,10 +73,10 @@ struct Memory {
     seen: Vec<Seen>,
 }
 
-/// Decides what to say to a request.
+/// Chooses the response to a request.
 type Decide = Arc<dyn Fn(&Seen) -> Answer + Send + Sync>;
 
-/// An HTTP/1.1 server that remembers what it was sent. Gone when dropped.
+/// An HTTP/1.1 server that records its requests. Dropping it stops the listener.
 pub struct Worker {
     pub address: SocketAddr,
     memory: Arc<Mutex<Memory>>,
@@ -84,12 +84,12 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// One that gives the same answer to everybody.
+    /// Starts a worker that sends the same response to every request.
     pub async fn start(answer: Answer) -> Self {
         Self::deciding(move |_| answer.clone()).await
     }
 
-    /// One that looks at a request before it answers.
+    /// Starts a worker that calls `decide` for each response.
     pub async fn deciding(decide: impl Fn(&Seen) -> Answer + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         Self::serving(listener, Arc::new(decide))
@@ -177,7 +177,7 @@ async fn serve(
             .iter()
             .map(|(name, value)| (name.to_string(), value.as_bytes().into()))
             .collect(),
-        // A sender that is killed breaks off.
+        // The body is truncated if the sender is killed.
         body: body.collect().await.map_err(|_| BrokenOff)?.to_bytes(),
     };
     let answer = decide(&seen);
@@ -195,19 +195,19 @@ async fn serve(
     Ok(response)
 }
 
-/// What a misbehaving worker does once it has read a request and written what it has to say.
+/// The action of a [`RawWorker`] after it has read a request and written its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
     Close,
-    /// With a RST instead of a FIN.
+    /// Closes with RST instead of FIN.
     Reset,
-    /// Says nothing more and holds the connection.
+    /// Keeps the connection open and writes nothing more.
     Hang,
-    /// Says it again and again, until nobody takes it any more.
+    /// Writes the bytes repeatedly until a write fails.
     Repeat,
 }
 
-/// A TCP server that reads one request a connection, writes bytes and misbehaves. Gone when dropped.
+/// A TCP server that reads one request per connection, writes bytes and misbehaves. Dropping it stops the listener.
 pub struct RawWorker {
     pub address: SocketAddr,
     requests: Arc<Mutex<Vec<Vec<u8>>>>,
@@ -262,7 +262,7 @@ async fn misbehave(
     }
 }
 
-/// Reads a head and the body it announces, or whatever comes first on a connection that is not HTTP.
+/// Reads a request head and its declared body, or only the first chunk if the connection is not HTTP.
 async fn read_request(stream: &mut TcpStream) -> Vec<u8> {
     let mut request = Vec::new();
     let mut chunk = vec![0; 64 << 10];
@@ -284,18 +284,18 @@ fn is_whole(request: &[u8]) -> bool {
     request.len() >= head_end + 4 + length.map_or(0, |length| length.parse::<usize>().unwrap())
 }
 
-/// Two listeners on one port of two loopback addresses.
+/// Binds the same port on two loopback addresses.
 pub async fn same_port(first: IpAddr, second: IpAddr) -> (TcpListener, TcpListener) {
     loop {
         let one = TcpListener::bind((first, 0)).await.unwrap();
-        // Somebody may hold the port on the second address.
+        // The port may be in use on the second address.
         if let Ok(two) = TcpListener::bind((second, one.local_addr().unwrap().port())).await {
             return (one, two);
         }
     }
 }
 
-/// An address nobody listens at.
+/// Reserves an address that refuses connections.
 pub fn nobody() -> Nobody {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
@@ -303,7 +303,7 @@ pub fn nobody() -> Nobody {
     Nobody { address, _socket: socket }
 }
 
-/// A port that is taken, so that no other test listens there, and refuses, because nobody listens.
+/// A port that is bound, so that no other test can use it, but not listening, so that connections are refused.
 pub struct Nobody {
     pub address: SocketAddr,
     _socket: Socket,
