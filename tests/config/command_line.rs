@@ -1,4 +1,4 @@
-//! The commands that ask a node, against a socket that answers what a node would.
+//! The commands that query a node, tested against a mock socket.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use tempfile::TempDir;
 
-/// Answers one request with `answer` and hands back the request's first line.
+/// Responds to one request with `answer` and returns the request line.
 fn answering<S: Read + Write>(mut connection: S, answer: &str) -> String {
     let mut request = Vec::new();
     let mut byte = [0];
@@ -34,7 +34,7 @@ struct Socket {
 }
 
 impl Socket {
-    /// A control socket that answers one request.
+    /// Starts a mock control socket that serves one request.
     fn that_answers(answer: String) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("control.sock")).unwrap();
@@ -58,7 +58,7 @@ fn told(output: &Output) -> (Option<i32>, String, String) {
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-/// Runs `ctl` with `args` against a socket that answers `answer`: the request, and what was told.
+/// Runs `ctl` against a socket that responds with `answer`. Returns the request line, exit code, stdout and stderr.
 fn ctl(args: &[&str], answer: String) -> (String, (Option<i32>, String, String)) {
     let socket = Socket::that_answers(answer);
     let output = ankusa(&["ctl", "--socket"]).arg(socket.path()).args(args).output().unwrap();
@@ -121,12 +121,12 @@ fn what_is_asked_of_a_store_is_its_documented_request() {
         let (asked, (code, _, err)) = ctl(&args, json("200 OK", "{}"));
         assert_eq!((asked.as_str(), code, err.as_str()), (request, Some(0), ""), "{args:?}");
     }
-    // The node says who it is by the words of the store, and this by its exit code.
+    // The `advice` field marks an object store error, which `ctl` maps to a specific exit code.
     let advice = r#"{"error":"throttled","message":"not before 7 s","advice":"wait"}"#;
     let stat = ["blob", "stat", "a", "--store", "backup"];
     let (_, told) = ctl(&stat, json("503 Service Unavailable", advice));
     assert_eq!(told, (Some(13), String::new(), "throttled: not before 7 s\nwait\n".to_owned()));
-    // The same words without it are those of something else.
+    // Without `advice`, the same error codes are not object store errors.
     let (_, told) = ctl(&stat, json("404 Not Found", r#"{"error":"not_found"}"#));
     assert_eq!(told, (Some(1), String::new(), "not_found\n".to_owned()));
 }
@@ -143,7 +143,7 @@ fn a_listing_without_its_last_line_is_a_failure() {
     let broke = "the listing was interrupted\n".to_owned();
     let (_, told) = ctl(&ls, json("200 OK", &entry));
     assert_eq!(told, (Some(1), table.to_owned(), broke.clone()));
-    // Nor is half of the last line one.
+    // A truncated last line is also a failure.
     let (_, told) = ctl(&ls, json("200 OK", &format!("{entry}{}", &end[..9])));
     assert_eq!(told, (Some(1), table.to_owned(), broke));
     let whole = json("200 OK", &format!("{entry}{end}"));

@@ -1,5 +1,5 @@
-//! The configuration, from the outside: what is refused and with which words, and that the reference, the examples and
-//! the structs say the same.
+//! Black-box tests of the configuration: what is rejected and with which message, and that the reference, the examples and
+//! the structs agree.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ fn parse(text: &str) -> Result<Config, ConfigErrors> {
     Config::parse(text, "test.yml", &Environment::default())
 }
 
-/// The line that `text` is refused with.
+/// Asserts that `text` is rejected and returns the error message.
 fn refused(text: &str) -> String {
     match parse(text) {
         Ok(_) => panic!("accepted: {text}"),
@@ -37,12 +37,12 @@ fn refused(text: &str) -> String {
     }
 }
 
-/// A source `a` with these keys beside a log sink.
+/// A source `a` with these keys and a log sink.
 fn source(keys: &str) -> String {
     format!("sources:\n  a:\n    sinks: [{{type: log}}]\n{}", indented(keys, 4))
 }
 
-/// A source `a` with this HTTP sink alone.
+/// A source `a` whose only sink is an HTTP sink with these keys.
 fn sink(keys: &str) -> String {
     format!("sources:\n  a:\n    sinks:\n      - type: http\n{}", indented(keys, 8))
 }
@@ -55,7 +55,7 @@ fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Every file an operator may start from: name and text.
+/// The path and text of every shipped configuration file.
 fn shipped() -> Vec<(String, String)> {
     let config = repository().join("config");
     let examples = std::fs::read_dir(config.join("examples")).unwrap();
@@ -978,7 +978,7 @@ fn aliases_that_expand_without_end_are_refused() {
     }
     let line = refused(&bomb);
     assert!(line.starts_with("test.yml: ") && line.lines().count() == 1, "{line}");
-    // Without expanding to much, only many of them.
+    // The number of aliases is limited even if each expands to little.
     let aliases = |count| format!("x: [&x y, {}]", "*x, ".repeat(count));
     assert!(refused(&aliases(1_001)).starts_with("test.yml: "));
     assert!(refused(&aliases(1_000)).starts_with("x: unknown key"));
@@ -1007,7 +1007,7 @@ fn the_image_runs_one_open_source_into_the_log() {
     assert!(config.sources["demo"].verifies_nothing());
 }
 
-/// The patterns of every leaf of `value`, as the schema writes them.
+/// Collects the key pattern of every leaf of `value`, in the schema's notation.
 fn patterns(value: &Value, pattern: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
@@ -1043,7 +1043,7 @@ fn patterns_of(value: &Value) -> BTreeSet<String> {
     found
 }
 
-/// What the file says, before defaults and checks.
+/// Parses the YAML without defaults or validation.
 fn raw(text: &str) -> Value {
     serde_saphyr::from_str(text).unwrap()
 }
@@ -1053,7 +1053,7 @@ fn the_reference_shows_every_key_with_its_default() {
     let text = std::fs::read_to_string(repository().join("config/reference.yml")).unwrap();
     let mut reference = raw(&text);
 
-    // What a list is empty by default of, it says in a comment.
+    // For a collection that is empty by default, the reference describes the elements in a comment.
     let mut schema: BTreeSet<String> = KEYS.iter().filter_map(|(key, _)| shown_as(key)).collect();
     for (inside, list) in [
         ("egress.allow[]", "egress.allow"),
@@ -1089,7 +1089,7 @@ fn the_reference_shows_every_key_with_its_default() {
     let mut defaults = serde_json::to_value(Config::default()).unwrap();
     reference.as_object_mut().unwrap().remove("sources").unwrap();
     defaults.as_object_mut().unwrap().remove("sources").unwrap();
-    // Blocks that are not selected are not in force, and shown all the same.
+    // The reference also shows the blocks of store types that are not selected, although they have no effect.
     let transport = serde_json::to_value(TransportOptions::default()).unwrap();
     for (name, mut default) in blocks() {
         let block = reference["storage"].as_object_mut().unwrap().remove(name).unwrap();
@@ -1114,7 +1114,7 @@ fn blocks() -> [(&'static str, Value); 4] {
     ]
 }
 
-/// The key of the reference that tells of `key`: what stores have in common it tells of once.
+/// The key under which the reference documents `key`. Keys common to all stores are documented once.
 fn shown_as(key: &str) -> Option<String> {
     for (stores, list) in [
         ("backup.store.", "backup.store"),
@@ -1224,8 +1224,8 @@ fn every_key_of_the_reference_has_a_comment_with_its_bounds() {
 
 #[test]
 fn the_schema_holds_every_number_of_the_structs() {
-    // A key the schema lets through and serde does not know would be refused twice; one it does not know could not be
-    // set at all. Both ways are in the reference test; here, that every bound fits the field behind it.
+    // A key known to the schema but not to serde would still be rejected, and one unknown to the schema could not be set.
+    // The reference test covers both cases. This test checks that every bound fits its field's type.
     let is_of_a_store = |key: &str| {
         ["storage.", "backup.store.", "backup.secondary."]
             .iter()
@@ -1261,7 +1261,7 @@ fn the_schema_holds_every_number_of_the_structs() {
             for name in section.rsplit('.') {
                 text = format!("{name}: {{{text}}}");
             }
-            // Another key may mind; the field itself must not.
+            // A constraint that involves another key may reject the value, but the field's own type must not.
             if let Err(errors) = parse(&text) {
                 let told = errors.to_string();
                 assert!(
@@ -1276,7 +1276,7 @@ fn the_schema_holds_every_number_of_the_structs() {
     }
 }
 
-/// What a store of each type must at least be told.
+/// The minimum settings of each remote store type.
 const REMOTE: [(&str, &str); 4] = [
     ("s3", "bucket: bucket, endpoint: \"http://127.0.0.1:1\""),
     ("gcs", "bucket: bucket, endpoint: \"http://127.0.0.1:1\", auth: none"),
@@ -1518,7 +1518,7 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
     ] {
         assert_eq!(refused(&text), line, "{text}");
     }
-    // What is not shared may differ: another bucket has a breaker of its own.
+    // Settings that are not shared may differ: each bucket has its own circuit breaker.
     parse(&shared("one", "breaker_open_ms: 8", "two", "breaker_open_ms: 9")).unwrap();
     parse(&shared("one", "timeout_ms: 8, retries: 1", "one", "op_deadline_ms: 9")).unwrap();
     for prefix in ["/", "a", "a//", "/a/", "../", "a/./", "a b/", "ä/"] {
@@ -1532,7 +1532,7 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
 
 #[test]
 fn the_block_of_a_type_that_is_not_selected_is_held_to_its_spelling_and_dropped() {
-    // Nothing of it would do: no bucket, no token, no key.
+    // None of these blocks would be valid if selected: they lack a bucket, a token or a key.
     let ignored =
         "storage: {s3: {sse: {type: kms}}, gcs: {auth: token}, azure: {}, oci: {region: x}}";
     assert_eq!(parse(ignored).unwrap(), parse("storage: {}").unwrap());

@@ -1,4 +1,4 @@
-//! The admin port: what it shows, to whom, and the documented names of everything on it.
+//! The admin port: its endpoints, its authorization, and its documented field and metric names.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ async fn health_says_what_runs_and_ready_what_is_taken() {
 #[tokio::test]
 async fn wal_counts_what_is_stored() {
     let worker = taking().await;
-    // Nobody dispatches, so that no row is written twice: the numbers are estimates.
+    // Dispatch is off, so that no row is written twice, because the counts are estimates.
     let config = json!({
         "node": {"instance": "one", "roles": ["edge"]},
         "sources": {"demo": {"sinks": [sink(&worker), sink(&worker)]}},
@@ -107,7 +107,7 @@ async fn metrics_count_what_happened_under_their_documented_names() {
             .then_some(())
     })
     .await;
-    // The gauges are sampled now and then.
+    // The gauges are sampled periodically.
     let samples = until("the gauges have seen it", async || {
         let samples = samples(&node).await;
         let settled = samples["ankusa_queue_dead{instance=\"default\"}"] == 2.0
@@ -173,7 +173,7 @@ async fn metrics_count_what_happened_under_their_documented_names() {
     ] {
         assert!(series(name, "") > 0.0, "{name}");
     }
-    // Whoever refuses to be known has no series of its own.
+    // Unknown sources and paths must not create series.
     assert!(!samples.keys().any(|key| key.contains("nobody") || key.contains("elsewhere")));
 }
 
@@ -319,7 +319,7 @@ async fn what_is_not_there_is_404_and_node_local_verbs_are_not() {
         ("POST", "/v1/tenants/default/queue"),
         ("PUT", "/v1/config"),
         ("POST", "/health"),
-        // The control socket's.
+        // These endpoints exist only on the control socket.
         ("GET", "/v1/status"),
         ("GET", "/v1/tree"),
         ("POST", "/v1/recount"),
@@ -395,7 +395,7 @@ async fn beyond_loopback_tokens_say_who_may_ask_what() {
             }
         }
     }
-    // Who may read the queue may not purge it.
+    // Permission to read the queue does not allow a purge.
     let purge = async |token: &str| {
         let headers = [("authorization", token)];
         let target = "/v1/tenants/default/purge?state=dead";
@@ -404,11 +404,11 @@ async fn beyond_loopback_tokens_say_who_may_ask_what() {
     let forbidden = r#"{"error":"forbidden","scope":"queue:write"}"#;
     assert_eq!(purge("Bearer reader-token-0123456789").await, Answer::json(403, forbidden, &[]));
     assert_eq!(purge("Bearer root-token-0123456789").await.status, 404, "no hook came yet");
-    // Probes need none, and what is not there does not depend on one.
+    // Probes need no token, and an unknown path is 404 without one.
     for (target, status) in [("/health", 200), ("/ready", 200), ("/v1/frobnicate", 404)] {
         assert_eq!(asked(target, None).await.status, status, "{target}");
     }
-    // Nor does the control socket: its mode is its guard.
+    // The control socket needs no token either: its file mode protects it.
     assert_eq!(node.ctl(&["metrics"]).await.code, Some(0));
     let shown = asked("/v1/config", Some("Bearer root-token-0123456789")).await.text();
     assert!(!shown.contains("token-0123456789"), "{shown}");
@@ -427,7 +427,7 @@ async fn a_node_without_the_role_says_so_instead_of_an_empty_list() {
         Answer::json(409, refused, &[])
     );
     assert_eq!(node.admin("/health").await.value()["roles"], json!(["edge"]));
-    // Its hooks wait for a node that dispatches.
+    // The hooks stay pending until the node runs with the dispatch role.
     assert_eq!((node.counter("pending").await, worker.seen().len()), (1, 0));
     assert_eq!(node.hooks().await[0]["id"], id.as_str());
     node.assert_sound().await;

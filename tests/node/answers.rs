@@ -1,5 +1,5 @@
-//! Every answer that a provider can be given, one row each: what leads to it, the whole of it, and how many hooks are
-//! stored because of it. Whatever adds an answer adds its row.
+//! A table of every response that a provider can receive. Each row has the cause, the complete response, and the number of
+//! hooks stored. Add a row for every new response.
 
 use crate::common::http::{chunked, head};
 use crate::common::node::{merge, sink};
@@ -7,35 +7,35 @@ use crate::common::worker::{self, Worker};
 use crate::common::{Answer, TestNode, request, until};
 use serde_json::{Value, json};
 
-/// The largest body of the nodes here.
+/// `max_body_bytes` in these tests.
 const LIMIT: usize = 1_000;
 
-/// What stands for the id in an expected body.
+/// Placeholder for the id in an expected body.
 const ID: &str = "<id>";
 
-/// One answer.
+/// One expected response and the request that causes it.
 struct Row {
     what: &'static str,
-    /// Over what every row starts from.
+    /// Merged over the base configuration.
     config: Value,
     before: Before,
-    /// Sent on a connection of its own.
+    /// The request, sent on a new connection.
     asked: Vec<u8>,
     status: u16,
     body: &'static str,
-    /// Besides the type and the length of the body.
+    /// Expected headers other than `content-type` and `content-length`.
     headers: &'static [(&'static str, &'static str)],
     stored: usize,
 }
 
-/// What happens before.
+/// Setup before the row's request.
 enum Before {
     Nothing,
     /// A hook that is accepted.
     Hook(Vec<u8>),
-    /// A connection on which this was sent, and this line of the metrics, which says that it has been read.
+    /// Bytes sent on a connection that stays open, and the metrics line that shows that the node has read them.
     Held(Vec<u8>, &'static str),
-    /// The disk takes no more.
+    /// Writes to the disk fail.
     FullDisk,
 }
 
@@ -56,12 +56,12 @@ impl Default for Row {
 
 const CLOSE: &[(&str, &str)] = &[("connection", "close")];
 
-/// One request as most clients write it.
+/// Builds an ordinary POST request.
 fn post(target: &str, body: &[u8]) -> Vec<u8> {
     request("POST", target, &[], body)
 }
 
-/// A head with these lines, and what follows it.
+/// Builds a request from extra header lines and the bytes that follow the head.
 fn raw(lines: &[&str], rest: &[u8]) -> Vec<u8> {
     let mut bytes = head("POST", "/webhooks/demo", &[]);
     lines.iter().for_each(|line| bytes.extend_from_slice(format!("{line}\r\n").as_bytes()));
@@ -93,7 +93,7 @@ fn accepted() -> Vec<Row> {
     ]
 }
 
-/// What is taken once, is held instead, or is too much.
+/// Rows for duplicates, quarantined hooks and exceeded limits.
 fn limited() -> Vec<Row> {
     const EVENT: &[(&str, &str)] = &[("x-event", "one")];
     let keyed = |body: &[u8]| request("POST", "/webhooks/demo", EVENT, body);
@@ -328,7 +328,7 @@ fn retryable() -> Vec<Row> {
     ]
 }
 
-/// A node whose hooks stay where they can be counted.
+/// Starts a node with a one-hour retry delay, so that hooks stay stored and can be counted.
 async fn node(worker: &Worker, config: &Value) -> TestNode {
     let github = json!({"type": "github", "secret": "key"});
     let mut all = json!({
@@ -362,7 +362,7 @@ async fn check(worker: &Worker, row: Row) {
         }
         Before::FullDisk => {
             node.limit_file_size(Some(1));
-            // Of the first to fail nobody knows the end; those after it are refused.
+            // The outcome of the first failing write is unknown. Later hooks are rejected.
             let _ = node.ask(&post("/webhooks/demo", b"{}")).await;
         }
     }

@@ -1,4 +1,4 @@
-//! The control socket: whose it is, what can be asked and told through it, and that it stands what clients do to it.
+//! The control socket: its ownership, its queries and commands, and its robustness against misbehaving clients.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// A node that keeps its hooks: its worker takes none, and is not tried again.
+/// Starts a node with a one-hour retry delay, so that hooks stay stored if the worker rejects them.
 async fn keeping(worker: &Worker, config: Value) -> TestNode {
     let mut all = json!({
         "dispatch": {"retry": {"base_ms": 3_600_000, "max_ms": 3_600_000}},
@@ -30,12 +30,12 @@ async fn refusing() -> Worker {
     Worker::start(worker::Answer::status(503)).await
 }
 
-/// A start that must be refused. Answers what it said last.
+/// Asserts that the start fails and returns the last log line.
 async fn refused(node: &mut TestNode) -> String {
     let so_far = node.log().lines().count();
     node.spawn();
     assert_eq!(node.exit().await.code(), Some(1), "{}", node.log());
-    // What it said comes through a pipe.
+    // The log arrives through a pipe, so it may lag behind the exit.
     until("it has said why", async || {
         let log = node.log();
         let last = log.lines().skip(so_far).last()?;
@@ -82,7 +82,7 @@ async fn a_second_node_on_the_same_directory_is_refused_and_the_first_goes_on() 
     );
     assert!(said.ends_with(&reason), "{said}");
 
-    // With a socket of its own it gets as far as the database, and no further.
+    // With a separate socket, the start fails at the database lock instead.
     let mut third =
         TestNode::new(json!({"node": {"data_dir": data_dir}, "sources": demo(&worker)}));
     third.configure(json!({"control": {"socket": third.path("control.sock")}}));
@@ -127,7 +127,7 @@ async fn what_is_no_socket_is_not_replaced() {
     fs::create_dir(&path).unwrap();
     let said = refused(&mut node).await;
     assert!(said.ends_with(&reason), "{said}");
-    // A directory on the way is made.
+    // Missing parent directories are created.
     node.configure(json!({"control": {"socket": node.path("run/ankusa/control.sock")}}));
     node.spawn();
     until("the node is ready", async || {
@@ -369,7 +369,7 @@ async fn after_any_child_has_crashed_the_node_takes_hooks_again() {
     ] {
         let before = node.restarts(child).await;
         let told = node.ctl(&["crash", child, "--json"]).await;
-        // Whoever crashes the server it asks may not hear of it.
+        // Crashing the server that handles this request may lose the response.
         if child != "control" || told.code == Some(0) {
             assert_eq!(told.code, Some(0), "{told:?}");
             assert_eq!(told.value(), json!({"status": "crashed", "child": child}));
@@ -483,12 +483,12 @@ async fn clients_that_misbehave_are_in_nobody_elses_way() {
         let said = String::from_utf8(client.rest().await).unwrap();
         assert!(said.is_empty() || said.starts_with("HTTP/1.1 400 "), "{said}");
     }
-    // Gone before the answer, or in the middle of it.
+    // Clients that disconnect before or during the response.
     for _ in 0..20 {
         let mut client = Client::try_unix(&node.socket()).await.unwrap();
         client.send(&crate::common::request("GET", "/v1/dump", &[], b"")).await.unwrap();
     }
-    // Several questions in one piece.
+    // Pipelined requests in one write.
     let mut client = Client::try_unix(&node.socket()).await.unwrap();
     let question = crate::common::request("GET", "/v1/status", &[], b"");
     client.send(&question.repeat(5)).await.unwrap();

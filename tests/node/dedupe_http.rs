@@ -1,4 +1,4 @@
-//! A provider that sends its hook again, against a whole node: one answer, one hook, one delivery.
+//! Deduplication, end to end: a provider's retries get the same id and produce one hook and one delivery.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// The signature of GitHub.
+/// Computes a GitHub signature.
 fn signature(body: &[u8]) -> String {
     let mut mac = Hmac::<Sha256>::new_from_slice(b"key").unwrap();
     mac.update(body);
@@ -107,7 +107,7 @@ async fn a_forged_or_flagged_hook_keeps_no_real_one_away() {
         let accepted = format!(r#"{{"id":"{id}","status":"accepted"}}"#);
         assert_eq!(first.sorted(), Answer::json(201, &accepted, &[DURABLE]), "{name}");
         assert_eq!(node.ask(&real(name)).await.unwrap().sorted(), duplicate_of(&id), "{name}");
-        // One that repeats the key after it is no duplicate either.
+        // A forged hook that repeats the key after the real one is not a duplicate either.
         assert_eq!(node.ask(&forged).await.unwrap().status, status);
     }
     node.drained().await;

@@ -1,5 +1,5 @@
-//! Whatever is sent to the ingest port, in any order and by however many: a documented answer or a close, nothing stored,
-//! nobody else harmed.
+//! Hostile input on the ingest port, in any order and from any number of clients. The node sends a documented response or
+//! closes the connection, stores nothing, and keeps serving other clients.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::common::{Answer, Chance, Client, TestNode, in_time, request, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// The largest body of the nodes here.
+/// `max_body_bytes` in these tests.
 const LIMIT: usize = 1_000;
 
 const CLOSE: (&str, &str) = ("connection", "close");
@@ -31,7 +31,7 @@ fn hook(body: &[u8]) -> Vec<u8> {
     request("POST", "/webhooks/demo", &[], body)
 }
 
-/// A head with this line, and what follows it.
+/// Builds a request from an extra header line and the bytes that follow the head.
 fn begun(line: &str, rest: &[u8]) -> Vec<u8> {
     let mut bytes = head("POST", "/webhooks/demo", &[]);
     bytes.extend_from_slice(format!("{line}\r\n\r\n").as_bytes());
@@ -51,7 +51,7 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
     let node = node(&worker, json!({"max_body_memory_bytes": 2_000})).await;
     let used = r#"ankusa_ingest_body_memory_bytes{instance="default"}"#;
     let overload = Answer::json(503, r#"{"error":"overload"}"#, &[("retry-after", "1"), CLOSE]);
-    // Whoever declares and does not send holds nothing.
+    // A body that is declared but not sent uses none of the memory budget.
     let mut lying = Vec::new();
     for _ in 0..20 {
         let mut client = node.client().await;
@@ -66,12 +66,12 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
         held.push(client);
     }
     until("both are there", async || (metric(&node, used).await == 1_980).then_some(())).await;
-    // One that fits, one that does not, and one whose chunks stop fitting.
+    // One body fits the remaining budget, one does not, and one exceeds it with its second chunk.
     assert_eq!(node.post("/webhooks/demo", &[b'x'; 20]).await.status, 201);
     assert_eq!(node.post("/webhooks/demo", &[b'x'; 21]).await.sorted(), overload);
     let chunks = chunked("/webhooks/demo", &[], &[b"0123456789", b"01234567890"]);
     assert_eq!(node.ask(&chunks).await.unwrap().sorted(), overload);
-    // Full to the last byte, nothing is read at all, not even for those who ask first.
+    // With the budget exhausted, no body is read, even for a client that sends `expect: 100-continue`.
     for client in &mut held {
         client.send(&[b'h'; 9]).await.unwrap();
     }
@@ -84,7 +84,7 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
     until("every byte is taken", async || (metric(&node, used).await == 2_000).then_some(())).await;
     let expecting = begun("expect: 100-continue\r\ncontent-length: 1", b"");
     assert_eq!(node.ask(&expecting).await.unwrap().sorted(), overload);
-    // What is given back can be taken again: by an end, a close, a body that came whole.
+    // A rejection, a closed connection and a completed body each release their memory for reuse.
     last.send(b"c").await.unwrap();
     let refused = last.answer().await.unwrap();
     assert_eq!(refused.status, 503);
@@ -143,7 +143,7 @@ async fn whoever_expects_to_be_asked_is_asked_or_refused_at_once() {
         assert_eq!(client.answer().await.unwrap().status, status, "{line}");
         assert_eq!(client.rest().await, b"", "{line}");
     }
-    // With nothing to come nobody has to be asked.
+    // An empty body needs no `100 Continue`.
     let mut client = node.client().await;
     assert_eq!(client.ask(&expect("content-length: 0")).await.unwrap().status, 201);
 }
@@ -152,7 +152,7 @@ async fn whoever_expects_to_be_asked_is_asked_or_refused_at_once() {
 async fn a_compressed_body_is_kept_as_it_came_however_far_it_would_go() {
     let worker = taking().await;
     let node = node(&worker, json!({})).await;
-    // What a thousandfold of itself looks like: nobody here looks.
+    // Resembles a gzip bomb that expands a thousandfold. The node does not decompress it.
     let bomb = [&b"\x1f\x8b\x08\0\0\0\0\0\0\x03"[..], &[0xec; 900]].concat();
     for coding in ["gzip", "br", "zstd", "deflate, gzip, gzip", "nonsense"] {
         let asked = request("POST", "/webhooks/demo", &[("content-encoding", coding)], &bomb);
@@ -162,7 +162,7 @@ async fn a_compressed_body_is_kept_as_it_came_however_far_it_would_go() {
     assert!(worker.seen().iter().all(|seen| seen.body == bomb));
 }
 
-/// What a hostile client sends before it goes away or falls silent.
+/// Picks the bytes that a hostile client sends before it disconnects or stalls.
 fn beginnings(chance: &mut Chance) -> Vec<u8> {
     let whole = hook(b"hostile");
     let cut = usize::try_from(chance.below(whole.len() as u64 - 1)).unwrap();
@@ -192,11 +192,11 @@ async fn a_flood_past_the_connections_there_are_passes_and_good_traffic_goes_on(
     let mut flood = Vec::new();
     for _ in 0..300 {
         let mut client = node.client().await;
-        // Refused before it was sent whole: that is fine too.
+        // The node may reject the request before it is fully sent.
         let _ = client.send(&beginnings(&mut chance)).await;
         flood.push(client);
     }
-    // Waiting like all the others, and served in its turn.
+    // Valid clients queue with the others and are served in turn.
     for number in 0..20 {
         let answer = node.post("/webhooks/demo", format!("good {number}").as_bytes()).await;
         assert_eq!(answer.status, 201);
@@ -223,8 +223,8 @@ async fn a_flood_past_the_connections_there_are_passes_and_good_traffic_goes_on(
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
 
-/// Bytes that are almost requests: each is answered from the documented set or its connection closed, at once or when its
-/// client is done, and whatever was accepted is a hook that was whole.
+/// Sends randomly mutated requests. Each gets a documented response or a close, immediately or when its client stops
+/// sending, and only complete hooks are accepted.
 #[tokio::test]
 async fn damaged_requests_end_in_a_documented_answer_or_a_close() {
     let worker = taking().await;
@@ -257,7 +257,7 @@ async fn damaged_requests_end_in_a_documented_answer_or_a_close() {
     assert!(!node.log().contains("panicked"), "{}", node.log());
 }
 
-/// The next answer. A damaged request may have asked by HEAD or have been told to go on.
+/// Reads the next response, skipping any `100 Continue` that a mutated request caused.
 async fn next(client: &mut Client) -> Result<Answer, crate::common::Gone> {
     loop {
         let answer = client.answer().await?;
@@ -285,7 +285,7 @@ fn damage(bytes: &mut Vec<u8>, chance: &mut Chance) {
 async fn what_follows_a_close_is_not_read_and_an_early_close_stores_nothing() {
     let worker = taking().await;
     let node = node(&worker, json!({})).await;
-    // Told to close: what comes behind is nobody's.
+    // Bytes after a request with `connection: close` are ignored.
     let last = request("POST", "/webhooks/demo", &[("connection", "close")], b"last");
     let mut client = node.client().await;
     client.send(&[&last[..], &hook(b"behind"), b"\0garbage"].concat()).await.unwrap();
@@ -294,7 +294,7 @@ async fn what_follows_a_close_is_not_read_and_an_early_close_stores_nothing() {
     for bytes in [&b""[..], b"P", &hook(b"never")[..50], &begun("content-length: 9", b"never")] {
         node.client().await.send(bytes).await.unwrap();
     }
-    // Trailing bytes that are no request are answered as such.
+    // Trailing bytes that are not a valid request get 400.
     let mut client = node.client().await;
     client.send(&[&hook(b"first")[..], b"\0garbage\r\n\r\n"].concat()).await.unwrap();
     assert_eq!(client.answer().await.unwrap().status, 201);

@@ -1,4 +1,4 @@
-//! HTTP/2 on the ingest port: the same answers as over HTTP/1.1, and limits on whatever a client can ask for many times.
+//! HTTP/2 on the ingest port: the same responses as over HTTP/1.1, and limits on everything that a client can repeat.
 
 use crate::common::http2::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, Http2Client, PING, PREFACE,
@@ -9,13 +9,13 @@ use crate::common::worker::{self, Worker};
 use crate::common::{Answer, Client, TestNode, request, until};
 use serde_json::{Value, json};
 
-/// A limit that is reached.
+/// A timeout that the test reaches.
 const SHORT_MS: u64 = 300;
 
-/// One that is not.
+/// A timeout that the test never reaches.
 const NEVER_MS: u64 = 3_600_000;
 
-/// The largest body of the nodes here.
+/// `max_body_bytes` in these tests.
 const LIMIT: usize = 1_000;
 
 async fn taking() -> Worker {
@@ -42,12 +42,12 @@ fn hello() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, b"")].concat()
 }
 
-/// The head of a hook of so many bytes, on this stream.
+/// Builds the HEADERS frame of a hook on this stream.
 fn hook_head(stream: u32, flags: u8) -> Vec<u8> {
     frame(HEADERS, END_HEADERS | flags, stream, &hook_block(&[]))
 }
 
-/// Waits until so many frames like this have come, or the connection has ended.
+/// Waits until `count` frames that match `like` have arrived, or the connection has closed.
 async fn hear(client: &mut Client, count: usize, like: impl Fn(&(u8, u8, u32, Vec<u8>)) -> bool) {
     while frames(client.unread()).iter().filter(|frame| like(frame)).count() < count
         && client.more().await.is_ok()
@@ -86,7 +86,7 @@ async fn answers_are_those_of_http_1() {
         let answer = client.ask(method, target, &[], body).await.unwrap();
         assert_eq!(answer.sorted(), Answer::json(status, expected, &[]), "{method} {target}");
     }
-    // The connection has not suffered.
+    // The connection is still usable.
     assert_eq!(client.post("/webhooks/demo", b"last").await.unwrap().status, 201);
     node.drained().await;
     let bodies: Vec<_> = worker.seen().iter().map(|seen| seen.body.clone()).collect();
@@ -130,7 +130,7 @@ async fn many_requests_share_a_connection_and_one_more_waits() {
     client.finish().await;
     let said = said(client).await;
     let refused: Vec<_> = said.iter().filter(|(kind, ..)| *kind == RST_STREAM).collect();
-    // REFUSED_STREAM: it may be sent again.
+    // Error code 7 is REFUSED_STREAM: the client may retry the request.
     assert_eq!(refused, [&(RST_STREAM, 0, 5, vec![0, 0, 0, 7])]);
     let answered: Vec<u32> = said
         .iter()
@@ -152,7 +152,7 @@ async fn heads_past_their_limits_are_431() {
         let answer = client.ask("POST", "/webhooks/demo", headers, b"x").await.unwrap();
         assert_eq!(answer.sorted(), too_large);
     }
-    // What is far too large the protocol itself refuses.
+    // The HTTP/2 layer itself rejects headers that are far above the limit.
     let far = "a".repeat(8_192 + 17 * 1_024);
     let answer = client.ask("POST", "/webhooks/demo", &[("x-far", &far)], b"x").await;
     assert!(answer.is_ok_and(|answer| answer.status == 431 && answer.body.is_empty()));
@@ -178,7 +178,7 @@ async fn a_flood_of_requests_taken_back_ends_its_connection_and_no_other() {
         assert_eq!(good.post("/webhooks/demo", b"good").await.unwrap().status, 201);
         assert!(stream < 10_000, "it goes on for ever");
     }
-    // Either the node's own limit or the library's, whichever sees the flood first.
+    // The GOAWAY comes from the node's limit or the library's, whichever is reached first.
     let goodbye = said(client).await;
     assert!(goodbye.iter().any(|(kind, ..)| *kind == GOAWAY), "{goodbye:?}");
     node.drained().await;
@@ -191,7 +191,7 @@ async fn silence_dribbling_and_endless_heads_are_cut_off() {
     let slow = json!({"header_timeout_ms": SHORT_MS});
     let node_of_heads = node(&worker, slow).await;
     let whole = [hello(), hook_head(1, 0)].concat();
-    // Half a preface, half a frame, a head that another frame is to end.
+    // A partial preface, a partial frame, and header blocks without END_HEADERS.
     let unfinished = frame(HEADERS, 0, 1, &hook_block(&[]));
     for bytes in [
         &PREFACE[..10],
@@ -210,7 +210,7 @@ async fn silence_dribbling_and_endless_heads_are_cut_off() {
         client.send(bytes).await.unwrap();
         said(client).await;
     }
-    // Pings are no requests.
+    // Pings do not count as requests for the idle timeout.
     let mut client = node.client().await;
     client.send(&hello()).await.unwrap();
     while client.send(&frame(PING, 0, 0, &[0; 8])).await.is_ok() {
@@ -253,7 +253,7 @@ async fn a_client_that_will_not_take_its_answers_is_given_up() {
     let worker = taking().await;
     let node = node(&worker, json!({"idle_timeout_ms": SHORT_MS})).await;
     let mut client = node.client().await;
-    // A window of nothing for every answer.
+    // Set the initial flow-control window to zero, which blocks every response body.
     let settings = frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]);
     let asked = frame(HEADERS, END_HEADERS | END_STREAM, 1, &hook_block(&[]));
     client.send(&[PREFACE, &settings, &asked].concat()).await.unwrap();
@@ -290,7 +290,7 @@ async fn frames_out_of_order_end_their_connection_and_store_nothing() {
         let said = said(client).await;
         assert!(said.iter().any(|(kind, ..)| *kind == GOAWAY), "{what}: {said:?}");
     }
-    // Some of these are faults of one request alone.
+    // Some of these are stream errors, not connection errors.
     for (what, headers) in [
         ("upper case", hook_block(&[("X-Upper", "1")])),
         ("a header of connections", hook_block(&[("connection", "close")])),
@@ -335,14 +335,14 @@ async fn a_stop_says_goodbye_and_answers_what_was_asked() {
     let idle = Http2Client::tcp(node.http_port).await;
     let mut asking = node.client().await;
     asking.send(&[hello(), hook_head(1, 0)].concat()).await.unwrap();
-    // It has been read once it is counted.
+    // The node has read from a connection once the gauge counts it.
     let open = r#"ankusa_http_connections{instance="default",listener="ingest"} 2"#;
     until("both are open", async || {
         node.admin("/metrics").await.text().contains(open).then_some(())
     })
     .await;
     node.signal(rustix::process::Signal::TERM);
-    // Told to ask for no more, and whether that has arrived.
+    // Wait for the GOAWAY and for the PING that confirms its receipt.
     let ping = loop {
         let told = frames(asking.unread());
         let ping = told.iter().find(|(kind, flags, ..)| (*kind, *flags) == (PING, 0));

@@ -1,5 +1,5 @@
-//! What a provider sent arrives as it was sent: body byte for byte and headers in their order, in the store and at the
-//! worker, over connections that are used as HTTP/1.1 allows.
+//! A hook reaches the store and the worker unchanged, with the body byte for byte and the headers in order, for every use
+//! of a connection that HTTP/1.1 allows.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// A node whose worker takes nothing and is not tried again: hooks stay where they can be looked at.
+/// Starts a node with a one-hour retry delay, so that hooks stay stored if the worker rejects them.
 async fn keeping(worker: &Worker, config: Value) -> TestNode {
     let mut all = json!({
         "dispatch": {"retry": {"base_ms": 3_600_000, "max_ms": 3_600_000}},
@@ -30,7 +30,7 @@ async fn refusing() -> Worker {
     Worker::start(worker::Answer::status(503)).await
 }
 
-/// Bodies that something between a socket and a worker might want to touch.
+/// Bodies that a layer between the socket and the worker might alter.
 fn bodies() -> Vec<Vec<u8>> {
     let mut chance = Chance::of(7);
     vec![
@@ -87,7 +87,7 @@ async fn every_byte_of_a_body_reaches_the_worker_however_it_was_framed() {
 async fn the_stored_hook_is_the_request_as_it_was_received() {
     let worker = refusing().await;
     let node = keeping(&worker, json!({})).await;
-    // The largest would be dumped again and again.
+    // Skip the largest bodies, which every iteration would dump again.
     let bodies = bodies().into_iter().filter(|body| body.len() < 100_000);
     for (seq, body) in (1..).zip(bodies) {
         let lines: &[&[u8]] = &[
@@ -111,7 +111,7 @@ async fn the_stored_hook_is_the_request_as_it_was_received() {
         let id = node.ask(&bytes).await.unwrap().id();
 
         let envelope = node.dump().await.envelopes().remove(&seq).unwrap();
-        // Names in lowercase, as everywhere in HTTP/2; order and repeats as they came.
+        // Names are lowercased, as in HTTP/2. Order and repeated headers are preserved.
         let headers = [
             ("host", "node.test"),
             ("x-b", "1"),
@@ -221,7 +221,7 @@ async fn one_connection_carries_many_hooks_one_after_the_other() {
     let mut ids = Vec::new();
     for number in 0..50 {
         let body = format!("hook {number}");
-        // What is refused in between, with a body that was not wanted, does not end it.
+        // A rejected request with an unused body does not close the connection.
         let refused = client.ask(&request("POST", "/webhooks/nobody", &[], b"body")).await.unwrap();
         assert_eq!((refused.status, refused.header("connection")), (404, None));
         ids.push((
@@ -291,7 +291,7 @@ async fn fifty_requests_in_one_piece_are_answered_in_their_order() {
     assert_eq!(stored, accepted, "stored in the order they were sent");
 }
 
-/// A request that waits to be told to go on.
+/// Builds a request head with an `expect` header.
 fn expecting(target: &str, expectation: &str, length: usize) -> Vec<u8> {
     let mut bytes = head("POST", target, &[("expect", expectation)]);
     bytes.extend_from_slice(format!("content-length: {length}\r\n\r\n").as_bytes());
@@ -323,10 +323,10 @@ async fn only_a_request_that_passed_its_head_is_told_to_send_its_body() {
         go_on(client.ask(&expecting("/webhooks/demo", expectation, 5)).await.unwrap());
         assert_eq!(client.ask(b"hello").await.unwrap().status, 201);
     }
-    // The signature is over the body, which must be read for it.
+    // The signature covers the body, so the node must read the body to verify it.
     go_on(client.ask(&expecting("/webhooks/github", "100-continue", 5)).await.unwrap());
     assert_eq!(client.ask(b"hello").await.unwrap().status, 401);
-    // Nothing to wait for.
+    // An empty body needs no `100 Continue`.
     assert_eq!(
         client.ask(&expecting("/webhooks/demo", "100-continue", 0)).await.unwrap().status,
         201
@@ -338,7 +338,7 @@ async fn only_a_request_that_passed_its_head_is_told_to_send_its_body() {
     assert_eq!(answer.status, 201);
 }
 
-/// Many connections, each with many hooks under way at once: every answer is the answer to its own request.
+/// With many pipelined hooks on each of many connections, every response matches its own request.
 #[tokio::test]
 async fn answers_do_not_get_mixed_up_between_connections() {
     let worker = taking().await;

@@ -1,5 +1,4 @@
-//! Everything a provider can be told, and that what it sent arrives as it was sent: byte for byte, in the store and at
-//! the worker.
+//! The responses of the ingest port, and that a hook reaches the store and the worker byte for byte.
 
 use crate::common::http::{chunked, head};
 use crate::common::node::{merge, sink};
@@ -9,7 +8,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-/// The largest body of the nodes here.
+/// `max_body_bytes` in these tests.
 const LIMIT: usize = 1_000;
 
 const CLOSE: (&str, &str) = ("connection", "close");
@@ -18,7 +17,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// A node whose worker takes nothing and is not tried again: hooks stay where they can be looked at.
+/// Starts a node with a one-hour retry delay, so that hooks stay stored if the worker rejects them.
 async fn keeping(worker: &Worker, config: Value) -> TestNode {
     let mut all = json!({
         "http": {"max_body_bytes": LIMIT},
@@ -33,7 +32,7 @@ async fn refusing() -> Worker {
     Worker::start(worker::Answer::status(503)).await
 }
 
-/// The signature of GitHub.
+/// Computes a GitHub signature.
 fn signature(secret: &str, body: &[u8]) -> String {
     let mut mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
     mac.update(body);
@@ -50,7 +49,7 @@ fn raw(lines: &[&[u8]], body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Nothing was given a seq, and nothing is stored.
+/// Asserts that no seq was assigned and no hook is stored.
 async fn nothing_was_stored(node: &TestNode) {
     assert_eq!(node.status().await["next_seq"], 1);
     assert_eq!(node.hooks().await, Vec::<Value>::new());
@@ -176,7 +175,7 @@ async fn a_header_byte_that_is_not_visible_ascii_is_refused_by_name() {
         let expected = r#"{"error":"invalid_header","header":"x-name"}"#;
         assert_eq!(answer, Answer::json(400, expected, &[]));
     }
-    // A name with such a byte is no HTTP to the parser, which answers for itself and closes.
+    // These bytes are not valid HTTP, so the parser itself responds and closes the connection.
     for header in
         [&b"x-n\xe4me: 1"[..], b"x name: 1", b"x-\x00: 1", b": 1", b"x-name: \x00", b"x: \x7f"]
     {
@@ -200,7 +199,7 @@ async fn a_declared_body_past_the_limit_is_413_before_it_is_sent() {
         assert_eq!(client.ask(&head).await.unwrap().sorted(), too_large, "{declared}");
         assert_eq!(client.rest().await, b"");
     }
-    // A client that sends it all before it looks still sees why: the connection is not closed on it.
+    // A client that sends the entire body before reading still gets the response: the node does not close early.
     let large = request("POST", "/webhooks/demo", &[], &vec![b'x'; 20_000_000]);
     assert_eq!(node.ask(&large).await.unwrap().sorted(), too_large);
     nothing_was_stored(&node).await;
@@ -219,7 +218,7 @@ async fn a_chunked_body_is_cut_off_at_the_limit() {
         assert_eq!(answer.sorted(), too_large);
         assert_eq!(client.rest().await, b"");
     }
-    // One without an end.
+    // A chunked body that never ends.
     let mut client = node.client().await;
     let mut endless = head("POST", "/webhooks/demo", &[]);
     endless.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
@@ -263,13 +262,13 @@ async fn a_body_that_does_not_come_whole_is_never_stored() {
         started(chunks, "5\r\nlying\r\n0\r\n"),
     ];
     for bytes in &broken_off {
-        // It says that no more will come, and is told.
+        // The client half-closes and gets an error response.
         let mut client = node.client().await;
         client.send(bytes).await.unwrap();
         client.finish().await;
         assert_eq!(client.answer().await.unwrap().sorted(), failed("closed"));
         assert_eq!(client.rest().await, b"");
-        // It is gone.
+        // The client disconnects.
         node.client().await.send(bytes).await.unwrap();
     }
     for body in [
@@ -319,7 +318,7 @@ async fn a_head_that_can_be_read_in_two_ways_is_400_and_ends_its_connection() {
     ];
     for bytes in &ambiguous {
         let shown = String::from_utf8_lossy(bytes);
-        // What follows on the connection is not read as a request, whoever sent it.
+        // The bytes that follow on the connection are never parsed as a request.
         let mut client = node.client().await;
         client.send(&[bytes, &good[..]].concat()).await.unwrap();
         assert_eq!(client.answer().await.unwrap().sorted(), framing, "{shown}");
@@ -327,7 +326,7 @@ async fn a_head_that_can_be_read_in_two_ways_is_400_and_ends_its_connection() {
     }
     nothing_was_stored(&node).await;
     for bytes in &ambiguous {
-        // Nor does it help to hide behind a request that is in order.
+        // The same applies when the ambiguous request follows a valid one.
         let mut client = node.client().await;
         client.send(&[&good[..], bytes, &good].concat()).await.unwrap();
         assert_eq!(client.answer().await.unwrap().status, 201);
@@ -461,7 +460,7 @@ async fn unusual_requests_that_are_in_order_are_taken() {
     for (what, bytes, path) in table {
         let mut client = node.client().await;
         client.send(&bytes).await.unwrap();
-        // It has said all it has to say; the answer comes all the same.
+        // The client half-closes and still gets the response.
         client.finish().await;
         if what == "1.0" {
             let answer = String::from_utf8(client.rest().await).unwrap();
@@ -598,8 +597,8 @@ async fn a_full_queue_is_503_at_once_and_what_it_refused_is_not_stored() {
     assert_eq!(stored, taken);
 }
 
-/// The disk takes no more bytes, in the middle of everything: what had no answer by then stays unanswered, what comes
-/// after is refused at once, and nothing of both is ever stored or delivered.
+/// Disk writes start failing on a running node. The request in flight gets 503 or no response, later ones are rejected
+/// immediately, and none of them is ever stored or delivered.
 #[tokio::test]
 async fn a_store_that_cannot_write_is_503_and_takes_hooks_again_once_it_can() {
     let worker = taking().await;

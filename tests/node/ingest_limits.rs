@@ -1,7 +1,7 @@
-//! Clients that hold connections without a hook to show for it lose them in the end, and good traffic goes on meanwhile.
+//! Connections that do not deliver a hook are eventually closed, while valid traffic continues.
 //!
-//! Every limit is tested with the others out of reach, so that it is the one that did it. That a connection is closed is
-//! checked, and never how soon.
+//! Each limit is tested with the others out of reach, so that only it can be the cause. The tests check that a connection
+//! is closed, never how soon.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::common::{Answer, Client, Gone, TestNode, in_time, request, until};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// A limit that is reached.
+/// A timeout that the test reaches.
 const SHORT_MS: u64 = 300;
 
-/// One that is not.
+/// A timeout that the test never reaches.
 const NEVER_MS: u64 = 3_600_000;
 
-/// Between two bytes of a client that dribbles.
+/// Delay between two bytes of a slow client.
 const DRIBBLE: Duration = Duration::from_millis(20);
 
 async fn node(worker: &Worker, http: Value) -> TestNode {
@@ -33,7 +33,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// Sends `bytes` slowly, again and again, until something comes back. Answers what did, to the end of the connection.
+/// Sends `bytes` slowly in a loop until the node responds or closes. Returns everything received up to the close.
 async fn dribble(mut client: Client, bytes: &[u8]) -> Vec<u8> {
     in_time("dribbling", async {
         for byte in bytes.iter().cycle() {
@@ -48,7 +48,7 @@ async fn dribble(mut client: Client, bytes: &[u8]) -> Vec<u8> {
     client.rest().await
 }
 
-/// Hooks, one after the other on one connection and all of them accepted, until `end` has come about.
+/// Sends hooks sequentially on one connection until `end` completes, and asserts that all are accepted.
 async fn with_good_traffic<T>(node: &TestNode, end: impl Future<Output = T>) -> T {
     let traffic = async {
         let mut client = node.client().await;
@@ -172,7 +172,7 @@ async fn connections_past_the_limit_wait_until_one_is_given_back() {
     for client in &mut held {
         assert_eq!(client.ask(&hook).await.unwrap().status, 201);
     }
-    // The other listeners have room of their own.
+    // The other listeners have their own connection limits.
     assert_eq!(node.admin("/health").await.status, 200);
     assert_eq!(node.status().await["next_seq"], 7, "the fourth is not read");
     assert!(timeout(DRIBBLE, waiting.answer()).await.is_err());
@@ -180,7 +180,7 @@ async fn connections_past_the_limit_wait_until_one_is_given_back() {
     assert_eq!(waiting.answer().await.unwrap().status, 201);
 }
 
-/// A crowd of clients that connect and go away, in every way there is.
+/// Many clients connect and then disconnect at different stages of a request.
 #[tokio::test]
 async fn connections_that_are_given_up_are_given_back() {
     let worker = taking().await;
@@ -204,7 +204,7 @@ async fn connections_that_are_given_up_are_given_back() {
         assert_eq!(client.ask(&hook).await.unwrap().status, 201);
     }
     until("what was sent whole is delivered, and nothing else", async || {
-        // Of the 25 whose clients did not wait, each is either taken or given up.
+        // Each of the 25 hooks whose client did not wait for the response may be accepted or dropped.
         let seen = worker.seen();
         (8..=33).contains(&seen.len()).then(|| assert!(seen.iter().all(|seen| seen.body == "good")))
     })

@@ -1,4 +1,4 @@
-//! The OpenAPI documents against what the routers know of themselves and what a running node answers.
+//! Checks the OpenAPI documents against the route tables and the responses of a running node.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn read(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
-/// Every place that a reference in a document leads to.
+/// Collects the target of every `$ref` in a document.
 fn references(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
@@ -106,7 +106,7 @@ fn every_reference_of_a_document_leads_somewhere_and_every_schema_is_used() {
     }
 }
 
-/// Whether a port knows a path and method, whatever it thinks of the request.
+/// Returns whether a port routes this method and path, even if it then rejects the request.
 async fn is_routed(port: u16, method: &str, target: &str) -> bool {
     let mut client = Client::tcp(port).await;
     client.send(&request(method, target, &[], b"")).await.unwrap();
@@ -116,7 +116,7 @@ async fn is_routed(port: u16, method: &str, target: &str) -> bool {
 
 #[tokio::test]
 async fn a_node_serves_its_documents_and_knows_the_methods_they_name_and_no_others() {
-    // One that is asked by GET before it is sent hooks.
+    // A source whose provider sends a GET handshake before any hook.
     let asked =
         json!({"handshake": {"type": "meta", "verify_token": "t"}, "sinks": [{"type": "log"}]});
     let every = json!({"id": "every", "path": "/*", "methods": ["POST", "GET"]});
@@ -143,7 +143,7 @@ async fn a_node_serves_its_documents_and_knows_the_methods_they_name_and_no_othe
             let target = target.replace("{source_id}", "asked").replace("{id}", "orders");
             for method in METHODS {
                 let named = methods.get(method.to_lowercase()).is_some();
-                // Whatever is sent to the ingest port may be a hook, and only a source that asks for it answers a GET.
+                // Any request to the ingest port may be a hook, and only a source with a handshake responds to GET.
                 let asks = method == "GET" && path.contains('{');
                 if port != node.http_port || (named && !asks) {
                     assert_eq!(is_routed(port, method, &target).await, named, "{method} {path}");

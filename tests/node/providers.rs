@@ -1,4 +1,4 @@
-//! Every preset and every handshake against a whole node, as its provider sends it.
+//! End-to-end tests of every preset and handshake, with requests as the provider sends them.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -19,11 +19,11 @@ const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const FORGOTTEN: &str = "whsec_8CGq/11JvjhkgLmuLjiFOAJHIj4HRMYNvr3bb0Xjuvw=";
 const URL: &str = "https://hooks.example/in";
 
-/// How a request goes to the node.
+/// The protocol used to send a request.
 #[derive(Clone, Copy, Debug)]
 enum Sender {
     Http1,
-    /// With prior knowledge. Names are in lower case on the wire, whatever the client was given.
+    /// With prior knowledge. Header names are always lowercase on the wire.
     Http2,
 }
 
@@ -82,7 +82,7 @@ fn now_ms() -> u64 {
     u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
-/// The key whose seed is this byte.
+/// Derives a key pair from a seed that repeats this byte.
 fn ed25519(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
 }
@@ -125,7 +125,7 @@ impl Providers {
         Self { ecdsa: generated.unwrap() }
     }
 
-    /// The `verify` block of a source: the second of two keys is the one hooks are signed with.
+    /// Builds the `verify` block of a source with two keys. Hooks are signed with the second.
     fn block(&self, preset: &str) -> Value {
         match preset {
             "adyen" => json!({"type": preset, "secret": ["00ff", hex(SECRET)]}),
@@ -232,7 +232,7 @@ impl Providers {
                 vec![("x-twitter-webhooks-signature", signature)]
             }
             "zendesk" => {
-                // Any offset is as good as none.
+                // Any UTC offset would do.
                 let ts = rfc3339(at_ms / 1_000);
                 let digest = b64(over(&[ts.as_bytes(), &body]));
                 vec![
@@ -246,7 +246,7 @@ impl Providers {
     }
 }
 
-/// In Universal Time, as `date` writes it.
+/// Formats a Unix time in UTC, using the `date` command.
 fn rfc3339(unix_s: u64) -> String {
     let told = std::process::Command::new("date")
         .args(["-u", "-d", &format!("@{unix_s}"), "+%Y-%m-%dT%H:%M:%SZ"])
@@ -367,7 +367,7 @@ async fn a_compression_bomb_is_refused_for_what_it_is() {
     assert_eq!(node.hooks().await, Vec::<Value>::new());
 }
 
-/// What a provider hears that is its own: never taken by a browser for more than it is.
+/// Builds an expected provider-specific response. It has `nosniff`, so that a browser cannot reinterpret its type.
 fn said(status: u16, content_type: &str, body: &str, more: &[(&str, &str)]) -> Answer {
     let mut answer = Answer::json(status, body, more);
     answer.headers.retain(|(name, _)| name != "content-type");
@@ -455,7 +455,7 @@ async fn a_source_knows_its_client_by_the_certificate_of_the_connection() {
     node.configure(json!({"http": {"tls": tls}}));
     node.boot().await;
     let (sender, other) = (clients.sign("sender"), clients.sign("other"));
-    // What a header says of certificates is worth nothing.
+    // Headers that claim a client certificate are ignored.
     let lies =
         [("x-forwarded-client-cert", "Subject=CN=sender"), ("x-ssl-client-s-dn", "CN=sender")];
     for (pair, reason) in

@@ -1,4 +1,4 @@
-//! The route guard of a running node: what it lets through, and how its routes are managed.
+//! The route guard of a running node: the requests that it allows, and route management.
 
 use crate::common::node::demo;
 use crate::common::worker::{self, Worker};
@@ -13,7 +13,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// A guarded node with the sources `demo` and `other`, and no routes but these.
+/// Starts a node with the route guard on, the sources `demo` and `other`, and only the routes in `config`.
 async fn guarded(worker: &Worker, config: Value) -> TestNode {
     let mut sources = demo(worker);
     sources["other"] = sources["demo"].clone();
@@ -23,7 +23,7 @@ async fn guarded(worker: &Worker, config: Value) -> TestNode {
     node
 }
 
-/// Asks the listener of the routes.
+/// Sends a request to the route management port.
 async fn ask(
     node: &TestNode,
     method: &str,
@@ -110,7 +110,7 @@ async fn everything_is_denied_that_no_route_takes_and_a_change_counts_at_once() 
         (hook(&node, "/webhooks/demo").await, hook(&node, "/webhooks/other").await),
         (201, 201)
     );
-    // A route lets through; what is behind it says what it always says.
+    // A matching route only admits the request. An unknown source still gets its usual response.
     assert_eq!(said(&node.post("/webhooks/nobody", b"x").await), unknown());
     assert_eq!(counted(&node, "unknown_source").await, 1);
 

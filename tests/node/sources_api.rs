@@ -1,4 +1,4 @@
-//! Sources that are managed while the node runs: over the admin port, over the control socket, and what hooks see of it.
+//! Source management at run time, over the admin port and the control socket, and its effect on hooks.
 
 use crate::common::node::sink;
 use crate::common::worker::{self, Worker};
@@ -19,7 +19,7 @@ async fn persistent(config: Value) -> TestNode {
     node
 }
 
-/// Asks the admin port.
+/// Sends a request to the admin port.
 async fn ask(
     node: &TestNode,
     method: &str,
@@ -34,7 +34,7 @@ async fn tell(node: &TestNode, method: &str, target: &str, body: &Value) -> Answ
     ask(node, method, target, &[], &body.to_string()).await
 }
 
-/// Waits until the worker was sent this, and only this.
+/// Waits for a delivery and asserts that the worker received only this body.
 async fn delivered(worker: &Worker, body: &[u8]) {
     let seen = until("the worker got it", async || {
         let seen = worker.seen();
@@ -113,7 +113,7 @@ async fn a_source_is_made_shown_changed_and_removed_and_every_step_counts_at_onc
     delivered(&other, b"second").await;
     node.drained().await;
 
-    // It is there after a kill, with its revision.
+    // The source and its revision survive a kill.
     node.kill();
     node.boot().await;
     assert_eq!(said(&ask(&node, "GET", ONE, &[], "").await), (200, shown));

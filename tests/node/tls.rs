@@ -1,4 +1,4 @@
-//! TLS on the listeners: what is spoken, who may connect, and certificates that change while the node runs.
+//! TLS on the listeners: protocols, client certificates, and certificate reloads.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ async fn taking() -> Worker {
     Worker::start(worker::Answer::status(200)).await
 }
 
-/// A node that is not started yet, with `pair` on this listener; `more` goes over the section `tls`.
+/// Creates a node with `pair` on this listener, without starting it. `more` is merged over the `tls` section.
 fn prepared(worker: &Worker, listener: &str, pair: &Pair, more: Value) -> TestNode {
     let mut node = TestNode::new(json!({"sources": crate::common::node::demo(worker)}));
     let mut tls = json!({
@@ -32,7 +32,7 @@ fn hook() -> Vec<u8> {
     request("POST", "/webhooks/demo", &[], b"hook")
 }
 
-/// What the metrics say behind this.
+/// The value of a metric series, if it exists.
 async fn metric(node: &TestNode, series: &str) -> Option<u64> {
     let text = node.control("GET", "/metrics").await.unwrap().text();
     let line = text.lines().find_map(|line| line.strip_prefix(series));
@@ -68,7 +68,7 @@ async fn hooks_arrive_over_both_protocols_and_plain_ones_do_not() {
     let said = plain.rest().await;
     assert!(!said.starts_with(b"HTTP"), "{said:?}");
     assert_eq!(failures(&node, "protocol").await, 1);
-    // Who trusts somebody else is not sent anything to.
+    // A client that trusts another authority fails the handshake.
     let stranger = Authority::new("another").client(None, &[]);
     assert!(Client::try_tls(node.http_port, stranger).await.is_err());
     node.drained().await;
@@ -94,7 +94,7 @@ async fn the_admin_ports_ask_for_certificates_where_they_know_authorities() {
     let clients = Authority::new("clients");
     let mut node = prepared(&worker, "admin", &authority.sign("node"), json!({}));
     let bundle = node.file("clients.pem", &clients.pem);
-    // Routes are managed on a listener of their own, with the same certificates.
+    // The route management API has its own listener, with the same certificates.
     node.configure(json!({
         "admin": {"tls": {"client_ca_file": bundle}},
         "routes": {"enabled": true},
@@ -106,7 +106,7 @@ async fn the_admin_ports_ask_for_certificates_where_they_know_authorities() {
         let mut client = Client::try_tls(port, known).await.unwrap();
         assert_eq!(client.ask(&health).await.unwrap().status, 200);
         for pair in [None, Some(&authority.sign("scraper"))] {
-            // With TLS 1.3 a client learns only afterwards that it was refused.
+            // With TLS 1.3, a client learns of the rejection only after its side of the handshake has completed.
             let refused = match Client::try_tls(port, authority.client(pair, &[])).await {
                 Ok(mut client) => client.ask(&health).await.map(|answer| answer.status),
                 Err(_) => Err(Gone),
@@ -118,7 +118,7 @@ async fn the_admin_ports_ask_for_certificates_where_they_know_authorities() {
         let said = plain.rest().await;
         assert!(!said.starts_with(b"HTTP"), "{said:?}");
     }
-    // Hooks arrive without any of it.
+    // The ingest port still accepts hooks without TLS.
     let known = authority.client(Some(&clients.sign("operator")), &[]);
     let mut client = Client::try_tls(node.routes_port, known).await.unwrap();
     let anything = json!({"id": "all", "path": "/webhooks/:source"}).to_string();
@@ -153,7 +153,7 @@ async fn where_certificates_are_optional_a_bad_one_is_worse_than_none() {
 #[tokio::test]
 async fn a_handshake_that_does_not_come_to_its_end_gives_its_place_back() {
     let (worker, authority) = (taking().await, Authority::new("authority"));
-    // Long enough for a handshake on a machine that has much else to do.
+    // Long enough for a handshake on a busy machine.
     let more = json!({"handshake_timeout_ms": 3_000});
     let mut node = prepared(&worker, "http", &authority.sign("node"), more);
     node.configure(json!({"http": {"max_connections": 2}}));
@@ -173,7 +173,7 @@ async fn a_handshake_that_does_not_come_to_its_end_gives_its_place_back() {
     assert_eq!(client.ask(&hook()).await.unwrap().status, 201);
 }
 
-/// The certificate that new connections are shown.
+/// The certificate that the node presents to a new connection.
 async fn shown(node: &TestNode, authority: &Authority) -> Vec<u8> {
     let stream = connect(node.http_port, authority.client(None, &[])).await.unwrap();
     stream.get_ref().1.peer_certificates().unwrap()[0].to_vec()
@@ -196,13 +196,13 @@ async fn a_new_certificate_is_taken_and_a_bad_one_is_not_while_connections_stay(
     };
     let expiry =
         r#"ankusa_tls_certificate_expiry_timestamp_seconds{instance="default",listener="ingest"}"#;
-    // The year 4096: what such certificates say that say nothing.
+    // The year 4096, rcgen's default expiry.
     assert_eq!(metric(&node, expiry).await, Some(67_090_118_400));
     let mut kept = Client::try_tls(node.http_port, authority.client(None, &[])).await.unwrap();
     assert_eq!(kept.ask(&hook()).await.unwrap().status, 201);
     assert_eq!(shown(&node, &authority).await, der(&old));
 
-    // One file comes before the other: for a moment they do not fit.
+    // The certificate is replaced before the key, so they briefly do not match.
     node.file("node.pem", &new.certificate);
     until("the misfit is counted", async || {
         (metric(&node, &reloads("error")).await >= Some(1)).then_some(())
@@ -217,7 +217,7 @@ async fn a_new_certificate_is_taken_and_a_bad_one_is_not_while_connections_stay(
     .await;
     assert_eq!(metric(&node, &reloads("ok")).await, Some(1));
 
-    // A file that is gone changes nothing, and is told once.
+    // A missing file leaves the active certificate in place and is reported once.
     std::fs::remove_file(node.path("node.key")).unwrap();
     until("the missing file is counted", async || {
         (metric(&node, &reloads("error")).await >= Some(2)).then_some(())
@@ -273,7 +273,7 @@ fn cannot_be_read(path: &Path) -> String {
     format!("{} cannot be read: No such file or directory", path.display())
 }
 
-/// A stop lets requests under way end, over TLS too, and does not wait for handshakes.
+/// A stop lets requests in progress complete, also over TLS, and does not wait for handshakes.
 #[tokio::test]
 async fn a_stop_answers_what_was_asked_and_says_goodbye() {
     let (worker, authority) = (taking().await, Authority::new("authority"));
@@ -283,7 +283,7 @@ async fn a_stop_answers_what_was_asked_and_says_goodbye() {
     let mut idle = connect(node.http_port, authority.client(None, &[])).await.unwrap();
     assert_eq!(node.stop().await, Some(0));
     let mut rest = Vec::new();
-    // Without the goodbye of TLS this is an error.
+    // This read fails unless the node sends `close_notify`.
     in_time("the end", idle.read_to_end(&mut rest)).await.unwrap();
     assert_eq!(rest, b"");
 }
