@@ -33,7 +33,9 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "base64",
         "bytes",
         "flate2",
+        "hex",
         "hmac",
+        "percent_encoding",
         "serde",
         "serde_json",
         "sha1",
@@ -41,6 +43,7 @@ pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
         "subtle",
         "thiserror",
         "time",
+        "x509_parser",
     ];
     let mut failures = Vec::new();
     for source in shipped_below(sources, "actors/src/model") {
