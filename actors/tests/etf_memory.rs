@@ -1,6 +1,6 @@
-//! Damaged bytes must not cost more memory than their own length can justify: this test counts every allocation.
+//! Decoding corrupt input must use memory proportional to its length. This test counts every allocation.
 
-// Counting needs an allocator, and an allocator is unsafe by its nature.
+// Counting needs a custom allocator, which requires `unsafe`.
 #![allow(unsafe_code, clippy::unwrap_used, clippy::expect_used)]
 
 #[allow(dead_code)] // The `model` binary uses the rest.
@@ -16,10 +16,10 @@ use ankusa_actors::model::etf::{Reader, Term};
 
 use self::terms::{counted, versioned};
 
-/// Bytes of memory for each byte of input, at most: a one-byte term in a growing vector of trees, while it moves.
+/// The maximum bytes of memory per input byte. The worst case is one-byte terms in a vector that is being reallocated.
 const FACTOR: usize = 100;
 
-/// For inputs of a few bytes: the first room of a container, times the deepest nesting.
+/// The allowance for tiny inputs: a container's initial capacity times the maximum nesting depth.
 const BASE: usize = 64 * 1024;
 
 struct Counting;
@@ -30,7 +30,7 @@ thread_local! {
 }
 
 fn count(taken: usize, given: usize) {
-    // Gone only while the thread ends, when nobody is measuring.
+    // This fails only during thread exit, when nothing is being measured.
     let _ = NOW.try_with(|now| {
         now.set(now.get().saturating_add(taken).saturating_sub(given));
         let _ = PEAK.try_with(|peak| peak.set(peak.get().max(now.get())));
@@ -50,7 +50,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // While it moves, both are there.
+        // Both allocations exist during the move.
         count(size, 0);
         let moved = unsafe { System.realloc(pointer, layout, size) };
         count(0, layout.size());
@@ -76,7 +76,7 @@ fn read_everything(value: &[u8]) {
     drop(Reader::versioned(value).map(|mut reader| reader.skip()));
 }
 
-/// `inner` behind `first` in 60 containers that each claim as many items as can be.
+/// Wraps `inner`, preceded by `first`, in 60 containers that each claim the largest possible item count.
 fn claims(tag: u8, first: &[u8], inner: &[u8]) -> Vec<u8> {
     (0..60).fold(inner.to_vec(), |inner, _| {
         let claim = inner.len() / 2;
@@ -93,7 +93,7 @@ fn what_damage_claims_is_not_allocated() {
         // In the key of each map, and in its value.
         claims(116, &[], &nothing),
         claims(116, &[106], &nothing),
-        // Whole, as costly as a byte can be.
+        // Valid terms with the highest memory cost per byte.
         counted(108, nothing.len(), &[&nothing[..], &[106]].concat()),
         counted(105, nothing.len(), &nothing),
         counted(116, nothing.len() / 2, &nothing),

@@ -1,4 +1,4 @@
-//! What an operator is answered: dumps, hooks, status, readiness.
+//! Admin responses: dumps, hooks, status and readiness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +29,7 @@ async fn close_store(bench: &Bench, node: &Node) {
     node.handles().store.reopen().await.unwrap_err();
 }
 
-/// Every line of a dump, and how many pages it came in.
+/// Returns every line of a dump, and the number of pages.
 async fn dump(admin: &Admin) -> (Vec<Value>, usize) {
     let (mut lines, mut pages) = (Vec::new(), 0);
     let mut cursor = Some(DumpCursor::default());
@@ -73,7 +73,7 @@ async fn a_dump_is_every_row_of_every_family_once_and_says_how_many_there_were()
     let rows = expected.len();
     let last = json!({"end": true, "rows": rows, "synced_through": 1_050, "next_seq": 1_051});
     assert_eq!(end, last);
-    // A page for each thousand rows of a family, at least one for each family, and one for the end.
+    // One page per 1,000 rows of a column family, at least one per column family, and one final page.
     let of_family = |cf: Cf| bench.disk.rows(cf).len().div_ceil(1_000).max(1);
     assert_eq!(pages, Cf::ALL.into_iter().map(of_family).sum::<usize>() + 1);
 }
@@ -276,7 +276,7 @@ async fn the_status_shows_what_is_under_way_and_what_is_being_fenced() {
         "failing": "io_error",
         "writer_blocked": "io_error",
         "closed_for_ms": null,
-        // A quarter of a second after the fault, and again after as long.
+        // Attempts come 250 ms after the fault, and again 250 ms later.
         "next_attempt_in_ms": 149,
         "last_failure": {"class": "read_only", "op": "probe", "ago_ms": 101},
         "free_bytes": room.free_bytes,
@@ -335,7 +335,7 @@ async fn the_wal_is_sizes_and_the_next_seq() {
     assert_eq!(admin(&bench, &node).wal().await, json!({"instance": "test", "wal": wal}));
 }
 
-/// What `/ready` says of a store that fails with `class`. A full disk is one more thing that is wrong.
+/// The `/ready` response for a store that fails with `class`. A full disk is reported as an additional failure.
 fn failing(status: &str, class: FailureClass) -> Value {
     let reason = class.as_str();
     let (disk, reasons) = if class == FailureClass::NoSpace {
@@ -463,7 +463,7 @@ async fn a_purge_of_many_rows_answers_now_and_then_and_goes_on_with_its_cursor()
         }
     }
     assert!(node.stop(Duration::from_secs(60)).await);
-    // Their source is not configured: whatever dispatch claims in between is dead, and goes all the same.
+    // Their source is not configured, so rows that dispatch claims meanwhile are dead-lettered, and still purged.
     bench.settings.roles.dispatch = true;
     let node = bench.start().await;
     let admin = admin(&bench, &node);
@@ -518,7 +518,7 @@ async fn what_was_done_before_a_reopen_is_not_said_to_be_durable() {
     let node = bench.start().await;
     let admin = admin(&bench, &node);
     let mut replay = std::pin::pin!(admin.replay(Default::default()));
-    // Asks dispatch, and does not read its answer until the store is another.
+    // Send the request to dispatch, but do not read the reply until the store has been reopened.
     tokio::select! {
         biased;
         early = &mut replay => panic!("{early:?}"),

@@ -1,4 +1,4 @@
-//! The promise of the commit path, on a disk that loses power, lies, stalls and fails.
+//! The durability guarantee of the commit path, on a disk that loses power, misreports results, stalls and fails.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ async fn groups_are_applied_while_an_fsync_runs_and_one_fsync_answers_them_all()
     assert_eq!(bench.disk.counts().syncs, syncs + 1, "one more fsync for the three");
 }
 
-/// What is left of a failure: nothing stored, nothing counted, nothing delivered, and the retry stored once.
+/// Checks that a failed commit is not stored, counted or delivered, and that its retry is stored once.
 async fn is_refused_and_gone(bench: &Bench, fault: Fault) {
     let node = bench.start().await;
     bench.acked(&node, "acme", "before").await;
@@ -121,7 +121,7 @@ async fn with_the_archive_role_an_obligation_is_taken_back_too() {
     let index = bench.rows(Cf::Index);
     bench.disk.fail(Fault::sync_landed(FailureClass::IoError));
     assert_eq!(bench.send(&node, bench.hook("acme", "failed")).await, UNAVAILABLE);
-    // The active marker of a fenced second may stay: dispatch removes it in its time.
+    // The active marker of a fenced second may remain: dispatch removes it later.
     let obligations = bench.disk.rows(Cf::Index).into_iter().filter(|(key, _)| key[0] == b'a');
     assert_eq!((obligations.count(), bench.rows(Cf::Index) - index <= 1), (1, true));
 }

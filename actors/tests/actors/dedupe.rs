@@ -1,4 +1,4 @@
-//! Hooks that are sent again: told apart by their provider's key, answered with the id of the first, stored once.
+//! Deduplication: a resent hook is recognized by its dedupe key, gets the original's id, and is stored once.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 const TTL_MS: u64 = 60_000;
 
-/// Two partitions, each of which hands over hook by hook.
+/// Builds a bench with two partitions, each of which forwards one hook at a time.
 fn bench() -> Bench {
     let mut bench = Bench::default();
     bench.settings.batcher.max_batch = 1;
@@ -43,7 +43,7 @@ fn sending(node: &Node, partition: usize, hook: NewHook) -> JoinHandle<CommitAns
     })
 }
 
-/// Sends a hook with this key, and answers its id and what its caller was told.
+/// Sends a hook with this key. Returns its id and the commit result.
 async fn send(bench: &Bench, node: &Node, key: &'static str, body: &str) -> (HookId, CommitAnswer) {
     let hook = keyed(bench, key, body);
     let id = hook.envelope.id;
@@ -108,7 +108,7 @@ async fn hooks_without_a_key_and_sources_without_dedupe_are_hooks_of_their_own()
 
 #[tokio::test(start_paused = true)]
 async fn of_one_key_on_two_partitions_at_once_one_hook_is_stored() {
-    // Applied and synced slowly, so that looks and groups overlap in every way.
+    // Slow applies and fsyncs make key lookups and groups overlap in every way.
     for (apply_ms, sync_ms, read_ms) in [(0, 0, 0), (5, 0, 1), (0, 20, 0), (7, 50, 3), (1, 0, 20)] {
         let bench = bench();
         let node = bench.start().await;
@@ -141,7 +141,7 @@ async fn a_duplicate_of_a_hook_that_is_not_synced_waits_for_its_fsync() {
     bench.disk.slow(SimOp::Sync, Duration::from_millis(500));
     let first = sending(&node, 0, keyed(&bench, "k", "first"));
     millis(100).await;
-    // One whose look finds the key in the store.
+    // This duplicate's lookup finds the key in the store.
     let again = sending(&node, 1, keyed(&bench, "k", "again"));
     millis(300).await;
     assert!(!first.is_finished() && !again.is_finished());
@@ -194,7 +194,7 @@ async fn a_key_of_a_failed_group_is_given_up_and_one_it_had_replaced_is_over() {
 #[tokio::test(start_paused = true)]
 async fn a_key_is_forgotten_when_its_time_is_over_and_a_retry_does_not_make_it_longer() {
     let mut bench = bench();
-    // No sweep comes in between.
+    // Prevent a sweep during the test.
     bench.settings.dedupe.sweep_interval_ms = 3_600_000;
     let node = bench.start().await;
     let first = acked(&bench, &node, "k", "first").await;
@@ -245,7 +245,7 @@ async fn past_the_cap_new_keys_are_refused_until_old_ones_are_swept() {
     bench.acked(&node, "acme", "without a key").await;
     let bodies: Vec<_> = bench.stored().into_iter().map(|(_, body)| body).collect();
     assert_eq!(bodies, ["a", "b", "without a key"]);
-    // The first is over, and the sweep comes by every ten seconds.
+    // The first key has expired, and the sweep runs every ten seconds.
     secs(51).await;
     acked(&bench, &node, "c", "c").await;
     let (_, answer) = send(&bench, &node, "d", "d").await;
@@ -263,7 +263,7 @@ async fn a_key_that_cannot_be_read_refuses_its_hook_and_no_other() {
     let without = bench.sending(&node, bench.hook("acme", "without"));
     assert_eq!(with.await.unwrap(), UNAVAILABLE);
     assert!(matches!(without.await.unwrap(), CommitAnswer::Committed(_)));
-    // The counter this time.
+    // This time the read of the counter fails.
     bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::IoError).after(1));
     let (_, answer) = send(&bench, &node, "k", "with").await;
     assert_eq!(answer, UNAVAILABLE);
@@ -301,7 +301,7 @@ async fn a_key_taken_again_while_it_is_swept_is_left_alone() {
     let node = bench.start().await;
     acked(&bench, &node, "k", "first").await;
     millis(TTL_MS - 500).await;
-    // The sweep has read the key when the hook takes it, and its chunk waits behind.
+    // The sweep has already read the key when the hook reuses it, and the sweep's chunk is queued behind the hook.
     bench.disk.slow(SimOp::Read, Duration::from_millis(400));
     bench.disk.slow(SimOp::Apply, Duration::from_millis(300));
     let mut sent = Vec::new();

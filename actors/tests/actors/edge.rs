@@ -1,4 +1,4 @@
-//! From a request to an answer: which check comes first, what a sender is told, what is stored of its request.
+//! The path from request to response: the order of checks, the responses, and the parts of a request that are stored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ fn refused(reason: &str) -> String {
     format!("IngestRefused {{ reason: {reason} }}")
 }
 
-/// What is wrong with a request, in the order it is looked for, with the answer and the event.
+/// A request defect with its response and event. Defects are listed in the order in which they are checked.
 type Defect = (fn(&mut RequestHead), Answer, Option<&'static str>);
 
 fn defects() -> [Defect; 5] {
@@ -146,7 +146,7 @@ fn defects() -> [Defect; 5] {
             Some("PayloadTooLarge"),
         ),
         (
-            // Keeps an URL that is already wrong.
+            // Preserves a URL that is already invalid.
             |head| head.path = head.path.replace("/webhooks/open", "/webhooks/nobody"),
             Answer::unknown_source(),
             Some("UnknownSource"),
@@ -283,7 +283,7 @@ const NOT_VERIFIED: &str = "VerifyFailed { source_id: \"strict\", \
 #[tokio::test(start_paused = true)]
 async fn a_hook_that_does_not_verify_is_told_so_before_anything_is_asked_of_the_queue() {
     let edge = edge(Routing::Path, "/webhooks");
-    // Nobody could commit it, which a forger does not learn.
+    // No commit is possible here, but the response to a forged request does not reveal that.
     let forged = with_header(head("/webhooks/strict"), b"x-hub-signature-256", b"sha256=00");
     let answer = post(&edge.ingest, forged, b"body").await;
     assert_eq!(answer, Answer::verification_failed(":no_match"));
@@ -303,7 +303,7 @@ async fn without_anybody_to_commit_it_a_hook_is_refused_at_once() {
     assert_eq!(post(&edge.ingest, head("/webhooks/open"), b"").await, unavailable);
 }
 
-/// A node that takes hooks for the sources of this file.
+/// Builds a bench that accepts hooks for this file's sources.
 fn bench() -> Bench {
     let mut bench = Bench::default();
     bench.sources = Arc::new(sources());

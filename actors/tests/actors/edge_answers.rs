@@ -1,4 +1,4 @@
-//! What one provider hears at the edge and no other: handshakes, fixed answers, and who its client is.
+//! Provider-specific behaviour at the edge: handshakes, fixed responses and client identity.
 
 use std::sync::Arc;
 
@@ -128,7 +128,7 @@ async fn a_signed_handshake_is_answered_if_it_verifies_and_never_stored() {
     let answer = post(ingest, head("slack", None), CHALLENGE).await;
     assert_eq!(answer, Answer::verification_failed(":missing_signature"));
     assert_eq!(stored(&bench), []);
-    // A hook is a hook.
+    // An ordinary event is still stored as a hook.
     let hook = r#"{"type":"event_callback"}"#;
     let answer = post(ingest, slack_signed("slack", hook), hook).await;
     assert_eq!(stored(&bench).len(), 1);
@@ -216,7 +216,7 @@ async fn a_fixed_answer_is_for_hooks_that_were_taken() {
     assert_eq!(post(ingest, head("fixed", None), "a").await, taken);
     assert_eq!(stored(&bench).len(), 1);
     bench.disk.fail_writes(FailureClass::NoSpace);
-    // Nobody knows what became of it, and nothing is said.
+    // The outcome of the commit is unknown, so no response is sent.
     assert_eq!(post(ingest, head("fixed", None), "b").await, Answer::CloseUnanswered);
 }
 

@@ -1,4 +1,4 @@
-//! Whoever meets a write that fails, the Store is told; and what a failed fsync leaves is never taken for durable.
+//! Every failed write is reported to the Store, and data left by a failed fsync is never treated as durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn reported(bench: &Bench) -> Vec<String> {
     bench.events.lines().iter().filter_map(of).collect()
 }
 
-/// A node with a hook on its way to a sink that does not exist, so that dispatch writes.
+/// Starts a node whose source has a missing sink, so that each hook causes dispatch to write.
 async fn dispatching() -> (Bench, Node) {
     let mut bench = Bench::default();
     bench.settings.roles.dispatch = true;
@@ -73,7 +73,7 @@ async fn a_failed_write_of_any_process_is_told_to_the_store_which_is_reopened() 
 #[tokio::test(start_paused = true)]
 async fn a_failed_fence_is_told_to_the_store_and_made_again_after_another_reopen() {
     let refuse = |op| Fault::refuse(op, FailureClass::NoSpace);
-    // The first fsync after the one that failed is the fence's, and so is the second batch of the commit lane.
+    // The fence issues the first fsync after the failed one, and the second batch on the commit lane.
     for fault in [refuse(SimOp::Sync), refuse(SimOp::Apply).after(1).on(Lane::Commit)] {
         let bench = Bench::default();
         let node = bench.start().await;
@@ -104,7 +104,7 @@ async fn a_readiness_probe_that_hangs_counts_as_a_failed_write_and_reopens_nothi
     assert_eq!(node.handles().store.state().generation, 1);
 }
 
-/// RocksDB answers what is written to a file after a failure with an error that does not say why it failed.
+/// After a failure, RocksDB rejects later writes to the file with an error that omits the original cause.
 #[tokio::test(start_paused = true)]
 async fn a_failing_store_goes_by_what_failed_first() {
     let bench = Bench::default();
@@ -123,8 +123,8 @@ async fn a_failing_store_goes_by_what_failed_first() {
     assert_eq!(store.state().failing, None);
 }
 
-/// The fsync has written the hook and lost a page behind it: what is appended to that log later does not come back after
-/// a power cut, whatever the next fsync says. A fence in the same open of the store would be no fence.
+/// The failed fsync wrote the hook but lost a later page. Anything appended to that WAL afterwards is lost in a power
+/// cut, even if the next fsync succeeds. A fence written without reopening the store would therefore not be durable.
 #[tokio::test(start_paused = true)]
 async fn a_fence_is_not_written_behind_a_page_that_a_failed_fsync_has_lost() {
     let bench = Bench::default();
@@ -139,7 +139,7 @@ async fn a_fence_is_not_written_behind_a_page_that_a_failed_fsync_has_lost() {
     assert_eq!(bodies(&bench), ["before", "after"]);
 }
 
-/// From the moment an fsync has failed nobody is let in, though the Writer is busy and has not begun to fence.
+/// New hooks are rejected as soon as an fsync fails, even while the Writer is busy and has not started the fence.
 #[tokio::test(start_paused = true)]
 async fn a_failed_fsync_refuses_new_hooks_at_once_whatever_the_writer_is_doing() {
     let mut bench = Bench::default();
@@ -147,7 +147,7 @@ async fn a_failed_fsync_refuses_new_hooks_at_once_whatever_the_writer_is_doing()
     let node = bench.start().await;
     bench.disk.slow(SimOp::Sync, Duration::from_millis(500));
     bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
-    // The store stays open: that nobody is let in is not its doing.
+    // Keep the store open, so that the rejections cannot be due to a closed store.
     bench.disk.fail(Fault::refuse(SimOp::Probe, FailureClass::IoError).until_healed());
     let first = bench.sending(&node, bench.hook("acme", "first"));
     millis(100).await;
@@ -165,8 +165,8 @@ async fn a_failed_fsync_refuses_new_hooks_at_once_whatever_the_writer_is_doing()
     bench.acked(&node, "acme", "fourth").await;
 }
 
-/// An apply that fails may have reached the log and show up after the next open. A fence that looks before that finds
-/// nothing to delete.
+/// A failed apply may have reached the WAL and become visible after the next open. A fence that scans before that reopen
+/// finds nothing to delete.
 #[tokio::test(start_paused = true)]
 async fn a_fence_waits_for_the_reopen_that_shows_what_a_failed_apply_has_left() {
     let bench = Bench::default();

@@ -1,4 +1,4 @@
-//! A disk that fills up and has room again: who is told what meanwhile, and how soon it is over. On virtual time.
+//! A disk that fills up and is freed again: the responses meanwhile, and the time to recover. Runs in virtual time.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use tokio::time::Instant;
 const MIB: u64 = 1 << 20;
 const TOTAL_BYTES: u64 = 4 << 30;
 
-/// A node on a disk with half a gibibyte free; the limits on it are 64, 64 and 128 MiB.
+/// Builds a bench with 512 MiB of free disk space, on which the limits are 64, 64 and 128 MiB.
 fn bench() -> Bench {
     let bench = Bench::default();
     bench.resize(512);
     bench
 }
 
-/// The same without a reserve.
+/// Like `bench`, but without a reserve.
 fn without_reserve() -> Bench {
     let mut bench = bench();
     bench.settings.store.reserve_bytes = 0;
@@ -31,7 +31,7 @@ fn without_reserve() -> Bench {
 }
 
 trait Room {
-    /// So much is free, the reserve not counted.
+    /// Sets the free space, excluding the reserve.
     fn resize(&self, free_mib: u64);
     fn reserve_mib(&self) -> u64;
     fn events_of(&self, kind: &str) -> Vec<String>;
@@ -55,7 +55,7 @@ fn reopens(bench: &Bench, result: &str) -> usize {
     bench.events_of(&format!("StoreReopened {{ result: {result},")).len()
 }
 
-/// How long it takes until `is_so`, looked at every 10 ms.
+/// Polls `is_so` every 10 ms and returns the time until it holds.
 async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
     let began = Instant::now();
     while !is_so().await {
@@ -146,7 +146,7 @@ async fn without_a_reserve_the_reopen_is_deferred_until_there_is_room() {
         reopens(&bench, "Deferred")
     );
     is_refused_at_once(&bench, &node).await;
-    // Enough for a small file, and not for a recovery.
+    // Enough space for a small file, but not for recovery.
     bench.resize(1);
     secs(5).await;
     assert_eq!(store.state().generation, 1);

@@ -1,4 +1,4 @@
-//! How much is taken of whom: what is charged, what a denial leaves, and the limits that operators set while the node runs.
+//! Rate limits: which requests are charged, the effects of a denial, and limits that operators set at runtime.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ fn tenant_limit(limit: Value) -> TenantLimit {
     from_value(limit).unwrap()
 }
 
-/// Sources of every kind: open and shared, of a tenant of its own, with a limit, and two that verify.
+/// Builds one source of each kind: open and shared, with its own tenant, with a limit, and two with verification.
 fn bench(rate_limits: Value) -> Bench {
     let mut bench = Bench::default();
     bench.settings.rate_limits = from_value::<RateLimitsConfig>(rate_limits).unwrap();
@@ -80,7 +80,7 @@ fn is_accepted(answer: &Answer) -> bool {
     matches!(answer, Answer::Send { status: 201, .. })
 }
 
-/// How many of so many are accepted, and the last answer.
+/// Sends `hooks` requests. Returns the number accepted and the last response.
 async fn burst(node: &Node, path: &str, hooks: usize) -> (usize, Answer) {
     let (mut accepted, mut last) = (0, Answer::not_found());
     for _ in 0..hooks {
@@ -225,7 +225,7 @@ async fn a_client_is_who_trusted_proxies_say_and_where_that_is_unclear_whoever_p
         ("10.0.0.1", "203.0.113.1", true),
         ("10.0.0.2", "198.51.100.1, 203.0.113.1", false),
         ("10.0.0.1", "203.0.113.2", true),
-        // Not trusted: what it says is passed over.
+        // The peer is not trusted, so its forwarded address is ignored.
         ("192.0.2.9", "203.0.113.3", true),
         ("192.0.2.9", "203.0.113.4", false),
         ("10.0.0.1", "unknown", true),

@@ -1,4 +1,4 @@
-//! Random commands to a node on a simulated disk, held against plain books after each.
+//! Random commands to a node on a simulated disk, checked against the model after each command.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,14 +12,14 @@ use async_trait::async_trait;
 use proptest::test_runner::Config;
 use proptest_state_machine::prop_state_machine;
 
-/// Outlives the processes on it.
+/// A simulated disk that outlives the processes that use it.
 #[derive(Debug)]
 struct Simulated {
     disk: Arc<SimDisk>,
     process: std::sync::Mutex<Arc<AtomicBool>>,
 }
 
-/// Opens nothing once its process is gone.
+/// An engine that cannot open the store after its process has died.
 struct OfProcess {
     engine: SimEngine,
     lives: Arc<AtomicBool>,

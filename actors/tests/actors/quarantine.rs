@@ -1,4 +1,4 @@
-//! The quarantine pen: what its answers promise, what limits it, and what is left of a write that failed.
+//! The quarantine pen: the guarantees of its responses, its limits, and the effects of a failed write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,7 @@ async fn send(node: &Node, source: &'static str, body: &str) -> Answer {
     sending(node, source, body).await.unwrap()
 }
 
-/// Bodies in these rows, by when they were received.
+/// Returns the bodies in these rows, in order of receipt.
 fn bodies(rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<String> {
     let envelopes = rows.iter().filter(|(key, _)| key[0] == b'b');
     let body = |(_, value): &(Vec<u8>, Vec<u8>)| {
@@ -86,7 +86,7 @@ fn in_the_pen(bench: &Bench) -> Vec<String> {
     bodies(&bench.disk.rows(Cf::Quarantine))
 }
 
-/// What its summaries say.
+/// Computes the pen's size from its summary rows.
 fn size_on_disk(bench: &Bench) -> PenSize {
     let rows = bench.disk.rows(Cf::Quarantine);
     let summaries = rows.iter().filter(|(key, _)| key[0] == b's');
@@ -237,7 +237,7 @@ async fn a_failed_write_is_503_uses_nothing_up_and_leaves_nothing_behind() {
         bench.disk.fail(fault);
         let refused = send(&node, "pen", "refused").await;
         assert_eq!(refused, Answer::unavailable(UNAVAILABLE), "{fault:?}");
-        // Told so only once it is gone for good.
+        // The rejection is sent only after the hook is durably removed.
         assert_eq!(bodies(&bench.disk.durable_rows(Cf::Quarantine)), [""; 0], "{fault:?}");
         assert_eq!(in_the_pen(&bench), [""; 0], "{fault:?}");
         secs(10).await;
@@ -327,7 +327,7 @@ async fn a_crash_between_write_and_answer_tells_nobody_anything_and_the_pen_is_c
     millis(100).await;
     assert!(node.handles().board.crash("quarantine"));
     millis(1).await;
-    // A message waits its turn: the write comes to its end first.
+    // The message is queued in the mailbox, so the write finishes first.
     assert_eq!(sent.await.unwrap(), held());
     bench.disk.slow(SimOp::Sync, Duration::ZERO);
     secs(5).await;

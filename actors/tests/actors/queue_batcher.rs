@@ -1,4 +1,4 @@
-//! How hooks are collected on their way to the Writer.
+//! Batching of hooks on their way to the Writer.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn hooks_that_a_crashed_batcher_had_not_handed_over_are_handed_over_by_the
     let mut bench = Bench::default();
     bench.settings.batcher.max_delay_ms = 100;
     let node = bench.start().await;
-    // The crash waits behind the delay, and the hooks behind the crash.
+    // The crash message is queued behind the delay, and the hooks behind the crash.
     let first = bench.sending(&node, bench.hook("acme", "first"));
     millis(1).await;
     assert!(node.handles().board.crash("batcher-1"));

@@ -1,4 +1,5 @@
-//! What a fence stands on: nothing that was handed over may land behind it, and no fsync is believed after one failed.
+//! The preconditions of a fence: no submitted batch may be applied after it, and no fsync is trusted after one has
+//! failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ async fn a_batch_of_a_killed_writer_that_lands_late_is_taken_back_all_the_same()
     let sent = bench.sending(&node, bench.hook("acme", "late"));
     millis(100).await;
     engine.delay(Duration::ZERO);
-    // The Writer waits for its batch and does not leave within the drain.
+    // The Writer waits for its batch and does not exit within the drain timeout.
     assert!(node.handles().board.crash("syncer"));
     secs(12).await;
     assert!(!sent.is_finished(), "nobody can say yet that it is not stored");
@@ -46,7 +47,7 @@ async fn an_fsync_that_returns_after_another_one_failed_acks_nobody() {
     millis(100).await;
     let two = bench.sending(&node, bench.hook("acme", "two"));
     millis(100).await;
-    // The readiness probe meets an fsync that fails and takes the unwritten pages of everybody with it.
+    // The readiness probe's fsync fails and drops the dirty pages of all writers.
     bench.disk.fail(Fault::sync_drops_pages(FailureClass::IoError));
     let readiness = node.handles().readiness.clone();
     let probe = tokio::spawn(async move { readiness.store_failure().await });
@@ -99,7 +100,7 @@ async fn while_the_store_is_closed_hooks_are_refused_at_once_and_nothing_has_to_
     assert_eq!(bodies(&bench), ["three"]);
 }
 
-/// More than one chunk of hooks, rows of several sinks, and an ordinal that only this group gives out.
+/// The group has more than one chunk of hooks, rows for several sinks, and an ordinal that only this group allocates.
 #[tokio::test(start_paused = true)]
 async fn a_large_group_is_taken_back_whole_chunk_by_chunk() {
     let mut bench = Bench::default();

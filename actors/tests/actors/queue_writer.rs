@@ -1,4 +1,4 @@
-//! How groups are formed: their caps, how far they run ahead of the fsync, what they are stamped with.
+//! Group formation: size caps, how far groups run ahead of the fsync, and their timestamps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use ankusa_actors::ports::sim::{Fault, SimOp};
 use ankusa_actors::queue::CommitAnswer;
 use tokio::task::JoinHandle;
 
-/// Every batcher hands over each hook by itself: what shares a group was joined by the Writer.
+/// Builds a bench whose batchers forward each hook separately, so that only the Writer forms groups.
 fn one_by_one() -> Bench {
     let mut bench = Bench::default();
     bench.settings.batcher.max_batch = 1;
@@ -86,8 +86,8 @@ async fn groups_run_ahead_of_the_fsync_by_so_many_and_no_more() {
     }
 }
 
-/// Sizes of the groups in which 100 clients have their hooks committed, who each send again once they are answered, some
-/// a moment later than others.
+/// Returns the group sizes for 100 closed-loop clients. Each sends again after its response, some slightly later than
+/// others.
 async fn closed_loop(delay_ms: u64) -> Vec<u64> {
     let mut bench = one_by_one();
     bench.settings.batcher.group_commit_delay_ms = delay_ms;
@@ -99,7 +99,7 @@ async fn closed_loop(delay_ms: u64) -> Vec<u64> {
         let (bench, batcher) = (Arc::clone(&bench), node.handles().batchers[0].clone());
         tokio::spawn(async move {
             for round in 0..10 {
-                // All at once to begin with.
+                // In the first round all clients send simultaneously.
                 for _ in 0..(ix % 5).min(round * 5) {
                     tokio::task::yield_now().await;
                 }
@@ -142,7 +142,7 @@ async fn every_group_carries_how_far_the_log_was_synced_and_what_comes_next() {
         bench.acked(&node, "acme", body).await;
         seen.push(facts());
     }
-    // A group knows of the one before it that it is on the disk, and cannot know it of itself.
+    // A group can record that the previous group is synced, but not that it is synced itself.
     let pair = |next_seq, synced| [Some(next_seq), Some(synced)];
     assert_eq!(seen, [pair(2, 0), pair(3, 1), pair(4, 2)]);
     assert_eq!(node.handles().mark.get(), Seq(3));
@@ -162,7 +162,7 @@ async fn behind_the_last_group_the_log_says_once_that_it_was_synced() {
     assert_eq!(noted(), Some(1));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(noted(), Some(2));
-    // A node at rest writes nothing.
+    // An idle node writes nothing.
     let applies = bench.disk.counts().applies;
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     assert_eq!(bench.disk.counts().applies, applies);
@@ -171,7 +171,7 @@ async fn behind_the_last_group_the_log_says_once_that_it_was_synced() {
     assert_eq!(noted(), Some(3));
 }
 
-/// When each stored row is due, in seq order, in milliseconds since the start.
+/// Returns the due time of each stored row, in seq order, in milliseconds since the start.
 fn due_ms(bench: &Bench) -> Vec<i64> {
     let rows = bench.disk.rows(Cf::Deliveries);
     let due_ms = |value: &[u8]| DeliveryRow::decode(value).unwrap().at_ms;
@@ -205,7 +205,7 @@ async fn a_clock_that_was_set_back_shows_neither_after_a_fence_nor_in_the_next_w
     assert!(node.handles().board.crash("writer"));
     secs(1).await;
     bench.acked(&node, "acme", "from the next writer").await;
-    // The pace of the monotonic clock: the fence took 50 ms, then a second passed.
+    // Due times follow the monotonic clock: the fence took 50 ms, then a second passed.
     assert_eq!(due_ms(&bench), [0, 50, 1_050]);
 }
 
@@ -242,7 +242,7 @@ async fn forget_next_seq(bench: &Bench) {
     let kv = engine.open().await.unwrap();
     let mut batch = Batch::default();
     batch.delete(Cf::Default, META_NEXT_SEQ);
-    // The documented system leaves such rows; they are no hooks.
+    // The Elixir implementation writes these sentinel rows; they are not hooks.
     batch.put(Cf::Hooks, &[0; 8], b"");
     batch.put(Cf::Hooks, &[0xff; 8], b"");
     kv.apply(batch, Lane::Commit).await.unwrap();

@@ -1,4 +1,4 @@
-//! What a boot makes of rows and counters that do not fit each other.
+//! Boot with rows and counters that are inconsistent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use ankusa_actors::store::{OfflineError, RECOUNT_ROWS_MAX, Recount, Recounted, r
 
 const ACME: TenantOrd = TenantOrd(1);
 
-/// A disk with these hooks of `acme` on it, as a node left it that nobody stopped.
+/// Builds a disk with `hooks` hooks of `acme`, left by a node that was not stopped gracefully.
 async fn left_behind(hooks: usize) -> Bench {
     let bench = Bench::default();
     let node = bench.start().await;
@@ -31,7 +31,7 @@ async fn left_behind(hooks: usize) -> Bench {
     bench
 }
 
-/// Changes rows as no node would.
+/// Modifies rows directly, bypassing the node.
 async fn tamper(bench: &Bench, change: impl FnOnce(&mut Batch)) {
     let engine = SimEngine::on(&bench.disk);
     let kv = engine.open().await.unwrap();
@@ -42,7 +42,7 @@ async fn tamper(bench: &Bench, change: impl FnOnce(&mut Batch)) {
     engine.close(kv).await;
 }
 
-/// Deletes every row of a family.
+/// Deletes every row of a column family.
 async fn lose(bench: &Bench, cf: Cf) {
     let rows = bench.disk.rows(cf);
     tamper(bench, |batch| rows.iter().for_each(|(key, _)| batch.delete(cf, key))).await;
@@ -57,7 +57,7 @@ async fn counters_that_are_right_are_left_alone() {
     let bench = left_behind(3).await;
     let before = bench.disk.durable_rows(Cf::Counters);
     let node = bench.start().await;
-    // A due row and its marker each; all came in the same second.
+    // One due row per hook, plus one marker: all arrived in the same second.
     assert_eq!(node.handles().store.notes().recount, Recount::Right { rows: 4 });
     assert!(bench.disk.durable_rows(Cf::Counters) == before);
 }
@@ -131,7 +131,7 @@ async fn a_recount_of_many_pages_is_one_of_all_rows() {
     assert!(stored.contains(&(counter(ACME, Field::Pending), counters::value(1_500))));
 }
 
-/// Damages two counters of `acme` as no commit would.
+/// Corrupts two counters of `acme`.
 async fn damage(bench: &Bench) {
     tamper(bench, |batch| {
         batch.put(Cf::Counters, &counter(ACME, Field::Pending), &counters::value(7));
@@ -140,11 +140,11 @@ async fn damage(bench: &Bench) {
     .await;
 }
 
-/// The same while a node runs.
+/// Like `damage`, but on a running node.
 async fn damage_running(node: &Node) {
     let mut batch = Batch::default();
     batch.put(Cf::Counters, &counter(ACME, Field::Pending), &counters::value(7));
-    // More than any count, and more than 64 bits.
+    // Larger than any count, and wider than 64 bits.
     let huge = [&[131, 110, 12, 0][..], &[9; 12]].concat();
     batch.put(Cf::Counters, &counter(ACME, Field::Bytes), &huge);
     node.handles().store.apply(batch, Lane::Commit).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_repair_of_a_running_node_keeps_what_commits_between_the_count_and_it(
     let bench = left_behind(3).await;
     let node = bench.start().await;
     damage_running(&node).await;
-    // The count sees the moment before; these land while it is under way.
+    // The recount sees the earlier state; these hooks are committed while it runs.
     bench.disk.slow(SimOp::Read, Duration::from_millis(50));
     let handle = node.handles().recount.clone();
     let counting = tokio::spawn(async move { handle.recount(true).await });

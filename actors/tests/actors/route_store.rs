@@ -1,4 +1,4 @@
-//! Routes of the guard: durable before they are seen, in force at once, and never taken for absent.
+//! Routes of the route guard: durable before they are visible, effective immediately, and never mistaken for absent.
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ fn rows_are_the_golden_bytes() {
     assert_eq!(route::decode_rules(&value), Ok(rules));
 }
 
-/// What a hook from `CLIENT` would be told, or nothing if it would be read.
+/// Returns the rejection for a request from `CLIENT`, or `None` if it is admitted.
 fn refusal(node: &Node, path: &str) -> Option<Answer> {
     node.handles().ingest.admit(&head("POST", path, CLIENT, &[])).err()
 }
@@ -220,7 +220,7 @@ async fn the_guard_is_asked_first_and_counts_by_what_it_denies_for() {
         ("PUT", "/webhooks/a", CLIENT, &[], Some(Answer::not_found()), Some("RouteMethod")),
         ("GET", "/webhooks/a", CLIENT, &[], Some(Answer::not_found()), Some("RouteMethod")),
         ("POST", "/webhooks/a", "198.51.100.9", &[], Some(Answer::ip_denied()), Some("IpDenied")),
-        // What a stranger says of itself does not count, and what a proxy says does.
+        // A forwarded address is used only if it comes from a trusted proxy.
         ("POST", "/webhooks/a", CLIENT, &["198.51.100.9"], None, None),
         ("POST", "/webhooks/a", "10.0.0.1", &["198.51.100.9, 192.0.2.9"], None, None),
         (
@@ -336,7 +336,7 @@ async fn a_write_that_fails_is_answered_unavailable_and_the_truth_is_read_again(
         assert!(matches!(failed, Err(RouteStoreError::Unavailable(_))), "{failed:?}");
         assert_eq!(refusal(&node, "/webhooks/a"), None, "it goes on as it was");
         secs(120).await;
-        // Whichever it was, what is in force is what a power cut would leave.
+        // For either outcome, the effective route is the one that would survive a power cut.
         let now = node.handles().routes.table().now();
         let seen = now.set.routes().get("a").unwrap();
         let path = if seen.revision == 2 { "/webhooks/b" } else { "/webhooks/a" };

@@ -1,4 +1,4 @@
-//! The background scrub on virtual time: how fast, how often, and what it makes of damage.
+//! The background scrub in virtual time: its rate, its interval, and its handling of corruption.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ankusa_actors::node::Node;
 use ankusa_actors::ports::sim::{Fault, SimOp};
 use ankusa_actors::upkeep::{Finding, ScrubSnapshot};
 
-/// A node with these hooks, whose scrub reads a thousand bytes a second.
+/// Starts a node with `hooks` hooks, whose scrub reads 1,000 bytes per second.
 async fn scrubbed(hooks: usize) -> (Bench, Node) {
     let mut bench = Bench::default();
     bench.settings.store.scrub_bytes_per_s = 1_000;
@@ -26,7 +26,7 @@ fn shown(node: &Node) -> ScrubSnapshot {
     node.handles().scrub.snapshot()
 }
 
-/// Rows and bytes of the whole store.
+/// Returns the row count and byte size of the entire store.
 fn size(bench: &Bench) -> (u64, u64) {
     let rows = Cf::ALL.into_iter().flat_map(|cf| bench.disk.rows(cf));
     let sizes: Vec<u64> = rows.map(|(key, value)| (key.len() + value.len()) as u64).collect();
@@ -47,7 +47,7 @@ async fn a_round_reads_every_row_at_the_configured_rate() {
     let half = shown(&node);
     assert_eq!(half.reading, Some(Cf::Hooks));
     assert!((2_000..6_500).contains(&half.bytes), "{half:?}");
-    // Another wish begins no second round.
+    // A second request does not start a second round.
     node.handles().scrub.begin();
     secs(60).await;
     let done = shown(&node);
@@ -97,7 +97,7 @@ async fn damage_is_shown_by_its_file_once_and_the_round_goes_on() {
     assert_eq!(events(&bench, "ScrubFound"), 1);
     assert!(node.handles().store.state().failing.is_none());
     bench.acked(&node, "acme", "after").await;
-    // The next round is one of its own.
+    // The next round starts with no findings.
     node.handles().scrub.begin();
     secs(60).await;
     assert_eq!(shown(&node).findings, []);

@@ -1,4 +1,4 @@
-//! A stop loses nothing that was acked, answers everybody, and ends within its bound whatever the disk does.
+//! A stop loses no acked hook, resolves every request, and finishes within its time limit regardless of the disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +78,7 @@ async fn a_stop_behind_an_fsync_that_hangs_ends_in_its_bound_and_tells_nobody_an
     bench.disk.slow(SimOp::Sync, Duration::from_secs(3_600));
     let sent = bench.sending(&node, bench.hook("acme", "in flight"));
     millis(1).await;
-    // The Syncer gets its drain and is killed.
+    // The Syncer is killed after its drain timeout.
     assert_eq!(stop(node).await, (true, 10));
     assert_eq!(sent.await.unwrap(), CommitAnswer::Unknown);
     assert!(!bench.disk.is_open());
@@ -149,7 +149,7 @@ async fn a_stop_while_core_is_down_does_not_wait_for_it() {
     assert_eq!(stop(node).await, (true, 0));
 }
 
-/// A listener that holds its last connection for as long as it is let.
+/// Adds a listener that keeps its last connection open for as long as it is allowed to.
 fn with_listener(bench: &mut Bench, allowed: Duration) -> Probe {
     let listener = Probe::new("ingest", &Journal::default());
     let child = listener.clone();

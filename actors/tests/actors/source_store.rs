@@ -1,4 +1,5 @@
-//! Sources of the API: durable before they are seen, seen by everybody at once, and never taken for unknown.
+//! API-managed sources: durable before they are visible, visible to all readers atomically, and never mistaken for
+//! unknown.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -70,7 +71,7 @@ impl World {
         Arc::clone(self.sinks.lock().unwrap().get(url).unwrap())
     }
 
-    /// A hook of `acme` for a source of the API.
+    /// Commits a hook of `acme` for an API-managed source.
     async fn accept(&self, node: &Node, id: &str) -> Seq {
         let head = head(id);
         let admitted = node.handles().ingest.admit(&head).unwrap();
@@ -103,7 +104,7 @@ fn head(id: &str) -> RequestHead {
     }
 }
 
-/// What a hook for it would be told, or nothing if it would be read.
+/// Returns the rejection for a request to this source, or `None` if it is admitted.
 fn refusal(node: &Node, id: &str) -> Option<Answer> {
     node.handles().ingest.admit(&head(id)).err()
 }
@@ -277,7 +278,7 @@ async fn a_source_whose_row_cannot_be_read_is_unavailable_never_unknown_and_its_
     assert_eq!(dead(&node, &world.bench).await, [], "it waits");
     let attempts = world.sink("x").deliveries().len();
 
-    // Its name is taken, its revision known, and a change makes it right.
+    // Its name is still reserved and its revision is known, so a replace repairs it.
     assert_eq!(create(&node, "a", "y").await, Err(SourceStoreError::Exists));
     assert_eq!(replace(&node, "a", "y", Some(1)).await, Ok(2));
     assert_eq!(refusal(&node, "acme.a"), None);
@@ -305,7 +306,7 @@ async fn a_write_that_fails_is_answered_unavailable_and_the_truth_is_read_again(
         assert!(matches!(failed, Err(SourceStoreError::Unavailable(_))), "{failed:?}");
         assert_eq!(refusal(&node, "acme.a"), None, "it goes on as it was");
         secs(120).await;
-        // Whichever it was, what everybody sees is what a power cut would leave.
+        // For either outcome, the visible source is the one that would survive a power cut.
         let table = node.handles().sources.table().now();
         let seen = table.stored.get(&name("a")).unwrap();
         let expected = if seen.revision == 2 { "y" } else { "x" };
@@ -361,7 +362,7 @@ async fn a_backlog_that_rests_is_delivered_as_soon_as_its_source_is_mended() {
     assert_eq!(node.handles().dispatch.snapshot().breakers_open, 1);
     assert_eq!(replace(&node, "a", "whole", None).await, Ok(2));
     secs(2).await;
-    // But for those that were parked.
+    // The remaining deliveries were parked.
     assert!(world.sink("whole").deliveries().len() >= 80);
 }
 
@@ -394,7 +395,7 @@ async fn a_source_that_is_switched_off_takes_nothing_and_what_it_owes_is_dead() 
     create(&node, "a", "x").await.unwrap();
     world.sink("x").answer([Outcome::Retry("later".to_owned())]);
     world.accept(&node, "acme.a").await;
-    // Its first attempt is made, and it waits for the second.
+    // The first attempt completes, and the row waits for its retry.
     millis(1).await;
     let off = Box::new(SourceSpec { enabled: false, ..*spec("x") });
     let change = SourceChange::Replace { name: name("a"), spec: off, expected: None };
@@ -450,7 +451,7 @@ async fn rows_on_their_way_to_a_sink_that_is_changed_go_to_what_it_is_now() {
     replace(&node, "a", "quick", None).await.unwrap();
     secs(5).await;
     assert_eq!(world.sink("quick").deliveries().len(), 3);
-    // What was under way ends as it began.
+    // The attempt in flight finishes with its original configuration.
     secs(20).await;
     assert_eq!(world.sink("slow").deliveries().len(), 1);
     let counters = admin(&node, &world.bench).queue().await.unwrap();
@@ -475,7 +476,7 @@ async fn a_source_with_deliveries_is_kept_unless_they_are_to_die() {
             seqs.push(world.accept(&node, "acme.a").await.0);
             world.accept(&node, "acme.other").await;
         }
-        // All wait for a retry that is not soon, or in the lane behind one.
+        // Every row waits for a distant retry, or in a lane behind such a row.
         secs(600).await;
         let admin = admin(&node, &world.bench);
         let kept = admin.delete_source(name("a"), None, Deliveries::Keep).await;

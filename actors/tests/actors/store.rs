@@ -1,4 +1,4 @@
-//! When the store is closed and opened again, on virtual time, and what everybody can see of it.
+//! Closing and reopening the store in virtual time, and the state that other actors observe.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorRef};
 use tokio::time::Instant;
 
-/// Chance that always falls the same way.
+/// An RNG that always returns the same value.
 struct Loaded(f64);
 
 impl Entropy for Loaded {
@@ -30,7 +30,7 @@ impl Entropy for Loaded {
     }
 }
 
-/// Events with the milliseconds at which they came.
+/// Events with their times in milliseconds.
 struct Timed {
     began: Instant,
     lines: Mutex<Vec<String>>,
@@ -104,7 +104,7 @@ impl Bench {
         written.map_err(|KvError { class, .. }| class)
     }
 
-    /// The next write fails.
+    /// Performs a write that fails.
     async fn fail_a_write(&self) {
         self.disk.fail(Fault::refuse(SimOp::Apply, FailureClass::IoError));
         assert_eq!(self.write().await, Err(FailureClass::IoError));
@@ -114,7 +114,7 @@ impl Bench {
         std::mem::take(&mut *self.events.lines.lock().unwrap())
     }
 
-    /// Milliseconds at which a reopen ended so.
+    /// Returns the times, in milliseconds, of the reopens that ended with `result`.
     fn reopens(&self, result: &str) -> Vec<u64> {
         let lines = self.events.lines.lock().unwrap();
         let at_ms = |line: &String| {
@@ -155,7 +155,7 @@ async fn a_report_of_a_generation_that_is_over_is_counted_and_reopens_nothing() 
     let store = bench.store.clone();
     let slow = tokio::spawn(async move { store.sync().await.unwrap_err().class });
     millis(100).await;
-    // The operator's reopen waits for the fsync, whose failure is of the generation before.
+    // The operator's reopen waits for the fsync, whose failure belongs to the previous generation.
     bench.store.reopen().await.unwrap();
     assert_eq!(slow.await.unwrap(), FailureClass::Timeout);
     secs(30).await;
@@ -214,7 +214,7 @@ async fn a_store_that_does_not_open_stays_closed_and_waits_twice_as_long_each_ti
     let seen: Vec<_> =
         lines.map(|(_, what)| what).filter(|what| what.starts_with("closed")).collect();
     assert_eq!(seen, closed);
-    // Once it has been open the waits begin again.
+    // A successful open resets the backoff.
     bench.disk.fail(Fault::refuse(SimOp::Open, FailureClass::Corruption));
     bench.fail_a_write().await;
     secs(6).await;

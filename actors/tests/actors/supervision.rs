@@ -1,4 +1,4 @@
-//! Restart rules, seen from outside: who comes back, in what order, when, and with whose state gone.
+//! Restart rules, observed externally: which children restart, in what order, when, and whose state is dropped first.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ struct Bench {
     task: JoinHandle<()>,
 }
 
-/// What the supervisor is told, but for its children.
+/// The supervisor's configuration, excluding its children.
 #[derive(Clone, Copy)]
 struct Rules {
     strategy: Strategy,
@@ -140,14 +140,14 @@ async fn siblings_that_die_together_come_back_once() {
     assert_eq!(restarts, [1, 1, 1]);
 }
 
-/// Waits without a clock: real state drops take real time.
+/// Waits without advancing virtual time, because dropping an actor's state takes real time.
 async fn until(mut done: impl FnMut() -> bool) {
     while !done() {
         tokio::task::yield_now().await;
     }
 }
 
-/// Nobody starts before the last incarnation of the same name is gone.
+/// Asserts that no child starts before its previous incarnation is gone.
 fn assert_no_overlap(story: &str, what: &str) {
     let mut alive = BTreeSet::new();
     for step in story.split(' ') {
@@ -267,7 +267,7 @@ async fn deaths_that_are_far_apart_never_spend_the_budget() {
     assert_eq!(bench.board.report()[0].restarts, 10);
 }
 
-/// Kills a child again and again, the moment it is up.
+/// Kills a child repeatedly, as soon as it is up.
 async fn kill_whenever_up(bench: &Bench, ix: usize, times: usize) {
     for _ in 0..times {
         while !bench.probes[ix].is_up() {
@@ -320,7 +320,7 @@ async fn where_budgets_are_counted_a_child_a_start_that_fails_is_tried_again_lat
     bench.kill(0).await;
     assert_eq!(states(&bench.board), ["a: down", "b: running"]);
     secs(400).await;
-    // It has not been up in all that time: the waits do not begin again.
+    // The child was never up during that time, so the backoff was not reset.
     assert_eq!(bench.journal.seconds_of("+a"), [0, 1 + 2 + 4 + 8 + 16 + 32 + 60 + 60]);
     assert_eq!(bench.journal.seconds_of("+b"), [0]);
     let report = bench.board.report().remove(0);
@@ -440,7 +440,7 @@ async fn a_supervisor_that_gives_up_fails_its_parent_which_starts_it_afresh() {
     let inner = nested.board.report().remove(0);
     assert_eq!(inner.last_failure.as_deref(), Some("a crashed too often"));
     assert_eq!(inner.restarts, 1);
-    // Its budget is new, and its parent's is spent by the fourth time it fails.
+    // Its restart budget is reset, and its fourth failure exhausts its parent's budget.
     for _ in 0..5 {
         kill().await;
     }

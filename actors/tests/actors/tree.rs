@@ -1,4 +1,4 @@
-//! The tree as a table: who starts and stops when, who restarts with whom, and what callers are told meanwhile.
+//! The supervision tree: start and stop order, which actors restart together, and the results that callers get meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
@@ -59,7 +59,7 @@ fn restarts(board: &Board) -> BTreeMap<String, u64> {
     report.map(|child| (child.id.to_string(), child.restarts)).filter(|(_, n)| *n > 0).collect()
 }
 
-/// What the children and the disk are seen to go through, in the order it happens.
+/// Records the observed state changes of the children and the disk, in order.
 struct Watch {
     disk: Arc<SimDisk>,
     board: Board,
@@ -80,7 +80,7 @@ impl Watch {
     }
 }
 
-/// The story of `work`, seen by a task that looks whenever any other has moved.
+/// Returns the state changes during `work`, recorded by a task that polls whenever another task has run.
 async fn watched(
     disk: &Arc<SimDisk>,
     board: &Board,
@@ -228,7 +228,7 @@ async fn core_stops_in_reverse_and_starts_in_order_with_the_disk_open_in_between
     let stop = &STOP_OF_CORE[..14];
     let (seen_apart, rest) = story.split_at(stop.len() + start.len());
     assert_eq!(seen_apart, [stop, &start].concat());
-    // These start within one step of the runtime; that each waits for the one before is for the next test.
+    // These start within one runtime step. The next test checks that each waits for its predecessor.
     let rest: BTreeSet<_> = rest.iter().map(String::as_str).collect();
     let expected = [
         "writer",
@@ -291,7 +291,7 @@ async fn state_that_cannot_be_read_refuses_the_boot() {
     let tree = Tree::default();
     let node = tree.bench.start().await;
     assert!(node.stop(Duration::from_secs(60)).await);
-    // The Store reads first, its format stamp and for its recount; then what the Writer needs is read.
+    // The Store reads first, for its format stamp and its recount; the Writer's initial reads follow.
     tree.bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::Corruption).after(10));
     let refused = tree.bench.try_start().await.err().unwrap();
     assert_eq!(refused, "store get failed (corruption): injected");
@@ -476,7 +476,7 @@ async fn the_front_says_store_unavailable_at_once_while_core_is_down_and_goes_on
     assert_eq!(tree.bench.stored().len(), 1);
 }
 
-/// Each process of the core killed over and over while the disk stays as it is.
+/// Each core actor is killed repeatedly while the disk keeps failing.
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_stays_bad_never_ends_the_node() {
     for class in [FailureClass::NoSpace, FailureClass::IoError] {
@@ -504,7 +504,7 @@ async fn a_disk_that_stays_bad_never_ends_the_node() {
     }
 }
 
-/// What is found damaged at a reopen is waited out too, at the documented pace: somebody may bring the file back.
+/// A reopen that finds corruption is also retried, at the documented interval: an operator may restore the file.
 #[tokio::test(start_paused = true)]
 async fn a_store_that_does_not_open_any_more_never_ends_the_node() {
     let tree = Tree::default();

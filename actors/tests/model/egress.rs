@@ -1,4 +1,4 @@
-//! Which addresses sinks may reach.
+//! The addresses that sinks may connect to.
 
 use ankusa_actors::model::egress::{AddressKind, Egress, EgressConfig};
 
@@ -63,7 +63,7 @@ fn every_special_range_is_known_by_its_first_and_last_address() {
             Reserved,
             &["192.0.0.0", "192.0.0.255", "192.88.99.1", "240.0.0.0", "255.255.255.255", "100::1"],
         ),
-        // IPv4-compatible, translated, discard, Teredo, ORCHID, local NAT64, segment routing, never given out.
+        // IPv4-compatible, translated, discard, Teredo, ORCHID, local NAT64, segment routing, unallocated.
         (
             Reserved,
             &[

@@ -1,4 +1,4 @@
-//! The rules of the term codec, one by one. What a term is at all is Erlang's to say: see `etf_differential.rs`.
+//! The individual rules of the term codec. Erlang defines which terms are valid: see `etf_differential.rs`.
 
 use ankusa_actors::model::etf::{EtfError, MAX_DEPTH, Reader, Term, TermWriter};
 
@@ -117,7 +117,7 @@ fn damage_is_named_with_its_place() {
         (&[131, 77, 0, 0, 0, 1, 9, 0], EtfError::Malformed { what: "bitstring", at: 7 }),
         (&[131, 70, 127, 240, 0, 0, 0, 0, 0, 0], EtfError::Malformed { what: "float", at: 9 }),
         (&[131, 112, 0, 0, 0, 3], EtfError::Malformed { what: "function", at: 5 }),
-        // Counts larger than what is left, though the first items are there.
+        // Counts that exceed the remaining input, although the first items are present.
         (&[131, 108, 255, 255, 255, 255, 106, 106], EtfError::Truncated { at: 7 }),
         (&[131, 116, 0, 0, 0, 2, 97, 1, 106], EtfError::Truncated { at: 8 }),
         (
@@ -153,7 +153,7 @@ fn the_same_value_has_the_same_canonical_bytes() {
         [vec![100, 0, 1, b'a'], vec![119, 1, b'a']],
         [vec![107, 0, 1, 7], counted(108, 1, &[97, 7, 106])],
         [vec![104, 1, 106], counted(105, 1, &[106])],
-        // Bits that do not count.
+        // Padding bits are ignored.
         [counted(77, 1, &[3, 0b1010_0000]), counted(77, 1, &[3, 0b1011_1111])],
         [counted(116, 2, &[97, 1, 106, 97, 2, 106]), counted(116, 2, &[97, 2, 106, 97, 1, 106])],
     ];

@@ -1,7 +1,7 @@
-//! Our term codec against two others: Erlang itself and the `eetf` crate.
+//! Differential tests of our term codec against Erlang and the `eetf` crate.
 //!
-//! Erlang has the last word: what it reads, we read to the same value, what it refuses, we refuse, and it writes the
-//! terms that we write byte for byte. Known differences, each named in [`may_differ`].
+//! Erlang is the reference: we decode what it decodes, to the same value, and reject what it rejects. It encodes the
+//! terms that we write to identical bytes. [`may_differ`] lists the known differences.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -23,7 +23,7 @@ use crate::terms::{
 const ORACLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/oracle.escript");
 const COMPRESSED: u8 = 80;
 
-/// The same values at every run.
+/// Generates the same values on every run.
 fn samples<T>(count: usize, strategy: impl Strategy<Value = T>) -> Vec<T> {
     let mut runner = TestRunner::deterministic();
     (0..count).map(|_| strategy.new_tree(&mut runner).unwrap().current()).collect()
@@ -38,7 +38,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(digit).collect()
 }
 
-/// What Erlang reads from each value, written again by Erlang; `None` where it refuses.
+/// Decodes and re-encodes each value in Erlang; `None` where Erlang rejects it.
 fn erlang(values: &[Vec<u8>]) -> Vec<Option<Vec<u8>>> {
     let started =
         Command::new("escript").arg(ORACLE).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -59,21 +59,21 @@ fn erlang(values: &[Vec<u8>]) -> Vec<Option<Vec<u8>>> {
     answers
 }
 
-/// The differences we chose. Nothing we store is among them, except inside foreign reasons.
+/// The intentional differences. None affects values that we store, except inside reasons from another implementation.
 fn may_differ(value: &[u8], ours: &Result<Term<'_>, EtfError>) -> bool {
     match ours {
-        // We measure pids, ports, references and functions; Erlang builds them, and refuses some.
+        // We only find the length of pids, ports, references and functions; Erlang constructs them, and rejects some.
         Ok(term) => holds_opaque(term),
         // Erlang nests as deep as its memory allows.
         Err(EtfError::TooDeep { .. }) => true,
-        // An atom by its place in the reader's own table: a leftover of Erlang's, never written anywhere.
+        // An atom by its index in the reader's atom table: an Erlang internal that is never stored.
         Err(EtfError::UnknownTag { tag: 73 | 75, .. }) => true,
-        // Never written by anything we read.
+        // Nothing whose output we read writes compressed terms.
         Err(_) => value.get(1) == Some(&COMPRESSED),
     }
 }
 
-/// How often the two agreed that it is a term, and that it is none.
+/// Asserts that both codecs agree, and returns the numbers of valid and invalid values.
 fn agree(values: &[Vec<u8>]) -> (usize, usize) {
     let (mut terms, mut refused) = (0, 0);
     for (value, theirs) in values.iter().zip(erlang(values)) {
@@ -137,9 +137,9 @@ fn erlang_reads_the_odd_terms_that_we_read() {
         [&[100, 0, 255], &[0xe9; 255][..]].concat(),
         vec![119, 3, 0xef, 0xbf, 0xbf],
         vec![115, 1, 0xff],
-        // Two letters of Latin-1, which would be one of UTF-8.
+        // Two Latin-1 characters that would be one character in UTF-8.
         vec![115, 2, 0xc3, 0xa9],
-        // Lists of no items are their tails, and tails that are lists go on.
+        // A list with no items is its tail, and a tail that is a list continues the list.
         counted(108, 0, &[97, 1]),
         counted(108, 0, &[108, 0, 0, 0, 0, 106]),
         counted(108, 1, &[97, 1, 108, 0, 0, 0, 1, 97, 2, 107, 0, 1, 3]),
@@ -150,7 +150,7 @@ fn erlang_reads_the_odd_terms_that_we_read() {
         counted(77, 0, &[0]),
         counted(77, 1, &[3, 0xff]),
         counted(77, 1, &[8, 0xff]),
-        // An integer beside a float of the same size.
+        // An integer key and a float key with the same value.
         counted(116, 2, &[97, 1, 106, 70, 0x3f, 0xf0, 0, 0, 0, 0, 0, 0, 106]),
     ];
     assert_eq!(agreed(&terms), (terms.len(), 0));
@@ -237,7 +237,7 @@ fn whatever_reads_as_a_stored_value_is_a_term_to_erlang() {
     assert!(erlang(&values).iter().all(Option::is_some));
 }
 
-/// The items of a list and what stands where the empty list should; that codec leaves a tail that is a list a tail.
+/// Returns a list's items and its improper tail, if any. `eetf` does not flatten a tail that is itself a list.
 fn flat(list: &eetf::Term) -> (Vec<eetf::Term>, Option<&eetf::Term>) {
     if let eetf::Term::List(list) = list {
         return (list.elements.clone(), None);
@@ -286,7 +286,7 @@ fn same(ours: &Term<'_>, theirs: &eetf::Term) -> bool {
             theirs.tail_bits_size == 8 && *bytes == theirs.bytes
         }
         (Term::Bits { bytes, bits }, eetf::Term::BitBinary(theirs)) => {
-            // It keeps the last bits at the low end of their byte.
+            // `eetf` stores the trailing bits at the low end of their byte.
             let (last, whole) = bytes.split_last().unwrap();
             let moved = [whole, &[last >> (8 - bits)]].concat();
             *bits == theirs.tail_bits_size && moved == theirs.bytes
@@ -303,10 +303,10 @@ fn same(ours: &Term<'_>, theirs: &eetf::Term) -> bool {
 #[test]
 fn another_codec_reads_the_same_value_from_undamaged_terms() {
     let mut compared = 0;
-    // It reads printed floats to fewer digits.
+    // `eetf` parses text-encoded floats with less precision.
     for term in samples(1500, term_without_printed_floats()) {
         let value = versioned(&term);
-        // It collapses a key that occurs twice, and knows only the half of Latin-1 that is ASCII.
+        // `eetf` collapses duplicate keys, and supports only the ASCII half of Latin-1.
         let Ok(ours) = Term::decode(&value) else { continue };
         let Ok(theirs) = eetf::Term::decode(&value[..]) else { continue };
         assert!(same(&ours, &theirs), "{}: {ours:?} is not {theirs:?}", hex(&value));

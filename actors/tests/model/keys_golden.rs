@@ -1,4 +1,4 @@
-//! Keys, fixed-width values and counter operands against bytes that never change.
+//! Keys, fixed-width values and counter operands against golden vectors.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -19,7 +19,7 @@ const TENANT: TenantOrd = TenantOrd(1);
 const SEQ: Seq = Seq(42);
 const LANE: u128 = 0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f;
 
-/// The vectors of a file by name; each is taken once, and none may be left.
+/// A file's vectors, by name. Each must be used exactly once.
 struct Vectors(BTreeMap<String, &'static [u8]>);
 
 impl Vectors {
@@ -36,7 +36,7 @@ impl Vectors {
         self.0.remove(name).unwrap_or_else(|| panic!("no vector {name}"))
     }
 
-    /// `value` is written as the vector's bytes, and read back from them.
+    /// Checks that `value` encodes to the vector's bytes and decodes from them.
     fn check<T: PartialEq + Debug + Copy, E: AsRef<[u8]>>(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! What goes into the store comes out again, and damage comes out as an error.
+//! Stored values round-trip, and corrupt values decode to an error.
 
 use ankusa_actors::model::delivery::{DeliveryRow, DeliveryRowError, PendingRow, RowState};
 use ankusa_actors::model::envelope::{
@@ -52,7 +52,7 @@ fn atom(name: &str) -> Vec<u8> {
     out
 }
 
-/// The keys an envelope cannot do without.
+/// The required keys of an envelope.
 fn required() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("source_id", binary("github")),

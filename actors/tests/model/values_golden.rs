@@ -1,4 +1,4 @@
-//! Stored values against bytes that never change: what this release writes, and what it must always read.
+//! Stored values against golden vectors: the bytes that this release writes, and those that it must always read.
 
 use ankusa_actors::model::delivery::{DeliveryRow, RowState};
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};

@@ -1,5 +1,5 @@
-//! The same seed gives the same story, to the last event, row and random number: what makes a failure of the simulation
-//! worth keeping. It is also what catches a stray hash map, clock or unbiased select.
+//! The same seed produces the same run, down to every event, row and random number, so simulation failures are
+//! reproducible. This test also catches a stray hash map, real clock or unbiased `select!`.
 
 use crate::simulation::{Plan, Story, run};
 
@@ -17,7 +17,7 @@ fn the_same_seed_tells_the_same_story() {
         let plan = Plan::draw(seed);
         let first = run(&plan);
         assert!(first.journal.len() > 30, "seed {seed}: {:?}", first.journal);
-        // Once it has been printed and read, too.
+        // The plan must also survive printing and parsing.
         let again = run(&plan.to_string().parse().unwrap());
         assert_eq!(first_difference(&first, &again), None, "seed {seed}");
         assert_eq!(first.digest(), again.digest(), "seed {seed}");

@@ -1,12 +1,12 @@
-//! The whole tree under a plan drawn from a seed: hooks come in while the disk and the bucket fail, children die and power is cut, and
-//! every promise is judged on the way.
+//! Runs the entire supervision tree under a plan generated from a seed. Hooks arrive while the disk and the bucket fail,
+//! actors crash and power is cut, and every guarantee is checked throughout.
 //!
-//! * `ANKUSA_SEED=7` lives through that one seed and prints its journal;
-//! * `ANKUSA_SEEDS=1000..3000` lives through so many, and goes on after one that fails;
-//! * `ANKUSA_PLAN=path/to/a.plan` lives through that plan and prints its journal.
+//! * `ANKUSA_SEED=7` runs one seed and prints its journal.
+//! * `ANKUSA_SEEDS=1000..3000` runs a range of seeds, and continues after a failure.
+//! * `ANKUSA_PLAN=path/to/a.plan` runs that plan and prints its journal.
 //!
-//! What goes wrong is cut down to the least that shows it. That plan belongs into `tests/sim/regressions`, where every plan is
-//! lived through at every run.
+//! A failing plan is shrunk to a minimal one. Add that plan to `tests/sim/regressions`, whose plans are part of every
+//! test run.
 #![allow(clippy::print_stdout)]
 
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::simulation::{Plan, Story, run, shrink};
 
 const SEEDS: Range<u64> = 0..50;
 
-/// Plans that are cut down when many seeds fail: each costs hundreds of runs.
+/// The maximum number of plans to shrink when many seeds fail: each costs hundreds of runs.
 const MAX_SHRUNK: usize = 3;
 
 fn variable(name: &str) -> Option<String> {
@@ -39,14 +39,14 @@ fn read(path: &Path) -> Plan {
     text.parse().unwrap_or_else(|why| panic!("{}: {why}", path.display()))
 }
 
-/// Tells a run in full.
+/// Runs a plan and prints its full journal.
 fn aloud(plan: &Plan) {
     let story = run(plan);
     println!("{plan}\n{}", story.journal.join("\n"));
     assert!(story.violations.is_empty(), "{:#?}", story.violations);
 }
 
-/// What there is to say of a plan that failed.
+/// Shrinks a failed plan, saves it and returns a report.
 fn report(plan: &Plan, story: &Story) -> String {
     let smallest = shrink(plan.clone(), fails);
     let again = run(&smallest);
@@ -125,7 +125,7 @@ fn a_plan_is_cut_down_to_what_it_takes() {
     assert!(plan.steps.len() > 20);
     let dies = Step::Crash { child: "syncer".to_owned() };
     plan.steps.insert(7, dies.clone());
-    // Stands for something that goes wrong when the syncer dies of a node with small groups.
+    // Simulates a bug that appears when the Syncer crashes on a node with small groups.
     plan.settings.batcher.group_commit_max_records = 2;
     let smallest = shrink(plan, |plan| {
         plan.settings.batcher.group_commit_max_records < 16 && plan.steps.contains(&dies)

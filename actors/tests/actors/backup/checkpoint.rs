@@ -1,4 +1,4 @@
-//! A published backup never contains a hook that was answered 503.
+//! A published backup never contains a hook that was rejected with 503.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! A database whose commit lane is a queue with a thread behind it, as the real one's is: a batch that was handed over
-//! lands in its turn, whenever that is and whether or not anybody still waits for it.
+//! A database whose commit lane is a queue served by a thread, like the real one. A submitted batch is applied in order,
+//! however late, even if its caller no longer waits for it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 #[derive(Clone)]
 pub struct LateEngine {
     disk: SimEngine,
-    /// How long each batch of the commit lane takes to land.
+    /// The delay before each batch on the commit lane is applied.
     delay: Arc<Mutex<Duration>>,
-    /// The threads of the databases that were opened: a close waits for the last.
+    /// The threads of the opened databases. A close waits for the last one.
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
@@ -36,7 +36,7 @@ impl LateEngine {
         Self { disk: SimEngine::on(disk), delay: Arc::default(), threads: Arc::default() }
     }
 
-    /// Batches that are taken up from now on land this late.
+    /// Sets the delay for batches that are dequeued from now on.
     pub fn delay(&self, delay: Duration) {
         *self.delay.lock().unwrap() = delay;
     }

@@ -1,4 +1,4 @@
-//! A whole node on a simulated disk, without its front: hooks go in through the batchers.
+//! A complete node on a simulated disk, without HTTP listeners: hooks are submitted through the batchers.
 
 pub mod late;
 pub mod probe;
@@ -29,10 +29,10 @@ use tokio::task::JoinHandle;
 pub const HTTP: &str = "Elixir.Ankusa.Sink.Http";
 pub const EPOCH_MS: u64 = NodeBuilder::EPOCH_MS;
 
-/// What a test changes of a node before it starts. At the end of the test the rows on its disk must be sound.
+/// The configuration of a node under test. At the end of the test, the rows on its disk must satisfy the invariants.
 pub struct Bench {
     pub disk: Arc<SimDisk>,
-    /// What opens the store, where that is not plainly the disk.
+    /// An engine to use instead of the plain simulated disk.
     pub engine: Option<Arc<dyn Engine>>,
     pub front: MakeFront,
     pub clock: Arc<SimClock>,
@@ -41,9 +41,9 @@ pub struct Bench {
     pub settings: NodeSettings,
     pub options: NodeOptions,
     pub sources: Arc<Sources>,
-    /// How sources of the API are kept, if they are.
+    /// The storage setup for API-managed sources, if enabled.
     pub stored_sources: Option<StoreSetup>,
-    /// False for tests that put rows on the disk which no node ever would.
+    /// False for tests that deliberately write invalid rows.
     pub stays_sound: bool,
 }
 
@@ -122,7 +122,7 @@ impl Bench {
         NewHook { envelope, sinks: Arc::from([HTTP]), lanes: Vec::new(), key_ttl_ms: None }
     }
 
-    /// Sends a hook and waits for what its caller is told.
+    /// Sends a hook and waits for the commit result.
     pub async fn send(&self, node: &Node, hook: NewHook) -> CommitAnswer {
         submit(node, hook).await
     }
@@ -159,7 +159,7 @@ impl Bench {
         hooks(&self.disk.durable_rows(Cf::Hooks))
     }
 
-    /// Hooks of every group that was applied, in order.
+    /// The number of hooks in each applied group, in order.
     pub fn group_sizes(&self) -> Vec<u64> {
         let hooks = |line: &String| {
             let size = line.strip_prefix("CommitApplied { hooks: ")?.split(',').next()?;
@@ -191,7 +191,7 @@ fn hooks(rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<(u64, String)> {
         .collect()
 }
 
-/// A source that verifies nothing and delivers to nobody's sinks: its hooks are owed to `modules` all the same.
+/// Builds a source with no verification and no sink instances. Its hooks still get delivery rows for `modules`.
 pub fn open_source(id: &str, tenant: &str, modules: &[&'static str]) -> Source {
     Source {
         id: id.to_owned(),
@@ -212,7 +212,7 @@ pub fn open_source(id: &str, tenant: &str, modules: &[&'static str]) -> Source {
     }
 }
 
-/// What readers see and what a power cut would leave: neither may ever break an invariant.
+/// Asserts the invariants on both the visible rows and the rows that would survive a power cut.
 pub fn assert_sound(disk: &SimDisk) {
     let families = |rows: &dyn Fn(Cf) -> Vec<Pair>| {
         let all = Cf::ALL
@@ -228,7 +228,7 @@ pub fn assert_sound(disk: &SimDisk) {
 pub const UNAVAILABLE: CommitAnswer = CommitAnswer::Refused(Refusal::StoreUnavailable);
 pub const OVERLOAD: CommitAnswer = CommitAnswer::Refused(Refusal::Overload);
 
-/// Virtual time.
+/// Sleeps in virtual time.
 pub async fn secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }

@@ -1,4 +1,4 @@
-//! An actor that journals its life, for whatever slot of a supervisor it is put in.
+//! An actor that records its lifecycle in a journal. It can take any slot of a supervisor.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,8 +7,8 @@ use ankusa_actors::supervision::{Board, ChildSpec, Crash, Shutdown, Slot};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::time::Instant;
 
-/// What happened, with the time since the journal was begun. `+a` is a start of `a`; `-a` is the end of its state after
-/// an orderly stop, `xa` after anything else.
+/// Lifecycle events, with the time since the journal was created. `+a` is a start of `a`; `-a` is the drop of its state
+/// after a graceful stop, and `xa` after any other exit.
 #[derive(Clone, Debug)]
 pub struct Journal {
     began: Instant,
@@ -26,35 +26,35 @@ impl Journal {
         self.entries.lock().unwrap().push((self.began.elapsed(), what.into()));
     }
 
-    /// Everything, oldest first.
+    /// Returns all entries, oldest first.
     pub fn text(&self) -> String {
         let entries = self.entries.lock().unwrap();
         entries.iter().map(|(_, what)| what.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// The same, and an empty journal from here on.
+    /// Returns all entries and clears the journal.
     pub fn take(&self) -> String {
         let text = self.text();
         self.entries.lock().unwrap().clear();
         text
     }
 
-    /// The whole seconds at which this was noted.
+    /// Returns the times of this entry, in whole seconds.
     pub fn seconds_of(&self, what: &str) -> Vec<u64> {
         let entries = self.entries.lock().unwrap();
         entries.iter().filter(|(_, noted)| noted == what).map(|(at, _)| at.as_secs()).collect()
     }
 }
 
-/// How a probe behaves, over all of its incarnations.
+/// The behaviour of a probe, shared by all of its incarnations.
 #[derive(Clone)]
 pub struct Probe {
     pub id: String,
     pub journal: Journal,
     pub slot: Slot<ProbeMsg>,
-    /// How long its state takes to let go, in real time, as closing a database would.
+    /// The real time that dropping its state takes, to simulate closing a database.
     pub drop_ms: u64,
-    /// Starts that fail from now on.
+    /// The number of upcoming starts that fail.
     pub start_failures: Arc<Mutex<usize>>,
 }
 
@@ -85,12 +85,12 @@ impl Probe {
 
 #[derive(Debug)]
 pub enum ProbeMsg {
-    /// End with an error.
+    /// Exit with an error.
     Die,
-    /// End by itself, as if there were no more to do.
+    /// Exit normally, as if its work were done.
     Leave,
     Panic,
-    /// Answer 7 after this long.
+    /// Reply with 7 after this delay.
     Ask(RpcReplyPort<u8>, Duration),
 }
 

@@ -1,4 +1,4 @@
-//! Hooks that come one by one are claimed without a scan, where a scan would claim them too.
+//! Hooks that arrive one at a time are claimed without a scan, but only if a scan would also claim them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn room_that_another_tenant_has_left_goes_to_the_backlog_and_not_to_the_la
     world.probes[1].script.slow(Duration::from_millis(1_400));
     let node = world.start().await;
     world.send_many(&node, 1, "blue", 5).await;
-    // Its marker goes with the next scan, so the end of its attempts brings on none.
+    // The next scan removes `blue`'s marker, so the end of its attempts triggers no further scan.
     millis(1_100).await;
     world.send_many(&node, 0, "acme", 20).await;
     millis(500).await;
@@ -90,7 +90,7 @@ async fn room_that_another_tenant_has_left_goes_to_the_backlog_and_not_to_the_la
     stop(node).await;
 }
 
-/// Reads of the store between the attempts of a hook and its end.
+/// Counts the store reads between a hook's attempts and its reclamation.
 async fn reads_to_reclaim(sinks: usize) -> u64 {
     let world = World::new(&[sinks]);
     world.probes.iter().for_each(|probe| probe.script.slow(Duration::from_millis(100)));

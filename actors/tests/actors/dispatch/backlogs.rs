@@ -1,4 +1,4 @@
-//! What a long backlog costs while its sink is down.
+//! The cost of a long backlog while its sink is down.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::dispatch::world::{EPOCH_MS, HTTP, World, millis, retry, secs, stop};
 
 const BACKLOG: usize = 1_000;
 
-/// `s0` is down and has a backlog of `acme`, ten times what may be claimed; `s1` is of `other_owner`.
+/// Starts a node where `s0` is down, with a backlog for `acme` of ten times the claim limit. `other_owner` owns `s1`.
 async fn down(other_owner: &str, routing: Routing) -> (World, Node) {
     let mut world = World::new(&[1, 1]);
     world.owners(&["acme", other_owner]);
@@ -27,7 +27,7 @@ async fn down(other_owner: &str, routing: Routing) -> (World, Node) {
     (world, node)
 }
 
-/// Rows that are not as they were committed.
+/// Counts the rows that were rewritten after their commit.
 fn rewritten(world: &World) -> usize {
     world.rows().iter().filter(|row| row.error.is_some()).count()
 }
@@ -121,7 +121,8 @@ async fn a_backlog_does_not_rest_while_rows_of_it_meet_another_fate() {
     stop(node).await;
 }
 
-/// Reads of the store for a hundred hooks of `blue`, beside so many seconds of another's backlog, which is then delivered.
+/// Counts the store reads for 100 hooks of `blue` while another tenant has a backlog spanning `seconds`. Then delivers
+/// that backlog.
 async fn reads_beside(seconds: usize) -> u64 {
     let mut world = World::new(&[1, 1]);
     world.roles.dispatch = false;
@@ -137,7 +138,7 @@ async fn reads_beside(seconds: usize) -> u64 {
     world.probe().script.slow(Duration::from_secs(20));
     let node = world.start().await;
     let mut reads = 0;
-    // The first time, the markers are walked.
+    // The first round walks the markers.
     for _ in 0..2 {
         reads = world.disk.counts().reads;
         for _ in 0..100 {

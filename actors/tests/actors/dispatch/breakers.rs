@@ -1,4 +1,4 @@
-//! Sinks that keep failing are left alone for a while.
+//! Circuit breakers: deliveries to a sink that keeps failing are paused.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Everything at once, by seed: sinks that fail, hang and panic, processes that die, a store that fails. Behind it every
-//! acked hook was delivered or is dead, and the store is sound.
+//! Seeded combinations of all faults: sinks that fail, hang and panic, crashes, and store failures. Afterwards every
+//! acked hook is delivered or dead-lettered, and the store's invariants hold.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use ankusa_actors::queue::CommitAnswer;
 
 use crate::dispatch::world::{HTTP, World, for_each_seed, millis, retry, secs, stop};
 
-/// Draws below `n`.
+/// Returns a random number below `n`.
 fn draw(chance: &SimEntropy, n: usize) -> usize {
     usize::try_from(chance.bits() % u128::try_from(n).unwrap()).unwrap()
 }
@@ -74,7 +74,7 @@ async fn step(world: &World, node: &Node, chance: &SimEntropy, acked: &mut Vec<S
     }
 }
 
-/// Lives through `seed`, with a process that is killed in the middle.
+/// Runs one seed, and kills the process halfway through.
 async fn live(seed: u64) {
     let chance = SimEntropy::seeded(seed);
     let sources = [vec![HTTP], vec![HTTP, HTTP]];

@@ -1,4 +1,4 @@
-//! How much is claimed, and in which order.
+//! Claim limits and claim order.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ async fn an_idle_node_hardly_reads() {
     rest().await;
     let reads = world.disk.counts().reads;
     secs(3_000).await;
-    // A look each 30 s, a sweep of markers each minute, one of dedupe keys and the DLQ's two counters each 10 s.
+    // One scan every 30 s, a marker sweep every minute, and a dedupe key sweep and the two DLQ counters every 10 s.
     let reads = world.disk.counts().reads - reads;
     assert!(reads <= 2 * 100 + 50 + 3 * 300 + 5, "{reads} reads");
     stop(node).await;

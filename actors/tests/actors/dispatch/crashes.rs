@@ -1,4 +1,4 @@
-//! What was claimed comes back, whoever died.
+//! Claimed rows become due again after any crash.
 
 use std::time::Duration;
 

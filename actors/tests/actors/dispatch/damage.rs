@@ -1,4 +1,4 @@
-//! Rows and hooks that are not as they should be: each has its documented end, and none stops the others.
+//! Corrupt or missing rows and hooks: each has a defined outcome, and none blocks other deliveries.
 
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -10,7 +10,7 @@ use ankusa_actors::node::Node;
 
 use crate::dispatch::world::{HTTP, LOG, World, rest, secs, stop};
 
-/// A hook that waits in the store, written by a life without dispatch.
+/// Stores one pending hook, using a node that runs without dispatch.
 async fn waiting(modules: &[Vec<&'static str>]) -> (World, Node, Seq) {
     let mut world = World::new(&[1]).next_life(modules);
     world.roles.dispatch = false;
@@ -19,7 +19,7 @@ async fn waiting(modules: &[Vec<&'static str>]) -> (World, Node, Seq) {
     (world, node, seq)
 }
 
-/// The next life, once it has come to rest. A healthy hook is delivered all along.
+/// Restarts the node with dispatch and waits until it is idle. A healthy hook must still be delivered.
 async fn delivering(world: World, node: Node, modules: &[Vec<&'static str>]) -> World {
     stop(node).await;
     let mut next = world.next_life(modules);
@@ -58,7 +58,7 @@ async fn a_due_key_without_its_row_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn a_row_without_its_hook_is_dropped() {
     let (world, node, seq) = waiting(&one()).await;
-    // Beside a hook that is there: a store that has rows and no hook at all does not boot.
+    // Keep a second hook: a store that has delivery rows but no hooks does not boot.
     world.send(&node, "two").await;
     let mut batch = Batch::default();
     batch.delete(Cf::Hooks, &HookKey(seq).encode());
@@ -89,7 +89,7 @@ async fn a_claim_without_its_row_is_dropped() {
     drop(node);
 }
 
-/// How a hook ends whose stored value is this.
+/// Checks that a hook stored as `value` is dead-lettered with `reason`.
 async fn ends_dead_with_hook(value: &[u8], reason: &str) {
     let (world, node, seq) = waiting(&one()).await;
     let mut batch = Batch::default();
@@ -119,7 +119,7 @@ async fn a_hook_that_cannot_be_read_is_dead_with_that_reason() {
     ends_dead_with_hook(b"rot", "undecodable").await;
 }
 
-/// A row that this release cannot read stays as it is.
+/// Checks that a row which this release cannot decode is left unchanged.
 async fn stays_dead_as_row(value: &[u8]) {
     let (world, node, seq) = waiting(&one()).await;
     let mut batch = Batch::default();

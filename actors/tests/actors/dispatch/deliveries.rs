@@ -1,4 +1,4 @@
-//! What works.
+//! Successful deliveries.
 
 use std::time::Duration;
 
@@ -214,7 +214,7 @@ async fn rows_of_a_clock_that_was_a_month_ahead_are_due_at_the_next_start() {
     world.clock.step_ms(-MONTH_MS);
     let world = world.next_life(&[vec![HTTP]]);
     let node = world.start().await;
-    // What is due within an hour may be meant so.
+    // A due time within the next hour may be intentional.
     world.probe().script.answer([later(3_500_000)]);
     secs(5).await;
     assert_eq!(world.probe().attempts().len(), 2, "{:?}", world.probe().attempts());

@@ -1,4 +1,4 @@
-//! The dead letters, as they are listed.
+//! Listing the dead-letter queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::dispatch::world::{EPOCH_MS, World, secs, stop};
 
-/// Six dead letters, a second apart, of two sources and two tenants in turn.
+/// Creates six dead letters, one second apart, alternating between two sources and two tenants.
 async fn six() -> (World, Node) {
     let world = World::new(&[1, 1]);
     let node = world.start().await;
@@ -37,12 +37,12 @@ async fn list(node: &Node, filter: DeadFilter, limit: usize) -> DeadLetters {
     dead(&node.handles().store, &filter, None, limit).await.unwrap()
 }
 
-/// Every page of so many, as long as there is another.
+/// Fetches all pages, with up to `limit` entries each.
 async fn pages(node: &Node, filter: &DeadFilter, limit: usize) -> Vec<DeadLetters> {
     let (mut after, mut pages) = (None, Vec::new());
     loop {
         let page = dead(&node.handles().store, filter, after, limit).await.unwrap();
-        // As a client hands it back.
+        // Round-trip the cursor through its text form, as a client does.
         after = page.next.map(|next| next.to_string().parse().unwrap());
         pages.push(page);
         if after.is_none() {
@@ -221,7 +221,8 @@ fn a_cursor_that_no_page_answered_is_none() {
     }
 }
 
-/// Dead rows of one tenant, newest last, without a hook or a row: what a page looks at is the index.
+/// Writes only the index entries of one tenant's dead letters, newest last. Paging scans the index, so hooks and delivery
+/// rows are not needed.
 async fn index_of_dead(world: &World, node: &Node, count: u64) {
     for chunk in 0..count.div_ceil(1_000) {
         let mut batch = Batch::default();
@@ -248,7 +249,7 @@ async fn a_page_with_a_filter_looks_at_so_many_rows_and_no_more_and_says_where_t
             DeadFilter { source_id: Some("rare".to_owned()), tenant_id, ..DeadFilter::default() };
         let before = world.disk.counts().reads;
         let first = list(&node, filter.clone(), 10).await;
-        // At most a scan and a look-up for each of 16 chunks, and a few for what was found.
+        // At most one scan and one lookup for each of 16 chunks, plus a few reads for the matches.
         assert!(world.disk.counts().reads - before < 60);
         assert_eq!(first.entries.len(), 1, "15,007 is within the newest 8,192, and 10,007 is not");
         let all = pages(&node, &filter, 10).await;
@@ -263,7 +264,7 @@ async fn a_page_with_a_filter_looks_at_so_many_rows_and_no_more_and_says_where_t
     stop(node).await;
 }
 
-/// Chance by seed, without a crate.
+/// A minimal seeded RNG.
 struct Draw(u64);
 
 impl Draw {
@@ -274,8 +275,8 @@ impl Draw {
     }
 }
 
-/// Whoever follows the cursors, while rows die and others go, meets every row that is there all along exactly once, no
-/// row twice, and the newest first.
+/// Follows the cursors while dead letters are added and removed. Every row that exists throughout must be returned
+/// exactly once, no row twice, and the newest first.
 async fn follow(seed: u64, filter: &DeadFilter) {
     let world = World::new(&[1]);
     let node = world.start().await;
@@ -292,7 +293,7 @@ async fn follow(seed: u64, filter: &DeadFilter) {
         .find(|row| row.0 == TenantNameKey("acme").encode());
     let acme = TenantNameKey::read_value(&acme.unwrap().1).unwrap();
     let mut die = |draw: &mut Draw, ops: &mut Ops, there: &mut BTreeMap<DeadKey, TenantOrd>| {
-        // Several in one millisecond, and the clock never goes back.
+        // Several rows can share a millisecond; the clock never goes backwards.
         at_ms += draw.below(2);
         next_seq += 1;
         let tenant = TenantOrd(1 + u32::try_from(draw.below(2)).unwrap());
@@ -362,7 +363,7 @@ async fn the_total_matches_the_entries_when_a_row_dies_during_the_listing() {
     secs(1).await;
     world.disk.slow(SimOp::Read, Duration::from_secs(5));
     let (during, ()) = tokio::join!(biased; list(&node, DeadFilter::default(), 10), async {
-        // Only the read that the listing has begun is slow.
+        // Only the read that the listing has already started is slow.
         world.disk.heal();
     });
     let after = list(&node, DeadFilter::default(), 10).await;

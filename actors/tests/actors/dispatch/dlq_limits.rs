@@ -20,7 +20,7 @@ use super::world::{World, millis, secs, stop};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// A node that writes segments only when it is flushed.
+/// Builds a node that writes segments only when it is flushed.
 fn archiving() -> (World, Arc<SimBlob>) {
     let (mut world, blob) = (World::new(&[1]), SimBlob::empty());
     let config = ArchiveConfig { interval_ms: 0, ..ArchiveConfig::default() };
@@ -30,7 +30,7 @@ fn archiving() -> (World, Arc<SimBlob>) {
     (world, blob)
 }
 
-/// Dead-letters that many hooks at the same time, so that no cap can reject one of them.
+/// Dead-letters `count` hooks concurrently, so that no cap can reject one of them.
 async fn kill(world: &World, node: &Node, tenant: &str, count: usize) {
     world.probe().script.answer(vec![Outcome::Permanent("no".to_owned()); count]);
     world.send_many(node, 0, tenant, count).await;
@@ -41,7 +41,7 @@ async fn flush(node: &Node) {
     node.handles().archive.flush(&watch::Sender::default()).await.unwrap();
 }
 
-/// Oldest first.
+/// Returns the seqs of the dead letters, oldest first.
 async fn dead_seqs(node: &Node) -> Vec<u64> {
     let dead = dead(&node.handles().store, &DeadFilter::default(), None, 1_000).await.unwrap();
     dead.entries.iter().rev().map(|entry| entry.seq.0).collect()

@@ -1,4 +1,4 @@
-//! One sink, one source, one tenant never blocks another.
+//! Fairness: no sink, source or tenant blocks another.
 
 use std::time::Duration;
 
@@ -26,15 +26,16 @@ async fn a_sink_that_hangs_does_not_block_another() {
     node.stop(Duration::from_secs(100)).await;
 }
 
-/// Rows of a tenant that are claimed.
+/// Counts a tenant's claimed rows.
 fn claimed_of(world: &World, tenant: u32) -> usize {
     let rows = world.disk.rows(Cf::Index);
     let keys = rows.iter().filter_map(|(key, _)| ClaimedKey::decode(key));
     keys.filter(|key| key.tenant == TenantOrd(tenant)).count()
 }
 
-/// How long each hook of one tenant takes to its sink, in milliseconds, one every 100 ms, while so many of another wait
-/// for a sink that hangs: from before its attempts time out until they do, its breaker opens, and all of them are put off.
+/// Measures one tenant's delivery latencies in milliseconds, at one hook per 100 ms, while `noise` hooks of another
+/// tenant wait for a hung sink. The run starts before those attempts time out and lasts until the circuit breaker has
+/// opened and all of them are postponed.
 async fn latencies_beside(noise: usize) -> Vec<u64> {
     let world = World::new(&[1, 1]);
     let node = world.start().await;
@@ -68,12 +69,12 @@ async fn a_long_backlog_for_a_sink_that_hangs_delays_two_hooks_of_another_tenant
         .filter(|(_, (beside, alone))| beside != alone)
         .map(|(ix, (beside, alone))| (ix, *alone, *beside))
         .collect();
-    // While others are under way, what comes is claimed with what comes within 3 ms: before their attempts are seen to
-    // hang, and when those end.
+    // While other attempts are in flight, arrivals are batched for 3 ms before they are claimed. That happens twice:
+    // before the other attempts are detected as stalled, and when they end.
     assert_eq!(differences, [(0, 0, 3), (301, 0, 3)]);
 }
 
-/// Reads of the store for 20 hooks, one after the other and so far apart, beside a tenant that has all it may.
+/// Counts the store reads for 20 hooks sent `apart_ms` apart, while another tenant is at its claim limit.
 async fn reads_beside(noise: usize, apart_ms: u64) -> u64 {
     let mut world = World::new(&[1, 1]);
     world.dispatch.max_inflight = 2_048;
@@ -81,7 +82,7 @@ async fn reads_beside(noise: usize, apart_ms: u64) -> u64 {
     let node = world.start().await;
     world.probes[0].script.slow(Duration::from_secs(3_600));
     world.send_many(&node, 0, "loud", noise).await;
-    // Between two of the looks that a backlog gets once a second.
+    // Start between two of the backlog's once-per-second scans.
     millis(5_200).await;
     let before = world.disk.counts().reads;
     for ix in 0..20 {
@@ -118,8 +119,8 @@ async fn a_sink_that_hangs_holds_no_slot_for_longer_than_a_second() {
     millis(900).await;
     world.send_many(&node, 1, "other", 60).await;
     millis(600).await;
-    // 28 are beside the slots by now. Of those the rest that the sink is allowed has 4, and of what they leave the other
-    // has its share.
+    // By now 28 stalled attempts have released their slots. The hung sink takes 4 slots, which reaches its limit of 32,
+    // and the other tenant gets its share of the rest.
     assert_eq!(world.snapshot(&node).running, 28 + 4 + 25);
     assert_eq!(world.probes[0].script.in_flight_max(), 32);
     assert_eq!(world.probes[1].script.in_flight_max(), 25);
@@ -279,7 +280,8 @@ async fn a_tenant_whose_sink_hangs_gets_what_another_has_left_though_none_of_its
     node.stop(Duration::from_secs(100)).await;
 }
 
-/// What a tenant that gets on has beside so many whose sinks hang, at most: attempts under way at once, and rows claimed.
+/// Returns the peak concurrent attempts and claimed rows of a healthy tenant while the sinks of `hanging` other tenants
+/// hang.
 async fn beside_hanging(hanging: usize) -> (usize, usize) {
     let mut world = World::new(&vec![1; hanging + 1]);
     world.dispatch.breaker_failures = 0;
@@ -288,7 +290,7 @@ async fn beside_hanging(hanging: usize) -> (usize, usize) {
     for loud in 1..=hanging {
         world.probes[loud].script.slow(Duration::from_secs(7_200));
         world.send_many(&node, loud, &format!("loud{loud}"), 4_000).await;
-        // One after the other, each takes all that it is given.
+        // Each tenant in turn takes all the capacity that it is offered.
         secs(5).await;
     }
     world.probes[0].script.slow(Duration::from_millis(50));

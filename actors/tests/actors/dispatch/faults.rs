@@ -1,4 +1,4 @@
-//! A store that fails while dispatch writes: nothing is forgotten, nothing counted twice, nothing delivered again.
+//! Store failures during dispatch's writes: nothing is lost, counted twice or redelivered.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ankusa_actors::ports::{Lane, Outcome};
 
 use crate::dispatch::world::{HTTP, World, millis, rest, retry, secs, stop};
 
-/// Every way a write fails.
+/// Returns every way in which a write can fail.
 fn faults() -> [Fault; 4] {
     let refused = Fault::refuse(SimOp::Apply, FailureClass::NoSpace);
     [

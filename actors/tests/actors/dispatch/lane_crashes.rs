@@ -1,4 +1,4 @@
-//! Lanes when something fails or dies: the order stays, nothing stalls, and no lane has two heads.
+//! Lanes under failures and crashes: order is preserved, nothing stalls, and no lane has two heads.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use ankusa_actors::ports::{Lane, Outcome};
 use crate::dispatch::lanes::{bodies, by_json, by_source, is_empty};
 use crate::dispatch::world::{HTTP, World, millis, rest, retry, secs, stop};
 
-/// The next life of a world with one ordered sink.
+/// Returns the world after a restart, with one ordered sink.
 fn next_life(world: &World, by: OrderBy) -> World {
     let mut next = world.next_life(&[vec![HTTP]]);
     next.order(0, &[Some(by)]);
     next
 }
 
-/// Each hook of a lane is begun only after the one before it had its last attempt.
+/// Asserts that each hook of a lane is first attempted only after the last attempt of its predecessor.
 fn is_in_order(attempts: &[String], lane: &str) {
     let of_lane = attempts.iter().filter(|line| line.starts_with(&format!(r#"["{lane}","#)));
     let numbers: Vec<&str> = of_lane.map(|line| line.split([',', ']']).nth(1).unwrap()).collect();
@@ -29,7 +29,7 @@ fn is_in_order(attempts: &[String], lane: &str) {
     assert!(numbers.is_sorted(), "{lane}: {attempts:?}");
 }
 
-/// Two lanes, one of whose heads fails once, while hooks keep coming.
+/// Sends hooks to two lanes. The head of one lane fails once.
 async fn traffic(world: &World, node: &ankusa_actors::node::Node) {
     world.probe().script.slow(Duration::from_millis(3));
     world.probe().script.answer([Outcome::Ok, retry("busy")]);
@@ -86,7 +86,8 @@ async fn whenever_the_process_dies_the_next_goes_on_with_the_head() {
             let attempts = next.probe().attempts();
             for lane in ["a", "b"] {
                 is_in_order(&attempts, lane);
-                // What the machine forgets is begun again; a process that dies redelivers the head at most.
+                // A power cut repeats deliveries whose outcomes were not synced; a process crash redelivers at most the
+                // head.
                 if !cuts_power {
                     is_in_order(&[done.clone(), attempts.clone()].concat(), lane);
                 }
@@ -196,7 +197,7 @@ async fn a_lane_that_lost_its_marker_is_found_at_the_start() {
     }
     world.write(&node, batch).await;
     stop(node).await;
-    // Without ordered sinks, too.
+    // The same holds without ordered sinks.
     let mut next = world.next_life(&[vec![HTTP]]);
     next.roles.dispatch = true;
     let node = next.start().await;
@@ -208,7 +209,7 @@ async fn a_lane_that_lost_its_marker_is_found_at_the_start() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_row_at_the_head_of_a_lane_does_not_stop_it() {
-    // What is damaged, and what becomes of it.
+    // The kind of corruption, and the expected number of dead letters.
     let damage: [(&str, i64); 3] = [("row", 0), ("hook", 0), ("unreadable", 1)];
     for (what, dead) in damage {
         for claimed in [false, true] {
@@ -241,20 +242,20 @@ async fn a_damaged_row_at_the_head_of_a_lane_does_not_stop_it() {
     }
 }
 
-/// Dispatch hears of a lane that has run empty by then. Were it to remove the marker that is gone already, it would remove
-/// that of a hook which joins meanwhile, and a crash at that moment would leave a lane that nothing points to.
+/// Dispatch is notified about a lane that is already empty. If it deleted the marker again, it could delete the marker of
+/// a hook that joins concurrently, and a crash at that moment would leave a lane that nothing points to.
 #[tokio::test(start_paused = true)]
 async fn at_no_moment_of_plain_traffic_is_a_lane_without_head_and_marker() {
     for third_ms in 1..60 {
         let mut world = World::new(&[1, 1]);
         world.order(0, &[Some(OrderBy::Json("/0".to_owned()))]);
         let node = world.start().await;
-        // While something else runs, dispatch pauses between its looks.
+        // While another attempt is in flight, dispatch pauses between scans.
         world.probes[1].script.slow(Duration::from_millis(900));
         world.send_to(&node, 1, "acme", "slow").await;
         millis(100).await;
         world.disk.slow(SimOp::Read, Duration::from_millis(1));
-        // The second hooks are handed over by the first, before dispatch has heard that they joined.
+        // Each first hook hands its lane to the second before dispatch is notified that the second has joined.
         for gap_ms in [5, third_ms, 20] {
             world.send_all(&node, &bodies(&["a", "b", "c"], 1)).await;
             for _ in 0..gap_ms {

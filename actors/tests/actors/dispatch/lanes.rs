@@ -1,4 +1,4 @@
-//! Ordered sinks: per lane one hook after the other, and no lane waits for another.
+//! Ordered sinks: each lane delivers one hook at a time, and no lane waits for another.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use ankusa_actors::ports::sim::SimOp;
 
 use crate::dispatch::world::{Probe, World, millis, rest, retry, secs, stop};
 
-/// One source whose one sink takes everything in order.
+/// Builds one source with one sink, ordered by source.
 pub(crate) fn by_source() -> World {
     let mut world = World::new(&[1]);
     world.order(0, &[Some(OrderBy::Source)]);
@@ -17,7 +17,7 @@ pub(crate) fn by_source() -> World {
     world
 }
 
-/// One source whose one sink goes by the first element of the body: `["a", 1]`.
+/// Builds one source with one sink, ordered by the first element of the body: `["a", 1]`.
 pub(crate) fn by_json() -> World {
     let mut world = World::new(&[1]);
     world.order(0, &[Some(OrderBy::Json("/0".to_owned()))]);
@@ -25,13 +25,13 @@ pub(crate) fn by_json() -> World {
     world
 }
 
-/// So many bodies for each of these lanes, taking turns.
+/// Returns `each` bodies per lane, interleaved.
 pub(crate) fn bodies(lanes: &[&str], each: usize) -> Vec<String> {
     let round = |n: usize| lanes.iter().map(move |lane| format!(r#"["{lane}",{n}]"#));
     (0..each).flat_map(round).collect()
 }
 
-/// What was asked of one lane.
+/// Returns the attempts of one lane.
 fn of_lane(probe: &Probe, lane: &str) -> Vec<String> {
     let prefix = format!(r#"["{lane}","#);
     let mut asked = probe.asked();
@@ -39,7 +39,7 @@ fn of_lane(probe: &Probe, lane: &str) -> Vec<String> {
     asked
 }
 
-/// Lanes, heads that wait, members.
+/// Returns the counters of lanes, blocked lanes and lane members.
 fn counts(world: &World) -> (i64, i64, i64) {
     (world.count(Field::Lanes), world.count(Field::LanesBlocked), world.count(Field::LaneMembers))
 }
@@ -150,7 +150,7 @@ async fn sinks_of_one_source_do_not_wait_for_each_other_and_tenants_do_not_eithe
         world.probes[0].asked(),
         ["0 acme0 #1", "3 blue0 #1", "1000 acme1 #1", "1003 blue1 #1"]
     );
-    // The first is claimed alone, the others with the next look.
+    // The first is claimed alone, the others by the next scan.
     assert_eq!(world.probes[1].times(), [0, 3, 3, 3]);
     assert_eq!(world.probes[1].script.in_flight_max(), 3);
     for probe in &world.probes[1..] {
@@ -197,7 +197,7 @@ async fn nothing_of_a_lane_goes_before_its_fsync_has_returned() {
     world.probe().script.slow(Duration::from_millis(100));
     world.send(&node, "head").await;
     millis(50).await;
-    // Applied while the head is under way, and not synced when that ends.
+    // This hook is applied while the head is in flight, and is not yet synced when the head completes.
     world.disk.slow(SimOp::Sync, Duration::from_millis(300));
     world.send(&node, "next").await;
     rest().await;

@@ -1,4 +1,4 @@
-//! Active markers go once nothing is due in their second, and never leave a row behind that nobody would find.
+//! An active marker is removed once nothing is due in its second. The removal never leaves a row that no scan would find.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ fn markers(world: &World) -> usize {
     world.index().matches('A').count()
 }
 
-/// What the Writer writes when a stall lies between its stamp and its batch: a hook of the first tenant, due in the
-/// past.
+/// Builds the batch that the Writer commits if it stalls between taking the timestamp and writing: a hook of the first
+/// tenant, due in the past.
 fn late_commit(seq: u64, at_ms: u64) -> Batch {
     let envelope = Envelope {
         id: HookId::v7(at_ms, u128::from(seq) << 40),
@@ -100,7 +100,7 @@ async fn a_row_that_is_not_synced_yet_keeps_its_marker() {
     stop(node).await;
 }
 
-/// A commit of an old second lands at every moment around the removal of its marker, one moment a case.
+/// Each case applies a commit for a past second at a different moment around the removal of that second's marker.
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_slips_in_while_its_marker_is_removed_is_delivered() {
     for moment_ms in 0..40 {
@@ -110,7 +110,7 @@ async fn a_commit_that_slips_in_while_its_marker_is_removed_is_delivered() {
         world.send_to(&node, 0, "other", "two").await;
         secs(2).await;
         assert_eq!(markers(&world), 2, "nobody has looked since");
-        // Every call takes its time, so that there are moments between them.
+        // Slow down every call, so that the commit can land between two of them.
         world.disk.slow(SimOp::Read, Duration::from_millis(3));
         world.disk.slow(SimOp::Apply, Duration::from_millis(3));
         node.handles().dispatch.wake();
@@ -142,7 +142,7 @@ async fn a_commit_below_what_was_claimed_before_is_found_when_its_second_is_over
         world.send(&node, &format!("{ix}")).await;
         millis(100).await;
     }
-    // Stamped two seconds ago, and its marker is gone since.
+    // The timestamp is two seconds old, and its marker has already been removed.
     commit_late(&node, 41, EPOCH_MS + 2_000).await;
     secs(1).await;
     let attempts = world.probe().attempts();

@@ -1,5 +1,5 @@
-//! Delivery, from a synced hook to its last obligation: on a simulated disk, with sinks that do as they are told, on
-//! virtual time. Behind every scenario the whole store is held against the invariants.
+//! Delivery, from a synced hook to its last obligation, on a simulated disk with scripted sinks and virtual time. After
+//! each scenario the entire store is checked against the invariants.
 
 mod arrivals;
 mod backlogs;

@@ -1,4 +1,4 @@
-//! When acks wait for the sake of deliveries, and for how long.
+//! Backpressure: when acks are delayed to let deliveries keep up, and for how long.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::dispatch::world::{World, millis, secs, stop};
 
-/// The longest wait for an ack, in milliseconds, while ten hooks come a millisecond for a sink that takes so long.
+/// Returns the longest ack latency in milliseconds, at ten hooks per millisecond and a sink latency of `sink_ms`.
 async fn longest_ack_ms(busy_percent: u32, sink_ms: u64, batcher: BatcherConfig) -> u128 {
     let mut world = World::new(&[1]);
     (world.busy_percent, world.batcher) = (busy_percent, batcher);

@@ -1,4 +1,4 @@
-//! Rows that an operator has removed: all that were to go and no others, whatever dispatch is doing with them.
+//! Purges remove exactly the selected rows, regardless of what dispatch is doing with them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -52,7 +52,7 @@ async fn chunk(
     node.handles().dispatch.purge(step).await
 }
 
-/// To its end. Answers the chunks that removed something.
+/// Runs a purge to completion. Returns the chunks that removed something.
 pub(crate) async fn purge(
     world: &World,
     node: &Node,
@@ -66,7 +66,7 @@ pub(crate) async fn purge(
             removed.push(done.purged);
         }
         let Some(next) = done.next else { return removed };
-        // As an operator's client hands it back.
+        // Round-trip the cursor through its text form, as a client does.
         cursor = Some(next.to_string().parse().unwrap());
     }
     panic!("the purge does not end");
@@ -78,7 +78,7 @@ fn sum(chunks: &[Purged]) -> Purged {
     sum
 }
 
-/// Dead, retrying, running, waiting in memory and waiting in the store: of `acme` and of `other` alike.
+/// Gives both `acme` and `other` rows in each state: dead, retrying, running, queued in memory and pending in the store.
 async fn one_of_each() -> (World, Node) {
     let mut world = World::new(&[1]);
     (world.dispatch.concurrency, world.dispatch.max_inflight) = (2, 8);
@@ -124,7 +124,7 @@ async fn every_row_of_one_tenant_goes_with_its_hook_and_those_of_others_stay() {
     assert_eq!(after[4], before[4]);
     world.is_sound();
     let asked = world.probe().attempts();
-    // Of `acme` what ran is let run out; nothing else of it is attempted, now or after a restart.
+    // Running attempts of `acme` finish; none of its other rows is attempted, now or after a restart.
     rest().await;
     rest().await;
     let since: Vec<_> = world.probe().attempts().split_off(asked.len());
@@ -230,7 +230,7 @@ async fn chunks_are_of_500_with_deliveries_in_between_and_younger_hooks_stay() {
     loop {
         let done = chunk(&world, &node, "acme", &[Pending], cursor).await.unwrap();
         sizes.push(done.purged.pending);
-        // Something comes in and is delivered while the purge is under way.
+        // New hooks arrive and are delivered during the purge.
         let body = format!("young {}", sizes.len());
         world.send_to(&node, 1, "other", &body).await;
         world.send_to(&node, 0, "acme", &body).await;
@@ -262,8 +262,8 @@ async fn a_row_that_moves_on_during_the_purge_is_caught_in_the_next_round() {
     millis(10).await;
     assert_eq!(counts(&world, "acme")[..3], [0, 0, 1]);
     world.send_many(&node, 0, "acme", 600).await;
-    // The first chunk leaves the pending rows half done; meanwhile the claimed one is due again, behind a place the
-    // purge has yet to come by, and another is claimed.
+    // The first chunk removes only part of the pending rows. Meanwhile the claimed row becomes due again, at a position
+    // that the purge has not reached yet, and another row is claimed.
     let first = chunk(&world, &node, "acme", &Purgeable::ALL, None).await.unwrap();
     assert_eq!(first.purged, Purged { pending: 500, inflight: 0, dead: 0 });
     secs(4).await;
@@ -318,7 +318,7 @@ async fn a_write_that_failed_is_not_made_twice() {
     }
 }
 
-/// Draws below `n`.
+/// Returns a random number below `n`.
 fn draw(chance: &SimEntropy, n: usize) -> usize {
     usize::try_from(chance.bits() % u128::try_from(n).unwrap()).unwrap()
 }
@@ -334,7 +334,7 @@ fn fault(chance: &SimEntropy) -> Fault {
     fault.on(Lane::Background).after(u32::try_from(draw(chance, 6)).unwrap())
 }
 
-/// A purge under way: its states and where it goes on.
+/// A purge in progress: its states and its cursor.
 type UnderWay = (Vec<Purgeable>, Option<PurgeCursor>);
 
 async fn step(world: &World, node: &Node, chance: &SimEntropy, purging: &mut UnderWay) {
@@ -375,7 +375,7 @@ async fn step(world: &World, node: &Node, chance: &SimEntropy, purging: &mut Und
     }
 }
 
-/// Lives through `seed`: whatever is interrupted, the rows are sound, `a` can be purged to nothing and `b` is delivered.
+/// Runs one seed. After any interruption the invariants hold, `a` can be purged completely and `b` is delivered.
 async fn live(seed: u64) {
     let chance = SimEntropy::seeded(seed);
     let sources = [vec![HTTP], vec![HTTP, HTTP]];
@@ -408,7 +408,7 @@ async fn live(seed: u64) {
         } else {
             world.cut_power();
         }
-        // An open that was under way comes to its end.
+        // Let an open that is in progress finish.
         millis(10).await;
         lives.push(node);
     }
@@ -433,7 +433,7 @@ fn a_purge_among_claims_outcomes_faults_and_crashes_leaves_the_store_sound() {
     for_each_seed(live);
 }
 
-/// One source whose sink takes everything in order, and fails it.
+/// Starts one source with an ordered sink that fails, which blocks the lane.
 async fn blocked_lane(hooks: usize) -> (World, Node) {
     let mut world = World::new(&[1]);
     world.order(0, &[Some(OrderBy::Source)]);
@@ -452,7 +452,7 @@ async fn rows_that_wait_in_lanes_go_as_pending_ones_and_the_head_with_them() {
     let removed = purge(&world, &node, "acme", &[Pending]).await;
     assert_eq!(sum(&removed), Purged { pending: 1_200, ..Purged::default() });
     world.is_sound();
-    // The marker of the second in which the head was to be tried again goes with that.
+    // The marker for the head's retry is removed once that second has passed.
     secs(100).await;
     assert_eq!(world.probe().attempts(), ["acme0 #1"]);
     assert_eq!((world.hooks(), world.index().as_str()), (0, ""));

@@ -1,4 +1,4 @@
-//! Dead letters that are tried again: those asked for, each once, and in their lanes.
+//! Replay of dead letters: only the selected ones, each once, and in their lanes.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn never() -> Outcome {
     Outcome::Permanent("410".to_owned())
 }
 
-/// A node with so many dead letters, `acme0` and on, whose sink takes everything from now on.
+/// Starts a node with `count` dead letters (`acme0`, `acme1`, ...). Its sink accepts all later attempts.
 async fn with_dead(world: &World, count: usize) -> Node {
     let node = world.start().await;
     world.probe().script.answer((0..count).map(|_| never()));
@@ -32,7 +32,7 @@ async fn with_dead(world: &World, count: usize) -> Node {
     node
 }
 
-/// To its end, every cursor by way of its text.
+/// Runs a replay to completion, round-tripping every cursor through its text form.
 async fn replay(node: &Node, filter: DeadFilter) -> Vec<ReplayChunk> {
     let (mut step, mut chunks) = (ReplayStep { filter, cursor: None }, Vec::new());
     loop {
@@ -181,7 +181,7 @@ async fn what_cannot_be_read_is_skipped_and_stays() {
     damage.delete(Cf::Deliveries, &row(2));
     damage.put(Cf::Hooks, &HookKey(Seq(3)).encode(), b"no hook");
     world.write(&node, damage).await;
-    // The hook is found out when it is claimed; the keys of the missing row go at once.
+    // The corrupt hook is detected when it is claimed; the keys of the missing row are deleted immediately.
     for expected in [(1, 2), (0, 2)] {
         let chunk = replay(&node, DeadFilter::default()).await[0];
         assert_eq!((chunk.moved, chunk.skipped), expected);

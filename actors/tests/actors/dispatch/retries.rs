@@ -1,4 +1,4 @@
-//! What fails, and is tried again or given up.
+//! Failed attempts: retries and dead-lettering.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use ankusa_actors::ports::Outcome;
 
 use crate::dispatch::world::{EPOCH_MS, Loaded, World, millis, rest, retry, secs, stop};
 
-/// A world in which every breaker stays closed.
+/// Builds a world with circuit breakers disabled.
 fn world() -> World {
     let mut world = World::new(&[1]);
     world.dispatch.breaker_failures = 0;

@@ -1,5 +1,5 @@
-//! Every state of a row has a way out, and every outcome leads to one: the table, whole. And whatever happens to a
-//! source or a sink while rows of it wait, each ends, delivered or dead with a reason.
+//! The complete state table of a delivery row: every state has an exit, and every outcome leads to a state. If a source
+//! or sink changes while it has pending rows, each row is still delivered or dead-lettered with a reason.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ const DEAD: [i64; 4] = [0, 0, 0, 1];
 async fn every_outcome_leads_to_a_state() {
     let later = || Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() };
     let no = || Outcome::Permanent("no".to_owned());
-    // The end of an attempt; what it leads to while attempts are left, and when it was the last.
+    // The outcome of an attempt, the counts if attempts remain, the counts if it was the last, and the reason.
     let table: [(End, [i64; 4], [i64; 4], &str); 6] = [
         (End::Says(|| Outcome::Ok), GONE, GONE, ""),
         (End::Says(no), DEAD, DEAD, "no"),
@@ -79,24 +79,24 @@ async fn a_row_of_a_sink_that_is_left_alone_waits_as_what_it_was() {
     stop(node).await;
 }
 
-/// What a row of the second source is when the process ends.
+/// The state of the second source's rows when the process exits.
 #[derive(Clone, Copy, Debug)]
 enum Was {
     /// Due for the first time.
     Due,
-    /// Due again in a while.
+    /// Scheduled for a retry.
     Retrying,
-    /// Claimed, its attempt under way.
+    /// Claimed, with an attempt in flight.
     Claimed,
-    /// Put off because its sink kept failing.
+    /// Postponed by an open circuit breaker.
     Parked,
-    /// Given up.
+    /// Dead-lettered.
     Dead,
 }
 
 const BEFORE: fn() -> Vec<Vec<&'static str>> = || vec![vec![HTTP], vec![HTTP, LOG]];
 
-/// A life that ends with a hook of the second source whose two rows are in that state.
+/// Runs a node until a hook of the second source has both of its rows in state `was`.
 async fn left(was: Was) -> (World, Node) {
     let mut world = World::new(&[1]).next_life(&BEFORE());
     world.roles.dispatch = !matches!(was, Was::Due);
@@ -136,8 +136,8 @@ async fn left(was: Was) -> (World, Node) {
 #[test]
 fn rows_of_a_source_or_a_sink_that_is_removed_renamed_or_moved_end_and_none_loops() {
     use ReasonClass::{SinkGone, SourceGone};
-    // The sinks of the second source after the restart, `None` if it has gone or has another name now; and the classes
-    // of what is dead then of its two rows.
+    // The second source's sinks after the restart (`None` if it was removed or renamed), and the expected dead-letter
+    // classes of its two rows.
     let table: [(Option<Vec<&'static str>>, &[ReasonClass]); 6] = [
         (Some(vec![HTTP, LOG]), &[]),
         (None, &[SourceGone, SourceGone]),
@@ -148,7 +148,7 @@ fn rows_of_a_source_or_a_sink_that_is_removed_renamed_or_moved_end_and_none_loop
     ];
     for was in [Was::Due, Was::Retrying, Was::Claimed, Was::Parked, Was::Dead] {
         for (after, dead) in &table {
-            // What a killed life leaves running ends with its runtime.
+            // Use one runtime per case: dropping it ends the tasks that a killed node leaves running.
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = runtime.enable_time().start_paused(true).build().unwrap();
             runtime.block_on(ends(was, after.clone(), dead));
@@ -171,7 +171,7 @@ async fn ends(was: Was, after: Option<Vec<&'static str>>, dead: &[ReasonClass]) 
     classes.sort_unstable();
     let hooks = if matches!(was, Was::Parked) { 2 } else { 1 };
     let expected: Vec<_> = match was {
-        // What was given up is not taken up again.
+        // Dead letters are not retried.
         Was::Dead => vec![ReasonClass::Sink; 2],
         Was::Due | Was::Retrying | Was::Claimed | Was::Parked => {
             dead.iter().flat_map(|class| vec![*class; hooks]).collect()

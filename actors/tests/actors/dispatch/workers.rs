@@ -1,11 +1,11 @@
-//! Dispatch on workers of its own.
+//! Dispatch on its own worker threads.
 
 use ankusa_actors::dispatch::DispatchMsg;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::dispatch::world::{World, secs};
 
-/// It runs only while it is blocked on.
+/// Builds a runtime that runs only inside `block_on`.
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
 }

@@ -1,4 +1,4 @@
-//! A whole node with probes for sinks.
+//! A complete node whose sinks are probes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -36,10 +36,10 @@ use tokio::runtime::Handle;
 pub(crate) const HTTP: &str = "Elixir.Ankusa.Sink.Http";
 pub(crate) const LOG: &str = "Elixir.Ankusa.Sink.Log";
 
-/// The date at the start: the first millisecond of a second.
+/// The wall-clock time at the start: the first millisecond of a second.
 pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// Chance that always falls the same way.
+/// An RNG that always returns the same value.
 pub(crate) struct Loaded(pub(crate) f64);
 
 impl Entropy for Loaded {
@@ -52,7 +52,7 @@ impl Entropy for Loaded {
     }
 }
 
-/// A sink with a script, which also notes when it was asked.
+/// A scripted sink that records the time of each attempt.
 pub(crate) struct Probe {
     pub(crate) script: SimSink,
     clock: Arc<SimClock>,
@@ -62,7 +62,7 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// The next attempt of the hook with this body panics.
+    /// Makes the next attempt of the hook with this body panic.
     pub(crate) fn panic_at(&self, body: &str) {
         self.panics.lock().unwrap().push(body.to_owned());
     }
@@ -71,12 +71,12 @@ impl Probe {
         self.asked.lock().unwrap().clone()
     }
 
-    /// Without the times.
+    /// Returns the attempts without their times.
     pub(crate) fn attempts(&self) -> Vec<String> {
         self.asked().iter().map(|line| line.split_once(' ').unwrap().1.to_owned()).collect()
     }
 
-    /// When, in milliseconds since the start.
+    /// Returns the time of each attempt, in milliseconds since the start.
     pub(crate) fn times(&self) -> Vec<u64> {
         self.asked().iter().map(|line| line.split_once(' ').unwrap().0.parse().unwrap()).collect()
     }
@@ -102,14 +102,14 @@ impl Sink for Probe {
             at.map(|at| panics.remove(at)).is_some()
         };
         if panics {
-            // As a panic does, without the report of one.
+            // Unwind without running the panic hook, which would print a report.
             std::panic::resume_unwind(Box::new("told to panic"));
         }
         self.script.deliver(delivery).await
     }
 }
 
-/// The disk as one process sees it: once that is dead it opens nothing any more, whatever of it still runs here.
+/// One process's view of the disk. After the process is killed, its remaining tasks can no longer open the store.
 struct Mounted {
     engine: SimEngine,
     alive: Arc<AtomicBool>,
@@ -129,7 +129,7 @@ impl Engine for Mounted {
             return Err(self.dead());
         }
         let kv = self.engine.open().await?;
-        // It may have died meanwhile.
+        // The process may have been killed during the open.
         if self.alive.load(Ordering::Relaxed) { Ok(kv) } else { Err(self.dead()) }
     }
 
@@ -169,7 +169,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Sources with so many HTTP sinks each, named `s0`, `s1` ...
+    /// Builds sources `s0`, `s1`, ... with the given numbers of HTTP sinks.
     pub(crate) fn new(sinks: &[usize]) -> Self {
         let modules: Vec<Vec<_>> = sinks.iter().map(|count| vec![HTTP; *count]).collect();
         Self::with(SimDisk::empty(), Arc::new(SimClock::at(EPOCH_MS)), &modules)
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    /// Another process on the same disk, perhaps with other sinks.
+    /// Builds another process on the same disk, possibly with different sinks.
     pub(crate) fn next_life(&self, modules: &[Vec<&'static str>]) -> Self {
         let next = Self::with(Arc::clone(&self.disk), Arc::clone(&self.clock), modules);
         next.ids.store(self.ids.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Says what the sinks of a source take their hooks in order by.
+    /// Sets the ordering key of each of a source's sinks.
     pub(crate) fn order(&mut self, source: usize, by: &[Option<OrderBy>]) {
         let id = format!("s{source}");
         let ordered = |source: &Arc<Source>| {
@@ -225,7 +225,7 @@ impl World {
         self.sources = Arc::new(self.sources.iter().map(ordered).collect());
     }
 
-    /// Says whose the sources are, in their order.
+    /// Sets the tenant of each source, in source order.
     pub(crate) fn owners(&mut self, tenants: &[&str]) {
         let owned = |(source, tenant): (&Arc<Source>, &&str)| Source {
             tenant: (*tenant).to_owned(),
@@ -234,13 +234,13 @@ impl World {
         self.sources = Arc::new(self.sources.iter().zip(tenants).map(owned).collect());
     }
 
-    /// The process dies; the machine does not.
+    /// Kills the process. The machine keeps running.
     pub(crate) fn kill(&self) {
         self.alive.store(false, Ordering::Relaxed);
         self.disk.kill();
     }
 
-    /// The machine dies.
+    /// Cuts the machine's power.
     pub(crate) fn cut_power(&self) {
         self.alive.store(false, Ordering::Relaxed);
         self.disk.cut_power();
@@ -347,7 +347,7 @@ impl World {
         }
     }
 
-    /// Commits `count` hooks at once, with bodies `<prefix>0`, `<prefix>1` ...
+    /// Commits `count` hooks concurrently, with bodies `<prefix>0`, `<prefix>1` ...
     pub(crate) async fn send_many(&self, node: &Node, source: usize, tenant: &str, count: usize) {
         let mut waiting = Vec::new();
         for ix in 0..count {
@@ -364,7 +364,7 @@ impl World {
         node.handles().dispatch.snapshot()
     }
 
-    /// Holds every row of the store against the invariants.
+    /// Checks every row of the store against the invariants.
     pub(crate) fn is_sound(&self) {
         let rows = Cf::ALL.into_iter().flat_map(|cf| {
             self.disk.rows(cf).into_iter().map(move |(key, value)| (cf, key, value))
@@ -374,7 +374,7 @@ impl World {
         assert_eq!(lines, Vec::<String>::new());
     }
 
-    /// One of the node's counters.
+    /// Reads one of the node's counters.
     pub(crate) fn count(&self, field: Field) -> i64 {
         let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();
         let rows = self.disk.rows(Cf::Counters);
@@ -382,7 +382,7 @@ impl World {
         row.map_or(0, |(_, value)| counters::read(value).unwrap())
     }
 
-    /// The tags of the rows of the index, one each.
+    /// Returns the tag byte of each index row.
     pub(crate) fn index(&self) -> String {
         let rows = self.disk.rows(Cf::Index);
         let real = rows.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
@@ -398,12 +398,12 @@ impl World {
         self.disk.rows(Cf::Hooks).len()
     }
 
-    /// Writes past everybody, as a release with a bug would.
+    /// Writes directly to the store, bypassing the actors, as a buggy release would.
     pub(crate) async fn write(&self, node: &Node, batch: Batch) {
         node.handles().store.apply(batch, Lane::Commit).await.unwrap();
     }
 
-    /// What happened to deliveries, without how long it took.
+    /// Returns the delivery events, without their durations.
     pub(crate) fn delivered(&self) -> Vec<String> {
         let lines = self.events.lines().into_iter();
         let delivered = lines.filter(|line| line.starts_with("De"));
@@ -450,12 +450,12 @@ pub(crate) fn retry(reason: &str) -> Outcome {
     Outcome::Retry(reason.to_owned())
 }
 
-/// Long enough for everything to come to rest: markers too.
+/// Waits until all work has finished, including the removal of markers.
 pub(crate) async fn rest() {
     secs(40).await;
 }
 
-/// Virtual time.
+/// Sleeps in virtual time.
 pub(crate) async fn secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
@@ -468,11 +468,11 @@ pub(crate) async fn stop(node: Node) {
     assert!(node.stop(Duration::from_secs(100)).await);
 }
 
-/// Lives one seed, if `ANKUSA_SEED` says which; else the first few.
+/// Runs the seed in `ANKUSA_SEED` if it is set, otherwise the first 20 seeds.
 pub(crate) fn for_each_seed(live: impl AsyncFn(u64)) {
     let one = std::env::var("ANKUSA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     for seed in one.map_or(0..20, |seed| seed..seed + 1) {
-        // What a killed life leaves running ends with its runtime.
+        // Use one runtime per seed: dropping it ends the tasks that a killed node leaves running.
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         eprintln!("ANKUSA_SEED={seed}");

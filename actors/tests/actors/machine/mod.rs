@@ -1,7 +1,7 @@
-//! Random commands to a whole node, against books a child could keep: what is owed to whom, as plain maps and numbers.
+//! Model-based test: random commands to a complete node, checked against a simple model (`Books`) of maps and numbers.
 //!
-//! What a power cut would leave has books of its own. The node has two tenants, and a command about an attempt chooses
-//! among three of them, so that commands meet. Time goes by in hours, and only when a command says so.
+//! The model separately tracks the state that would survive a power cut. There are only two tenants, and a command on an
+//! attempt chooses among three attempts, so that commands interact. Time advances in hours, and only by command.
 
 mod world;
 
@@ -15,13 +15,13 @@ pub use world::{Disk, World};
 /// One command.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Hooks that arrive together, each owed to so many sinks.
+    /// Hooks that arrive together, each with `sinks` deliveries.
     Commit {
         tenant: usize,
         sinks: u16,
         hooks: usize,
     },
-    /// The same, and the fsync fails.
+    /// A commit whose fsync fails.
     FailSync {
         tenant: usize,
         sinks: u16,
@@ -32,21 +32,21 @@ pub enum Step {
         key: u8,
         hooks: usize,
     },
-    /// One such hook, and the fsync fails.
+    /// A commit of one keyed hook whose fsync fails.
     FailSyncKeyed {
         tenant: usize,
         key: u8,
     },
-    /// The receiver of one of the attempts under way answers.
+    /// The receiver responds to one of the attempts in flight.
     Deliver(usize),
     Fail(usize),
     Refuse(usize),
-    /// Every retry is due.
+    /// Advances time until every retry is due.
     Advance,
     CrashDispatch,
     Kill,
     CutPower,
-    /// The receivers of all attempts under way take them meanwhile.
+    /// A graceful restart, during which all attempts in flight succeed.
     StopStart,
 }
 
@@ -55,37 +55,37 @@ pub enum Step {
 pub struct Row {
     pub attempts: u32,
     pub is_dead: bool,
-    /// In the hour it failed it is not tried again.
+    /// The hour of the last failure. The row is not retried within that hour.
     pub failed_in: Option<u64>,
 }
 
-/// What is owed, by hook and sink.
+/// Delivery rows, by hook and sink.
 pub type Rows = BTreeMap<(usize, u16), Row>;
 
-/// A dedupe key is forgotten so many hours after its hook.
+/// The TTL of a dedupe key, in hours.
 pub const KEY_HOURS: u64 = 3;
 
 /// The hook that holds each dedupe key of a tenant, and the hour it was committed in.
 pub type Keys = BTreeMap<(usize, u8), (usize, u64)>;
 
-/// The books.
+/// The model of the node's state.
 #[derive(Clone, Debug, Default)]
 pub struct Books {
     pub applied: Rows,
-    /// What a power cut would leave of them.
+    /// The rows that would survive a power cut.
     pub durable: Rows,
-    /// A power cut leaves them as they are: they change with an fsync.
+    /// Dedupe keys. Every change is synced, so a power cut does not affect them.
     pub keys: Keys,
     /// The tenant of every hook that was ever sent.
     pub tenants: Vec<usize>,
     pub hour: u64,
 }
 
-/// A row is dead after so many attempts.
+/// A row is dead-lettered after this many attempts.
 pub const MAX_ATTEMPTS: u32 = 3;
 
 impl Books {
-    /// Attempts under way.
+    /// Returns the attempts in flight.
     pub fn asked(&self) -> Vec<(usize, u16)> {
         let asked = self.applied.iter().filter(|(_, row)| self.is_asked(row));
         asked.map(|(key, _)| *key).collect()
@@ -109,7 +109,7 @@ impl Books {
     fn commit_keyed(&mut self, tenant: usize, key: u8, hooks: usize) {
         for _ in 0..hooks {
             if self.keys.contains_key(&(tenant, key)) {
-                // Sent, and nothing came of it.
+                // The hook was sent but not stored.
                 self.tenants.push(tenant);
             } else {
                 self.keys.insert((tenant, key), (self.tenants.len(), self.hour));
@@ -119,13 +119,13 @@ impl Books {
         }
     }
 
-    /// Time goes by, and the sweep is not far behind.
+    /// Advances time and sweeps the expired keys.
     fn advance(&mut self) {
         self.hour += 2;
         let (before, hour) = (self.keys.len(), self.hour);
         self.keys.retain(|_, (_, since)| *since + KEY_HOURS > hour);
         if self.keys.len() < before {
-            // It is durable, and so is all that was written before.
+            // The sweep is synced, which also makes all earlier writes durable.
             self.is_synced();
         }
     }
@@ -147,7 +147,7 @@ impl Books {
             Step::CommitKeyed { tenant, key, hooks } => self.commit_keyed(*tenant, *key, *hooks),
             Step::FailSync { tenant, sinks: _ } | Step::FailSyncKeyed { tenant, key: _ } => {
                 self.tenants.push(*tenant);
-                // The store is opened again, and an open writes down what it finds.
+                // The store is reopened, and an open persists everything that it recovers.
                 self.is_synced();
             }
             Step::Deliver(which) => {
@@ -158,7 +158,7 @@ impl Books {
             Step::Refuse(which) => self.failed(*which, true),
             Step::Advance => self.advance(),
             Step::CrashDispatch => {
-                // Claims that were nobody's are due again, durably.
+                // Orphaned claims are made due again, with an fsync.
                 if !self.asked().is_empty() {
                     self.is_synced();
                 }
@@ -179,7 +179,7 @@ impl Books {
     }
 }
 
-/// The machine on one kind of disk.
+/// The state machine for one kind of disk.
 #[derive(Debug)]
 pub struct Machine<D>(std::marker::PhantomData<D>);
 
@@ -221,7 +221,7 @@ impl<D: Disk> ReferenceStateMachine for Machine<D> {
     fn preconditions(books: &Books, step: &Step) -> bool {
         match step {
             Step::Deliver(_) | Step::Fail(_) | Step::Refuse(_) => books.choose(0).is_some(),
-            // A repeated hook asks for no fsync.
+            // A duplicate needs no fsync.
             Step::FailSyncKeyed { tenant, key } => !books.keys.contains_key(&(*tenant, *key)),
             Step::Commit { .. }
             | Step::CommitKeyed { .. }

@@ -1,4 +1,4 @@
-//! The node the commands go to.
+//! The node under test, which receives the commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -39,25 +39,25 @@ const HTTP: &str = "Elixir.Ankusa.Sink.Http";
 const TENANTS: [&str; 2] = ["acme", "blue"];
 const HOUR_MS: u64 = 3_600_000;
 
-/// Enough for everything that a command sets going.
+/// Enough time for all work that a command triggers.
 const MOMENT: Duration = Duration::from_millis(150);
 
-/// Enough for a node to notice that somebody has set the clock, and for what a start sets going.
+/// Enough time for the node to detect a clock change, and for the work that a start triggers.
 const WHILE: Duration = Duration::from_millis(1_500);
 
-/// What the store of a node is on.
+/// The disk under a node's store.
 pub trait Disk: std::fmt::Debug + 'static {
-    /// Whether a power cut can be had, and what it would leave be read.
+    /// Whether this disk can simulate a power cut and report its durable rows.
     const LOSES_POWER: bool;
 
     fn new() -> Self;
-    /// For one process.
+    /// Returns an engine for one process.
     fn engine(&self) -> Arc<dyn Engine>;
-    /// The next fsync fails.
+    /// Makes the next fsync fail.
     fn fail_sync(&self);
-    /// The process is gone, and with `power` the machine too.
+    /// Kills the process and, if `power` is set, cuts the power too.
     fn end(&self, power: bool);
-    /// What a power cut would leave.
+    /// Returns the rows that would survive a power cut.
     fn durable_rows(&self, cf: Cf) -> Vec<Pair>;
 }
 
@@ -85,7 +85,7 @@ impl Sink for Receiver {
         self.asked.lock().unwrap().insert(key, answer);
         match answered.await {
             Ok(outcome) => outcome,
-            // Asked anew by another process; this one is dead.
+            // This process is dead; the next one repeats the attempt.
             Err(_) => std::future::pending().await,
         }
     }
@@ -95,7 +95,7 @@ fn number_of(envelope: &Envelope) -> usize {
     std::str::from_utf8(&envelope.body).unwrap().parse().unwrap()
 }
 
-/// A node, and what its clients know.
+/// A node and the state that its clients know.
 pub struct World<D> {
     runtime: Runtime,
     disk: D,
@@ -121,7 +121,7 @@ fn settings() -> NodeSettings {
         roles: Roles { edge: true, dispatch: true, storage: false },
         value_version: ValueVersion::V1,
         batcher: BatcherConfig { partitions: 1, ..BatcherConfig::default() },
-        // No step is over before what has expired is gone.
+        // Sweep often, so that expired keys are deleted before a step ends.
         dedupe: DedupeConfig { sweep_interval_ms: 20, ..DedupeConfig::default() },
         store: StoreConfig {
             reopen_min_interval_ms: 1,
@@ -201,7 +201,7 @@ impl<D: Disk> World<D> {
         self.node = Some(self.runtime.block_on(node).unwrap());
     }
 
-    /// `books` are those after the step.
+    /// Applies `step` to the node. `books` is the model after the step.
     pub(super) fn take(&mut self, step: &Step, books: &Books) {
         match step {
             Step::Commit { tenant, sinks, hooks } => {
@@ -352,7 +352,7 @@ impl<D: Disk> World<D> {
         page.pairs.into_iter().filter(|(key, value)| !is_sentinel(cf, key, value)).collect()
     }
 
-    /// Compares all there is with the books.
+    /// Compares the node's entire state with the model.
     pub(super) fn is_as_in(&self, books: &Books) {
         let seen = Seen::of(|cf| self.rows(cf));
         assert_eq!(seen.rows, books.applied);
@@ -369,13 +369,13 @@ impl<D: Disk> World<D> {
     }
 }
 
-/// A store, read.
+/// The decoded contents of a store.
 struct Seen {
     rows: Rows,
     /// The size of every hook that is stored.
     sizes: BTreeMap<usize, i64>,
     counters: BTreeMap<(Option<usize>, Field), i64>,
-    /// Who holds each dedupe key.
+    /// The hook that holds each dedupe key.
     keys: BTreeMap<(usize, u8), HookId>,
 }
 
@@ -399,7 +399,7 @@ impl Seen {
             let key = DeliveryKey::decode(&key).unwrap();
             let row = DeliveryRow::decode(&value).unwrap();
             let hour = (row.at_ms - 1_700_000_000_000) / HOUR_MS;
-            // A retry waits for an hour; a dead row has the time it died.
+            // A retry is due one hour after the failure; a dead row stores the time at which it was dead-lettered.
             let failed_in = match row.state {
                 RowState::Dead => Some(hour),
                 RowState::Pending => (row.attempts > 0).then(|| hour - 1),
@@ -433,7 +433,7 @@ impl Seen {
         Self { rows: found, sizes, counters, keys }
     }
 
-    /// The counters are those of the books, and every hook of the books is there.
+    /// Asserts that the counters match the model, and that every hook in the model is stored.
     fn counts_as_in(&self, books: &Books) {
         let mut expected: BTreeMap<(Option<usize>, Field), i64> = BTreeMap::new();
         for ((number, _), row) in &books.applied {
@@ -459,7 +459,7 @@ impl Seen {
         }
         expected.retain(|_, count| *count != 0);
         assert_eq!(self.counters, expected);
-        // What nobody is owed any more is reclaimed.
+        // Hooks without deliveries are reclaimed.
         let owed: BTreeSet<_> = books.applied.keys().map(|(number, _)| *number).collect();
         let stored: BTreeSet<_> = self.sizes.keys().copied().collect();
         assert_eq!(stored, owed);

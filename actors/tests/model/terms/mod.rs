@@ -1,4 +1,4 @@
-//! Random terms and stored values, for the tests that have no use for chosen ones.
+//! Generators of random terms and stored values.
 
 use ankusa_actors::model::delivery::{DeliveryRow, RowState};
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
@@ -77,7 +77,7 @@ pub(crate) fn term() -> impl Strategy<Value = Vec<u8>> {
     term_of(leaf(true))
 }
 
-/// The same without floats as digits.
+/// Like `term`, but without text-encoded floats.
 pub(crate) fn term_without_printed_floats() -> impl Strategy<Value = Vec<u8>> {
     term_of(leaf(false))
 }
@@ -104,7 +104,7 @@ fn term_of(leaf: impl Strategy<Value = Vec<u8>> + 'static) -> impl Strategy<Valu
     })
 }
 
-/// A term in the one encoding that this node and Erlang write alike: no map has a second key.
+/// A term that this node and Erlang encode identically: no map has more than one key.
 fn plain_term() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         any::<u8>().prop_map(|byte| vec![97, byte]),
@@ -171,7 +171,7 @@ pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
     )
 }
 
-/// Keys that no release knows yet: between, before and after those of today, in the order they are kept.
+/// Unknown keys that sort before, between and after the current ones, in stored order.
 fn unknown() -> impl Strategy<Value = Vec<(Vec<u8>, Vec<u8>)>> {
     let names = proptest::collection::btree_set("[a-z]{3,4}_x", 0..5);
     (names, vec(plain_term(), 5)).prop_map(|(names, values)| {
@@ -224,7 +224,7 @@ pub(crate) fn damaged(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Va
     })
 }
 
-/// Bytes that are no accident: tags, small counts and noise.
+/// Structured noise: tags, small counts and random bytes.
 pub(crate) fn noise() -> impl Strategy<Value = Vec<u8>> {
     let tags = prop::sample::select((68..=121).collect::<Vec<u8>>());
     vec(prop_oneof![tags, 0..3_u8, any::<u8>()], 0..24).prop_map(|bytes| versioned(&bytes))

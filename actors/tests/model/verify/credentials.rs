@@ -32,7 +32,7 @@ fn a_bearer_token_is_one_of_the_list() {
         }
     }
     assert_eq!(check(&bearer, &[("X-Token", "old")], "body"), MISSING);
-    // Whoever comes second may have put it there.
+    // The second header may have been added by another party.
     let twice = [("Authorization", "Bearer wrong"), ("Authorization", "Bearer old")];
     assert_eq!(check(&bearer, &twice, "body"), NO_MATCH);
 }
@@ -89,7 +89,7 @@ fn a_client_is_known_by_any_one_thing_its_certificate_says() {
         ("cn:a.acme.example".to_owned(), NO_MATCH),
         ("dns:A.ACME.example".to_owned(), Ok(())),
         ("dns:acme.example".to_owned(), NO_MATCH),
-        // A name with a star is a name: nothing is matched against it.
+        // A name with `*` is compared literally, not as a wildcard.
         ("dns:x.b.example".to_owned(), NO_MATCH),
         ("dns:*.b.example".to_owned(), Ok(())),
         ("dns:sender".to_owned(), NO_MATCH),

@@ -1,4 +1,4 @@
-//! What a provider asks before it sends hooks, and what it is told.
+//! The handshakes that providers send before hooks, and the responses to them.
 
 use ankusa_actors::model::handshake::{
     Handshake, HandshakeRefusal, HandshakeSpec, MAX_CHALLENGE_BYTES, MAX_RESPONSE_BYTES, Reply,
@@ -95,7 +95,7 @@ fn x_hears_the_hmac_of_its_token_and_of_nothing_that_could_be_a_hook() {
     ] {
         assert_eq!(twitter.on_get(Some(refused)), MALFORMED, "{refused}");
     }
-    // And what was had signed here is no hook.
+    // A token that the handshake has signed must not be accepted as a hook.
     let (hook, signed) = (b"{\"a\":1}".as_slice(), b"MTc3NTI2-x_Y.z~=+/".as_slice());
     let longer = [b'1'; MAX_CHALLENGE_BYTES + 1];
     for (body, expected) in

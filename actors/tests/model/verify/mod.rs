@@ -1,5 +1,5 @@
-//! Inbound verification: every preset against its provider's own example, the documented rules, and what no request may
-//! do.
+//! Inbound verification: every preset against its provider's example, the documented rules, and properties of all
+//! requests.
 
 mod credentials;
 mod handshakes;

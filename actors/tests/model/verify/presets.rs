@@ -94,7 +94,7 @@ fn slack_accepts_the_example_of_its_documentation() {
 #[test]
 fn standard_webhooks_accepts_the_vector_of_its_reference_libraries() {
     let verifier = preset("standard_webhooks", "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
-    // Beside it an asymmetric signature, as in the example headers of the specification.
+    // The header also has an asymmetric signature, as in the Standard Webhooks example.
     let sent = [
         ("webhook-id", "msg_p5jXN8AQM9LWM0D4loKWxJek"),
         ("webhook-timestamp", "1614265330"),
@@ -107,8 +107,8 @@ fn standard_webhooks_accepts_the_vector_of_its_reference_libraries() {
     assert_eq!(verifier.verify(&sent, br#"{"test": 2432232314}"#, 1_614_265_330), Ok(()));
 }
 
-/// Stripe publishes no whole example: this is the body and the secret of its SDK's tests, the digest computed with
-/// Python, and the other entries its documentation and those tests put beside it.
+/// Stripe publishes no complete example. The body and secret come from its SDK's tests, the digest was computed with
+/// Python, and the other header entries come from its documentation and those tests.
 #[test]
 fn stripe_accepts_a_request_like_those_of_its_sdk() {
     let verifier = preset("stripe", "whsec_test_secret");
@@ -122,7 +122,7 @@ fn stripe_accepts_a_request_like_those_of_its_sdk() {
     );
 }
 
-/// The digests that Stripe's SDK holds its own HMAC against.
+/// The digests against which Stripe's SDK tests its own HMAC.
 #[test]
 fn the_digests_of_stripes_sdk_are_ours() {
     let verifier =

@@ -1,4 +1,4 @@
-//! What holds for every request.
+//! Properties that hold for every request.
 
 use ankusa_actors::model::verify::{Reason, Verifier, VerifySpec};
 use base64::Engine;
@@ -16,7 +16,7 @@ fn senders() -> impl Strategy<Value = (&'static str, String)> {
         .prop_map(|(name, key)| (name, format!("whsec_{}", BASE64_STANDARD.encode(key))))
 }
 
-/// Blocks that read a signature header in every way there is.
+/// `verify` blocks that cover every way of parsing a signature header.
 fn blocks() -> Vec<Value> {
     let custom = |parse: Value| {
         let mut block = json!({
@@ -36,7 +36,7 @@ fn blocks() -> Vec<Value> {
     presets.into_iter().chain(customs).collect()
 }
 
-/// A value that begins to look like something, or does not.
+/// A value that is either random or resembles a valid header.
 fn values() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         vec(any::<u8>(), 0..200),

@@ -1,5 +1,5 @@
-//! Every preset and generic type against requests that somebody else has signed, and each of those spoiled in every way
-//! that has its own answer.
+//! Every preset and generic type against independently signed requests, and against each modification of those requests
+//! that has a distinct rejection reason.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ impl Sent {
         verifier(self.block.clone())
     }
 
-    /// With other keys in the block.
+    /// Builds the verifier with `keys` overriding those in the block.
     fn verifier_with(&self, keys: &Value) -> Verifier {
         let mut block = self.block.clone();
         block.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
@@ -133,7 +133,7 @@ fn no_vector_verifies_for_another_body_method_or_url() {
         let other = Sent { query: Some("a=b".to_owned()), ..sent.clone() };
         match (covers_url, sent.name.as_str(), &sent.query) {
             (false, _, _) => assert_eq!(other.answer(), Ok(()), "{}", sent.name),
-            // Without its digest in the query, nothing proves a body that is no form.
+            // Without its digest in the query, a non-form body is not authenticated.
             (true, "twilio", Some(query)) if query.contains("bodySHA256") => {
                 assert_eq!(other.answer(), Err(Reason::MissingSignature));
             }
@@ -152,7 +152,7 @@ fn a_missing_header_is_told_as_such_and_never_passes() {
             let mut less = sent.clone();
             let (name, _) = less.headers.remove(at);
             let expected = match name.as_str() {
-                // Its body is then taken for what was signed.
+                // The encoded body is then treated as the signed content.
                 "Content-Encoding" => Reason::NoMatch,
                 _ => Reason::MissingSignature,
             };
@@ -220,8 +220,8 @@ proptest! {
         let (name, value) = &mut sent.headers[header];
         let at = at.index(value.len());
         value[at] ^= change;
-        // Letters of hex and names of media types are read in either case, parameters of a type are none of ours, and
-        // a pair of another key may say anything.
+        // Hex digits and media types are case-insensitive, media type parameters are ignored, and a pair with an unknown
+        // key may contain anything.
         let is_loose = change == 0x20
             || name == "Content-Type"
             || name == "Content-Encoding"

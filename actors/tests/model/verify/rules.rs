@@ -87,7 +87,7 @@ fn the_signatures_of_a_stripe_header_are_its_v1_pairs() {
         (format!("t={ts},v1"), Err(Reason::MalformedSignature)),
         (right.clone(), Err(Reason::MalformedSignature)),
         (String::new(), Err(Reason::MalformedSignature)),
-        // The first `t` is both the one judged and the one signed.
+        // The first `t` is used for both the tolerance check and the signature.
         (format!("t={ts},t=1,v1={right}"), Ok(())),
         (format!("t=1,t={ts},v1={right}"), Err(Reason::TimestampOutOfTolerance)),
         (format!("v1={right}"), Err(Reason::MissingSignature)),
@@ -153,7 +153,7 @@ fn a_repeated_signature_header_is_joined_with_commas() {
         vec!["v1,wrong", &right],
         vec![&right, "v1,wrong"],
         vec!["v1a,AAAA v1a,BBBB", "v1,wrong", &right],
-        // One that was taken apart at its own comma.
+        // One signature split at its own comma.
         vec!["v1", &right[3..]],
     ] {
         let mut sent = sent[..2].to_vec();
@@ -163,7 +163,7 @@ fn a_repeated_signature_header_is_joined_with_commas() {
         assert_eq!(preset(name, secret).verify(&sent, BODY, NOW), Ok(()), "{lines:?}");
     }
 
-    // Where the header is one signature, two of them are none.
+    // If the header contains a single signature, sending it twice is invalid.
     let (name, value) = signed("github", SECRET, BODY, "").remove(0);
     let sent = [(name.clone(), value.clone()), (name, value)];
     assert_eq!(preset("github", SECRET).verify(&sent, BODY, NOW), Err(Reason::NoMatch));
@@ -363,13 +363,13 @@ fn a_custom_scheme_signs_what_its_template_says() {
         "signed": "v9|{ts}|{header:X-Nonce}|{body}}|{header:x-nonce}", "timestamp_header": "X-Time",
     }));
     assert_eq!(verifier.scheme_name(), Some("custom"));
-    // What the request sends is not read as a template.
+    // Request content is not expanded as a template.
     let digest = hex(&hmac_sha256(b"k", &[b"v9|1688169000|{body}|{ts}}|{body}"]));
     let sent = [("X-Signature", digest.as_str()), ("X-Nonce", "{body}"), ("X-Time", "1688169000")];
     assert_eq!(check(&verifier, &sent, "{ts}"), Ok(()));
     assert_eq!(check(&verifier, &sent[..2], "{ts}"), Err(Reason::MissingSignature));
     assert_eq!(check(&verifier, &[sent[0], sent[2]], "{ts}"), Err(Reason::MissingSignature));
-    // An empty header is there.
+    // An empty header counts as present.
     let digest = hex(&hmac_sha256(b"k", &[b"v9|1688169000||{ts}}|"]));
     let sent = [("X-Signature", digest.as_str()), ("X-Nonce", ""), ("X-Time", "1688169000")];
     assert_eq!(check(&verifier, &sent, "{ts}"), Ok(()));
@@ -403,7 +403,7 @@ fn a_secret_is_used_as_its_scheme_says() {
             "{written}"
         );
     }
-    // Bits that are no whole byte are let go.
+    // Trailing bits that do not fill a byte are ignored.
     let sent = signed("standard_webhooks", "whsec_AAA=", BODY, &NOW.to_string());
     assert_eq!(preset("standard_webhooks", "whsec_AAB=").verify(&sent, BODY, NOW), Ok(()));
 

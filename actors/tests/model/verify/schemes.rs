@@ -1,4 +1,4 @@
-//! Schemes spelled out by a source, and what of a `verify` block is refused with them.
+//! Custom schemes that a source defines, and the `verify` settings that are rejected with them.
 
 use ankusa_actors::model::verify::{
     Judge, MAX_FORM_FIELDS, MAX_SIGNATURES, Reason, Request, Verifier, VerifySpec, VerifyType,
@@ -88,7 +88,7 @@ fn a_form_is_its_fields_or_proven_by_its_digest_or_nothing() {
         (None, Some("application/json"), "{}", "https://h/p", Err(Reason::MissingSignature)),
         (Some(digest.as_str()), None, "", signed_query.as_str(), Ok(())),
         (Some(digest.as_str()), None, "x", signed_query.as_str(), Err(Reason::NoMatch)),
-        // The digest counts even for a form.
+        // The digest is checked even for a form.
         (Some(digest.as_str()), form, "a=1", signed_query.as_str(), Err(Reason::NoMatch)),
         (None, form, &many(MAX_FORM_FIELDS), "https://h/pa1", Ok(())),
         (None, form, &many(MAX_FORM_FIELDS + 1), "https://h/pa1", Err(Reason::MalformedBody)),
@@ -128,7 +128,7 @@ fn a_time_of_signing_may_stand_in_a_pair_or_in_the_body() {
     ] {
         assert_eq!(check(&pairs, &[("X-S", &value)], "body"), expected, "{value}");
     }
-    // Two lines are one header, with what separates its pairs between.
+    // Two header lines are joined with the pair separator.
     let lines = [("X-S", "at=1688169000999".to_owned()), ("x-s", format!("s={right}"))];
     assert_eq!(check(&pairs, &lines, "body"), Ok(()));
 
@@ -145,7 +145,7 @@ fn a_time_of_signing_may_stand_in_a_pair_or_in_the_body() {
     assert_eq!(answer("no json", "no json"), Err(Reason::MissingSignature));
     let text = r#"{"webhookTimestamp":"now"}"#;
     assert_eq!(answer(text, text), Err(Reason::MalformedSignature));
-    // What nobody has signed is not looked into.
+    // Content is not inspected unless its signature is valid.
     assert_eq!(answer(stale, fresh), Err(Reason::NoMatch));
 }
 
@@ -177,7 +177,7 @@ fn a_source_may_say_which_body_is_signed() {
         ]);
         assert_eq!(ask(&github(form), None, &headers, &sent, max), expected, "{form:?}");
     }
-    // A bomb that nobody could have signed is not inflated.
+    // A decompression bomb with a malformed signature is not inflated.
     let headers = headers(&[("x-hub-signature-256", "none"), ("content-encoding", "gzip")]);
     let answer = ask(&github(Some("inflated")), None, &headers, &sent, 0);
     assert_eq!(answer, Err(Reason::MalformedSignature));
@@ -359,7 +359,7 @@ fn a_block_that_would_not_do_what_it_says_is_refused() {
     }
 }
 
-/// A value for a key, good or not.
+/// A valid or invalid value for a key.
 fn values() -> impl Strategy<Value = Value> {
     let texts = "([{}]|body|ts|url|form|https://|header:|[a-f0-9]{2}|[A-Za-z+/=;,: -]){0,12}";
     prop_oneof![

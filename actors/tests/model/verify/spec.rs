@@ -1,4 +1,4 @@
-//! What a `verify` block may say.
+//! Validation of `verify` blocks.
 
 use ankusa_actors::model::verify::{SecretSpec, Verifier, VerifySpec, VerifyType};
 use serde_json::{Value, json};

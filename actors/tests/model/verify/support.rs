@@ -1,4 +1,4 @@
-//! A sender of each scheme, written apart from the node's checks.
+//! A sender for each scheme, implemented independently of the node's verifiers.
 
 use ankusa_actors::model::verify::{
     Judge, Reason, Request, SignatureVerifier, Verifier, VerifySpec,
@@ -11,13 +11,13 @@ use sha2::Sha256;
 
 pub(crate) type Headers = Vec<(String, Vec<u8>)>;
 
-/// The time at which the requests of these tests are signed and, unless a test says otherwise, judged.
+/// The time at which test requests are signed and, by default, verified.
 pub(crate) const NOW: i64 = 1_688_169_000;
 
-/// The largest body that may come out of a compressed one here.
+/// The maximum size of a decompressed body in these tests.
 pub(crate) const MAX_INFLATED_BYTES: usize = 1 << 20;
 
-/// A check of headers and body alone, as most schemes make it.
+/// Verification from headers and body only, which is enough for most schemes.
 pub(crate) trait Verify {
     fn verify<N: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
@@ -40,7 +40,7 @@ impl Verify for Verifier {
     }
 }
 
-/// The verifier within, which must be one of signatures.
+/// Unwraps a signature verifier, and panics for any other kind.
 pub(crate) fn signature_verifier(verifier: Verifier) -> SignatureVerifier {
     let Verifier::Signature(verifier) = verifier else { panic!("no signatures") };
     *verifier
@@ -68,7 +68,7 @@ pub(crate) fn headers<V: AsRef<[u8]>>(pairs: &[(&str, V)]) -> Headers {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), value.as_ref().to_vec())).collect()
 }
 
-/// Judged at [`NOW`].
+/// Verifies a request at [`NOW`].
 pub(crate) fn check<V: AsRef<[u8]>>(
     verifier: &Verifier,
     pairs: &[(&str, V)],

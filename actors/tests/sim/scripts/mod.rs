@@ -1,7 +1,7 @@
-//! Stories: commands to a whole node on a simulated disk, and everything that follows from them, word by word.
+//! Stories: scripts of commands to a complete node on a simulated disk, with their exact expected output.
 //!
-//! A story is a file in `stories`. With `UPDATE_GOLDENFILES=1` what happens is written into it, to be read before it is
-//! committed. After every block the rows must be sound, as readers see them and as a power cut would leave them.
+//! Each story is a file in `stories`. `UPDATE_GOLDENFILES=1` writes the actual output into it; review that before
+//! committing. After every block the invariants must hold for both the visible rows and the durable rows.
 
 mod show;
 mod stage;

@@ -1,4 +1,4 @@
-//! Rows, as a person reads them. Times are told from now on, to a tenth of a second.
+//! Human-readable formatting of rows. Times are relative to now, to a tenth of a second.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Rows {
         Self { families: Cf::ALL.into_iter().map(family).collect() }
     }
 
-    /// Seq and body.
+    /// Formats the seq and body of each hook.
     pub(crate) fn hooks(&self) -> Vec<String> {
         self.bodies().iter().map(|(seq, body)| format!("{}: {body}", seq.0)).collect()
     }
@@ -114,7 +114,7 @@ impl Rows {
         self.tenant_names().iter().map(|(tenant, name)| format!("{}: {name}", tenant.0)).collect()
     }
 
-    /// Those that are not zero.
+    /// Formats the non-zero counters.
     pub(crate) fn counters(&self) -> Vec<String> {
         let names = self.tenant_names();
         let mut of_tenant: BTreeMap<TenantOrd, Vec<String>> = BTreeMap::new();

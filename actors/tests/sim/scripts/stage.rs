@@ -1,4 +1,4 @@
-//! Where stories are played: a disk, a clock, a node on them, and receivers that wait to be told what to say.
+//! The environment of a story: a disk, a clock, a node, and sinks whose responses the story controls.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -28,13 +28,13 @@ use crate::scripts::teller::MOMENT;
 use crate::simulation::Plugged;
 use crate::simulation::plan::Settings;
 
-/// Where no room is short.
+/// Free and total bytes of a disk with ample space.
 const FREE: (u64, u64) = (1 << 40, 1 << 41);
 
-/// What a sink says.
+/// The behaviour of a sink.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Mood {
-    /// Waits until the story says it.
+    /// Waits for the story to supply the outcome.
     #[default]
     Asks,
     Answer(Outcome),
@@ -50,7 +50,7 @@ struct Log {
     asked: Vec<(String, oneshot::Sender<Mood>)>,
 }
 
-/// What has happened since a command began, and who waits.
+/// The events since the current command began, and the attempts that await an outcome.
 #[derive(Clone, Default)]
 struct Board(Arc<Mutex<Log>>);
 
@@ -58,7 +58,7 @@ impl Board {
     fn tell(&self, what: &str) {
         let mut log = self.0.lock().unwrap();
         let since = log.began.map_or(Duration::ZERO, |began| began.elapsed());
-        // What a command does at once has no time of its own.
+        // Omit the time for the immediate effects of a command.
         let line = if since < MOMENT {
             what.to_owned()
         } else {
@@ -68,7 +68,7 @@ impl Board {
     }
 }
 
-/// Tells of an attempt that is cut off.
+/// A guard that logs an attempt if it is cancelled.
 struct UnderWay {
     board: Board,
     name: String,
@@ -145,7 +145,8 @@ pub(crate) struct Stage {
 type Done = Result<(), Box<dyn Error>>;
 
 impl Default for Stage {
-    /// Sources `none`, `one` and `two`, with so many sinks, and `ordered`, with one that has a lane a tenant.
+    /// Builds the sources `none`, `one` and `two`, named for their sink counts, and `ordered`, whose sink has one lane
+    /// per tenant.
     fn default() -> Self {
         let board = Board::default();
         let source = |(id, sinks): (&str, usize)| {
@@ -184,7 +185,7 @@ impl Stage {
         !self.has_lived
     }
 
-    /// A command begins.
+    /// Marks the start of a command.
     pub(crate) fn begin(&self) {
         self.board.0.lock().unwrap().began = Some(Instant::now());
     }
@@ -270,7 +271,7 @@ impl Stage {
         asked.send(answer).map_err(|_| "it was cut off".into())
     }
 
-    /// Attempts that wait to be answered.
+    /// Returns the attempts that await an outcome.
     pub(crate) fn attempts(&self) -> Vec<String> {
         let log = self.board.0.lock().unwrap();
         let open = log.asked.iter().filter(|(_, answer)| !answer.is_closed());
@@ -300,7 +301,7 @@ impl Stage {
         self.end(SimDisk::kill).await;
     }
 
-    /// The process is gone from one moment to the next, and its connections break.
+    /// Ends the process abruptly and breaks its connections.
     async fn end(&mut self, end: impl FnOnce(&SimDisk)) {
         end(&self.bench.disk);
         for (body, client) in &self.clients {
@@ -315,11 +316,11 @@ impl Stage {
             life.node.stop(Duration::ZERO).await;
         }
         sleep(Duration::from_millis(1)).await;
-        // What a dead process does is not seen by anybody.
+        // Discard the events that the dead process produced.
         self.board.0.lock().unwrap().news.truncate(before);
     }
 
-    /// The story is over.
+    /// Ends the story.
     pub(crate) async fn leave(&mut self) {
         self.end(SimDisk::kill).await;
     }

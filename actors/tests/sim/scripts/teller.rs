@@ -1,4 +1,4 @@
-//! The words of a story and what they do.
+//! The commands of a story and their implementation.
 
 use std::error::Error;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::scripts::show;
 use crate::scripts::stage::{Mood, Stage};
 use crate::simulation::plan::{How, Lasts, On, Settings, Trouble};
 
-/// Every command lasts so long: enough for a commit and for what it sets going.
+/// The duration of every command: enough for a commit and the work that it triggers.
 pub(crate) const MOMENT: Duration = Duration::from_millis(100);
 
 #[derive(goldenscript::Command)]
 pub(crate) enum Word {
-    /// Starts a process on the disk: `start dispatch.batch=1`. Settings are those of the last start if none are given.
+    /// Starts a process on the disk: `start dispatch.batch=1`. Without settings, those of the previous start apply.
     Start(#[arg(key, optional, many)] Vec<(String, String)>),
     /// Hooks that arrive together: `commit acme a b to=two`; `times=3` commits `a1 a2 a3`.
     Commit {
@@ -30,19 +30,19 @@ pub(crate) enum Word {
         #[arg(key)]
         times: Option<usize>,
     },
-    /// The client of this hook hangs up.
+    /// Disconnects the client of this hook.
     Leave(String),
-    /// The receiver takes these attempts: `deliver a b/1`, the second one at sink 1.
+    /// Completes these attempts successfully: `deliver a b/1`, where `b/1` is hook `b` at sink 1.
     Deliver(Vec<String>),
     Fail(String, String),
-    /// `later a 20s`: try again, but not before.
+    /// `later a 20s`: requests a retry no earlier than this.
     Later(String, String),
     Refuse(String, String),
     Panic(String),
-    /// What a sink does unasked: `asks` (the default), `takes`, `fails`, `refuses`, `hangs`.
+    /// Sets a sink's behaviour: `asks` (the default: wait for a command), `takes`, `fails`, `refuses` or `hangs`.
     Sink(usize, String),
     Advance(String),
-    /// `cut power`, with `keeping=1` of the unsynced batches.
+    /// `cut power`; with `keeping=1`, one of the unsynced batches survives.
     Cut {
         what: String,
         #[arg(key, optional)]
@@ -54,7 +54,7 @@ pub(crate) enum Word {
     Stop,
     Crash(String),
     Reopen,
-    /// All dead letters.
+    /// Replays all dead letters.
     Replay,
     /// `purge acme pending`.
     Purge(String, String),
@@ -74,12 +74,12 @@ pub(crate) enum Word {
     /// `disk full`, `disk free`, `disk 70MiB`.
     Disk(String),
     Slow(String, String),
-    /// Batches of the commit lane land this late.
+    /// Delays batches on the commit lane by this duration.
     Late(String),
     Heal,
     /// `clock ahead 1h`, `clock back 1h`.
     Clock(String, String),
-    /// Somebody writes over a counter of a tenant.
+    /// Overwrites a tenant's counter.
     Miscount(String, String, i64),
     Ready,
     Hooks(Option<String>),
@@ -88,11 +88,11 @@ pub(crate) enum Word {
     Counters(Option<String>),
     Tenants,
     Dead,
-    /// Attempts under way.
+    /// Lists the attempts in flight.
     Attempts,
 }
 
-/// Tells one story.
+/// Runs one story.
 #[derive(Default)]
 pub(crate) struct Teller {
     told: Option<(Runtime, Stage)>,
@@ -134,7 +134,7 @@ fn class_of(word: &str) -> Result<FailureClass, Box<dyn Error>> {
     found.ok_or_else(|| format!("{word} is no failure class").into())
 }
 
-/// `dispatch.retry.max_attempts=3` over what is shipped, without chance and with a first wait of a second.
+/// Applies overrides such as `dispatch.retry.max_attempts=3` to the defaults, with no jitter and a first backoff of 1 s.
 fn settings(words: &[(String, String)]) -> Result<Settings, Box<dyn Error>> {
     let retry = RetryConfig { base_ms: 1_000, jitter: false, ..RetryConfig::default() };
     let dispatch = DispatchConfig { retry, ..DispatchConfig::default() };

@@ -1,4 +1,4 @@
-//! Plans from seeds.
+//! Generation of plans from seeds.
 
 use ankusa_actors::dispatch::{DispatchConfig, RetryConfig};
 use ankusa_actors::edge::QuarantineConfig;
@@ -11,7 +11,7 @@ use ankusa_actors::upkeep::DlqConfig;
 
 use super::plan::{How, Lasts, Mood, On, Plan, Rolling, Settings, Step, Trouble};
 
-/// SplitMix64: enough chance for a plan, and the same for the same seed for ever.
+/// SplitMix64: random enough for a plan, and its output for a seed never changes.
 pub struct Chance(pub u64);
 
 impl Chance {
@@ -36,7 +36,7 @@ impl Chance {
     }
 }
 
-/// How often each kind of step comes, out of the sum.
+/// The relative frequency of each kind of step.
 #[derive(Clone, Copy)]
 struct Weights {
     send: u64,
@@ -61,20 +61,20 @@ const EVERYTHING: Weights = Weights {
     heal: 6,
     crash: 6,
     ask: 5,
-    // A purge excuses the loss of what it may have taken: most runs have none.
+    // A purge excuses the loss of any hook that it may have removed, so most runs have none.
     operate: 0,
     clock: 1,
     end: 8,
 };
 
-/// Runs differ in what goes wrong in them, so that rare meetings of two kinds are not drowned by a third.
+/// Runs use different fault mixes, so that rare interactions of two kinds of fault are not masked by a third.
 const PROFILES: [Weights; 9] = [
     EVERYTHING,
     Weights { disk: 0, heal: 2, crash: 0, ..EVERYTHING },
     Weights { disk: 30, crash: 0, end: 2, ..EVERYTHING },
     Weights { disk: 4, crash: 20, end: 2, ..EVERYTHING },
     Weights { disk: 20, crash: 0, end: 12, ..EVERYTHING },
-    // Nothing that excuses an attempt too many.
+    // No step that would excuse a duplicate attempt.
     Weights { sink: 12, disk: 0, heal: 0, crash: 0, ask: 2, clock: 4, end: 0, ..EVERYTHING },
     Weights { sink: 10, disk: 2, crash: 4, clock: 8, end: 6, ..EVERYTHING },
     Weights { sink: 12, operate: 10, ..EVERYTHING },
@@ -274,7 +274,7 @@ fn draw_step(chance: &mut Chance, weights: Weights) -> Step {
             Mood::Panics,
         ];
         let sink = chance.pick(&[0, 1]);
-        // Only moods that disturb nothing where nothing else disturbs.
+        // In profiles that never repeat an attempt, pick only sink behaviours that do not either.
         let many = if end == 0 { 6 } else { moods.len() };
         Step::Sink { sink, mood: chance.pick(&moods[..many]) }
     } else if falls_on(disk) {

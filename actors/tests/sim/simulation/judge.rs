@@ -1,4 +1,4 @@
-//! What was promised to whom, and whether it was kept.
+//! The checker: records the guarantees given to clients and verifies that they hold.
 
 mod archive;
 
@@ -25,91 +25,91 @@ use super::pen::PenJudge;
 use super::plan::{Plan, Step};
 use crate::common::EPOCH_MS;
 
-/// What a client knows of its request.
+/// The state of a request, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Waiting,
     Answered(CommitAnswer),
-    /// Its connection broke: the node died, or the client left.
+    /// The connection broke: the node died, or the client disconnected.
     Lost,
 }
 
 #[derive(Clone, Debug)]
 struct Sent {
     tenant: String,
-    /// A purge may have taken it.
+    /// A purge may have removed it.
     is_purged: bool,
     sinks: usize,
     /// It was sent to a node with the role `storage`.
     owes_archive: bool,
-    /// Tenant, source and key of a hook that is stored and has one.
+    /// Tenant, source and dedupe key, if the hook is stored and has a key.
     key: Option<String>,
     sent_at: Instant,
     answered_at: Option<Instant>,
     fate: Fate,
-    /// The highest seq anybody had been answered when it was sent.
+    /// The highest seq acked to any client when it was sent.
     after: Seq,
-    /// Sinks that have taken it.
+    /// Sinks that have accepted it.
     taken: BTreeSet<usize>,
-    /// Sinks that have said they never will.
+    /// Sinks that have rejected it permanently.
     declined: BTreeSet<usize>,
     /// Sink and attempt.
     asked: BTreeSet<(usize, u32)>,
 }
 
-/// The header whose value hooks of an ordered sink go by.
+/// The header whose value selects the lane of an ordered sink.
 pub const LANE_HEADER: &str = "lane";
 
-/// The sink that takes its hooks in order, where a source has so many.
+/// The index of the ordered sink, in sources that have that many sinks.
 pub const ORDERED_SINK: usize = 1;
 
-/// The keys of a source with so many sinks outlive every run, and whatever is done to its clock.
+/// The dedupe keys of a source with this many sinks outlive every run, despite any clock change.
 pub const LASTING_SINKS: usize = 2;
 
 pub const LASTING_TTL_MS: u64 = 30 * 86_400_000;
 
-/// How long other keys live.
+/// The TTL of all other dedupe keys.
 pub const TTL_MS: u64 = 20_000;
 
-/// A key that has expired is gone by then.
+/// An expired key is deleted within this time.
 const SWEPT_BY_MS: u64 = 30_000;
 
-/// What the sink of a lane has seen.
+/// The history of a lane, as its sink sees it.
 #[derive(Clone, Debug, Default)]
 struct LaneSeen {
-    /// Of the last hook that was not replayed.
+    /// The seq of the last hook that was not replayed.
     seq: Seq,
-    /// The hook it was asked to take last.
+    /// The hook that was attempted last.
     body: String,
     under_way: BTreeSet<String>,
 }
 
 #[derive(Default)]
 struct Record {
-    /// By body: every body is sent once.
+    /// Keyed by body: every body is sent once.
     sent: BTreeMap<String, Sent>,
     by_seq: BTreeMap<Seq, String>,
     by_id: BTreeMap<String, String>,
     highest: Seq,
-    /// By source, tenant and value of the header.
+    /// Keyed by source, tenant and header value.
     lanes: BTreeMap<String, LaneSeen>,
-    /// Purges under way, by tenant.
+    /// Purges in progress, by tenant.
     purges: BTreeMap<String, usize>,
     journal: Vec<String>,
     violations: Vec<String>,
-    /// A write of the store has failed.
+    /// A store write has failed.
     write_failed: bool,
     /// Dead letters reported as evicted.
     evicted: u64,
-    /// Bodies of values that were decoded before.
+    /// A cache of the bodies of decoded values.
     bodies: BTreeMap<Vec<u8>, String>,
-    /// Nothing is excused any more.
+    /// The run has ended, so no violation is excused any more.
     is_over: bool,
-    /// What the disk had been asked when the rows were last inspected.
+    /// The disk's operation counts at the last inspection.
     inspected: SimCounts,
 }
 
-/// Keeps the books of one run. Shared by the clients, the sinks and the plan.
+/// Records and checks one run. Shared by the clients, the sinks and the plan.
 #[derive(Clone)]
 pub struct Judge {
     disk: Arc<SimDisk>,
@@ -120,9 +120,9 @@ pub struct Judge {
     dlq: DlqConfig,
     /// The plan has a cap, a purge of dead letters, or a clock that can pass their retention.
     evicts: bool,
-    /// Nobody sets the clock: keys live as long as they are to.
+    /// The plan never sets the clock, so dedupe keys live for exactly their TTL.
     keeps_time: bool,
-    /// Nothing in the plan makes an attempt be made twice.
+    /// No step in the plan can cause a duplicate attempt.
     asks_once: bool,
     pub pen: PenJudge,
     pub bucket: Bucket,
@@ -212,7 +212,7 @@ impl Judge {
         }
     }
 
-    /// A client reads its answer.
+    /// Records and checks the response that a client receives.
     pub fn is_answered(&self, body: &str, answer: CommitAnswer) {
         self.note(&format!("{body}: {answer:?}"));
         {
@@ -255,7 +255,7 @@ impl Judge {
         Duration::from_millis(if lasting { LASTING_TTL_MS } else { TTL_MS })
     }
 
-    /// No other hook was acked as new under its key while that was certainly live.
+    /// Checks that no other hook was acked as new under the same key while that key was certainly live.
     fn is_the_only_one(&self, body: &str) {
         let sent = self.record.lock().unwrap().sent.clone();
         let this = &sent[body];
@@ -272,7 +272,7 @@ impl Judge {
         }
     }
 
-    /// It repeats a hook that was sent under its key, and a power cut would not lose that one.
+    /// Checks that the original was sent under the same key and would survive a power cut.
     fn is_a_duplicate(&self, body: &str, original: HookId) {
         let (sent, by_id) = {
             let record = self.record.lock().unwrap();
@@ -303,7 +303,7 @@ impl Judge {
         }
     }
 
-    /// It owes nobody anything any more, or never did.
+    /// Whether the hook may be deleted: it has no obligation left, or never had one.
     fn may_be_gone(&self, body: &str, sent: &Sent) -> bool {
         let is_archived = self.bucket.has_seen(body) && self.bucket.archived().contains(body);
         let is_done =
@@ -311,7 +311,7 @@ impl Judge {
         (is_archived || !sent.owes_archive) && (sent.is_purged || (0..sent.sinks).all(is_done))
     }
 
-    /// Answers the hooks of the tenant that were acked by now.
+    /// Records the start of a purge. Returns the tenant's hooks that have been acked so far.
     pub fn purge_begins(&self, tenant: &str) -> Vec<Seq> {
         let mut record = self.record.lock().unwrap();
         *record.purges.entry(tenant.to_owned()).or_default() += 1;
@@ -320,7 +320,7 @@ impl Judge {
         acked.map(|(seq, _)| *seq).collect()
     }
 
-    /// The rows of these hooks are said to be gone for good.
+    /// Records the end of a purge, and checks that the rows of these hooks are durably deleted.
     pub fn purge_ends(&self, tenant: &str, gone: &[Seq]) {
         *self.record.lock().unwrap().purges.get_mut(tenant).unwrap() -= 1;
         for (key, _) in self.disk.durable_rows(Cf::Deliveries) {
@@ -345,7 +345,7 @@ impl Judge {
         }
     }
 
-    /// A sink is asked to take it. It is under way for as long as the answer lives.
+    /// Records and checks the start of an attempt, which is in flight until the returned guard is dropped.
     pub fn is_delivered(&self, body: &str, sink: usize, delivery: &Delivery) -> UnderWay {
         self.note(&format!("{body}: attempt {} at sink {sink}", delivery.attempt));
         let durable = self.hooks(&self.disk.durable_rows(Cf::Hooks));
@@ -382,8 +382,8 @@ impl Judge {
         UnderWay { judge: self.clone(), lane, body: body.to_owned() }
     }
 
-    /// Per lane hooks are begun in the order of their seqs, each once the one before it was taken or given up.
-    /// One that is replayed has no seq to go by; a purge hands a lane on without waiting for the attempt.
+    /// Checks that a lane's hooks start in seq order, each after its predecessor was accepted or dead-lettered. A
+    /// replayed hook has no seq to compare, and a purge advances a lane without waiting for the attempt in flight.
     fn is_in_turn(&self, lane: &str, seq: Option<Seq>, body: &str) {
         let mut record = self.record.lock().unwrap();
         let before = record.lanes.get(lane).cloned();
@@ -404,22 +404,22 @@ impl Judge {
         }
     }
 
-    /// A power cut undoes what was written of the ends of deliveries.
+    /// Resets the lane histories, because a power cut loses unsynced delivery outcomes.
     pub fn lanes_may_begin_again(&self) {
         self.record.lock().unwrap().lanes.clear();
     }
 
-    /// A sink has said that it will never take it.
+    /// Records that a sink has rejected the hook permanently.
     pub fn is_declined(&self, body: &str, sink: usize) {
         self.record.lock().unwrap().sent.get_mut(body).unwrap().declined.insert(sink);
     }
 
-    /// A sink has taken it for good.
+    /// Records that a sink has accepted the hook.
     pub fn is_taken(&self, body: &str, sink: usize) {
         self.record.lock().unwrap().sent.get_mut(body).unwrap().taken.insert(sink);
     }
 
-    /// What the rows say, at any moment.
+    /// Checks the invariants that the rows must satisfy at any moment.
     pub fn inspect(&self, when: &str) {
         let disk = &self.disk;
         self.inspect_rows(when, |cf| disk.rows(cf));
@@ -428,9 +428,9 @@ impl Judge {
         }
     }
 
-    /// A group that failed and shows up after a reopen may find that dispatch has removed the marker of its second, which
-    /// nobody could see it share. It is fenced, or the next start gives the marker back: an acked hook is never in it.
-    /// So with the marker of a lane.
+    /// A failed group can become visible after a reopen. By then dispatch, which could not see the group, may have
+    /// removed the marker of its second. Either the group is fenced or the next start restores the marker, and it never
+    /// contains an acked hook. The same applies to a lane's marker.
     fn is_excused(&self, violation: &Violation, hooks: &[(Seq, String)], index: &[Pair]) -> bool {
         let seqs: Vec<Seq> = if let Violation::DueWithoutMarker(due) = violation {
             vec![due.seq]
@@ -448,13 +448,14 @@ impl Judge {
             let hook = hooks.iter().find(|(stored, _)| stored == seq);
             hook.is_none_or(|(_, body)| is_acked(body))
         };
-        // A marker is removed and then looked behind, once the store is settled if the removal was said to have failed.
+        // Dispatch removes a marker and then rescans its rows. If the removal reported a failure, the rescan waits until
+        // the store has settled.
         let is_looked_behind =
             matches!(violation, Violation::LaneStalled(_)) && record.write_failed;
         !record.is_over && (is_looked_behind || !seqs.iter().any(is_hook_acked))
     }
 
-    /// The same, unless nothing was written since.
+    /// Like `inspect`, but skipped if nothing was written since the last call.
     pub fn inspect_changes(&self, when: &str) {
         let counts = SimCounts { reads: 0, probes: 0, ..self.disk.counts() };
         let before = std::mem::replace(&mut self.record.lock().unwrap().inspected, counts);
@@ -502,7 +503,7 @@ impl Judge {
         self.inspect_obligations(when, rows);
     }
 
-    /// One stored hook for a key that lasts, and no more keys than there may be.
+    /// Checks that a non-expiring key has at most one stored hook, and that the number of keys is within its limit.
     fn inspect_keys(&self, when: &str, stored: &BTreeSet<&String>, index: &[Pair]) {
         let sent = self.record.lock().unwrap().sent.clone();
         let mut holders: BTreeMap<&String, &String> = BTreeMap::new();
@@ -525,7 +526,7 @@ impl Judge {
         }
     }
 
-    /// What has expired is gone.
+    /// Checks that expired keys have been deleted.
     fn inspect_sweep(&self) {
         let now_ms = self.clock.now_ms();
         for (key, _) in self.disk.durable_rows(Cf::Index) {
@@ -536,7 +537,7 @@ impl Judge {
         }
     }
 
-    /// After a power cut, or at the end: what was acked is there.
+    /// Checks that acked hooks have survived. Called after a power cut and at the end.
     pub fn inspect_acked(&self, when: &str) {
         self.inspect(when);
         let durable: BTreeSet<_> =
@@ -550,7 +551,7 @@ impl Judge {
         }
     }
 
-    /// Body and sink of every dead letter, on the disk.
+    /// Returns the body and sink of every durable dead letter.
     fn dead(&self) -> BTreeSet<(String, usize)> {
         self.dead_in(|cf| self.disk.durable_rows(cf))
     }
@@ -567,7 +568,7 @@ impl Judge {
         dead.collect()
     }
 
-    /// Deliveries of acked hooks that were neither taken, nor dead-lettered, nor evicted after that.
+    /// Deliveries of acked hooks that were neither accepted, nor dead-lettered, nor evicted after that.
     fn unsettled(&self) -> Vec<(String, usize)> {
         let (dead, archived) = (self.dead(), self.bucket.archived());
         let rows = self.disk.durable_rows(Cf::Deliveries);
@@ -595,7 +596,8 @@ impl Judge {
         !self.dispatch || self.unsettled().is_empty()
     }
 
-    /// Nobody waits any more, every acked hook has been taken by every sink or is dead, and what is dead is so with reason.
+    /// Checks the final state: no client is waiting, every delivery of an acked hook was accepted or dead-lettered, and
+    /// every dead letter is justified.
     pub fn inspect_the_end(&self) {
         self.record.lock().unwrap().is_over = true;
         self.inspect_acked("at the end");
@@ -646,7 +648,7 @@ impl Judge {
     }
 }
 
-/// A delivery that has begun, however it ends.
+/// A guard for an attempt in flight, regardless of how it ends.
 pub struct UnderWay {
     judge: Judge,
     lane: Option<String>,

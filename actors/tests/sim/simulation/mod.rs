@@ -1,7 +1,7 @@
-//! A whole node, lived through a plan on a simulated disk, and judged.
+//! Runs a complete node through a plan on a simulated disk, and checks the result.
 //!
-//! Every answer is judged at the moment it is given, every delivery at the moment it is made, and the rows after each
-//! power cut and at the end. The disk, the bucket, the clock and chance outlive the node, as they do in the world.
+//! Every response and every delivery is checked when it happens; the rows are checked after each power cut and at the
+//! end. The disk, the bucket, the clock and the RNG outlive the node, as they do in production.
 
 mod bucket;
 mod draw;
@@ -15,14 +15,14 @@ pub use plan::Plan;
 pub use shrink::shrink;
 pub use world::Plugged;
 
-/// How one run went.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Story {
-    /// Everything that could be seen, in order, with the milliseconds since the start.
+    /// Every observable event, in order, with the milliseconds since the start.
     pub journal: Vec<String>,
-    /// What is left on the disk.
+    /// The rows left on the disk.
     pub rows: Vec<String>,
-    /// What must never happen and did.
+    /// The guarantees that were violated.
     pub violations: Vec<String>,
     pub committed: usize,
     pub delivered: usize,
@@ -47,7 +47,7 @@ impl Story {
     }
 }
 
-/// Lives through `plan`, on virtual time.
+/// Runs `plan` in virtual time.
 pub fn run(plan: &Plan) -> Story {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

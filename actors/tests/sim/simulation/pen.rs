@@ -1,4 +1,4 @@
-//! What was promised of hooks that did not verify and of limits that were set.
+//! The checks of quarantined hooks and of rate limit changes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,7 @@ use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::ports::Pair;
 use ankusa_actors::ports::sim::SimDisk;
 
-/// What a client knows of a hook for the pen.
+/// The state of a request for the quarantine pen, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Waiting,
@@ -21,20 +21,20 @@ enum Fate {
 
 #[derive(Default)]
 struct Books {
-    /// By body: every body is sent once.
+    /// Keyed by body: every body is sent once.
     sent: BTreeMap<String, Fate>,
-    /// The last change of each tenant that began, and the row after it; `None` unless it was answered well.
+    /// Each tenant's most recently started change, and the expected row; `None` unless the change succeeded.
     limits: BTreeMap<String, (usize, Option<String>)>,
 }
 
-/// Keeps the books of the pen.
+/// Records and checks the requests for the quarantine pen.
 #[derive(Clone)]
 pub struct PenJudge {
     disk: Arc<SimDisk>,
     books: Arc<Mutex<Books>>,
 }
 
-/// Bodies of the held hooks in these rows.
+/// Returns the bodies of the quarantined hooks in these rows.
 fn bodies(rows: &[Pair]) -> Vec<String> {
     let held = rows.iter().filter(|(key, _)| key.first() == Some(&b'b') && key.len() > 9);
     let body = |(_, value): &Pair| Envelope::decode(value).unwrap().body.to_vec();
@@ -56,7 +56,7 @@ impl PenJudge {
         }
     }
 
-    /// A client reads its answer. What is wrong with it.
+    /// Records the response that a client receives, and returns any violations.
     pub fn is_answered(&self, body: &str, answer: &Answer) -> Vec<String> {
         let fate = match answer {
             Answer::CloseUnanswered => Fate::Unknown,
@@ -73,7 +73,7 @@ impl PenJudge {
         wrong
     }
 
-    /// What the rows say that they must not.
+    /// Returns the violations in the quarantine rows.
     pub fn objections(&self) -> Vec<String> {
         let rows = self.disk.rows(Cf::Quarantine);
         let durable = self.disk.durable_rows(Cf::Quarantine);
@@ -99,12 +99,12 @@ impl PenJudge {
         wrong
     }
 
-    /// The change with this number begins: until it is answered, nobody knows the tenant's limit.
+    /// Records the start of a change. The tenant's limit is unknown until the change returns.
     pub fn limit_changes(&self, tenant: &str, change: usize) {
         self.books.lock().unwrap().limits.insert(tenant.to_owned(), (change, None));
     }
 
-    /// It was answered well. That says nothing of the row if another has begun since.
+    /// Records that a change succeeded. This determines the row only if no later change has started.
     pub fn is_limited(&self, tenant: &str, change: usize, row: String) {
         let limits = &mut self.books.lock().unwrap().limits;
         if let Some((_, told)) = limits.get_mut(tenant).filter(|(last, _)| *last == change) {
@@ -112,7 +112,7 @@ impl PenJudge {
         }
     }
 
-    /// What the rows of limits say that they must not.
+    /// Returns the violations in the rate limit rows.
     pub fn objections_to_limits(&self) -> Vec<String> {
         let rows = self.disk.durable_rows(Cf::Default);
         let mut wrong = Vec::new();
@@ -127,7 +127,7 @@ impl PenJudge {
         wrong
     }
 
-    /// Nobody waits any more.
+    /// Returns a violation for each request that has no response.
     pub fn unanswered(&self) -> Vec<String> {
         let books = self.books.lock().unwrap();
         let waiting = books.sent.iter().filter(|(_, fate)| **fate == Fate::Waiting);

@@ -1,6 +1,6 @@
-//! What happens to a node in one run, decided before it begins: so it can be printed, kept, replayed and cut down.
+//! The events of one run. They are fixed in advance, so a plan can be printed, saved, replayed and shrunk.
 //!
-//! A plan is a text: the seed, the settings that are not the defaults, then a step a line.
+//! The text format is the seed, the non-default settings, then one step per line.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,7 +19,7 @@ use ankusa_actors::upkeep::DlqConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// One thing that happens.
+/// One event in a plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
@@ -28,37 +28,37 @@ pub enum Step {
         hooks: u64,
         tenant: String,
         sinks: usize,
-        /// All of them carry this key of their provider.
+        /// The dedupe key that all of these hooks carry.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<u64>,
     },
-    /// Requests that do not verify and are for the quarantine pen.
+    /// Requests that fail verification and go to the quarantine pen.
     Hold {
         hooks: u64,
     },
-    /// An operator gives a tenant a rate limit, or with 0 takes it away.
+    /// An operator sets a tenant's rate limit, or removes it with 0.
     Limit {
         tenant: String,
         burst: u64,
     },
-    /// The client of the oldest request under way goes away.
+    /// The client of the oldest request in flight disconnects.
     HangUp,
     Advance {
         ms: u64,
     },
-    /// From now on the receivers of this sink behave so.
+    /// Sets the behaviour of this sink's receivers.
     Sink {
         sink: usize,
         mood: Mood,
     },
-    /// Something switches a fault of the disk on.
+    /// Injects a disk fault.
     Fail(Trouble),
     /// Nothing can be written until the disk heals.
     FailWrites {
         #[serde(with = "Class")]
         class: FailureClass,
     },
-    /// Somebody else's files leave so much room.
+    /// Other files fill the disk, leaving this much free space.
     Room {
         free_bytes: u64,
     },
@@ -67,34 +67,34 @@ pub enum Step {
         op: SimOp,
         ms: u64,
     },
-    /// Batches of the commit lane land this late.
+    /// Delays batches on the commit lane by `ms`.
     Late {
         ms: u64,
     },
     Heal,
-    /// A child of the tree dies of a bug.
+    /// An actor in the supervision tree crashes.
     Crash {
         child: String,
     },
-    /// Somebody asks `/ready`.
+    /// A client requests `/ready`.
     Probe,
-    /// An operator has the store reopened.
+    /// An operator reopens the store.
     Reopen,
-    /// An operator has all dead letters tried again.
+    /// An operator replays all dead letters.
     Replay,
-    /// An operator has all rows of a tenant removed.
+    /// An operator purges all rows of a tenant.
     Purge {
         tenant: String,
     },
-    /// Somebody sets the wall clock.
+    /// The wall clock jumps.
     SetClock {
         by_ms: i64,
     },
-    /// The machine loses power; the kernel had written the oldest of the unsynced batches.
+    /// The machine loses power. The oldest `keeping` unsynced batches survive.
     CutPower {
         keeping: u64,
     },
-    /// The process is killed, the machine goes on.
+    /// The process is killed; the machine keeps running.
     Kill,
     StopAndStart,
     /// The node is restarted with the role `storage` added or removed.
@@ -119,7 +119,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// Whether an attempt may be made twice because of it.
+    /// Whether this step can cause a duplicate attempt.
     pub fn disturbs(&self) -> bool {
         match self {
             Self::Send { .. }
@@ -153,11 +153,11 @@ impl Step {
     }
 }
 
-/// What the receivers behind a sink do.
+/// The behaviour of a sink's receivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mood {
-    /// A quarter of the attempts fails.
+    /// A quarter of the attempts fail.
     #[default]
     Fickle,
     Takes,
@@ -165,13 +165,13 @@ pub enum Mood {
     FailsUntil {
         ms: u64,
     },
-    /// No attempt will ever be taken.
+    /// Every attempt is rejected permanently.
     Refuses,
     Hangs,
     Panics,
 }
 
-/// A fault of the disk.
+/// A disk fault.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trouble {
     #[serde(with = "Op")]
@@ -180,12 +180,12 @@ pub struct Trouble {
     #[serde(with = "Class")]
     pub class: FailureClass,
     pub on: On,
-    /// Calls that pass first.
+    /// The number of calls that succeed first.
     pub after: u32,
     pub lasts: Lasts,
 }
 
-/// How far a failing call gets.
+/// The effect that a failing call still has.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
@@ -196,7 +196,7 @@ pub enum How {
     LandsAndDropsWhatFollows,
 }
 
-/// Whose applies.
+/// The write lane whose applies fail.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum On {
@@ -271,7 +271,7 @@ enum Verb {
     List,
 }
 
-/// When the Compactor writes segments.
+/// The thresholds at which the Compactor writes a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rolling {
@@ -298,7 +298,7 @@ impl From<Rolling> for ArchiveConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Which roles run beside the edge.
+    /// The roles that run in addition to `edge`.
     pub dispatch_runs: bool,
     pub storage_runs: bool,
     /// Values carry their version.
@@ -315,7 +315,7 @@ pub struct Settings {
 }
 
 impl Default for Settings {
-    /// As shipped, but for waits that would make a run long.
+    /// Returns the production defaults, except for waits that would make a run long.
     fn default() -> Self {
         Self {
             dispatch_runs: true,
@@ -352,18 +352,18 @@ impl Settings {
         settings.quarantine = self.quarantine.clone();
     }
 
-    /// What is not the default.
+    /// Returns the settings that differ from the defaults.
     fn differences(&self) -> Value {
         let (own, default) = (serde_json::to_value(self), serde_json::to_value(Self::default()));
         differences(&own.unwrap(), &default.unwrap()).unwrap_or_else(|| Map::new().into())
     }
 
-    /// These with one difference less, each of them.
+    /// Returns every variant of these settings with one difference reset to its default.
     pub fn simpler(&self) -> Vec<Self> {
         without_one(&self.differences()).iter().map(|less| Self::with(less).unwrap()).collect()
     }
 
-    /// The defaults, but for what is given.
+    /// Returns the defaults with `differences` applied.
     pub fn with(differences: &Value) -> Result<Self, serde_json::Error> {
         let mut all = serde_json::to_value(Self::default())?;
         overlay(&mut all, differences);
@@ -409,7 +409,7 @@ fn without_one(differences: &Value) -> Vec<Value> {
     simpler
 }
 
-/// A run.
+/// The input of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     pub seed: u64,

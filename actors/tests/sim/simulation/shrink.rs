@@ -1,8 +1,8 @@
-//! The least of a plan that still goes wrong.
+//! Shrinking: reduces a failing plan to a minimal one.
 
 use super::plan::{Plan, Settings, Step};
 
-/// Leaves out steps, and then settings, for as long as `fails`; what is left is then made smaller.
+/// Removes steps, then settings, while `fails` still holds, and then reduces the remaining steps.
 pub fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
     loop {
         let before = plan.clone();

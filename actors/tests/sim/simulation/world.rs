@@ -1,4 +1,4 @@
-//! Everything around the node: the disk with its power cord, clients that wait, sinks that fail now and then.
+//! The node's environment: a disk that can lose power, waiting clients, and sinks that fail intermittently.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -42,16 +42,16 @@ use crate::common::{Bench, HTTP, open_source};
 
 const TENANTS: [&str; 2] = ["acme", "blue"];
 
-/// A healed node has opened its store, fenced and come back from every wait by then.
+/// The time within which a healed node reopens its store, fences and finishes every backoff.
 const CONVALESCENCE: Duration = Duration::from_secs(130);
 
-/// And every row stamped by a clock that was ahead is due by then.
+/// The time within which every row that was timestamped by a fast clock becomes due.
 const PATIENCE: Duration = Duration::from_secs(2 * 3_600);
 
-/// Room that nobody uses up.
+/// Free and total bytes of a disk that never fills.
 const FREE: (u64, u64) = (1 << 40, 1 << 41);
 
-/// How the receivers of each sink behave: in the end they take everything.
+/// The behaviour of each sink's receivers. At the end of a run they accept everything.
 type Moods = Arc<Mutex<[Mood; 2]>>;
 
 struct JudgedSink {
@@ -74,7 +74,7 @@ impl Sink for JudgedSink {
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
         let body = String::from_utf8(delivery.envelope.body.to_vec()).unwrap();
         let _under_way = self.judge.is_delivered(&body, self.ix, delivery);
-        // Drawn from what is asked, not from the order it is asked in.
+        // Seed the RNG from the attempt itself, so that the result does not depend on the order of attempts.
         let asked = format!("{body} {} {}", self.ix, delivery.attempt);
         let mut chance = Chance(
             asked.bytes().fold(self.seed, |seed, byte| seed.rotate_left(7) ^ u64::from(byte)),
@@ -91,7 +91,7 @@ impl Sink for JudgedSink {
                 return Outcome::Permanent("never".to_owned());
             }
             Mood::Hangs => std::future::pending().await,
-            // As a panic does, without the report of one.
+            // Unwind without running the panic hook, which would print a report.
             Mood::Panics => std::panic::resume_unwind(Box::new("told to panic")),
             Mood::Fickle | Mood::Takes => {}
         }
@@ -100,7 +100,7 @@ impl Sink for JudgedSink {
     }
 }
 
-/// A source whose hooks never verify and are held.
+/// Builds a source whose hooks always fail verification and are quarantined.
 fn pen() -> Source {
     let spec = serde_json::json!({"type": "github", "secret": "secret"});
     let spec: VerifySpec = serde_json::from_value(spec).unwrap();
@@ -109,7 +109,7 @@ fn pen() -> Source {
     Source { verifier, passed, on_verify_failure, ..open_source("pen", "default", &[]) }
 }
 
-/// The engine of one process: with the process gone it opens nothing any more.
+/// The engine of one process. It cannot open the store after the process has died.
 pub struct Plugged {
     pub engine: LateEngine,
     pub is_in: Arc<AtomicBool>,
@@ -141,7 +141,7 @@ impl Engine for Plugged {
     }
 }
 
-/// A process that runs.
+/// A running process.
 struct Life {
     node: Node,
     engine: LateEngine,
@@ -156,7 +156,7 @@ struct World {
     late: Duration,
     life: Option<Life>,
     clients: Vec<(String, JoinHandle<()>)>,
-    /// Those whose hooks are for the pen, and operators who set limits.
+    /// Clients whose hooks go to the quarantine pen, and operators who set limits.
     others: Vec<(String, JoinHandle<()>)>,
     moods: Moods,
     power_cuts: usize,
@@ -197,7 +197,7 @@ impl World {
         let disk = SimDisk::empty();
         let mut bench = Bench::on(&disk);
         plan.settings.apply_to(&mut bench.settings);
-        // The judge looks at the rows.
+        // The judge checks the rows instead.
         bench.stays_sound = false;
         let (clock, entropy) = (Arc::clone(&bench.clock), Arc::new(SimEntropy::seeded(plan.seed)));
         let judge = Judge::new(&disk, Arc::clone(&clock) as _, plan);
@@ -209,7 +209,7 @@ impl World {
             };
             let sinks_of: Vec<_> = (0..sinks).map(sink).collect();
             let modules = Source::modules_of(&sinks_of);
-            // Of two sinks the second takes its hooks in order.
+            // If a source has two sinks, the second is ordered.
             let by = Some(OrderBy::Header(LANE_HEADER.to_owned()));
             Source {
                 sinks: sinks_of,
@@ -241,7 +241,7 @@ impl World {
         match step {
             Step::Send { hooks, tenant, sinks, key } => {
                 (0..*hooks).for_each(|_| self.send(tenant, *sinks, *key));
-                // Lets some of what follows from it happen, as another thread would.
+                // Let part of the resulting work run, as it would on another thread.
                 tokio::task::yield_now().await;
             }
             Step::Hold { hooks } => {
@@ -275,7 +275,7 @@ impl World {
             Step::CutPower { keeping } => {
                 self.power_cuts += 1;
                 self.end_abruptly(|disk| disk.cut_power_keeping(*keeping)).await;
-                // Not before: the sinks hear from it until it is gone.
+                // Reset only now: the old process can still call the sinks until it has ended.
                 self.judge.lanes_may_begin_again();
                 self.start().await;
             }
@@ -353,7 +353,7 @@ impl World {
         let began = Instant::now();
         while !(self.judge.is_all_settled() && self.unfinished().is_empty())
             && began.elapsed() < PATIENCE
-            // A run that has failed already may never come to rest.
+            // A run that has already failed may never become idle.
             && self.judge.violations().is_empty()
         {
             self.advance(CONVALESCENCE).await;
@@ -378,7 +378,7 @@ impl World {
         self.land_after(Duration::ZERO);
     }
 
-    /// Starts a process. One that refuses to boot is started again and again, and in the end with a healed disk.
+    /// Starts a process. A failed boot is retried, the last time with a healed disk.
     async fn start(&mut self) {
         for attempt in 0..5 {
             if attempt == 4 {
@@ -562,7 +562,8 @@ impl World {
         });
     }
 
-    /// Lets time pass. A node that gives up meanwhile is a process that exits, and its manager starts it again.
+    /// Advances time. If the node escalates a failure meanwhile, the process exits and is restarted, as a service manager
+    /// would do.
     async fn advance(&mut self, by: Duration) {
         let Some(life) = &mut self.life else { return sleep(by).await };
         tokio::select! {
@@ -576,7 +577,7 @@ impl World {
         self.start().await;
     }
 
-    /// The process is gone from one moment to the next.
+    /// Ends the process abruptly.
     async fn end_abruptly(&mut self, end: impl FnOnce(&SimDisk)) {
         if let Some(life) = &self.life {
             life.is_in.store(false, Ordering::Relaxed);
@@ -586,7 +587,7 @@ impl World {
         self.judge.inspect_acked("after the end of the process");
     }
 
-    /// Its connections break, and nothing it still does counts.
+    /// Breaks the process's connections and ignores anything that it still does.
     async fn end_of_process(&mut self) {
         for (body, client) in &self.clients {
             if !client.is_finished() {
@@ -607,7 +608,7 @@ impl World {
         sleep(Duration::from_millis(1)).await;
     }
 
-    /// An orderly stop answers everybody.
+    /// Stops the node gracefully. Every client must get a response.
     async fn stop(&mut self) {
         let Some(life) = self.life.take() else { return };
         let in_time = life.node.stop(Duration::from_secs(120)).await;
@@ -631,7 +632,7 @@ impl World {
         }
     }
 
-    /// With a healed disk everything comes right by itself.
+    /// Heals all faults and checks that the node recovers without intervention.
     async fn convalesce(&mut self) {
         self.judge.note("convalescence");
         *self.moods.lock().unwrap() = [Mood::Takes; 2];
@@ -641,13 +642,13 @@ impl World {
         }
         self.advance(CONVALESCENCE).await;
         self.come_to_rest().await;
-        // Checked above to be justified.
+        // A full DLQ was already checked above to be justified.
         let is_full = self.life.iter().any(|life| life.node.handles().dlq.full().is_some());
         for tenant in TENANTS {
             let before = self.judge.committed();
             self.send(tenant, 1, None);
             self.advance(Duration::from_secs(30)).await;
-            // The limit of tenants may have been reached by others.
+            // Other tenants may already have reached the tenant limit.
             let is_limited = self.bench.settings.tenants.max < 3;
             if self.judge.committed() == before && !is_limited && !is_full {
                 self.judge.object(format!("a healed node does not take a hook of {tenant}"));
