@@ -8,8 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::digest::sha256_hex;
-use super::header_name::is_header_name;
-use super::ordering::OrderBy;
+use super::ordering::{OrderBy, is_header_name};
 use super::source::SourceSpec;
 use super::verify::{Tokens, Verifier, fields};
 

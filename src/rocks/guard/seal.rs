@@ -14,7 +14,6 @@ use std::io::{self, Read, Write as _};
 use std::path::Path;
 
 use ankusa_actors::model::cf::Cf;
-use ankusa_actors::model::digest::hex;
 use sha2::{Digest, Sha256};
 
 pub(super) const NAME: &str = "SEAL";
@@ -172,6 +171,13 @@ impl io::Write for Hasher<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
 }
 
 #[cfg(test)]
