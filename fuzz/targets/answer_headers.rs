@@ -1,8 +1,7 @@
-//! The headers of an answer of any store: how long to wait, whose clock is wrong, which bytes came, what they come to, how
-//! far an upload is and where, which region a bucket is in.
+//! Response headers of every object store: retry delays, clock skew, ranges, digests, upload progress and location, and
+//! bucket regions.
 //!
-//! Two bytes of a status, eight each of the time, of an offset and of a length, then lines of headers and a body behind an
-//! empty one.
+//! Input: a two-byte status; a time, an offset and a length of eight bytes each; header lines; an empty line; a body.
 #![no_main]
 
 mod answers;
@@ -55,12 +54,12 @@ fn read(status: StatusCode, rest: &[u8]) -> Answer {
     Answer { status, headers, body: Bytes::copy_from_slice(body.get(2..).unwrap_or_default()) }
 }
 
-/// A wait is some time, and of a date the one that the other reader of dates has.
+/// Checks that a retry delay is non-zero and, for a date, agrees with an independent date parser.
 fn wait(answer: &Answer, now_ms: u64) {
     let wait = retry_after(answer.status, &answer.headers, now_ms);
     assert!(wait.is_none() || matches!(answer.status.as_u16(), 429 | 503));
     assert!(wait.is_none_or(|wait| !wait.is_zero()));
-    // Whoever waits adds it to a point in time.
+    // Callers add the delay to an `Instant`, which must not overflow.
     assert!(wait.is_none_or(|wait| std::time::Instant::now().checked_add(wait).is_some()));
     let Some(told) = answer.header("retry-after") else { return };
     if let (Some(wait), Ok(seconds)) = (wait, told.parse::<u64>()) {
@@ -109,7 +108,7 @@ fn errors(answer: &Answer, now_ms: u64) {
     assert!(!told.contains("ab%2Fcd") && !told.contains("ab/cd"), "{told}");
 }
 
-/// What is taken for a range is no longer than was asked for, and begins there by all who take it.
+/// Checks that an accepted range is no longer than requested, and that the clients agree on where it starts.
 fn parts(answer: &Answer, offset: u64, length: u64) {
     let offset = offset.min(i64::MAX.unsigned_abs());
     let of_s3 = s3::part_of(answer, offset, length);
@@ -123,7 +122,7 @@ fn parts(answer: &Answer, offset: u64, length: u64) {
             Err(error) => one_line(error),
         }
     }
-    // Who says most is believed by those who ask for less.
+    // A response that passes the stricter S3 check must also pass the GCS check.
     assert!(of_s3.is_err() || of_gcs.is_ok(), "{answer:?}");
     let offset = offset.min(1 << 50);
     if azure::is_range(answer, &(offset..offset + length)) && !answer.body.is_empty() {
@@ -131,7 +130,7 @@ fn parts(answer: &Answer, offset: u64, length: u64) {
     }
 }
 
-/// A digest counts when it is a whole one, and then it must be that of the body.
+/// Checks that only a complete digest is used, and that it must then match the body.
 fn digests(answer: &Answer) {
     let goog = gcs::md5_of(&answer.headers);
     assert!(goog.is_none_or(|goog| !goog.contains(',')));
@@ -152,7 +151,7 @@ fn digests(answer: &Answer) {
     }
 }
 
-/// What never waits is ready at once.
+/// Polls a future that must complete immediately.
 fn now<T>(it: impl Future<Output = T>) -> T {
     match pin!(it).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(it) => it,

@@ -1,6 +1,6 @@
-//! What the Blob service and an identity answer, or whoever answers in their place: read whole or refused, what is read,
-//! written again, is read as the same, and nothing that gives a signature or half a token away is told. The first byte
-//! says which of them it is.
+//! Untrusted responses of the Azure Blob service and of identity endpoints: each is parsed completely or rejected, a
+//! parsed value survives re-encoding, and no error reveals a signature or part of a token. The first byte selects the
+//! parser.
 #![no_main]
 
 mod answers;
@@ -72,7 +72,7 @@ fn token(body: &[u8]) {
     let told = told.as_ref().and_then(|told| told.get("access_token")).and_then(Value::as_str);
     let Some(read) = whole(body, read) else {
         if let (Some(told), Err(error)) = (told, azure::parse_token(body, NOW_MS)) {
-            // What is short may be in the words of the error.
+            // A short token may occur in the error text by coincidence.
             assert!(told.len() < 12 || !error.to_string().contains(told), "{error}");
         }
         return;

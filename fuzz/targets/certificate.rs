@@ -1,4 +1,4 @@
-//! Certificates: read or refused, and nothing that is read can be mistaken for two names.
+//! Certificates: parsing never panics, and no parsed name can be mistaken for two names.
 #![no_main]
 
 use ankusa_actors::model::certificate::Certificate;

@@ -1,5 +1,5 @@
-//! A chain of proxies: the address found is the peer's own unless the peer is trusted, and the last one that is not
-//! trusted where there is one.
+//! Proxy chains: the client address is the peer's own unless the peer is trusted. Otherwise it is the last untrusted
+//! address in the chain, if there is one.
 #![no_main]
 
 use std::net::IpAddr;

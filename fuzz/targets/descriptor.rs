@@ -1,12 +1,11 @@
-//! A source's verification as JSON, then a request against it: whatever can be built never passes a request without
-//! anything in it, unless it is `none`.
+//! A source's `verify` block as JSON, then a request to check: only the verifier `none` accepts an empty request.
 #![no_main]
 
 use ankusa_actors::model::verify::{Judge, Request, Verifier, VerifySpec};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    // The spec, a zero, then lines of headers and a body behind an empty one.
+    // Input: the JSON block, a zero byte, header lines, an empty line, a body.
     let (spec, request) = match bytes.iter().position(|byte| *byte == 0) {
         Some(at) => (&bytes[..at], &bytes[at + 1..]),
         None => (bytes, &[][..]),

@@ -1,5 +1,5 @@
-//! What GCS and a machine's metadata server answer, or whoever answers in their place: read whole or refused, and what is
-//! read, written again, is read as the same. The first byte says which of them it is.
+//! Untrusted responses of GCS and of the instance metadata server: each is parsed completely or rejected, and a parsed
+//! value survives re-encoding. The first byte selects the parser.
 #![no_main]
 
 mod answers;

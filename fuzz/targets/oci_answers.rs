@@ -1,6 +1,5 @@
-//! What Object Storage, the federation endpoint and an instance's metadata server answer, or whoever answers in their
-//! place: read whole or refused, and what is read, written again, is read as the same. The first byte says which of them
-//! it is.
+//! Untrusted responses of OCI Object Storage, the federation endpoint and the instance metadata server: each is parsed
+//! completely or rejected, and a parsed value survives re-encoding. The first byte selects the parser.
 #![no_main]
 
 mod answers;
@@ -50,7 +49,7 @@ fn listing(body: &[u8]) {
     assert_eq!(oci::parse_listing(written.as_bytes()), Ok(page));
 }
 
-/// As it comes, and as the claims of a token.
+/// Parses the input both as a token and as the claims inside a token.
 fn token_end(body: &[u8]) {
     let Ok(text) = std::str::from_utf8(body) else { return };
     let wrapped = format!("h.{}.s", URL_SAFE_NO_PAD.encode(text));
@@ -90,7 +89,7 @@ fn certificates(body: &[u8]) {
     }
 }
 
-/// Pages with zeros between them.
+/// Parses listing pages separated by zero bytes.
 fn pages(body: &[u8]) {
     let mut pages = Pages::default();
     for page in body.split(|byte| *byte == 0) {

@@ -1,4 +1,4 @@
-//! Routes, IP rules and a request: whatever they are, they are refused or decided, and what is allowed names its route.
+//! Routes, IP rules and a request: any input is rejected or yields a decision, and an allowed request names its route.
 #![no_main]
 
 use ankusa_actors::model::route::decide_on;

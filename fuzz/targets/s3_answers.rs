@@ -1,5 +1,5 @@
-//! What S3 answers, STS and an instance's metadata service, or whoever answers in their place: read whole or refused, and
-//! what is read, written again, is read as the same. The first byte says which of them it is.
+//! Untrusted responses of S3, STS and the instance metadata service: each is parsed completely or rejected, and a parsed
+//! value survives re-encoding. The first byte selects the parser.
 #![no_main]
 
 mod answers;
@@ -72,7 +72,7 @@ fn refusal(body: &[u8]) {
     }
 }
 
-/// An object is whole only if that was said, whole.
+/// Checks that a multipart upload succeeds only if the response is a complete success document.
 fn completion(body: &[u8]) {
     if s3::completion_status(&answer(200, body)).is_success() {
         let mut root = String::new();
@@ -114,7 +114,7 @@ fn are_whole(keys: &Keys, body: &[u8]) {
     assert!(!lens.contains(&0) && lens.iter().sum::<usize>() <= body.len(), "{lens:?}");
 }
 
-/// Pages with zeros between them.
+/// Parses listing pages separated by zero bytes.
 fn pages(body: &[u8]) {
     let mut pages = Pages::default();
     for page in body.split(|byte| *byte == 0) {

@@ -1,4 +1,4 @@
-//! A source or a sink as JSON: read or refused, and what is read is written so that it is read as the same again.
+//! A source or a sink as JSON: parsing never panics, and a parsed value survives re-encoding.
 #![no_main]
 
 use ankusa_actors::model::egress::{Egress, EgressConfig};

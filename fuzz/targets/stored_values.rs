@@ -1,4 +1,4 @@
-//! Rows as a disk may hold them: read or refused, and what is read is written as something that is read as the same.
+//! Arbitrary stored rows: decoding never panics, and a decoded value survives re-encoding.
 #![no_main]
 
 use ankusa_actors::model::counters;
@@ -14,7 +14,7 @@ use libfuzzer_sys::fuzz_target;
 
 const VERSIONS: [ValueVersion; 2] = [ValueVersion::V0, ValueVersion::V1];
 
-/// A key that is read is the only one that is written for it.
+/// Checks that a decoded key re-encodes to exactly the same bytes.
 macro_rules! exact {
     ($bytes:expr, $($key:ident),+) => {$(
         if let Some(key) = $key::decode($bytes) {

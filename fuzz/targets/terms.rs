@@ -1,4 +1,4 @@
-//! Terms: read as a tree exactly when they can be passed over, in memory bounded by their size.
+//! Terms: a term decodes to a tree exactly when it can be skipped, in memory bounded by its size.
 #![no_main]
 
 use ankusa_actors::model::etf::{Reader, Term};
@@ -13,7 +13,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(passed.as_ref().err(), tree.as_ref().err());
     if let Ok(term) = tree {
         let _ = term.text(200);
-        // Only a float that is no number differs from itself, and those are refused.
+        // Only NaN differs from itself, and the decoder rejects it.
         assert_eq!(term, term.clone());
     }
 });

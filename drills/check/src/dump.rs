@@ -1,8 +1,8 @@
-//! Every row of a store, as JSON lines.
+//! A dump of every row of a store, as JSON lines.
 //!
-//! One object a line: `{"cf":"hooks","key":"<hex>","value":"<hex>"}` for every row of every family, the families in the
-//! order of [`Family::ALL`], the rows of each in key order; counters with their merged value. The last line is
-//! `{"end":true,"rows":N,"synced_through":S,"next_seq":N}`: a dump without it was cut short and proves nothing.
+//! Each row is one line: `{"cf":"hooks","key":"<hex>","value":"<hex>"}`. Column families come in the order of
+//! [`Family::ALL`], rows in key order, and counters with their merged value. The last line is
+//! `{"end":true,"rows":N,"synced_through":S,"next_seq":N}`; a dump without it is truncated and proves nothing.
 
 use std::io::BufRead;
 
@@ -37,7 +37,7 @@ impl Family {
         Self::Counters,
     ];
 
-    /// The family's name in the database and in a dump.
+    /// Returns the column family's name in the database and in a dump.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,7 +66,7 @@ pub struct Row {
     pub value: Vec<u8>,
 }
 
-/// A whole store at one moment.
+/// A snapshot of an entire store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dump {
     /// In dump order, sentinels included.
@@ -77,7 +77,7 @@ pub struct Dump {
     pub next_seq: u64,
 }
 
-/// Why a dump cannot be judged. Lines count from 1.
+/// An error in reading a dump. Line numbers start at 1.
 #[derive(Debug, Error)]
 pub enum DumpError {
     #[error("cannot read the dump")]
@@ -127,7 +127,7 @@ impl Dump {
     /// Reads a dump.
     ///
     /// # Errors
-    /// When a line is not one, rows are out of order, or the end is missing or disagrees with the number of rows.
+    /// A line is malformed, rows are out of order, or the end line is missing or has the wrong row count.
     pub fn read(lines: impl BufRead) -> Result<Self, DumpError> {
         let mut rows: Vec<Row> = Vec::new();
         let mut end: Option<EndLine> = None;
@@ -167,7 +167,7 @@ impl RowLine {
     }
 }
 
-/// The bytes of an even number of hex digits.
+/// Decodes an even number of hex digits.
 pub(crate) fn from_hex(hex: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let (pairs, rest) = hex.as_bytes().as_chunks::<2>();
@@ -177,7 +177,7 @@ pub(crate) fn from_hex(hex: &str) -> Option<Vec<u8>> {
     pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect()
 }
 
-/// Bytes as lower-case hex, for evidence.
+/// Formats bytes as lower-case hex, for violation reports.
 pub(crate) fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! What was written down outside the node: what clients sent and were told, and what the sink saw.
+//! Records kept outside the node: the clients' requests and responses, and the deliveries that the sink received.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,7 +33,7 @@ impl FromStr for Digest {
     }
 }
 
-/// What was given is not 64 hex digits.
+/// The error for a string that is not 64 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not 64 hex digits")]
 pub struct NotADigest;
@@ -50,20 +50,20 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// How a request ended, as the client knows it.
+/// The outcome of a request, as the client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// 201, with the id of the hook.
     Acked { id: String },
-    /// 202: it did not verify, and is held in the pen.
+    /// 202: verification failed, and the hook is quarantined.
     Held,
-    /// 503 or 429: the node says it does not have it, and never will.
+    /// 503 or 429: the node guarantees that the hook is not stored and never will be.
     Refused,
-    /// No answer: the connection was closed, or the wait was over.
+    /// No response: the connection was closed, or the request timed out.
     Unknown,
 }
 
-/// One request a client made. Its body was sent by no other request.
+/// One client request. Its body is unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The id of the source it was posted to.
@@ -72,15 +72,15 @@ pub struct Request {
     pub outcome: Outcome,
 }
 
-/// One request the sink saw.
+/// One request that the sink received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// The hook's id, as the node told it.
+    /// The hook's id, as the node sent it.
     pub id: String,
     pub body: Digest,
-    /// Which time this hook was seen, from 1.
+    /// The number of times that the sink has seen this hook, starting at 1.
     pub attempt: u32,
-    /// Whether the sink answered 2xx. What it refused was not delivered.
+    /// Whether the sink responded with 2xx. A rejected attempt does not count as delivered.
     pub accepted: bool,
 }
 

@@ -1,15 +1,15 @@
-//! The judge of the drills.
+//! The checker of the drills.
 //!
-//! It is given evidence from outside the node, and decides whether the node kept its promises:
+//! It decides whether the node kept its guarantees, using evidence collected outside the node:
 //!
-//! * what the clients sent and were answered ([`ledger::Request`]),
-//! * what the sink saw ([`ledger::Delivery`]),
+//! * the clients' requests and responses ([`ledger::Request`]),
+//! * the deliveries that the sink received ([`ledger::Delivery`]),
 //! * every row of the store ([`dump::Dump`]),
 //! * if the node archives, every object of its bucket ([`archive::Bucket`]).
 //!
 //! It shares no code with the node: it has its own reader of Erlang terms ([`term`]), its own decoders of keys and values
-//! ([`rows`]), and its own statement of the invariants ([`judge()`]). A mistake the node makes in writing a row and in
-//! reading it back would go unnoticed by the node's own tests; it does not go unnoticed here.
+//! ([`rows`]), and its own statement of the invariants ([`judge()`]). It therefore detects a bug that affects both the
+//! writing and the reading of a row, which the node's own tests would miss.
 
 pub mod archive;
 pub mod dump;

@@ -1,15 +1,15 @@
-//! What a counter's merge operands add up to: needed by whoever reads a store's files without the node.
+//! The merge operator for counters, needed to read a store's files without the node.
 //!
-//! An operand is the term `{int_add, N}`, or ASCII decimal; a value is the term of an integer. This fold is written from
-//! that description alone, so that the node's operator and its recount cannot be wrong together.
+//! An operand is the term `{int_add, N}`, or ASCII decimal; a value is an integer term. This fold is written from that
+//! description alone, so that it cannot share a bug with the node's operator and recount.
 
 use crate::term::{self, Term};
 
 /// The name the operator must be registered under.
 pub const OPERATOR_NAME: &str = "ErlangMergeOperator";
 
-/// The value that `operands` make of `existing`. Nothing when one of them is no number: the key is then unreadable, as it
-/// should be to a judge.
+/// Adds `operands` to `existing`. Returns `None` if any of them is not a number, which makes the key unreadable, as a
+/// checker requires.
 pub fn fold<'a>(
     existing: Option<&[u8]>,
     operands: impl IntoIterator<Item = &'a [u8]>,
@@ -20,7 +20,7 @@ pub fn fold<'a>(
     Some(integer_term(sum))
 }
 
-/// The number an operand adds or a value holds.
+/// Decodes the number in an operand or a value.
 fn number(bytes: &[u8]) -> Option<i128> {
     if let Ok(text) = std::str::from_utf8(bytes)
         && let Ok(decimal) = text.parse()
@@ -42,7 +42,7 @@ fn number(bytes: &[u8]) -> Option<i128> {
     }
 }
 
-/// The term of an integer, in its shortest form.
+/// Encodes an integer term in its shortest form.
 fn integer_term(value: i128) -> Vec<u8> {
     if let Ok(small) = u8::try_from(value) {
         return vec![131, 97, small];

@@ -1,12 +1,12 @@
-//! Decoders of keys and values: what a row means, from its bytes alone.
+//! Decoders of keys and values.
 //!
-//! Numbers in keys are big endian and fixed in width, so a key of the wrong length is no key.
+//! Numbers in keys are big endian and fixed-width, so a key of the wrong length is invalid.
 
 use crate::dump::{Family, Row};
 use crate::ledger::Digest;
 use crate::term::{self, Term};
 
-/// A decoder's refusal, in words.
+/// A decoding error message.
 pub type Refusal = String;
 
 /// A delivery row's identity: the hook's seq and the index of the sink.
@@ -28,7 +28,7 @@ pub struct Hook {
     pub stored_bytes: u64,
 }
 
-/// What a delivery row waits for.
+/// The state of a delivery row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Pending,
@@ -39,13 +39,13 @@ pub enum State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     pub state: State,
-    /// When it is due, or when it died, in Unix milliseconds.
+    /// The time at which it is due or was dead-lettered, in Unix milliseconds.
     pub at: u64,
     /// Bytes of the stored hook.
     pub size: u64,
 }
 
-/// A row of the index family.
+/// A row of the index column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Index {
     /// `D`: due at a time. Kinds 0 and 2 are first attempts, 1 and 3 are retries.
@@ -68,19 +68,19 @@ pub enum Index {
     LaneMarker { ord: u32, lane: u128 },
     /// `c`: an obligation of this hook was cleared.
     Cleared { seq: u64 },
-    /// `u`: a provider's key is taken. Of its bytes the tag is left out.
+    /// `u`: a dedupe key in use. `key` excludes the tag byte.
     DedupeKey { tenant: String, key: Vec<u8>, expires_at: u64 },
-    /// `e`: when it is to be given up.
+    /// `e`: the expiry time of a dedupe key.
     DedupeExpiry { key: Vec<u8>, expires_at: u64 },
-    /// A claim reference: well formed, and no invariant asks about it yet.
+    /// A well-formed claim reference, which no invariant checks yet.
     Other,
 }
 
 /// Bytes of a hook's id.
 const HOOK_ID_BYTES: usize = 36;
 
-/// Whether a row is a sentinel: an empty value under a key that is nothing but a prefix, or a prefix and then `FF`s.
-/// Every scanned family has one at each end, put there at every open.
+/// Whether a row is a sentinel: an empty value whose key is a bare prefix, or a prefix followed by `FF` bytes. Every open
+/// writes one at each end of every scanned column family.
 #[must_use]
 pub fn is_sentinel(row: &Row) -> bool {
     let all = |bytes: &[u8], byte: u8| bytes.iter().all(|each| *each == byte);
@@ -94,7 +94,7 @@ pub fn is_sentinel(row: &Row) -> bool {
             | Family::Quarantine
             | Family::Audit
             | Family::Tenants => row.key.get(1..).is_some_and(|rest| all(rest, 0xFF)),
-            // `s:` and its like.
+            // Prefixes such as `s:`.
             Family::Default => {
                 row.key.get(1) == Some(&b':')
                     && row.key.get(2..).is_some_and(|rest| all(rest, 0xFF))
@@ -145,20 +145,20 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A whole key or value that is one `u64`.
+/// Decodes a key or value that is exactly one `u64`.
 ///
 /// # Errors
-/// When it is not 8 bytes.
+/// It is not 8 bytes long.
 pub fn whole_u64(bytes: &[u8]) -> Result<u64, Refusal> {
     let mut fields = Fields(bytes);
     let value = fields.u64()?;
     fields.end().map(|()| value)
 }
 
-/// A whole key or value that is one `u32`.
+/// Decodes a key or value that is exactly one `u32`.
 ///
 /// # Errors
-/// When it is not 4 bytes.
+/// It is not 4 bytes long.
 pub fn whole_u32(bytes: &[u8]) -> Result<u32, Refusal> {
     let mut fields = Fields(bytes);
     let value = fields.u32()?;
@@ -194,7 +194,7 @@ pub fn counter_value(value: &[u8]) -> Result<i128, Refusal> {
     term.as_int().ok_or_else(|| "is not an integer".to_owned())
 }
 
-/// Strips the version prefix of a value: none is version 0, two letters and a 1 are version 1.
+/// Strips the version prefix of a value: version 0 has no prefix, and version 1 has two letters and the byte 1.
 fn unversioned<'a>(value: &'a [u8], letters: &[u8; 2]) -> Result<&'a [u8], Refusal> {
     match value.strip_prefix(letters) {
         None => Ok(value),
@@ -218,10 +218,10 @@ fn required_number(map: &Term<'_>, key: &str) -> Result<u64, Refusal> {
     required(map, key, |term| u64::try_from(term.as_int()?).ok())
 }
 
-/// A stored hook.
+/// Decodes a stored hook.
 ///
 /// # Errors
-/// When the value is not an envelope, or its `size` is not its body's.
+/// The value is not an envelope, or its `size` differs from the length of its body.
 pub fn hook(value: &[u8]) -> Result<Hook, Refusal> {
     let term = term::read(unversioned(value, b"AE")?).map_err(|error| error.to_string())?;
     let body = required(&term, "body", Term::as_binary)?;
@@ -244,10 +244,10 @@ pub fn hook(value: &[u8]) -> Result<Hook, Refusal> {
     })
 }
 
-/// A row of the pen: `b`, or `s`, and which held hook it is of.
+/// Decodes a key of the quarantine pen: the tag (`b` for the hook, `s` for its summary) and the hook's key.
 ///
 /// # Errors
-/// When the key is none.
+/// The key is malformed.
 pub fn held_key(key: &[u8]) -> Result<(u8, HeldKey), Refusal> {
     match key {
         [part @ (b'b' | b's'), at @ ..] if at.len() > 8 => Ok((*part, at.to_vec())),
@@ -255,23 +255,23 @@ pub fn held_key(key: &[u8]) -> Result<(u8, HeldKey), Refusal> {
     }
 }
 
-/// When a held hook was received, and its id.
+/// The receive time and id of a quarantined hook.
 pub type HeldKey = Vec<u8>;
 
-/// The id and the source that the summary of a held hook names.
+/// Decodes the id and source from the summary of a quarantined hook.
 ///
 /// # Errors
-/// When the value is none.
+/// The value is malformed.
 pub fn held_summary(value: &[u8]) -> Result<(String, String), Refusal> {
     let term = term::read(value).map_err(|error| error.to_string())?;
     let text = |name| required(&term, name, Term::as_text).map(str::to_owned);
     Ok((text("id")?, text("source_id")?))
 }
 
-/// A delivery row.
+/// Decodes a delivery row.
 ///
 /// # Errors
-/// When the value is not one.
+/// The value is malformed.
 pub fn delivery(value: &[u8]) -> Result<Delivery, Refusal> {
     let term = term::read(unversioned(value, b"AD")?).map_err(|error| error.to_string())?;
     let state = match term.get("state") {
@@ -282,10 +282,10 @@ pub fn delivery(value: &[u8]) -> Result<Delivery, Refusal> {
     Ok(Delivery { state, at: required_number(&term, "at")?, size: required_number(&term, "size")? })
 }
 
-/// A row of the index family.
+/// Decodes a row of the index column family.
 ///
 /// # Errors
-/// When the key has no known tag, or key or value do not have the fields of the tag.
+/// The key has an unknown tag, or the key or value lacks the fields of its tag.
 pub fn index(key: &[u8], value: &[u8]) -> Result<Index, Refusal> {
     let mut fields = Fields(key);
     let mut of_value = Fields(value);

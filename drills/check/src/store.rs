@@ -1,4 +1,4 @@
-//! A dump, decoded: the rows by what they mean, and the rows that mean nothing.
+//! A decoded dump: the rows grouped by type, and the rows that do not decode.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,23 @@ use crate::archive::objects::{self, Catalogued};
 use crate::dump::{Dump, Family, Row, to_hex};
 use crate::rows::{self, Delivery, HeldKey, Hook, Index, Refusal, Slot};
 
-/// An index key that places a delivery row somewhere.
+/// An index key that refers to a delivery row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub kind: PlaceKind,
     pub ord: u32,
-    /// When it is due or died. Nothing for a claimed row.
+    /// The time at which it is due or was dead-lettered. `None` for a claimed row.
     pub at: Option<u64>,
-    /// Bytes of the stored hook, where the key says so.
+    /// Bytes of the stored hook, if the index entry includes them.
     pub size: Option<u32>,
-    /// Whether the key says that it is due as the head of a lane.
+    /// Whether the entry marks the row as the due head of a lane.
     pub is_head: bool,
 }
 
 /// One lane of one tenant.
 pub type Lane = (u32, u128);
 
-/// Where an index key puts a delivery row.
+/// The kind of index key that refers to a delivery row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlaceKind {
     /// Due for the first time.
@@ -30,7 +30,7 @@ pub enum PlaceKind {
     /// Due again.
     DueRetry,
     Claimed,
-    /// In a lane, behind another.
+    /// Waiting in a lane, behind its head.
     Member,
     DeadByTime,
     DeadByTenant,
@@ -43,7 +43,7 @@ pub struct Archive {
     pub size: u32,
 }
 
-/// What a store holds.
+/// The contents of a store.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     pub hooks: BTreeMap<u64, Hook>,
@@ -62,7 +62,7 @@ pub struct Store {
     /// Tenant of each dedupe key, and when it expires.
     pub dedupe_keys: BTreeMap<Vec<u8>, (String, u64)>,
     pub dedupe_expiries: BTreeSet<(Vec<u8>, u64)>,
-    /// Hooks in the pen, and what their summaries say of them: the id and the source.
+    /// Quarantined hooks, and the id and source from their summaries.
     pub held: BTreeMap<HeldKey, Hook>,
     pub held_summaries: BTreeMap<HeldKey, (String, String)>,
     pub tenants: BTreeMap<u32, String>,
@@ -70,12 +70,12 @@ pub struct Store {
     pub counters: BTreeMap<(u32, u8), i128>,
     /// The stored `m:next_seq`.
     pub next_seq: Option<u64>,
-    /// Rows that do not decode, in words.
+    /// A description of each row that does not decode.
     pub undecodable: Vec<String>,
 }
 
 impl Store {
-    /// Decodes a dump. Never fails: a row that means nothing is kept as evidence.
+    /// Decodes a dump. Never fails: a row that does not decode is kept as evidence.
     #[must_use]
     pub fn decode(dump: &Dump) -> Self {
         let mut store = Self::default();

@@ -1,11 +1,11 @@
-//! A reader of Erlang's external term format, for the terms a store holds.
+//! A reader of Erlang's external term format, for the terms in a store.
 //!
-//! It is written from the format's public description and knows nothing of the node's own codec. Every length is checked
-//! against the bytes that are left before anything is allocated, nesting is bounded, and a term must use up its bytes.
+//! It is written from the format's public description, independently of the node's codec. Every length is checked against
+//! the remaining input before allocation, nesting is bounded, and a term must consume all of its bytes.
 
 use thiserror::Error;
 
-/// Terms nested deeper than this are refused.
+/// Terms nested deeper than this are rejected.
 const DEPTH_MAX: usize = 64;
 
 /// A term. Binaries and atoms borrow from the bytes they were read from.
@@ -18,11 +18,11 @@ pub enum Term<'a> {
     Atom(&'a str),
     Binary(&'a [u8]),
     Tuple(Vec<Term<'a>>),
-    /// A proper list; the empty list is one.
+    /// A proper list, including the empty list.
     List(Vec<Term<'a>>),
     /// Key and value, in the order in which they were written.
     Map(Vec<(Term<'a>, Term<'a>)>),
-    /// A term that was skipped over correctly and that no invariant asks about.
+    /// A well-formed term that is not decoded, because no invariant checks it.
     Opaque(&'a [u8]),
 }
 
@@ -59,7 +59,7 @@ impl<'a> Term<'a> {
     }
 }
 
-/// Why bytes are not a term.
+/// An error in decoding a term.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TermError {
     #[error("does not start with the version byte 131")]
@@ -76,10 +76,10 @@ pub enum TermError {
     BadAtom,
 }
 
-/// Reads a term, version byte first, and nothing after it.
+/// Reads a version byte and one term, with no trailing bytes.
 ///
 /// # Errors
-/// When the bytes are not exactly one term of the kinds a store holds.
+/// The bytes are not exactly one term of a kind that a store contains.
 pub fn read(bytes: &[u8]) -> Result<Term<'_>, TermError> {
     let Some((131, rest)) = bytes.split_first() else { return Err(TermError::NoVersion) };
     let mut reader = Reader { rest };
@@ -188,8 +188,8 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.take(length)?).map(Term::Atom).map_err(|_| TermError::BadAtom)
     }
 
-    /// `count` terms. Each is at least one byte, so a count that lies ends at the end of the bytes; no room is reserved
-    /// on its word.
+    /// Reads `count` terms. Each takes at least one byte, so a corrupt count fails at the end of the input. No capacity
+    /// is reserved from the count.
     fn terms(&mut self, count: usize, depth: usize) -> Result<Vec<Term<'a>>, TermError> {
         if count > self.rest.len() {
             return Err(TermError::Truncated);
@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
         Ok(Term::Map(pairs?))
     }
 
-    /// Everything read since `start`, unread.
+    /// Returns the bytes consumed since `start` as an opaque term.
     fn opaque_since(&self, start: &'a [u8]) -> Term<'a> {
         Term::Opaque(start.get(..start.len() - self.rest.len()).unwrap_or(start))
     }
@@ -231,8 +231,8 @@ mod tests {
             .collect()
     }
 
-    /// A reason with a tuple, a list of characters, a list of bytes, a float, a negative, a bit string, an improper list and
-    /// 2^300: made by Erlang itself.
+    /// A reason encoded by Erlang, with a tuple, a list of characters, a list of bytes, a float, a negative integer, a
+    /// bit string, an improper list and 2^300.
     const REASON: &str = "8374000000017706726561736f6e680877076261645f7369676b00036162636b0003010203463ff800000000000062fffffffb4d0000000103a06c000000017701617701626e26000000000000000000000000000000000000000000000000000000000000000000000000000010";
 
     #[test]

@@ -1,4 +1,4 @@
-//! The judge on a small store in order, and on the same store with one thing broken at a time.
+//! The checker on a small consistent store, and on the same store with one thing broken at a time.
 #![allow(clippy::unwrap_used)]
 
 #[path = "scene/archive.rs"]
@@ -205,7 +205,7 @@ fn a_hook_has_one_seq() {
     );
 }
 
-/// What a judge learnt from the scene in order, whose seqs are durable through 8.
+/// Returns the seq history of the consistent scene, whose seqs are durable through 8.
 fn learnt() -> SeqHistory {
     let mut history = SeqHistory::default();
     history.learn(&Scene::in_order().dump());
@@ -251,7 +251,7 @@ fn a_hook_nobody_owes_anything_for_is_gone() {
     scene.remove(Family::Index, &key(b'a', &[&6_u64.to_be_bytes()]));
     scene.set_counter(1, 6, 0);
     scene.set_counter(0, 6, 0);
-    // Its cleared marker says that it is about to be reclaimed, which a crash can come between.
+    // The cleared marker shows that reclamation is pending, and a crash can happen before it.
     assert_eq!(scene.verdict(), Vec::<String>::new());
     scene.moment = Moment::Drained;
     assert!(
@@ -329,7 +329,7 @@ fn lane_key(tag: u8, rest: &[u8]) -> Vec<u8> {
     key(tag, &[&1_u32.to_be_bytes(), &9_u128.to_be_bytes(), rest])
 }
 
-/// The scene with hook 2 in a lane behind hook 3, which is to be tried again.
+/// Builds the scene with hook 2 in a lane behind hook 3, which awaits a retry.
 fn with_a_lane() -> Scene {
     let mut scene = Scene::in_order();
     let size = |seq| u32::try_from(stored_bytes(seq, "acme")).unwrap().to_be_bytes();
@@ -368,7 +368,7 @@ fn a_lane_is_busy_exactly_while_it_has_a_head() {
     let verdict = scene.verdict_on(Invariant::RowsFitTogether);
     assert_eq!(verdict, [headless.to_owned(), stalled.clone()]);
     assert!(!only_stalled_lanes(&scene.violations(), &scene.dump()), "a head without a lane too");
-    // The one ahead of it has left the lane.
+    // Its predecessor has left the lane.
     let mut alone = with_a_lane();
     alone.remove(Family::Index, &lane_key(b'H', &[]));
     let size = u32::try_from(stored_bytes(3, "acme")).unwrap().to_be_bytes();
@@ -421,7 +421,7 @@ fn keys_and_rows_agree_on_time_and_size() {
         )]
     );
 
-    // A claim that came back after a crash is due later than its row says.
+    // A claim recovered after a crash is due later than the time in its row.
     scene.put(
         Family::Deliveries,
         &Scene::delivery_key(2),

@@ -1,12 +1,13 @@
-//! A file system for live power cuts: everything is in memory, and at a cut whatever was not fsynced is forgotten.
+//! An in-memory file system for live power cuts. A cut discards data that was not fsynced.
 //!
-//! The recorder of `drills/shim` sees what goes through libc; this sees what reaches the kernel, from any program. The two
-//! check each other. It needs `/dev/fuse`, and root or a user namespace; no system library.
+//! The recorder in `drills/shim` sees calls through libc; this file system sees everything that reaches the kernel, from
+//! any program. The two cross-check each other. It needs `/dev/fuse`, and root or a user namespace, but no system
+//! library.
 //!
 //! | module | |
 //! |---|---|
-//! | [`tree`] | the files and names, what of them is durable, and the cut |
-//! | [`mount`] | the same as a FUSE file system |
+//! | [`tree`] | files and names, their durable state, and the power cut |
+//! | [`mount`] | the tree as a FUSE file system |
 
 pub mod mount;
 pub mod tree;

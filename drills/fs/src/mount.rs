@@ -1,4 +1,4 @@
-//! The tree as a FUSE file system: every call takes the one lock, so a cut comes between two calls.
+//! The tree as a FUSE file system. Every call takes a single lock, so a power cut falls between two calls.
 
 use std::ffi::OsStr;
 use std::io;
@@ -15,25 +15,25 @@ use fuser::{
 
 use crate::tree::{Cut, Fault, Kind, ROOT, Stat, Tree};
 
-/// The kernel remembers nothing: after a cut, nothing it remembered would be true.
+/// A zero TTL disables the kernel's caches, which would be stale after a cut.
 const NEVER: Duration = Duration::ZERO;
 
-/// What an fsync takes, as on a disk: in memory it would be over before anything can happen meanwhile.
+/// The simulated duration of an fsync. Without it, nothing could happen while an in-memory fsync runs.
 const SYNC_TAKES: Duration = Duration::from_millis(2);
 
-/// Calls at once: some wait for an fsync.
+/// The number of concurrent calls. More than one is needed because some wait for an fsync.
 const THREADS: usize = 4;
 
 const BLOCK_BYTES: u32 = 4_096;
 
-/// Blocks it says it has: what is in memory needs no limit.
+/// The reported block count. It is not enforced.
 const BLOCKS: u64 = 1 << 20;
 
 /// The type bits of a mode, and those of a socket.
 const TYPE_BITS: u32 = 0o170_000;
 const SOCKET_BITS: u32 = 0o140_000;
 
-/// Fallocate that leaves the length alone.
+/// The `fallocate` flag that leaves the file length unchanged.
 const KEEP_SIZE: i32 = 1;
 
 /// A mounted file system. It is unmounted when this is dropped.
@@ -43,10 +43,10 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    /// Mounts an empty one. Everything in it belongs to `owner`, user and group, until somebody makes it.
+    /// Mounts an empty file system whose root belongs to `owner` (user and group).
     ///
     /// # Errors
-    /// When there is no `/dev/fuse`, or no right to mount.
+    /// `/dev/fuse` is missing, or the process may not mount.
     pub fn at(path: &Path, owner: (u32, u32)) -> io::Result<Self> {
         let tree = Arc::new(Mutex::new(Tree::new(owner)));
         let mut config = Config::default();
@@ -56,13 +56,13 @@ impl Mounted {
         Ok(Self { tree, _session: session })
     }
 
-    /// The power goes.
+    /// Cuts the power.
     #[must_use]
     pub fn cut(&self, seed: u64) -> Cut {
         lock(&self.tree).cut(seed)
     }
 
-    /// The power is back.
+    /// Restores the power.
     pub fn power_on(&self) {
         lock(&self.tree).power_on();
     }
@@ -296,7 +296,7 @@ impl Filesystem for Forgetful {
         reply: ReplyWrite,
     ) {
         match self.tree().write(ino.0, offset, data) {
-            // A request of the kernel is a megabyte at most.
+            // A kernel request is at most one megabyte.
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(u32::MAX)),
             Err(fault) => reply.error(errno(fault)),
         }

@@ -1,9 +1,9 @@
-//! Files and names: as programs see them, and as far as they are durable.
+//! Files and names: the state that programs see, and the durable state.
 //!
-//! The rules are those of a journalling file system. A file's bytes are durable once it is fsynced. Names are durable once
-//! anything is fsynced: the commit of the journal takes all of them with it. At a cut each file keeps its durable bytes
-//! and, as the kernel writes back when it pleases, some first part of the writes since; names are, now and then, further
-//! than the last fsync took them.
+//! The rules are those of a journalling file system. A file's bytes are durable once it is fsynced. Any fsync makes all
+//! names durable, because it commits the journal. At a power cut each file keeps its durable bytes, and possibly a prefix
+//! of its later writes, because the kernel can write back at any time. Sometimes name changes after the last fsync
+//! survive too.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -13,24 +13,24 @@ use ankusa_drills_replay::Rng;
 /// The number of the root directory.
 pub const ROOT: u64 = 1;
 
-/// One cut in so many finds the names as they are, not as they were at the last fsync.
+/// One in this many cuts keeps the current names instead of those at the last fsync.
 const NAMES_KEPT_ONE_IN: u64 = 4;
 
-/// One file in so many keeps some of its unsynced writes.
+/// One in this many files keeps some of its unsynced writes.
 const WRITES_KEPT_ONE_IN: u64 = 3;
 
-/// Why a call failed.
+/// The error of a file system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The power is off.
     Off,
     NotFound,
     NotEmpty,
-    /// Longer than anything can be in memory.
+    /// The size cannot be represented in memory.
     TooLarge,
 }
 
-/// What a node of the tree is.
+/// The type of an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     File,
@@ -38,7 +38,7 @@ pub enum Kind {
     Socket,
 }
 
-/// What `stat` tells.
+/// The result of `stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
     pub number: u64,
@@ -109,16 +109,16 @@ impl Inode {
     }
 }
 
-/// What a cut found and forgot.
+/// The statistics of a power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     /// Fsyncs so far.
     pub syncs: u64,
-    /// Writes that were forgotten.
+    /// Writes that were discarded.
     pub forgotten: usize,
 }
 
-/// All of it.
+/// The state of the file system.
 #[derive(Clone, Debug)]
 pub struct Tree {
     inodes: BTreeMap<u64, Inode>,
@@ -135,7 +135,7 @@ impl Tree {
         Self { inodes: BTreeMap::from([(ROOT, root)]), last: ROOT, is_off: false, syncs: 0 }
     }
 
-    /// The power goes: what is not durable is forgotten, but for what the seed lets the disk have by chance.
+    /// Cuts the power: discards everything that is not durable, except for a random part that `seed` selects.
     pub fn cut(&mut self, seed: u64) -> Cut {
         let mut rng = Rng::new(seed);
         self.is_off = true;
@@ -158,7 +158,7 @@ impl Tree {
         Cut { syncs: self.syncs, forgotten }
     }
 
-    /// The power is back.
+    /// Restores the power.
     pub fn power_on(&mut self) {
         self.is_off = false;
     }
@@ -178,7 +178,7 @@ impl Tree {
     }
 
     /// # Errors
-    /// As every call here: when the power is off, or there is no such thing.
+    /// The power is off, or the inode does not exist. This applies to every call here.
     pub fn stat(&self, number: u64) -> Result<Stat, Fault> {
         let inode = self.inode(number)?;
         Ok(Stat {
@@ -198,7 +198,7 @@ impl Tree {
         self.stat(number)
     }
 
-    /// The names in a directory, with what they are.
+    /// Lists the entries of a directory, with their types.
     ///
     /// # Errors
     /// As [`Self::stat`].
@@ -210,7 +210,7 @@ impl Tree {
         Ok(entries.collect())
     }
 
-    /// Makes something new under a name.
+    /// Creates an inode under a name.
     ///
     /// # Errors
     /// As [`Self::stat`].
@@ -229,7 +229,7 @@ impl Tree {
         self.stat(number)
     }
 
-    /// Another name for a file.
+    /// Creates a hard link.
     ///
     /// # Errors
     /// As [`Self::stat`].
@@ -240,10 +240,10 @@ impl Tree {
         self.stat(number)
     }
 
-    /// Takes a name away. What it named stays for those that have it open, and for a cut that brings the name back.
+    /// Removes a name. The inode remains, for open handles and for a cut that restores the name.
     ///
     /// # Errors
-    /// As [`Self::stat`], or when it is a directory with something in it.
+    /// As [`Self::stat`], or it is a non-empty directory.
     pub fn remove(&mut self, directory: u64, name: &OsStr) -> Result<(), Fault> {
         let number = self.look_up(directory, name)?.number;
         if !self.inode(number)?.names.is_empty() {
@@ -255,7 +255,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Moves a name, over another one if need be.
+    /// Renames an entry, replacing the target if it exists.
     ///
     /// # Errors
     /// As [`Self::stat`].
@@ -275,14 +275,14 @@ impl Tree {
     }
 
     /// # Errors
-    /// As [`Self::stat`], or when it cannot be so long.
+    /// As [`Self::stat`], or the length is too large.
     pub fn resize(&mut self, number: u64, length: u64) -> Result<(), Fault> {
         let length = usize::try_from(length).map_err(|_| Fault::TooLarge)?;
         self.inode_mut(number)?.change(Change::Resize(length));
         Ok(())
     }
 
-    /// Makes a file at least so long.
+    /// Extends a file to at least `length` bytes.
     ///
     /// # Errors
     /// As [`Self::resize`].

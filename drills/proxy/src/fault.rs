@@ -1,48 +1,48 @@
-//! What can be broken, and of which requests.
+//! Faults, and the rules that select the requests they affect.
 
 use std::time::Duration;
 
 use hyper::Method;
 
-/// One thing that goes wrong.
+/// A fault that the proxy can inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Answered by the proxy, with these headers and this body; the server never hears of it.
+    /// The proxy sends this response itself, without forwarding the request.
     Answer { status: u16, headers: Vec<(String, String)>, body: Vec<u8> },
-    /// The connection is reset instead of answered; the server never hears of it.
+    /// The connection is reset, without forwarding the request.
     Reset,
-    /// Nothing ever comes back; the server never hears of it.
+    /// The request is not forwarded and never gets a response.
     Blackhole,
-    /// The server is asked, and the connection reset instead of its answer.
+    /// The request is forwarded, and the connection is reset instead of returning the response.
     LoseAnswer,
-    /// So many bytes of the answer's body, and then the connection ends.
+    /// The connection closes after this many bytes of the response body.
     Truncate { after_bytes: usize },
-    /// The answer's body in pieces of so many bytes, with a wait before each.
+    /// The response body is sent in chunks of this size, with a delay before each.
     Drip { bytes: usize, every: Duration },
-    /// One bit in the middle of the answer's body is another.
+    /// One bit in the middle of the response body is flipped.
     CorruptBody,
-    /// Headers of the server's answer have this value instead, if they are there.
+    /// The value of this response header is replaced, if the header is present.
     Header { name: String, value: String },
-    /// The answer to the first such request again, whatever was asked for.
+    /// Every matching request gets the response to the first one.
     Repeat,
-    /// The server is asked so much later.
+    /// The request is forwarded after this delay.
     Late(Duration),
 }
 
-/// Which requests.
+/// A selector of requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct When {
     /// `None`: any.
     pub method: Option<Method>,
-    /// The path and query hold this text; empty: any.
+    /// A substring of the path and query; empty matches every request.
     pub holds: String,
-    /// So many of them are let through first.
+    /// The number of matching requests to let through first.
     pub after: u64,
-    /// So many of them are hit then; `None`: all.
+    /// The number of requests to affect after that; `None`: all.
     pub times: Option<u64>,
 }
 
-/// A fault and the requests it hits. The first rule of a list that hits a request is the one that does.
+/// A fault and the requests that it affects. The first matching rule in a list applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     pub when: When,
@@ -56,33 +56,33 @@ impl Fault {
         Self::Answer { status, headers: Vec::new(), body: Vec::new() }
     }
 
-    /// A status that asks to be left alone for so long.
+    /// A status with a `Retry-After` header.
     #[must_use]
     pub fn throttle(status: u16, retry_after: impl Into<String>) -> Self {
         let headers = vec![("retry-after".to_owned(), retry_after.into())];
         Self::Answer { status, headers, body: Vec::new() }
     }
 
-    /// Of every request.
+    /// Applies the fault to every request.
     #[must_use]
     pub fn always(self) -> Rule {
         Rule { when: When::default(), fault: self }
     }
 
-    /// Of the next `times`.
+    /// Applies the fault to the next `times` requests.
     #[must_use]
     pub fn times(self, times: u64) -> Rule {
         Rule { when: When { times: Some(times), ..When::default() }, fault: self }
     }
 
-    /// Of the requests with this method.
+    /// Applies the fault to the requests with this method.
     #[must_use]
     pub fn of(self, method: Method) -> Rule {
         Rule { when: When { method: Some(method), ..When::default() }, fault: self }
     }
 }
 
-/// A rule and how many requests it could have hit.
+/// A rule and the number of requests that have matched it.
 #[derive(Debug)]
 pub(crate) struct Armed {
     pub(crate) rule: Rule,
@@ -90,7 +90,7 @@ pub(crate) struct Armed {
 }
 
 impl Armed {
-    /// Whether this request is hit.
+    /// Whether the fault applies to this request.
     pub(crate) fn hits(&mut self, method: &Method, target: &str) -> bool {
         let When { method: of, holds, after, times } = &self.rule.when;
         if of.as_ref().is_some_and(|of| of != method) || !target.contains(holds) {

@@ -1,7 +1,8 @@
-//! A proxy before a real server that breaks one thing at a time, as a bucket and the way to it break.
+//! A fault-injecting proxy in front of a real server. It simulates failures of a bucket and of the network, one at a
+//! time.
 //!
-//! It speaks HTTP/1.1 on both sides, hands on what it is sent byte for byte (`Host` too: a signature covers it), and
-//! keeps a list of every request that reached it. What is broken is a list of [`Rule`]s, which can change at any time.
+//! It speaks HTTP/1.1 on both sides, forwards requests byte for byte (including `Host`, which a signature covers), and
+//! records every request. The faults are a list of [`Rule`]s, which can be replaced at any time.
 
 mod fault;
 mod link;

@@ -1,4 +1,4 @@
-//! One connection of a client: requests one after the other, each answered, or broken as a rule has it.
+//! The response bodies of a client connection: complete, truncated or sent slowly, as a rule specifies.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 
-/// The way an answer's body is handed on.
+/// A response body as it is forwarded to the client.
 pub(crate) type Handed = BoxBody<Bytes, Cut>;
 
 const WRITTEN_OUT_WITHIN: Duration = Duration::from_millis(20);
@@ -27,12 +27,12 @@ impl std::fmt::Display for Cut {
 
 impl std::error::Error for Cut {}
 
-/// All of it at once.
+/// Sends the complete body without delay.
 pub(crate) fn whole(body: Bytes) -> Handed {
     Full::new(body).map_err(|never| match never {}).boxed()
 }
 
-/// Some of it, and then the end of the connection; the length that is said is that of all.
+/// Sends part of the body and closes the connection. The declared length is that of the complete body.
 pub(crate) fn truncated(body: Bytes, after_bytes: usize) -> Handed {
     let cut = after_bytes.min(body.len());
     let said = u64::try_from(body.len()).unwrap_or(u64::MAX);
@@ -40,7 +40,7 @@ pub(crate) fn truncated(body: Bytes, after_bytes: usize) -> Handed {
         .boxed()
 }
 
-/// All of it, piece by piece.
+/// Sends the complete body in delayed chunks.
 pub(crate) fn dripped(body: Bytes, piece: usize, every: Duration) -> Handed {
     let said = u64::try_from(body.len()).unwrap_or(u64::MAX);
     Pieces { left: body, piece: piece.max(1), wait: None, every: Some(every), said, cut: false }
@@ -67,7 +67,7 @@ impl Body for Pieces {
         if self.left.is_empty() && !self.cut {
             return Poll::Ready(None);
         }
-        // What was given before a cut is written out while this waits, and lost otherwise.
+        // Wait before a cut, so that the preceding bytes are flushed instead of lost.
         let wait = self.every.or_else(|| self.left.is_empty().then_some(WRITTEN_OUT_WITHIN));
         if let Some(every) = wait {
             let wait = self.wait.get_or_insert_with(|| Box::pin(sleep(every)));
@@ -85,7 +85,7 @@ impl Body for Pieces {
     }
 
     fn size_hint(&self) -> SizeHint {
-        // Of a body that is cut, the length of all is in the header, which is handed on.
+        // For a truncated body, the forwarded header declares the full length.
         if self.cut { SizeHint::default() } else { SizeHint::with_exact(self.said) }
     }
 }

@@ -1,4 +1,4 @@
-//! The proxy itself.
+//! The proxy server.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,7 +33,7 @@ pub struct Seen {
     pub bytes: usize,
 }
 
-/// A proxy on a port of its own. Everything ends when it is dropped.
+/// A proxy on its own port. Dropping it closes the listener and all connections.
 pub struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -49,15 +49,15 @@ struct Shared {
 struct State {
     rules: Vec<Armed>,
     seen: Vec<Seen>,
-    /// What [`Fault::Repeat`] repeats.
+    /// The response that [`Fault::Repeat`] repeats.
     first: Option<(StatusCode, HeaderMap, Bytes)>,
 }
 
 impl Proxy {
-    /// Listens on a free port of this host, before the server at `upstream`.
+    /// Listens on a free loopback port and forwards to `upstream`.
     ///
     /// # Errors
-    /// There is no port.
+    /// No port can be bound.
     pub async fn start(upstream: SocketAddr) -> std::io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
@@ -71,19 +71,19 @@ impl Proxy {
         self.address
     }
 
-    /// From now on these are broken, and nothing else.
+    /// Replaces the active rules.
     pub fn break_by(&self, rules: impl IntoIterator<Item = Rule>) {
         let mut state = self.shared.state();
         state.rules = rules.into_iter().map(|rule| Armed { rule, matched: 0 }).collect();
         state.first = None;
     }
 
-    /// Nothing is broken from now on.
+    /// Removes all rules.
     pub fn heal(&self) {
         self.break_by([]);
     }
 
-    /// Every request since the last time this was asked.
+    /// Returns the requests received since the last call.
     #[must_use]
     pub fn take_seen(&self) -> Vec<Seen> {
         std::mem::take(&mut self.shared.state().seen)
@@ -103,7 +103,7 @@ impl Shared {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
-    // Dropped with this task, and every connection with it.
+    // The set is dropped with this task, which closes every connection.
     let mut links = JoinSet::new();
     loop {
         tokio::select! {
@@ -119,16 +119,16 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 async fn serve(stream: TcpStream, shared: Arc<Shared>) {
     let _ = stream.set_nodelay(true);
     let Ok(stream) = stream.into_std() else { return };
-    // A second handle of the same socket, to say how it is to be closed.
+    // A second handle to the socket, used to control how it is closed.
     let Ok(handle) = stream.try_clone().map(Arc::new) else { return };
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     let service =
         service_fn(move |request| answer(request, Arc::clone(&shared), Arc::clone(&handle)));
-    // An error is what was to be broken, or a client that has gone.
+    // An error here is an injected fault or a client that disconnected.
     let _ = server::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// An error ends the connection.
+/// Handles one request. An error closes the connection.
 async fn answer(
     request: Request<Incoming>,
     shared: Arc<Shared>,
@@ -242,7 +242,7 @@ impl Shared {
         hit
     }
 
-    /// The server's whole answer.
+    /// Forwards a request and reads the complete response.
     async fn ask(
         &self,
         mut request: Request<Full<Bytes>>,
@@ -252,7 +252,7 @@ impl Shared {
         let (mut sender, connection) =
             client::handshake(TokioIo::new(stream)).await.map_err(|_| Cut)?;
         let connection = tokio::spawn(connection);
-        // The length is that of the body, which was read whole.
+        // The body is fully buffered, so its length is known.
         request.headers_mut().remove(TRANSFER_ENCODING);
         let answer = sender.send_request(request).await.map_err(|_| Cut)?;
         let (parts, body) = answer.into_parts();

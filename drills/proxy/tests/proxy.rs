@@ -1,4 +1,4 @@
-//! Each fault as a client meets it that writes and reads bytes.
+//! Each fault as a raw TCP client sees it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::io::{ErrorKind, Read, Write};
@@ -12,7 +12,7 @@ use hyper::Method;
 
 const BODY: &str = "0123456789";
 
-/// Answers every request with [`BODY`], the number of requests in a header, and the request's `Host` in another.
+/// Responds to every request with [`BODY`], the request count in one header, and the request's `Host` in another.
 fn upstream() -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let (address, asked) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
@@ -34,7 +34,7 @@ fn upstream() -> (SocketAddr, Arc<AtomicUsize>) {
     (address, asked)
 }
 
-/// With its body, whose length it says.
+/// Reads a request, including a body of the declared length.
 fn read_request(stream: &mut TcpStream) -> String {
     let (mut request, mut byte) = (Vec::new(), [0]);
     while !request.ends_with(b"\r\n\r\n") {

@@ -1,8 +1,8 @@
-//! The control page: one 4 KiB file, mapped by the recorder and written by the drill while the process runs.
+//! The control page: one 4 KiB file that the recorder maps and the drill writes while the process runs.
 //!
-//! It is an array of little-endian `u64` words. A word that counts down ([`Word::FailSync`], [`Word::FailWrite`],
-//! [`Word::FailRead`], [`Word::FlipRead`]) fires when it goes from 1 to 0: `N` means "the Nth call from now". The
-//! recorder itself counts what it saw in the words from 16 on. From byte 2048 on lies the filter: which paths are meant.
+//! It is an array of little-endian `u64` words. A countdown word ([`Word::FailSync`], [`Word::FailWrite`],
+//! [`Word::FailRead`], [`Word::FlipRead`]) fires when it goes from 1 to 0: `N` means "the Nth call from now". Words 16
+//! and above are the recorder's own counters. The path filter starts at byte 2048.
 
 /// Bytes of the page.
 pub const PAGE_BYTES: u64 = 4096;
@@ -27,15 +27,15 @@ pub enum Word {
     FailRead = 7,
     /// The errno of a failed read.
     ReadErrno = 8,
-    /// Counts reads down to the one that comes back with one bit flipped.
+    /// Counts reads down to the one that returns data with one bit flipped.
     FlipRead = 9,
-    /// 1: every call answers EIO. 0: the disk is alive (again).
+    /// 1: every call fails with EIO. 0: the disk works.
     Dead = 10,
-    /// 1: a fault, once it fired, fires for every later call too.
+    /// 1: once a fault has fired, it also fires for every later call.
     Sticky = 11,
-    /// Bytes of the filter. 0: faults are for every path.
+    /// The length of the filter in bytes. 0: faults apply to every path.
     FilterLength = 12,
-    /// What the wall clock is ahead by, in milliseconds: an `i64` in the word's bits.
+    /// The offset added to the wall clock, in milliseconds: an `i64` stored in the word's bits.
     WallShiftMs = 15,
     /// Fsyncs seen.
     SeenSyncs = 16,
@@ -48,7 +48,7 @@ pub enum Word {
 }
 
 impl Word {
-    /// Where the word starts in the page, in bytes.
+    /// Returns the word's byte offset in the page.
     #[must_use]
     pub const fn offset(self) -> u64 {
         // A word's index is a small constant, written above.
@@ -56,8 +56,8 @@ impl Word {
     }
 }
 
-/// Where the filter starts in the page: a part of a path. Faults are for calls on paths that contain it, and only those are
-/// counted down. A path is the one the file was opened under, or either one of a rename.
+/// The byte offset of the filter, a path substring. Only calls on paths that contain it are counted down and can fail.
+/// The path is the one under which the file was opened, or either path of a rename.
 pub const FILTER_OFFSET: u64 = 2048;
 
 /// The longest filter, in bytes.

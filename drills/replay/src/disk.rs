@@ -1,39 +1,39 @@
-//! The model disk: what a process asked for, kept apart from what would survive a power cut.
+//! The model disk. It tracks the state that a process sees separately from the state that would survive a power cut.
 //!
-//! * **Data.** A file has its *current* bytes (the page cache) and its *durable* bytes. A write changes the current ones
-//!   and waits as pending. An fsync that returns makes durable what was pending when it **began**: bytes written while
-//!   it ran may or may not have been covered, so they are not.
-//! * **Names.** Creates, renames, links and unlinks wait as pending too. [`NameRule`] says which sync makes them durable.
-//! * **A failed fsync** marks its pages clean without writing them: a later fsync that succeeds does not cover them
-//!   (what Linux does, see "fsyncgate"). They stay visible in the page cache and are gone after a cut. The model is a
-//!   little harsher than Linux here: a later write to the same page would take its neighbours along.
+//! * **Data.** A file has *current* bytes (the page cache) and *durable* bytes. A write changes the current bytes and
+//!   becomes pending. A successful fsync makes durable the writes that were pending when it **began**. Writes during the
+//!   fsync are not guaranteed to be covered, so the model assumes that they are not.
+//! * **Names.** Creates, renames, links and unlinks are pending too. [`NameRule`] defines which sync makes them durable.
+//! * **A failed fsync** marks its pages clean without writing them, so a later successful fsync does not cover them (as
+//!   on Linux, see "fsyncgate"). They stay visible in the page cache and are lost in a cut. The model is slightly harsher
+//!   than Linux, where a later write to the same page would also persist the rest of that page.
 
 use std::collections::BTreeMap;
 
 use crate::image::Image;
 use crate::oplog::Op;
 
-/// No drill writes a file near this size; a log that says so is damaged, and following it would eat the machine.
+/// No drill writes a file near this size. A log that does is corrupt, and replaying it would exhaust memory.
 pub const FILE_MAX_BYTES: u64 = 1 << 30;
 
-/// Which sync makes a change of names durable.
+/// The rule for which sync makes a name change durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameRule {
-    /// A journal with one order, as ext4 and XFS have it: any fsync commits every earlier change of names.
+    /// A totally ordered journal, as in ext4 and XFS: any fsync commits every earlier name change.
     Journal,
-    /// What POSIX promises: only an fsync of the directory itself. Within one directory, changes still reach the disk in
-    /// their order, as on every Linux file system: RocksDB relies on that between a new `MANIFEST` and `CURRENT`.
+    /// The POSIX guarantee: only an fsync of the directory itself. Within one directory, changes still reach the disk in
+    /// order, as on every Linux file system. RocksDB relies on that between a new `MANIFEST` and `CURRENT`.
     Strict,
 }
 
-/// What a path names.
+/// The target of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Node {
     Dir,
     File(u32),
 }
 
-/// Paths, absolute, each with what it names.
+/// Absolute paths and their targets.
 pub(crate) type Names = BTreeMap<String, Node>;
 
 /// A change of a file's bytes.
@@ -84,7 +84,7 @@ impl NameChange {
         }
     }
 
-    /// The directory whose order of changes this one belongs to: a rename belongs to the one it goes to.
+    /// Returns the directory within which this change is ordered. For a rename, that is the destination's directory.
     pub(crate) fn directory(&self) -> &str {
         match self {
             Self::Add { path, .. } | Self::Remove { path } => parent(path),
@@ -100,8 +100,8 @@ impl NameChange {
     }
 }
 
-/// Moves `from`, and everything below it, to `to`. A name that is not there (a file the recorder did not see) moves
-/// nothing.
+/// Moves `from`, and everything below it, to `to`. Does nothing if `from` is unknown (a file that the recorder did not
+/// see).
 fn rename(names: &mut Names, from: &str, to: &str) {
     let Some(node) = names.remove(from) else { return };
     if node == Node::Dir {
@@ -132,13 +132,13 @@ pub(crate) struct Pending<T> {
     pub(crate) change: T,
 }
 
-/// Takes out of `pending` what was there before operation `before`, in order.
+/// Removes and returns, in order, the pending changes that precede operation `before`.
 fn take_before<T>(pending: &mut Vec<Pending<T>>, before: u64) -> Vec<T> {
     let count = pending.partition_point(|waiting| waiting.at < before);
     pending.drain(..count).map(|waiting| waiting.change).collect()
 }
 
-/// A file's bytes. The versions change whenever the bytes do, so that an image can tell what it already wrote.
+/// A file's bytes. The versions change whenever the bytes do, so that unchanged files need not be written again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct File {
     pub(crate) durable: Vec<u8>,
@@ -148,13 +148,13 @@ pub(crate) struct File {
     pub(crate) pending: Vec<Pending<Change>>,
 }
 
-/// An fsync that began and has not ended: what it will cover.
+/// An fsync in progress, which covers the operations before `before`.
 #[derive(Clone, Copy, Debug)]
 struct Begun {
     before: u64,
 }
 
-/// Why an operation cannot be replayed.
+/// An error in replaying an operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     #[error("file {file} would grow to {bytes} bytes, over the limit of {FILE_MAX_BYTES}")]
@@ -163,13 +163,13 @@ pub enum DiskError {
     SyncNeverBegan { token: u64 },
 }
 
-/// The disk of one recorded process, from an empty root directory on or from what an earlier cut left.
+/// The disk of one recorded process, starting from an empty root directory or from the image of an earlier cut.
 #[derive(Clone, Debug)]
 pub struct Disk {
     root: String,
     rule: NameRule,
     files: BTreeMap<u32, File>,
-    /// The recorder's numbers of files that were there before it, with ours.
+    /// Maps the recorder's numbers for pre-existing files to the model's numbers.
     found: BTreeMap<u32, u32>,
     current_names: Names,
     durable_names: Names,
@@ -198,11 +198,11 @@ impl Disk {
         }
     }
 
-    /// A durable directory `root` that holds what `image` shows: the disk a process is started on after a cut.
+    /// Creates a durable directory `root` with the contents of `image`: the disk on which a process restarts after a cut.
     #[must_use]
     pub fn holding(image: &Image<'_>, root: &str, rule: NameRule) -> Self {
         let mut disk = Self::new(root, rule);
-        // The recorder numbers files from 1 up; those that were there before it are ours to number, from the top down.
+        // The recorder numbers files upwards from 1, so number pre-existing files downwards from the maximum.
         let mut number = u32::MAX;
         for path in image.paths() {
             let node = match image.file(path) {
@@ -224,12 +224,12 @@ impl Disk {
         disk
     }
 
-    /// The number we have for the recorder's number of a file.
+    /// Translates the recorder's file number to the model's.
     fn ours(&self, file: u32) -> u32 {
         self.found.get(&file).copied().unwrap_or(file)
     }
 
-    /// Writes that a failed fsync marked clean: lost for ever if the power is cut, whatever is synced later.
+    /// Counts the writes that a failed fsync marked clean. A power cut loses them regardless of later syncs.
     #[must_use]
     pub fn forgotten_writes(&self) -> u64 {
         self.forgotten_writes
@@ -238,7 +238,7 @@ impl Disk {
     /// Replays the next operation. A mark changes nothing.
     ///
     /// # Errors
-    /// When the log cannot have been recorded: a file past [`FILE_MAX_BYTES`], a sync that ends without a beginning.
+    /// The log is invalid: a file exceeds [`FILE_MAX_BYTES`], or a sync ends without having begun.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<(), DiskError> {
         self.operations += 1;
         match *op {
@@ -379,7 +379,7 @@ impl Disk {
     }
 }
 
-/// The number as an index, if the file may be that long.
+/// Converts a length to `usize` if it is within the file size limit.
 fn within_limit(file: u32, bytes: u64) -> Result<usize, DiskError> {
     if bytes > FILE_MAX_BYTES {
         return Err(DiskError::FileTooLarge { file, bytes });

@@ -1,4 +1,4 @@
-//! Crash images: one legal state of the disk after a cut, and a directory that shows it.
+//! Crash images: a legal state of the disk after a power cut, and a real directory that mirrors it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ const SECTOR_BYTES: usize = 512;
 /// The unit in which a page cache writes back.
 const PAGE_BYTES: usize = 4096;
 
-/// What happens at the cut to what no sync made durable.
+/// The effect of a power cut on unsynced data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Policy {
-    /// All of it is gone.
+    /// All unsynced data is lost.
     DropUnsynced,
-    /// All of it stays: the process died, the machine did not.
+    /// All unsynced data survives, as in a process crash.
     KeepAll,
-    /// Of each file nothing, everything, or a prefix of its writes whose last one is torn at a 512-byte boundary.
+    /// Each file keeps none, all, or a prefix of its writes, with the last one torn at a 512-byte boundary.
     Torn512,
     /// A file's new size reached the disk, its new bytes did not: zeros up to a random length.
     ZeroTail,
@@ -30,7 +30,7 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// Every policy, from the plain to the wild.
+    /// Every policy, from the simplest to the most adversarial.
     pub const ALL: [Self; 5] =
         [Self::DropUnsynced, Self::KeepAll, Self::Torn512, Self::ZeroTail, Self::PageReorder];
 
@@ -53,7 +53,7 @@ impl Policy {
     }
 }
 
-/// Tells two states of a file apart without comparing bytes: equal stamps, equal bytes.
+/// Identifies a state of a file without comparing bytes: equal stamps imply equal bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     file: u32,
@@ -61,11 +61,11 @@ struct Stamp {
     durable: bool,
 }
 
-/// What a path of an image is.
+/// The entry at a path of an image.
 #[derive(Clone, Debug)]
 enum Entry<'a> {
     Dir,
-    /// A file. Without a stamp its bytes were drawn and must be written whatever the directory holds.
+    /// A file. Without a stamp, its bytes were generated randomly and must always be written.
     File {
         bytes: Cow<'a, [u8]>,
         stamp: Option<Stamp>,
@@ -95,13 +95,13 @@ impl<'a> Image<'a> {
 }
 
 impl Disk {
-    /// The disk as a cut at this moment could leave it. The seeded policies draw from `rng`; the same disk and the same
-    /// generator give the same image.
+    /// Returns a state that a power cut at this moment could leave. The seeded policies use `rng`; the same disk and
+    /// generator state produce the same image.
     pub fn image(&self, policy: Policy, rng: &mut Rng) -> Image<'_> {
         let names = self.names_after_cut(policy, rng);
         let prefix = format!("{}/", self.root());
         let mut entries = BTreeMap::new();
-        // A file drawn once has the same bytes under all its names.
+        // Generate each file once, so that all of its hard links have the same bytes.
         let mut drawn: BTreeMap<u32, Entry<'_>> = BTreeMap::new();
         for (path, node) in &names {
             let Some(relative) = path.strip_prefix(&prefix) else { continue };
@@ -134,8 +134,8 @@ impl Disk {
         }
     }
 
-    /// The changes of names that reached the disk although nothing forced them: a prefix of what waits, in all or, under
-    /// the strict rule, in each directory.
+    /// Selects the unsynced name changes that reach the disk: a prefix of all pending changes or, under the strict rule,
+    /// a prefix for each directory.
     fn names_that_land(&self, rng: &mut Rng) -> Vec<&NameChange> {
         let pending = || self.pending_names().iter().map(|waiting| &waiting.change);
         let order_of = |change: &'_ NameChange| match self.rule() {
@@ -181,7 +181,7 @@ impl Disk {
     }
 }
 
-/// Whether every directory above `path` survived too: what hangs below a lost directory is lost with it.
+/// Whether every ancestor of `path` survived too. Everything below a lost directory is lost with it.
 fn is_reachable(names: &Names, root: &str, path: &str) -> bool {
     let mut above = parent(path);
     while above.len() > root.len() {
@@ -193,7 +193,7 @@ fn is_reachable(names: &Names, root: &str, path: &str) -> bool {
     above == root
 }
 
-/// The file with all its pending changes: what an fsync now would make durable.
+/// Returns the file with all pending changes applied, which is what an fsync would now make durable.
 fn settled(file: &File) -> Vec<u8> {
     let mut contents = file.durable.clone();
     file.pending.iter().for_each(|waiting| waiting.change.apply(&mut contents));
@@ -229,7 +229,7 @@ fn zero_tail(file: &File, rng: &mut Rng) -> Vec<u8> {
 fn pages_in_any_order(file: &File, rng: &mut Rng) -> Vec<u8> {
     let settled = settled(file);
     let mut contents = file.durable.clone();
-    // The size is metadata and lands; what no page brought is zeros.
+    // The size is metadata and survives; pages that were not written read as zeros.
     contents.resize(settled.len(), 0);
     for (ours, theirs) in contents.chunks_mut(PAGE_BYTES).zip(settled.chunks(PAGE_BYTES)) {
         if rng.coin() {
@@ -239,14 +239,14 @@ fn pages_in_any_order(file: &File, rng: &mut Rng) -> Vec<u8> {
     contents
 }
 
-/// A directory that shows one image after another, writing only the files that changed in between.
+/// A directory that mirrors successive images, writing only the files that changed between them.
 #[derive(Debug)]
 pub struct Mirror {
     directory: PathBuf,
     shown: BTreeMap<String, Shown>,
 }
 
-/// What the mirror last put at a path.
+/// The entry that the mirror last wrote at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shown {
     Dir,
@@ -254,10 +254,10 @@ enum Shown {
 }
 
 impl Mirror {
-    /// A mirror over `directory`, which is emptied (and made, if it is not there).
+    /// Creates a mirror in `directory`, which is emptied or created.
     ///
     /// # Errors
-    /// When the directory cannot be emptied or made.
+    /// The directory cannot be emptied or created.
     pub fn new(directory: &Path) -> io::Result<Self> {
         match fs::remove_dir_all(directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -266,17 +266,17 @@ impl Mirror {
         Ok(Self { directory: directory.to_owned(), shown: BTreeMap::new() })
     }
 
-    /// Where the images are shown.
+    /// Returns the mirror's directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Makes the directory hold exactly this image. Whoever looked at the last one must not have written to it.
-    /// Answers how much had to change: files written, directories made, paths removed. 0: the image is the last one.
+    /// Updates the directory to match this image exactly. Readers of the previous image must not have modified it.
+    /// Returns the number of files written, directories created and paths removed; 0 means that the image is unchanged.
     ///
     /// # Errors
-    /// When a file or directory cannot be written or removed.
+    /// A file or directory cannot be written or removed.
     pub fn show(&mut self, image: &Image<'_>) -> io::Result<usize> {
         let mut changes = self.remove_all_but(image)?;
         // Paths are in order, so a directory comes before what is in it.
@@ -292,7 +292,7 @@ impl Mirror {
                 }
                 Entry::File { bytes, stamp } => {
                     if stamp.is_none() || self.shown.get(path) != Some(&Shown::File(*stamp)) {
-                        // Forgotten first: a write that fails half way leaves a file of unknown bytes.
+                        // Clear the stamp first: a partial write leaves a file with unknown contents.
                         self.shown.insert(path.clone(), Shown::File(None));
                         fs::write(&target, bytes)?;
                         changes += 1;
@@ -304,8 +304,8 @@ impl Mirror {
         Ok(changes)
     }
 
-    /// Removes what the image does not have, or has as something else. Children come before their directory. Answers how
-    /// many paths went.
+    /// Removes the paths that the image lacks or has with another type, children before their directory. Returns the
+    /// number of paths removed.
     fn remove_all_but(&mut self, image: &Image<'_>) -> io::Result<usize> {
         let gone: Vec<(String, Shown)> = self
             .shown

@@ -1,11 +1,11 @@
-//! What a disk could hold after a power cut, built from a log of what a process asked of it.
+//! Builds the states that a disk could have after a power cut, from a log of a process's file operations.
 //!
 //! The recorder (`ankusa-drills-shim`) writes every create, write, truncate, fsync, rename, link and unlink of a process
-//! into one totally ordered operation log. This package reads the log ([`oplog`]), replays it into a model of a file
-//! system that keeps *applied* and *durable* apart ([`disk`]), and materialises the directory as a crash at that very
-//! operation could have left it ([`image`]). Nothing here knows the product: the judge opens the images.
+//! into one totally ordered operation log. This package reads the log ([`oplog`]), replays it into a file system model
+//! that separates *applied* from *durable* state ([`disk`]), and materialises the directory as a crash at any given
+//! operation could have left it ([`image`]). It has no knowledge of the node: the checker opens the images.
 //!
-//! The layouts the recorder and the drills share, the log and the [`control`] page, are defined here, once.
+//! The formats that the recorder and the drills share, the log and the [`control`] page, are defined only here.
 
 pub mod control;
 pub mod disk;

@@ -1,6 +1,6 @@
-//! The operation log: what the recorder writes and everyone else reads.
+//! The operation log, which the recorder writes and the drills read.
 //!
-//! A log is records back to back, in the order in which the operations took effect. All integers are little endian.
+//! A log is a sequence of records, in the order in which the operations took effect. All integers are little endian.
 //!
 //! 1. `u8` kind
 //! 2. `u32` file: the recorder's number of the file (not a descriptor); 0 for directories and for operations on names
@@ -8,12 +8,12 @@
 //! 4. `u32` length of the first field, `u32` length of the second
 //! 5. the first field, then the second (paths, or the bytes of a write or mark)
 //!
-//! A file keeps its number through renames and links, and a path that is unlinked and made again gets a new one.
+//! A file keeps its number through renames and links. A path that is unlinked and created again gets a new number.
 
 /// Bytes of a record before its two fields.
 pub const HEADER_BYTES: usize = 21;
 
-/// The `u8` a record starts with. A number once given is never reused.
+/// The first byte of a record. Assigned numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -61,12 +61,12 @@ impl Kind {
 /// One operation, as it took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op<'a> {
-    /// A path that was not there names a new, empty file.
+    /// A new, empty file was created at this path.
     Create {
         file: u32,
         path: &'a str,
     },
-    /// A file that was there before the recording began is used for the first time: `file` is its number from here on.
+    /// A file that predates the recording is used for the first time, and is assigned the number `file`.
     Found {
         file: u32,
         path: &'a str,
@@ -77,7 +77,7 @@ pub enum Op<'a> {
         offset: u64,
         bytes: &'a [u8],
     },
-    /// The file was cut, or grown with zeros, to exactly this length.
+    /// The file was truncated, or extended with zeros, to exactly this length.
     Truncate {
         file: u32,
         length: u64,
@@ -87,7 +87,7 @@ pub enum Op<'a> {
         file: u32,
         length: u64,
     },
-    /// An fsync of a file (or, with file 0, of a directory) was asked for. `token` pairs it with its end.
+    /// An fsync of a file (or, with file 0, of a directory) began. `token` pairs it with its end.
     SyncBegin {
         file: u32,
         token: u64,
@@ -124,13 +124,13 @@ pub enum Op<'a> {
     RemoveDir {
         path: &'a str,
     },
-    /// Not a disk operation: a line of a ledger, ordered with them.
+    /// A ledger line, ordered relative to the disk operations. It does not change the disk.
     Mark {
         bytes: &'a [u8],
     },
 }
 
-/// Why a log cannot be read. Offsets are bytes from the start of the log.
+/// An error in reading a log. Offsets are bytes from the start of the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpLogError {
     #[error("the log ends inside the record at byte {offset}")]
@@ -141,10 +141,10 @@ pub enum OpLogError {
     PathNotUtf8 { offset: usize },
 }
 
-/// Appends one record to `out`. The two fields are whatever `kind` needs: paths, or bytes.
+/// Appends one record to `out`. The two fields are paths or bytes, depending on `kind`.
 ///
-/// A field longer than `u32::MAX` cannot be written down; it is cut there, which no caller comes near (Linux moves at
-/// most 2 GiB in one write).
+/// A field longer than `u32::MAX` is truncated to that length. No caller comes close: Linux transfers at most 2 GiB in
+/// one write.
 pub fn encode(out: &mut Vec<u8>, kind: Kind, file: u32, number: u64, first: &[u8], second: &[u8]) {
     let field_len = |field: &[u8]| u32::try_from(field.len()).unwrap_or(u32::MAX);
     let (first_len, second_len) = (field_len(first), field_len(second));
@@ -157,11 +157,11 @@ pub fn encode(out: &mut Vec<u8>, kind: Kind, file: u32, number: u64, first: &[u8
     out.extend(second.iter().take(second_len as usize));
 }
 
-/// Reads a whole log.
+/// Reads a complete log.
 ///
 /// # Errors
-/// When a record is cut short, of an unknown kind, or names a path that is not UTF-8. Nothing is skipped: a log that
-/// cannot be read in full proves nothing.
+/// A record is truncated, has an unknown kind, or has a path that is not UTF-8. No record is skipped: a log that cannot
+/// be read in full proves nothing.
 pub fn decode(log: &[u8]) -> Result<Vec<Op<'_>>, OpLogError> {
     let mut ops = Vec::new();
     let mut offset = 0;
@@ -173,7 +173,7 @@ pub fn decode(log: &[u8]) -> Result<Vec<Op<'_>>, OpLogError> {
     Ok(ops)
 }
 
-/// Reads the record at `offset`. Answers it and its length in bytes.
+/// Reads the record at `offset`. Returns it with its length in bytes.
 fn decode_one(log: &[u8], offset: usize) -> Result<(Op<'_>, usize), OpLogError> {
     let truncated = OpLogError::Truncated { offset };
     let rest = log.get(offset..).unwrap_or_default();
@@ -211,7 +211,7 @@ fn decode_one(log: &[u8], offset: usize) -> Result<(Op<'_>, usize), OpLogError> 
     Ok((op, HEADER_BYTES + first_len + second_len))
 }
 
-/// A length of a 32-bit field. On a machine whose addresses are smaller it saturates and reads as a truncated record.
+/// Decodes a 32-bit length. If `usize` is narrower, the value saturates and the record reads as truncated.
 fn field_len(bytes: [u8; 4]) -> usize {
     usize::try_from(u32::from_le_bytes(bytes)).unwrap_or(usize::MAX)
 }

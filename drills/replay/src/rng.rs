@@ -1,14 +1,14 @@
-//! The seeded generator behind every image: the same seed builds the same images in every release, so it is not a crate's.
+//! The seeded RNG for images. It is implemented here so that a seed builds the same images in every release.
 
 /// An xorshift generator. Good enough to pick sectors and pages, useless for anything secret.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// A generator that tells the same story for the same seed. Any seed is valid.
+    /// Creates a generator whose output depends only on the seed. Any seed is valid.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        // Xorshift never leaves zero, and near seeds start alike: spread the bits first and drop the first few draws.
+        // Xorshift never leaves zero, and similar seeds start alike, so mix the bits and discard the first few outputs.
         let mut rng = Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         for _ in 0..4 {
             rng.draw();
@@ -35,7 +35,7 @@ impl Rng {
         usize::try_from(self.below(bound)).unwrap_or(most)
     }
 
-    /// Heads or tails.
+    /// Returns a random boolean.
     pub fn coin(&mut self) -> bool {
         self.below(2) == 0
     }

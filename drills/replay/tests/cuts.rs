@@ -1,4 +1,4 @@
-//! Each rule of the model disk, one by one: a short story of operations, a cut, and what is left.
+//! One test per rule of the model disk: a short sequence of operations, a power cut, and the surviving state.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use ankusa_drills_replay::{Disk, Mirror, NameRule, Op, Policy, Rng};
 
 const ROOT: &str = "/r";
 
-/// Replays a story over an empty root.
+/// Replays the operations on an empty root.
 fn after(rule: NameRule, story: &[Op<'_>]) -> Disk {
     let mut disk = Disk::new(ROOT, rule);
     for op in story {
@@ -312,7 +312,7 @@ fn with_two_unsynced_appends() -> Disk {
     after(NameRule::Journal, &story)
 }
 
-/// How often each shape of the file came out of 400 seeds.
+/// Counts how often each shape of the file occurs in 400 seeds.
 fn shapes(policy: Policy, describe: fn(&str) -> String) -> BTreeMap<String, usize> {
     let disk = with_two_unsynced_appends();
     let mut seen = BTreeMap::new();
@@ -459,7 +459,7 @@ fn a_disk_goes_on_from_what_an_earlier_cut_left() {
     let image = before.image(Policy::KeepAll, &mut Rng::new(1));
     let mut disk = Disk::holding(&image, "/other", NameRule::Strict);
     assert_eq!(dropped(&disk), files(&[("d/a", "old"), ("d/b", "kept")]), "all of it is durable");
-    // The recorder's number 1 is another file than the first recording's, and is used under a name it was moved to.
+    // Here the recorder's number 1 is a different file than in the first recording, and is first used after a rename.
     for op in [
         Op::Rename { from: "/other/d/b", to: "/other/d/c" },
         Op::Found { file: 1, path: "/other/d/c" },

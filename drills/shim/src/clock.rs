@@ -1,4 +1,4 @@
-//! The hook that shifts the wall clock. Monotonic time stays what it is: that is what a clock that is set looks like.
+//! The hook that shifts the wall clock. The monotonic clock is unaffected, as when the system time is set.
 
 use ankusa_drills_replay::control::Word;
 use libc::{c_int, clockid_t, timespec};

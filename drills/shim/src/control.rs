@@ -1,4 +1,4 @@
-//! The control page, mapped once: which faults to inject, and counters of what was seen.
+//! The control page, mapped once: the faults to inject, and counters of observed calls.
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStringExt;
@@ -82,14 +82,14 @@ pub(crate) fn set(which: Word, value: u64) {
     }
 }
 
-/// Counts something seen.
+/// Increments a counter.
 pub(crate) fn count(what: Word) {
     if let Some(word) = word(what) {
         word.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Whether faults are for this path.
+/// Whether faults apply to this path.
 fn is_meant(path: &[u8]) -> bool {
     let Page(base) = page();
     let length = usize::try_from(value(Word::FilterLength)).unwrap_or(0).min(FILTER_MAX_BYTES);
@@ -107,7 +107,7 @@ fn is_meant(path: &[u8]) -> bool {
     path.windows(length).any(|part| part == filter)
 }
 
-/// Counts a fault down, if it is for this path. Answers whether this call is the one to fail.
+/// Decrements a countdown if faults apply to this path. Returns whether this call must fail.
 pub(crate) fn fires(countdown: Word, path: &[u8]) -> bool {
     let Some(word) = word(countdown) else { return false };
     if word.load(Ordering::Relaxed) == 0 || !is_meant(path) {
@@ -130,12 +130,12 @@ pub(crate) fn fires(countdown: Word, path: &[u8]) -> bool {
     }
 }
 
-/// Whether a call that takes no space may fail as well: a full disk still gives space back.
+/// Whether the injected write error is a full disk, on which calls that free space still succeed.
 pub(crate) fn is_full_disk() -> bool {
     [libc::ENOSPC, libc::EDQUOT].contains(&errno_in(Word::WriteErrno))
 }
 
-/// Whether the disk is dead; if so, errno already says EIO.
+/// Whether the disk is dead. If so, also sets errno to EIO.
 pub(crate) fn disk_is_dead() -> bool {
     let dead = value(Word::Dead) == 1;
     if dead {
@@ -149,7 +149,7 @@ pub(crate) fn errno_in(word: Word) -> c_int {
     c_int::try_from(value(word)).unwrap_or(EIO)
 }
 
-/// Waits as long as a slow disk would before it syncs.
+/// Sleeps before a sync, to simulate a slow disk.
 pub(crate) fn delay_sync() {
     let delay_us = value(Word::SyncDelayUs);
     if delay_us > 0 {

@@ -1,4 +1,4 @@
-//! Hooks that make, copy and close descriptors.
+//! Hooks that open, duplicate and close descriptors.
 
 use ankusa_drills_replay::control::Word;
 use ankusa_drills_replay::oplog::Kind;
@@ -139,7 +139,7 @@ unsafe extern "C" fn creat64(path: *const c_char, mode: mode_t) -> c_int {
 /// As close(2).
 #[unsafe(no_mangle)]
 extern "C" fn close(fd: c_int) -> c_int {
-    // Forgotten before it is closed: the number may be someone else's the moment it is free.
+    // Stop tracking it before the close: another thread can reuse the number as soon as it is free.
     if let Some(recorder) = recorder() {
         recorder.lock().closed(fd);
     }
@@ -165,7 +165,7 @@ extern "C" fn dup(old: c_int) -> c_int {
 /// As dup2(2).
 #[unsafe(no_mangle)]
 extern "C" fn dup2(old: c_int, new: c_int) -> c_int {
-    // dup3 refuses equal descriptors; dup2 answers them, if they are open.
+    // dup3 rejects equal descriptors; dup2 returns the descriptor if it is open.
     if old == new {
         // SAFETY: F_GETFD takes no argument.
         let open = unsafe { raw::fcntl(old, libc::F_GETFD, std::ptr::null_mut()) } >= 0;
@@ -181,7 +181,7 @@ extern "C" fn dup3(old: c_int, new: c_int, flags: c_int) -> c_int {
 }
 
 /// # Safety
-/// As fcntl(2). The variadic argument travels in the register of the third, whatever its type.
+/// As fcntl(2). The variadic argument is passed in the third argument register, regardless of its type.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fcntl(fd: c_int, command: c_int, argument: *mut c_void) -> c_int {
     // SAFETY: the caller's promise.

@@ -8,7 +8,7 @@ use crate::control;
 use crate::raw;
 use crate::recorder::{Records, absolute, recorder};
 
-/// A change of one or two absolute paths, not carried out yet.
+/// A pending change to one or two absolute paths.
 struct Renaming {
     kind: Kind,
     first: Vec<u8>,
@@ -36,7 +36,7 @@ impl Renaming {
         unsafe { Self { kind, first: absolute(from_dir, from), second: absolute(to_dir, to) } }
     }
 
-    /// Carries the change out, and logs it if it happened below the root.
+    /// Executes the change, and logs it if it is below the root.
     fn carry_out(self, call: impl FnOnce() -> c_int) -> c_int {
         let Some(recorder) = recorder() else { return call() };
         if !recorder.is_below_root(&self.first) && !recorder.is_below_root(&self.second) {
@@ -58,7 +58,7 @@ impl Renaming {
         result
     }
 
-    /// Whether this is the change to fail. What gives space back does not fail on a full disk, and is not counted there.
+    /// Whether this change must fail. On a full disk, changes that free space neither fail nor count down.
     fn fails(&self) -> bool {
         let frees = matches!(self.kind, Kind::Unlink | Kind::RemoveDir);
         if frees && control::is_full_disk() {
@@ -111,7 +111,7 @@ unsafe extern "C" fn renameat(
 }
 
 /// # Safety
-/// As rename(2). An exchange of two names is recorded as a rename, which it is not: nothing drilled makes one.
+/// As rename(2). An exchange of two names is incorrectly recorded as a rename; no code under test performs one.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn renameat2(
     from_dir: c_int,

@@ -1,4 +1,4 @@
-//! The system calls behind the hooks, made directly: going through libc's functions would come back to the hooks.
+//! The direct system calls behind the hooks. Calling libc's functions would re-enter the hooks.
 //!
 //! Every function has the contract of the manual page of the same name (section 2), errno included.
 
@@ -14,7 +14,7 @@ fn size(result: c_long) -> ssize_t {
 
 /// The calling thread's errno.
 pub(crate) fn errno() -> c_int {
-    // SAFETY: libc answers a valid pointer to this thread's errno for as long as the thread lives.
+    // SAFETY: libc returns a pointer to this thread's errno, which is valid for as long as the thread lives.
     unsafe { *libc::__errno_location() }
 }
 
@@ -59,9 +59,9 @@ pub(crate) fn dup(old: c_int) -> c_int {
 }
 
 /// # Safety
-/// `argument` is what `command` wants: a number, or a pointer valid for it.
+/// `argument` is what `command` requires: a number, or a pointer valid for it.
 pub(crate) unsafe fn fcntl(fd: c_int, command: c_int, argument: *mut c_void) -> c_int {
-    // SAFETY: the arguments are fcntl's; a number travels in the pointer's register.
+    // SAFETY: the arguments are fcntl's; a number is passed in the pointer's register.
     int(unsafe { libc::syscall(libc::SYS_fcntl, fd, command, argument) })
 }
 
@@ -199,7 +199,7 @@ pub(crate) unsafe fn mmap(
     std::ptr::with_exposed_provenance_mut(result.cast_unsigned().try_into().unwrap_or(usize::MAX))
 }
 
-/// Which file a descriptor is, and whether it is a directory.
+/// The file that a descriptor refers to, and whether it is a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) device: u64,
@@ -212,7 +212,7 @@ pub(crate) fn identity(fd: c_int) -> Option<Identity> {
     let mut status = std::mem::MaybeUninit::<libc::stat>::zeroed();
     // SAFETY: the kernel fills a `struct stat`, which on these targets is libc's.
     let result = unsafe { libc::syscall(libc::SYS_fstat, fd, status.as_mut_ptr()) };
-    // SAFETY: all zeros is a valid `struct stat`, and the kernel wrote nothing else than one.
+    // SAFETY: all zeros is a valid `struct stat`, and the kernel writes only a valid one.
     (result == 0).then(|| identity_of(&unsafe { status.assume_init() }))
 }
 
@@ -234,7 +234,7 @@ fn identity_of(status: &libc::stat) -> Identity {
     }
 }
 
-/// What a symbolic link (one of `/proc/self`) points at, or nothing when it cannot be read.
+/// Returns the target of a symbolic link in `/proc/self`, or an empty vector if it cannot be read.
 pub(crate) fn read_link(path: &std::ffi::CStr) -> Vec<u8> {
     let mut target = vec![0_u8; 4096];
     // SAFETY: the buffer is valid for writes of its length, and the kernel writes at most that.
@@ -251,7 +251,7 @@ pub(crate) fn read_link(path: &std::ffi::CStr) -> Vec<u8> {
     target
 }
 
-/// Writes all of `bytes`. Answers whether it could.
+/// Writes all of `bytes`. Returns whether it succeeded.
 pub(crate) fn write_all(fd: c_int, mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         // SAFETY: the slice is valid for reads of its length.

@@ -1,4 +1,4 @@
-//! What is being recorded: the files and descriptors below the root, and the log.
+//! The recorder's state: the files and descriptors below the root, and the log.
 
 use std::collections::HashMap;
 use std::ffi::{CStr, CString};
@@ -10,7 +10,7 @@ use libc::{c_char, c_int};
 
 use crate::raw::{self, Identity};
 
-/// What an open descriptor stands for.
+/// The object that an open descriptor refers to.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
     /// A file, under the path it was opened with.
@@ -31,13 +31,13 @@ struct Open {
     identity: Option<Identity>,
 }
 
-/// Everything that changes. Whoever holds it is the only one to touch the disk below the root or the log: that is what
-/// makes the log's order the order of effects.
+/// All mutable state. Only the holder of its lock may modify the disk below the root or the log, so the log's order is
+/// the order of effects.
 #[derive(Default)]
 pub(crate) struct Records {
     numbers: HashMap<Vec<u8>, u32>,
     open: HashMap<c_int, Open>,
-    /// The file whose last write was cut short on purpose: the next is the one to fail.
+    /// The descriptor whose last write was deliberately short. Its next write must fail.
     torn: Option<c_int>,
     last_number: u32,
     last_token: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Recorder {
     root: Vec<u8>,
     mark: Option<Vec<u8>>,
     log: Option<c_int>,
-    /// Fsyncs are logged, not carried out.
+    /// Fsyncs are logged but not executed.
     pub(crate) skips_syncs: bool,
     records: Mutex<Records>,
 }
@@ -61,7 +61,7 @@ pub(crate) fn recorder() -> Option<&'static Recorder> {
     RECORDER.get_or_init(Recorder::from_environment).as_ref()
 }
 
-/// The recorder if some earlier call already made it: for hooks that can run while it is being made.
+/// Returns the recorder if it is already initialized. For hooks that can run during its initialization.
 pub(crate) fn recorder_if_made() -> Option<&'static Recorder> {
     RECORDER.get().and_then(Option::as_ref)
 }
@@ -89,12 +89,12 @@ impl Recorder {
         })
     }
 
-    /// Takes the one lock.
+    /// Acquires the global lock.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Records> {
         self.records.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Takes the one lock if nobody has it.
+    /// Acquires the global lock if it is free.
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, Records>> {
         self.records.try_lock().ok()
     }
@@ -109,14 +109,14 @@ impl Recorder {
         self.mark.as_deref() == Some(path)
     }
 
-    /// Takes the lock and looks a descriptor up. Nothing when it is not one of ours.
+    /// Acquires the lock and looks up a descriptor. Returns `None` if it is not tracked.
     pub(crate) fn tracked(&self, fd: c_int) -> Option<(MutexGuard<'_, Records>, Target)> {
         let mut records = self.lock();
         let target = records.target(fd)?;
         Some((records, target))
     }
 
-    /// The number of the file at a path that was there already. The log says when it is given one only now.
+    /// Returns the number of an existing file, and logs a `Found` record if the number is newly assigned.
     pub(crate) fn existing(&self, records: &mut Records, path: &[u8]) -> u32 {
         let (number, is_new) = records.number_of(path);
         if is_new {
@@ -139,7 +139,7 @@ impl Recorder {
         records.scratch.clear();
         encode(&mut records.scratch, kind, file, number, first, second);
         if !raw::write_all(log, &records.scratch) {
-            // A log with a hole would convict an innocent disk. The decoder refuses a record that is cut short.
+            // A gap in the log would cause false violations. The decoder rejects a truncated record.
             raw::write_all(
                 libc::STDERR_FILENO,
                 b"drills shim: the operation log cannot be written\n",
@@ -149,7 +149,7 @@ impl Recorder {
 }
 
 impl Records {
-    /// The number of the file at a path, and whether it is given one only now.
+    /// Returns the number of the file at a path, and whether it is newly assigned.
     pub(crate) fn number_of(&mut self, path: &[u8]) -> (u32, bool) {
         if let Some(number) = self.numbers.get(path) {
             return (*number, false);
@@ -174,12 +174,12 @@ impl Records {
         self.mends(fd);
     }
 
-    /// A write to it was cut short.
+    /// Records a short write to this descriptor.
     pub(crate) fn tears(&mut self, fd: c_int) {
         self.torn = Some(fd);
     }
 
-    /// Whether its last write was cut short. Asked once, it is not any more.
+    /// Returns whether this descriptor's last write was short, and clears that state.
     pub(crate) fn mends(&mut self, fd: c_int) -> bool {
         let torn = self.torn == Some(fd);
         if torn {
@@ -188,7 +188,7 @@ impl Records {
         torn
     }
 
-    /// `new` is now another descriptor of what `old` is.
+    /// Records that `new` is a duplicate of `old`.
     pub(crate) fn duplicated(&mut self, old: c_int, new: c_int) {
         match self.open.get(&old).cloned() {
             Some(open) => self.open.insert(new, open),
@@ -196,8 +196,8 @@ impl Records {
         };
     }
 
-    /// What a descriptor stands for. A number that libc closed behind our back (`fclose`) and that now is something
-    /// else is found out and forgotten.
+    /// Returns the target of a descriptor. If libc closed it internally (`fclose`) and the number was reused, the stale
+    /// entry is detected and removed.
     pub(crate) fn target(&mut self, fd: c_int) -> Option<Target> {
         let open = self.open.get(&fd)?;
         if open.identity != raw::identity(fd) {
@@ -215,7 +215,7 @@ impl Records {
             Some([to, rest].concat())
         };
         let numbers = std::mem::take(&mut self.numbers);
-        // What the new name named before is gone; it must not win over what moves there.
+        // Drop the destination's old entry, so that it cannot overwrite the entry that moves there.
         self.numbers = numbers
             .into_iter()
             .filter(|(path, _)| path != to)
@@ -230,7 +230,7 @@ impl Records {
         }
     }
 
-    /// A file without a number is found under either name when it is used.
+    /// Records a hard link. A file without a number gets one on first use, under either name.
     pub(crate) fn linked(&mut self, from: &[u8], to: &[u8]) {
         if let Some(number) = self.numbers.get(from).copied() {
             self.numbers.insert(to.to_vec(), number);

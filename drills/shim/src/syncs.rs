@@ -13,7 +13,8 @@ use crate::recorder::{Target, absolute, recorder};
 fn sync_hooked(fd: c_int, sync: fn(c_int) -> c_int) -> c_int {
     let Some(recorder) = recorder() else { return sync(fd) };
     let Some((records, target)) = recorder.tracked(fd) else { return sync(fd) };
-    // Others go on writing while a sync runs: that is the point of having a beginning and an end.
+    // Release the lock so that other threads can write during the sync. This is why its start and end are logged
+    // separately.
     drop(records);
     let (number, directory, meant) = match target {
         Target::File { number, path, .. } => (number, None, path),
@@ -62,13 +63,13 @@ extern "C" fn fdatasync(fd: c_int) -> c_int {
     sync_hooked(fd, raw::fdatasync)
 }
 
-/// As sync_file_range(2), which promises nothing and so may do nothing.
+/// As sync_file_range(2), which guarantees nothing and can therefore be a no-op.
 #[unsafe(no_mangle)]
 extern "C" fn sync_file_range(_: c_int, _: off_t, _: off_t, _: c_uint) -> c_int {
     0
 }
 
-/// Carries out `resize` on a descriptor and logs it as `kind` with the length it leads to.
+/// Executes `resize` on a descriptor and logs it as `kind` with the resulting length.
 fn resize_hooked(
     fd: c_int,
     kind: Option<Kind>,
@@ -82,7 +83,7 @@ fn resize_hooked(
     if control::disk_is_dead() {
         return -1;
     }
-    // Space is taken by fallocate alone: a file is cut to a length for nothing.
+    // Only fallocate consumes space; a truncate does not.
     if kind != Some(Kind::Truncate) && control::fires(Word::FailWrite, &path) {
         raw::set_errno(control::errno_in(Word::WriteErrno));
         return -1;
@@ -145,7 +146,7 @@ unsafe extern "C" fn truncate64(path: *const c_char, length: off_t) -> c_int {
     unsafe { truncate(path, length) }
 }
 
-/// As fallocate(2). Space without size (RocksDB's way) is not a change anyone could see after a cut.
+/// As fallocate(2). Preallocation that keeps the size, which RocksDB uses, has no visible effect after a cut.
 #[unsafe(no_mangle)]
 extern "C" fn fallocate(fd: c_int, mode: c_int, offset: off_t, length: off_t) -> c_int {
     let kind = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then_some(Kind::Extend);
@@ -160,7 +161,7 @@ extern "C" fn fallocate64(fd: c_int, mode: c_int, offset: off_t, length: off_t) 
     fallocate(fd, mode, offset, length)
 }
 
-/// As posix_fallocate(3): answers the errno instead of setting it.
+/// As posix_fallocate(3): returns the errno instead of setting it.
 #[unsafe(no_mangle)]
 extern "C" fn posix_fallocate(fd: c_int, offset: off_t, length: off_t) -> c_int {
     let before = raw::errno();

@@ -8,7 +8,7 @@ use crate::control;
 use crate::raw;
 use crate::recorder::{Target, recorder, recorder_if_made};
 
-/// A write to `fd`, at `offset` or, without one, where the descriptor stands.
+/// Writes to `fd` at `offset` or, if that is `None`, at the descriptor's position.
 ///
 /// # Safety
 /// `buffer` is valid for reads of `length` bytes.
@@ -111,7 +111,7 @@ unsafe extern "C" fn pwrite64(
     unsafe { write_hooked(fd, buffer, length, Some(offset)) }
 }
 
-/// Whether a descriptor is one of ours.
+/// Whether the recorder tracks this descriptor.
 fn is_tracked(fd: c_int) -> bool {
     recorder().is_some_and(|recorder| recorder.tracked(fd).is_some())
 }
@@ -140,7 +140,7 @@ unsafe extern "C" fn pwritev(
     count: c_int,
     offset: off_t,
 ) -> ssize_t {
-    // One write of the gathered bytes is a legal pwritev, whoever the file belongs to.
+    // One write of the gathered bytes is a valid pwritev, whether or not the file is tracked.
     // SAFETY: the caller's promise; the gathered bytes are ours.
     unsafe {
         let gathered = gather(vector, count);
@@ -180,7 +180,7 @@ unsafe fn gather(vector: *const iovec, count: c_int) -> Vec<u8> {
     gathered
 }
 
-/// A read that has happened: counted, and perhaps spoilt.
+/// Counts a completed read, and injects an error or a bit flip if one is due.
 ///
 /// # Safety
 /// `buffer` holds `got` bytes, if that is not negative, and may be written to.
@@ -211,7 +211,7 @@ unsafe fn read_hooked(fd: c_int, buffer: *mut c_void, got: ssize_t) -> ssize_t {
 /// As read(2).
 #[unsafe(no_mangle)]
 unsafe extern "C" fn read(fd: c_int, buffer: *mut c_void, length: size_t) -> ssize_t {
-    // SAFETY: the caller's promise; what read answered is what it filled.
+    // SAFETY: the caller's promise; read returns the number of bytes that it filled.
     unsafe { read_hooked(fd, buffer, raw::read(fd, buffer, length)) }
 }
 
@@ -224,7 +224,7 @@ unsafe extern "C" fn pread(
     length: size_t,
     offset: off_t,
 ) -> ssize_t {
-    // SAFETY: the caller's promise; what pread answered is what it filled.
+    // SAFETY: the caller's promise; pread returns the number of bytes that it filled.
     unsafe { read_hooked(fd, buffer, raw::pread(fd, buffer, length, offset)) }
 }
 
@@ -241,7 +241,7 @@ unsafe extern "C" fn pread64(
     unsafe { pread(fd, buffer, length, offset) }
 }
 
-/// Refuses to copy inside the kernel, where we would not see the bytes: callers fall back to reading and writing.
+/// Rejects in-kernel copies, whose bytes the recorder would not see. Callers fall back to read and write.
 fn no_kernel_copy() -> ssize_t {
     raw::set_errno(libc::ENOSYS);
     -1
@@ -298,7 +298,7 @@ unsafe extern "C" fn mmap(
 ) -> *mut c_void {
     let writes_through =
         fd >= 0 && protection & libc::PROT_WRITE != 0 && flags & libc::MAP_SHARED != 0;
-    // An allocator may come here from inside the recorder: never wait for its lock.
+    // An allocator may call this from inside the recorder, so never wait for the recorder's lock.
     if writes_through
         && recorder_if_made()
             .and_then(|recorder| recorder.try_lock())

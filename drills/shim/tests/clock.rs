@@ -1,4 +1,4 @@
-//! The wall clock of a process that is loaded with the library, shifted while everybody else's is right.
+//! Shifting the wall clock of a process that preloads the library, without affecting other processes.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ankusa_drills_replay::control::{PAGE_BYTES, Word};
 
-/// Cargo builds the library of a package beside the tests of the package.
+/// Finds the shim library, which Cargo builds alongside the package's tests.
 fn library() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let name = "libankusa_drills_shim.so";
@@ -20,7 +20,7 @@ fn library() -> PathBuf {
         .unwrap_or_else(|| panic!("{name} is not built"))
 }
 
-/// What `date` says in milliseconds, with the clock put ahead by so many.
+/// Returns the output of `date` in milliseconds, with the clock shifted by `shift_ms`.
 fn date_ms(shift_ms: i64) -> i64 {
     let page = tempfile::NamedTempFile::new().unwrap();
     let file = File::options().write(true).open(page.path()).unwrap();

@@ -1,4 +1,4 @@
-//! The recorder at work: this test program runs itself again with the library preloaded, and reads what it logged.
+//! Tests of the recorder. The test binary re-executes itself with the library preloaded, and reads the log.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::fs::{self, File, OpenOptions};
@@ -11,7 +11,7 @@ use std::process::Command;
 use ankusa_drills_replay::control::{FILTER_OFFSET, PAGE_BYTES, Word};
 use ankusa_drills_replay::{Disk, NameRule, Op, Policy, Rng, decode};
 
-/// Cargo builds the library of a package beside the tests of the package.
+/// Finds the shim library, which Cargo builds alongside the package's tests.
 fn library() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
     let name = "libankusa_drills_shim.so";
@@ -50,7 +50,7 @@ impl Session {
         u64::from_le_bytes(bytes)
     }
 
-    /// Runs one of the `child_` functions below with the library preloaded, and answers the log.
+    /// Runs one of the `child_` functions below with the library preloaded, and returns the log.
     fn run(&self, child: &str) -> Vec<u8> {
         let output = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", child, "--nocapture", "--test-threads=1"])
@@ -66,7 +66,7 @@ impl Session {
         fs::read(self.path("log")).unwrap()
     }
 
-    /// Runs a child and tells its log, one operation a line, with the root left out.
+    /// Runs a child and formats its log, one operation per line, with the root prefix removed.
     fn story(&self, child: &str) -> Vec<String> {
         let log = self.run(child);
         let root = self.path("root").display().to_string();
@@ -95,7 +95,7 @@ fn tell(op: &Op<'_>) -> String {
     }
 }
 
-/// The root, in the child. Outside of one there is none, and the `child_` functions do nothing.
+/// Returns the root in a child process. Elsewhere it returns `None`, and the `child_` functions do nothing.
 fn drilled() -> Option<PathBuf> {
     std::env::var_os("DRILLED").map(PathBuf::from)
 }
@@ -195,9 +195,9 @@ fn child_plays_tricks_with_descriptors() {
     directory.sync_all().unwrap();
 
     let number = File::create(root.join("a")).unwrap().into_raw_fd();
-    // SAFETY: the descriptor is open and nobody else's; the stream it becomes is closed once.
+    // SAFETY: the descriptor is open and has no other owner; its stream is closed once.
     unsafe { libc::fclose(libc::fdopen(number, c"w".as_ptr())) };
-    // Something else has the number now, and no hook was told that the first owner let go of it.
+    // The descriptor number is reused, although no hook saw it being closed.
     let mut elsewhere = File::options().write(true).open("/dev/null").unwrap();
     assert_eq!(elsewhere.as_raw_fd(), number);
     elsewhere.write_all(b"not ours").unwrap();
@@ -290,7 +290,7 @@ fn child_meets_faults_of_some_paths() {
     other.write_all(b"not meant").unwrap();
     meant.write_all(b"the first").unwrap();
     other.write_all(b", nor this").unwrap();
-    // Half of a write that is cut short lands, and the rest is refused, whoever writes something else in between.
+    // A short write stores its first part and the rest fails, even if another file is written in between.
     set(Word::ShortWrite, 3);
     assert_eq!(meant.write(b"second").unwrap(), 3);
     other.write_all(b" or this").unwrap();
@@ -340,7 +340,7 @@ fn child_appends_and_syncs() {
     }
 }
 
-/// The calibration of the whole instrument: a program known to be right loses nothing at any cut.
+/// Calibrates the recorder and the replay together: a program known to be correct loses nothing at any cut.
 #[test]
 fn a_program_that_syncs_before_it_acknowledges_loses_nothing_at_any_cut() {
     let session = Session::new();

@@ -1,4 +1,4 @@
-//! I4: every counter is what a recount of the rows says, for each tenant and, under ordinal 0, for the node.
+//! I4: every counter matches a recount of the rows, for each tenant and, under ordinal 0, for the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::{Findings, Invariant};
 use crate::rows::State;
 use crate::store::{PlaceKind, Store};
 
-/// The counter fields, by number and name. Others may be there and are not recounted yet.
+/// The counter fields, by number and name. Other fields may exist but are not recounted yet.
 const FIELDS: [(u8, &str); 11] = [
     (1, "pending"),
     (2, "scheduled"),
@@ -21,7 +21,7 @@ const FIELDS: [(u8, &str); 11] = [
     (12, "lane_members"),
 ];
 
-/// The ordinal the node's own totals are kept under.
+/// The ordinal of the node's totals.
 const NODE: u32 = 0;
 
 type Counts = BTreeMap<(u32, u8), i128>;
@@ -75,7 +75,7 @@ fn recount(store: &Store) -> Counts {
         count(*ord, 10, 1);
     }
     for (slot, delivery) in &store.deliveries {
-        // The index key says whose row it is; the hook's tenant speaks for a row that lost its key.
+        // The index key names the row's tenant. If the key is missing, use the hook's tenant.
         let of_place =
             store.places.get(slot).and_then(|places| places.first()).map(|place| place.ord);
         if let Some(ord) = of_place.or_else(|| store.ordinal_of_hook(slot.seq)) {
@@ -86,7 +86,7 @@ fn recount(store: &Store) -> Counts {
         }
     }
     for (tenant, _) in store.dedupe_keys.values() {
-        // A tenant without an ordinal is found by others.
+        // Another check reports a tenant without an ordinal.
         if let Some(ord) = store.ordinals.get(tenant) {
             count(*ord, 7, 1);
         }

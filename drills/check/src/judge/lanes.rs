@@ -1,26 +1,26 @@
-//! I13: what was asked to be delivered in order was.
+//! I13: the hooks of a lane are delivered in order.
 //!
-//! Nobody outside the node sees a seq, but whoever sends a hook after another was acked knows which of the two is first.
-//! This holds of one store that forgets nothing: a power cut may undo that a hook was delivered, and a kill may not.
+//! Seqs are not visible outside the node, but a hook that is sent after another was acked must come later. The check
+//! assumes one store that loses no writes: a power cut may undo the record of a delivery, but a process kill may not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, Invariant, Violation};
 use crate::ledger::{Delivery, Digest};
 
-/// A request that was to be delivered in order.
+/// A request whose hook must be delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaneRequest {
     pub body: Digest,
-    /// What it was to be in order with.
+    /// The lane within which it is ordered.
     pub lane: String,
-    /// When it was sent, on any clock that all requests share.
+    /// The send time, on any clock that all requests share.
     pub sent_at: u64,
-    /// When it was acked, if it was.
+    /// The ack time, if it was acked.
     pub acked_at: Option<u64>,
 }
 
-/// Every violation of order that the deliveries show, which are in the order they began in.
+/// Returns every ordering violation. `deliveries` must be sorted by start time.
 #[must_use]
 pub fn judge_lanes(requests: &[LaneRequest], deliveries: &[Delivery]) -> Vec<Violation> {
     let requests: BTreeMap<Digest, &LaneRequest> =
@@ -39,14 +39,14 @@ pub fn judge_lanes(requests: &[LaneRequest], deliveries: &[Delivery]) -> Vec<Vio
     findings.0
 }
 
-/// A hook is begun once the one before it was accepted, and that does not come up again.
+/// Checks that a hook starts only after its predecessor was accepted, and that the predecessor is not attempted again.
 fn one_after_the_other(
     lane: &str,
     deliveries: &[(&LaneRequest, &Delivery)],
     findings: &mut Findings,
 ) {
     let mut over = BTreeSet::new();
-    // The hook that is being delivered, and whether that has come about.
+    // The hook being delivered, and whether the sink has accepted it.
     let mut current: Option<(&Delivery, bool)> = None;
     for (_, delivery) in deliveries {
         let accepted = match current {
@@ -72,7 +72,7 @@ fn one_after_the_other(
     }
 }
 
-/// Of two hooks, one of which was sent when the other had been acked, the other is begun first.
+/// Checks that a hook starts before every hook that was sent after its ack.
 fn as_they_were_accepted(
     lane: &str,
     deliveries: &[(&LaneRequest, &Delivery)],
@@ -81,7 +81,7 @@ fn as_they_were_accepted(
     let mut seen = BTreeSet::new();
     let first = deliveries.iter().filter(|(request, _)| seen.insert(request.body));
     let first: Vec<_> = first.collect();
-    // From the end: the earliest ack among those that are begun later.
+    // Iterate backwards, tracking the earliest ack among the hooks that start later.
     let mut earliest: Option<(u64, &Delivery)> = None;
     for (request, delivery) in first.into_iter().rev() {
         if let Some((acked_at, later)) = earliest
@@ -107,18 +107,18 @@ fn as_they_were_accepted(
 mod tests {
     use super::*;
 
-    /// Hook `n` of a lane: sent and acked then.
+    /// Builds hook `n` of a lane, with its send and ack times.
     fn request(n: u8, lane: &str, sent_at: u64, acked_at: Option<u64>) -> LaneRequest {
         LaneRequest { body: Digest::of(&[n]), lane: lane.to_owned(), sent_at, acked_at }
     }
 
-    /// One after the other, each acked before the next was sent.
+    /// Builds sequential requests, each acked before the next is sent.
     fn in_turn(hooks: u8) -> Vec<LaneRequest> {
         let at = |n: u8| u64::from(n) * 10;
         (0..hooks).map(|n| request(n, "a", at(n), Some(at(n) + 5))).collect()
     }
 
-    /// Hook, and whether the sink accepted it.
+    /// Returns the violations for `deliveries`: pairs of a hook and whether the sink accepted it.
     fn found(requests: &[LaneRequest], deliveries: &[(u8, bool)]) -> Vec<String> {
         let delivery = |(n, accepted): &(u8, bool)| Delivery {
             id: format!("{n}"),
@@ -135,7 +135,7 @@ mod tests {
         let deliveries = [(0, false), (0, true), (1, true), (1, true), (2, false), (2, true)];
         assert_eq!(found(&in_turn(3), &deliveries), Vec::<String>::new());
         assert_eq!(found(&in_turn(3), &[]), Vec::<String>::new());
-        // What was begun and refused last may still be under way.
+        // The last hook was rejected and may still be retried.
         assert_eq!(found(&in_turn(3), &[(0, true), (1, false)]), Vec::<String>::new());
     }
 

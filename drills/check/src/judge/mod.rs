@@ -16,29 +16,29 @@ use crate::dump::Dump;
 use crate::ledger::{Delivery, Request};
 use crate::store::Store;
 
-/// What can be violated. The numbers are those of the drills' documentation.
+/// An invariant. The numbers match the drills' documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// I1: a hook that was acked was delivered, or is stored with a delivery owed. If the node archives, the hook is
-    /// also archived or stored with its archive obligation.
+    /// I1: an acked hook was delivered, or is stored with a delivery row. If the node archives, the hook is also archived
+    /// or stored with its archive obligation.
     AckedIsKept,
-    /// I2: a hook that was refused is not stored and was never delivered or archived.
+    /// I2: a rejected hook is not stored and was never delivered or archived.
     RefusedIsForgotten,
-    /// I3: a request without an answer may have become a hook or not, but never two.
+    /// I3: a request without a response produces at most one hook.
     UnknownIsOneOrNone,
-    /// I4: every counter is what a recount says, for each tenant and for the node.
+    /// I4: every counter matches a recount, for each tenant and for the node.
     CountersAreCounts,
-    /// I5: seqs are unique, below the next one, and never given to another hook.
+    /// I5: seqs are unique, below the next seq, and never reused.
     SeqsAreNeverReused,
-    /// I6: one hook for one key of a provider, and every repetition is told its id.
+    /// I6: each dedupe key produces one hook, and every duplicate receives that hook's id.
     KeysMakeOneHook,
     /// I7: every row has its index keys and its hook, and every index key its row.
     RowsFitTogether,
     /// I8: segments, indexes, day manifests and catalogue rows decode and agree, and no segment or index ever changes.
     ArchiveIsIntact,
-    /// I11: the node does not die or hang, but for what a drill does to it.
+    /// I11: the node does not crash or hang, except when a drill causes it.
     NeverDiesOrHangs,
-    /// I13: hooks of a lane are delivered in the order they were accepted in, each once the one before it was.
+    /// I13: the hooks of a lane are delivered one at a time, in the order in which they were accepted.
     LanesKeepOrder,
     /// I14: bodies are, byte for byte, what clients sent.
     BytesAreKept,
@@ -64,11 +64,11 @@ impl Invariant {
     }
 }
 
-/// One broken promise.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
     pub invariant: Invariant,
-    /// What was found, with the ids, seqs or keys it was found in.
+    /// A description, with the affected ids, seqs or keys.
     pub evidence: String,
 }
 
@@ -78,16 +78,16 @@ impl fmt::Display for Violation {
     }
 }
 
-/// When the dump was taken, which decides what may still be owed.
+/// The moment of the dump, which determines the work that may still be pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// Just after a crash: deliveries and reclamation may be half way, between two batches.
+    /// Just after a crash: deliveries and reclamation may have stopped between two batches.
     Crash,
-    /// After everything owed was done: every acked hook must have been delivered, and nothing waits.
+    /// After all work has finished: every acked hook must have been delivered, and nothing is pending.
     Drained,
 }
 
-/// Which hook each durable seq was given to, learnt from the dumps of one store over its life.
+/// The hook that each durable seq was assigned to, collected from successive dumps of one store.
 #[derive(Clone, Debug, Default)]
 pub struct SeqHistory {
     ids: BTreeMap<u64, String>,
@@ -96,8 +96,8 @@ pub struct SeqHistory {
 }
 
 impl SeqHistory {
-    /// Remembers the hooks of a dump that were durable when it was taken. Later ones may vanish in a crash, and their seqs
-    /// be given out again: nobody relied on them.
+    /// Records the hooks that were durable when the dump was taken. Later hooks may be lost in a crash and their seqs
+    /// reassigned, because nothing relied on them.
     pub fn learn(&mut self, dump: &Dump) {
         self.floor = self.floor.max(dump.synced_through.saturating_add(1));
         let store = Store::decode(dump);
@@ -111,7 +111,7 @@ impl SeqHistory {
     }
 }
 
-/// Everything a verdict rests on.
+/// The input of the checks.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence<'a> {
     pub requests: &'a [Request],
@@ -121,7 +121,7 @@ pub struct Evidence<'a> {
     pub moment: Moment,
 }
 
-/// Every violation the evidence shows, in the order of the invariants. None is a pass.
+/// Returns every violation in the evidence, ordered by invariant. An empty result is a pass.
 #[must_use]
 pub fn judge(evidence: &Evidence<'_>) -> Vec<Violation> {
     judge_with_archive(evidence, None)
@@ -142,9 +142,9 @@ pub fn judge_with_archive(evidence: &Evidence<'_>, bucket: Option<&Bucket>) -> V
     findings.0
 }
 
-/// Whether these violations of a dump are nothing but stalled lanes, one each. Dispatch removes the marker of an idle lane
-/// and then looks whether a hook joined it meanwhile: a crash in between leaves such a lane, and the next start has to find
-/// it. Whoever excuses one has to see that it does.
+/// Whether the violations are exactly the dump's stalled lanes. Dispatch removes the marker of an idle lane and then
+/// checks whether a hook has joined it. A crash in between leaves a stalled lane, which the next start must repair. A
+/// caller that excuses these violations must verify that repair.
 #[must_use]
 pub fn only_stalled_lanes(violations: &[Violation], dump: &Dump) -> bool {
     let stalled = structure::stalled_lanes(&Store::decode(dump)).count();
@@ -160,7 +160,7 @@ impl Findings {
         self.0.push(Violation { invariant, evidence });
     }
 
-    /// A finding about rows and index keys.
+    /// Records an I7 violation: rows and index keys are inconsistent.
     fn misfit(&mut self, evidence: String) {
         self.add(Invariant::RowsFitTogether, evidence);
     }

@@ -1,4 +1,4 @@
-//! What was promised to whoever sent a hook: I1, I2, I3, I5 and I14.
+//! The guarantees to the sender of a hook: I1, I2, I3, I5 and I14.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,20 +27,20 @@ pub(super) fn judge(
     seqs_are_never_reused(evidence, store, findings);
 }
 
-/// The ledgers and the store, by what the promises ask of them.
+/// The ledgers and the store, indexed for these checks.
 struct World<'a> {
     /// Ids of hooks the sink accepted.
     accepted: BTreeSet<&'a str>,
     /// Ids of hooks stored with at least one delivery row.
     owed: BTreeSet<&'a str>,
-    /// Where each body came up, with the id and source it had there.
+    /// Every occurrence of a body, with its id and source there.
     sightings: Vec<Sighting<'a>>,
-    /// The ids each body came up under.
+    /// The ids under which each body occurs.
     ids_of: BTreeMap<Digest, BTreeSet<&'a str>>,
     sent: BTreeMap<Digest, &'a Request>,
 }
 
-/// Where a hook is that did not verify, and must be nowhere else.
+/// The location name of the quarantine pen. A hook that failed verification must occur nowhere else.
 const HELD: &str = "held";
 
 struct Sighting<'a> {
@@ -103,7 +103,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The ids this body came up under, as words.
+    /// Returns the ids under which this body occurs.
     fn ids(&self, body: Digest) -> Vec<&'a str> {
         self.ids_of.get(&body).into_iter().flatten().copied().collect()
     }
@@ -135,7 +135,7 @@ fn acked_is_kept(
     }
 }
 
-/// It is in the pen, and nobody took it for a hook.
+/// Checks that a quarantined request is in the pen and was not treated as a verified hook.
 fn held_is_kept(request: &Request, world: &World<'_>, findings: &mut Findings) {
     let seen: Vec<&Sighting<'_>> =
         world.sightings.iter().filter(|sighting| sighting.body == request.body).collect();
@@ -187,7 +187,7 @@ fn unknown_is_one_or_none(request: &Request, world: &World<'_>, findings: &mut F
     }
 }
 
-/// One id for two requests would let one delivery pay for both.
+/// Checks that no id is returned for two requests: one delivery would then satisfy both.
 fn ids_are_given_once(evidence: &Evidence<'_>, findings: &mut Findings) {
     let mut given: BTreeMap<&str, Digest> = BTreeMap::new();
     for request in evidence.requests {
@@ -203,7 +203,7 @@ fn ids_are_given_once(evidence: &Evidence<'_>, findings: &mut Findings) {
     }
 }
 
-/// Whatever is stored or was delivered is a body some client sent, under the id that client was told.
+/// Checks that every stored or delivered body was sent by a client, and has the id that the client received.
 fn bytes_are_kept(world: &World<'_>, findings: &mut Findings) {
     for Sighting { place, id, source, body } in &world.sightings {
         let Some(request) = world.sent.get(body) else {

@@ -1,4 +1,4 @@
-//! I7: hooks, rows and index keys fit together, with nothing missing and nothing left over.
+//! I7: hooks, rows and index keys are consistent, with nothing missing and nothing orphaned.
 
 use std::collections::BTreeSet;
 
@@ -32,8 +32,8 @@ pub(super) fn judge(evidence: &Evidence<'_>, store: &Store, findings: &mut Findi
     }
 }
 
-/// A hook lives while something is owed for it. Right after a crash it may also be waiting to be reclaimed, which its
-/// cleared marker says.
+/// Checks that a stored hook has an obligation. Just after a crash it may instead have a cleared marker, which means that
+/// it awaits reclamation.
 fn hook_has_an_obligation(store: &Store, seq: u64, moment: Moment, findings: &mut Findings) {
     let owed = store.archive.contains_key(&seq) || store.deliveries_of(seq).next().is_some();
     let being_reclaimed = moment == Moment::Crash && store.cleared.contains(&seq);
@@ -42,7 +42,7 @@ fn hook_has_an_obligation(store: &Store, seq: u64, moment: Moment, findings: &mu
     }
 }
 
-/// The hook and its summary, under one key, of one id and one source.
+/// Checks that each quarantined hook has a summary with the same key, id and source.
 fn held_hooks_are_two_rows(store: &Store, findings: &mut Findings) {
     for (key, hook) in &store.held {
         let of_hook = (hook.id.clone(), hook.source.clone());
@@ -99,7 +99,7 @@ fn key_has_its_row(store: &Store, slot: Slot, place: &Place, findings: &mut Find
         return;
     };
     if let Some(at) = place.at {
-        // A claim that came back after a crash is due again now; its row was not written and says when it was due before.
+        // A claim recovered after a crash gets a new due time in the index; its row keeps the earlier one.
         let agrees = match kind {
             PlaceKind::DueFirst | PlaceKind::DueRetry => at >= delivery.at,
             PlaceKind::Claimed
@@ -170,7 +170,8 @@ fn obligations_have_their_hooks(store: &Store, findings: &mut Findings) {
     }
 }
 
-/// A lane is busy exactly while it has a head, which is due or claimed; and an idle one with members is marked.
+/// Checks that a lane is busy exactly while it has a due or claimed head, and that an idle lane with members has a
+/// marker.
 fn lanes_are_busy_or_idle(store: &Store, findings: &mut Findings) {
     for ((ord, lane), slot) in &store.heads {
         let busy = |place: &Place| {
@@ -210,7 +211,7 @@ pub(super) fn stalled_lanes(store: &Store) -> impl Iterator<Item = &(u32, u128)>
     store.waiting.iter().filter(is_stalled)
 }
 
-/// A dedupe key is there together with the entry that says when it expires.
+/// Checks that dedupe keys and their expiry entries exist in pairs.
 fn keys_and_their_expiry_agree(store: &Store, findings: &mut Findings) {
     for (key, (tenant, expires_at)) in &store.dedupe_keys {
         if !store.dedupe_expiries.contains(&(key.clone(), *expires_at)) {

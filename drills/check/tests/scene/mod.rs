@@ -1,4 +1,4 @@
-//! A small store, built by hand byte by byte, with the ledgers that go with it. Every test breaks one thing in it.
+//! A small hand-encoded store with matching ledgers. Each test breaks one thing in it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use ankusa_drills_check::{
     SeqHistory, Violation, judge_with_archive,
 };
 
-/// When the rows of the scene are due, by seq: in Unix milliseconds.
+/// Returns the due time of a seq's row, in Unix milliseconds.
 pub(crate) fn at(seq: u64) -> u64 {
     1_688_169_000_000 + seq * 1_000 + 86
 }
@@ -32,7 +32,7 @@ pub(crate) fn ord(tenant: &str) -> u32 {
     if tenant == "acme" { 1 } else { 2 }
 }
 
-/// The key of a held hook, or of its summary.
+/// The key of a quarantined hook, or of its summary.
 pub(crate) fn held(part: u8, seq: u64) -> Vec<u8> {
     key(part, &[&at(seq).to_be_bytes(), id(seq).as_bytes()])
 }
@@ -72,7 +72,7 @@ pub(crate) fn envelope(seq: u64, tenant: &str, body: &[u8]) -> Vec<u8> {
     ]))
 }
 
-/// Bytes of the stored hook: what every `size` in the store says.
+/// Bytes of the stored hook, which is the value of every `size` field for it.
 pub(crate) fn stored_bytes(seq: u64, tenant: &str) -> u64 {
     u64::try_from(envelope(seq, tenant, &body(seq)).len()).unwrap()
 }
@@ -98,7 +98,7 @@ fn dead_value(seq: u64, tenant: &str) -> Vec<u8> {
     etf::term(&[vec![104, 3], parts.concat()].concat())
 }
 
-/// Everything the judge is given, open to be broken.
+/// The checker's input, which tests modify.
 pub(crate) struct Scene {
     pub(crate) rows: BTreeMap<(Family, Vec<u8>), Vec<u8>>,
     pub(crate) requests: Vec<Request>,
@@ -109,8 +109,9 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    /// A store in order. Of tenant acme: hook 1 is delivered and gone, 2 is due, 3 is due again, 6 is delivered and waits for
-    /// its archive. Of the default tenant: 4 is claimed, 5 is dead, 7 is due and its client never heard.
+    /// Builds a consistent store. Tenant acme: hook 1 is delivered and reclaimed, 2 is due, 3 is due for a retry, and 6
+    /// is delivered and awaits archiving. Default tenant: 4 is claimed, 5 is dead, and 7 is due but its client got no
+    /// response.
     pub(crate) fn in_order() -> Self {
         let mut scene = Self {
             rows: BTreeMap::new(),
@@ -163,7 +164,7 @@ impl Scene {
         scene
     }
 
-    /// Hook 10 did not verify: its client was told so, and it lies in the pen.
+    /// Adds hook 10, which failed verification: its client received 202, and it is in the quarantine pen.
     pub(crate) fn holding() -> Self {
         let mut scene = Self::in_order();
         scene.requests.push(Request {
@@ -240,7 +241,7 @@ impl Scene {
         self.rows.insert((family, key.to_vec()), value.to_vec());
     }
 
-    /// Takes a row out, which must be there.
+    /// Removes a row, which must exist.
     pub(crate) fn remove(&mut self, family: Family, key: &[u8]) {
         assert!(self.rows.remove(&(family, key.to_vec())).is_some(), "no such row");
     }
@@ -333,7 +334,7 @@ impl Scene {
         Dump { rows, synced_through: 8, next_seq: 9 }
     }
 
-    /// The verdict, as words.
+    /// Returns the violations as text.
     pub(crate) fn verdict(&self) -> Vec<String> {
         self.violations().iter().map(ToString::to_string).collect()
     }
@@ -350,7 +351,7 @@ impl Scene {
         judge_with_archive(&evidence, self.bucket.as_ref())
     }
 
-    /// The verdict on one invariant alone.
+    /// Returns the violations of one invariant.
     pub(crate) fn verdict_on(&self, invariant: Invariant) -> Vec<String> {
         let code = format!("{}: ", invariant.code());
         self.verdict()
