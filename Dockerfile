@@ -18,7 +18,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && install -D -t /out/bin target/release/ankusa target/release/ankusa-drills \
     && install -D -m 0644 -t /out/bin target/release/libankusa_drills_shim.so
 
-# The same Debian as the build's: the binaries link its libc and libstdc++, and RocksDB statically.
+# The same Debian release as the build stage: the binaries link its libc and libstdc++ dynamically, and RocksDB statically.
 FROM debian:bookworm-slim
 RUN apt-get update \
     && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
@@ -32,7 +32,7 @@ ENV ANKUSA_CONFIG=/etc/ankusa/ankusa.yml \
     ANKUSA_DATA_DIR=/var/lib/ankusa
 USER ankusa
 VOLUME /var/lib/ankusa
-# Ingest, and the admin port, which listens on loopback until ANKUSA_ADMIN_IP says otherwise.
+# The ingest port and the admin port. The admin port listens on loopback unless ANKUSA_ADMIN_IP is set.
 EXPOSE 4000 4002
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=3s --start-period=15s CMD ["ankusa", "healthcheck"]

@@ -1,19 +1,19 @@
-# Every target installs what a bare Debian or Ubuntu machine with only rustup lacks (scripts/setup.sh says what), builds
-# RocksDB once a machine (scripts/build-rocksdb.sh), then calls cargo. CARGO_TARGET_DIR is respected.
+# Each target installs the packages that a Debian or Ubuntu machine with only rustup lacks (see scripts/setup.sh), builds
+# RocksDB once per machine (scripts/build-rocksdb.sh), then calls cargo. CARGO_TARGET_DIR is respected.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-# A shell opened before rustup was installed does not know cargo yet.
+# A shell opened before rustup was installed does not have cargo on its PATH yet.
 export PATH := $(PATH):$(HOME)/.cargo/bin
 
-# What the drills are run with: `make drills SEED=7`.
+# The seed of the drills: `make drills SEED=7`.
 SEED ?= $(shell date -u +%Y%m%d)
 # Splits the canaries into this many parts and runs the one that SEED selects. By default all canaries run.
 PARTS ?= 1
 
-# Puts the prebuilt RocksDB before a cargo command. Two steps, so that a failing script is not mistaken for "nothing".
+# Prefix for cargo commands that selects the prebuilt RocksDB. Two steps, so that `eval` cannot hide a failing script.
 with_rocksdb = rocksdb="$$(scripts/build-rocksdb.sh)" && eval "$$rocksdb" &&
 target = $${CARGO_TARGET_DIR:-target}
 
@@ -24,15 +24,15 @@ build_debug = cargo build --lib --bins --test tidy
 
 .PHONY: help run test check fmt tidy lint features drills deep drills-long fuzz-smoke canaries bench smoke
 
-help: ## this list
+help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
 		while read -r name what; do printf '  make %-11s %s\n' "$$name" "$$what"; done
 
-run: ## one node on local disk with a worker beside it, and three curl lines to try
+run: ## run a demo node and worker on local disk, and print three curl commands to try
 	@scripts/setup.sh --demo
 	@$(with_rocksdb) exec cargo run --profile quick -p ankusa-node --bin ankusa -- demo
 
-test: ## the whole test suite
+test: ## run the full test suite
 	@scripts/setup.sh --test
 	@$(with_rocksdb) cargo test
 	@# Shared-memory code under thousands of thread schedules. Only the actors package is compiled again.
@@ -40,13 +40,13 @@ test: ## the whole test suite
 	@# The published Python client and the OpenAPI checker, against the binary that `cargo test` built.
 	tests/clients/run.sh "$(target)/debug/ankusa"
 
-check: fmt tidy features lint ## formatting, the tree's own rules, features, clippy: warnings are errors
+check: fmt tidy features lint ## check formatting, repository rules, features and clippy; warnings are errors
 
 fmt:
 	@scripts/setup.sh --check
 	cargo fmt --all --check
 
-# `cargo test` runs it too; alone it needs neither RocksDB nor any crate, and answers in seconds.
+# `cargo test` runs it too; on its own it needs neither RocksDB nor any crate, and finishes in seconds.
 tidy:
 	@scripts/setup.sh --check
 	@mkdir -p "$(target)"
@@ -60,10 +60,10 @@ lint:
 	@scripts/setup.sh --check
 	@$(with_rocksdb) cargo clippy --all-targets -- -D warnings
 
-deep: drills-long smoke fuzz-smoke canaries ## everything too slow for CI: long drills, dedupe bench, fuzzing, canaries (hours)
+deep: drills-long smoke fuzz-smoke canaries ## run everything too slow for CI: long drills, dedupe bench, fuzzing, canaries (hours)
 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
-drills-long: ## every crash drill at its default length, and 1000 more simulation seeds (SEED=)
+drills-long: ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
 	@scripts/setup.sh
 	@$(with_rocksdb) ANKUSA_SEEDS=$$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000)) cargo test --test sim seeds::
 	@$(with_rocksdb) $(build_debug)
@@ -75,18 +75,18 @@ drills-long: ## every crash drill at its default length, and 1000 more simulatio
 		"$$drills" run "$$drill" --seed $(SEED) </dev/null || { test $$? = 2; echo "== SKIPPED: $$drill"; }; \
 	done
 
-fuzz-smoke: ## what a stranger can send and a disk can hold, mutated for twelve seconds a target
+fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds per target
 	@scripts/setup.sh
 	scripts/fuzz.sh 12
 
-drills: ## every crash drill in its short form, judged from outside: at most 15 minutes (SEED=)
+drills: ## run the short form of every crash drill, in at most 15 minutes (SEED=)
 	@scripts/setup.sh
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED)
 
-# Canaries are features that break one rule each; the drills' table says who must catch which. The last build takes them
-# out of the drills' binary again.
-canaries: ## builds with a rule broken on purpose, each of which its drill must catch
+# Each canary is a feature that breaks one rule. `ankusa-drills canaries` lists the drill that must detect it. The final
+# build restores binaries without canaries.
+canaries: ## build with one rule broken at a time, and check that a drill detects each
 	@scripts/setup.sh
 	@$(with_rocksdb) drills="$(target)/debug/ankusa-drills"; \
 	$(build_debug); \
@@ -101,12 +101,12 @@ canaries: ## builds with a rule broken on purpose, each of which its drill must 
 	$(build_debug); \
 	"$$drills" list >/dev/null
 
-bench: ## ingest: the machine's own floors and the node, in turns
+bench: ## benchmark ingest, alternating between the machine's baselines and the node
 	@scripts/setup.sh
 	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench ingest
 
-# A debug build on a shared disk: that it runs to its end is what is told, not how long things take.
-smoke: ## the dedupe bench over a million keys instead of a hundred million
+# A debug build on a shared disk: this checks that the benchmark completes; its timings are not meaningful.
+smoke: ## run the dedupe benchmark with 1 million keys instead of 100 million
 	@scripts/setup.sh
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" bench dedupe --keys 1000000 --report --dir "$(target)"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Installs Azurite, an Azure Blob Storage server for tests, once a machine, and prints the path of its program. Needs node
-# and npm.
+# Installs Azurite, an Azure Blob Storage server for tests, once per machine, and prints the path of its entry point.
+# Needs node and npm.
 #
 #   scripts/azurite.sh
 #
-# It lies in a folder of ${ANKUSA_CACHE:-~/.cache/ankusa}, named after its version.
+# It is installed in a subdirectory of ${ANKUSA_CACHE:-~/.cache/ankusa}, named after its version.
 set -euo pipefail
 
 version=3.35.0
@@ -15,7 +15,7 @@ if [ ! -d "$folder" ]; then
   command -v npm >/dev/null || { echo 'azurite: npm is missing: run scripts/setup.sh --test' >&2; exit 1; }
   echo "azurite: installing $version into $folder" >&2
   mkdir -p "$cache"
-  # Another run may be at it too: the first whole one stays.
+  # Another run may be installing concurrently: the first complete installation wins.
   unfinished=$(mktemp -d "$folder.XXXXXX")
   trap 'rm -rf "$unfinished"' EXIT
   npm install --silent --no-audit --no-fund --no-update-notifier --ignore-scripts --omit=dev --omit=optional \

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# A build that is shipped carries neither a canary (a rule broken on purpose, for a drill to catch) nor the simulated
-# ports nor their scheduler. Asks cargo which features it would build `ankusa` and the drills with; needs no build.
+# Checks that a release build includes no canary (a rule deliberately broken for a drill to detect), no simulated ports
+# and no test scheduler. Queries cargo for the features of `ankusa` and the drills; needs no build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 for package in ankusa-node ankusa-drills; do
-  # One line a package: its name, a bar, its enabled features.
+  # One line per package: its name, a bar, its enabled features.
   ours=$(cargo tree --edges normal,build --prefix none --format '{p}|{f}' --package "$package" |
     sed -n 's/^\(ankusa[a-z-]*\) .*|\(.*\)$/\1 \2/p' | sort -u)
-  # Not vacuous: the package itself must be among what is searched.
+  # Guard against a vacuous pass: the list must include the package itself.
   grep -q "^$package " <<<"$ours" || { echo "features: cargo does not list $package" >&2; exit 1; }
   if found=$(grep -E '[ ,](canary[^,]*|sim|shuttle)(,|$)' <<<"$ours"); then
-    printf 'features: a plain build of %s carries %s\n' "$package" "$found" >&2
+    printf 'features: the default build of %s enables %s\n' "$package" "$found" >&2
     exit 1
   fi
 done

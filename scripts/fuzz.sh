@@ -3,17 +3,17 @@
 #
 #   scripts/fuzz.sh SECONDS [TARGET...]
 #
-# What is found is left in fuzz/artifacts, and what is new and covers more in a folder of the build, never in the
-# committed corpora; `scripts/fuzz.sh --keep TARGET` takes over the part of it that covers something new. That folder begins
-# with what longer runs have found to cover (fuzz/found.tar.gz: thousands of small inputs, a folder a target), and
-# `scripts/fuzz.sh --pack TARGET` puts the least of it that covers as much into that file again. Words that a target knows
+# Failing inputs are saved in fuzz/artifacts. New inputs that add coverage go to a working corpus in the build directory,
+# never to the committed corpora. `scripts/fuzz.sh --keep TARGET` copies those that add coverage to the committed corpus.
+# The working corpus is seeded from fuzz/found.tar.gz (thousands of small inputs from longer runs, one directory per
+# target). `scripts/fuzz.sh --pack TARGET` minimizes the working corpus and writes it back to that archive. Dictionaries
 # are in fuzz/dictionaries.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# An input that takes a tenth of this is too slow for a connection that everybody shares.
+# An input that takes a tenth of this is too slow for a server that all clients share.
 timeout_s=10
-# What the targets need at rest, and four times the largest input many times over.
+# The targets' baseline memory, plus a wide margin over four times the largest input.
 memory_mb=512
 max_input_bytes=4096
 
@@ -28,20 +28,20 @@ shift
 targets=("$@")
 [ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n 's/^path = "targets\/\(.*\)\.rs"/\1/p' fuzz/Cargo.toml)
 
-# Counts what is covered, with the options that the compiler's own fuzzing mode stands for. A build folder of its own:
-# under other flags nothing of the others can be used.
+# Instrument for coverage with the flags that the compiler's fuzzing mode uses. The build directory is separate, because
+# artifacts built with other flags cannot be reused.
 host=$(rustc -vV | sed -n 's/^host: //p')
 build="${CARGO_TARGET_DIR:-target}/fuzz"
 export CARGO_TARGET_DIR="$build" CARGO_INCREMENTAL=0
 export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares"
-# What the readers of object stores lie beside brings RocksDB along.
+# The crate that contains the object store parsers depends on RocksDB.
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
   rocksdb=$(scripts/build-rocksdb.sh)
   eval "$rocksdb"
 fi
-# With a target named the flags are not put on build scripts, which have nothing to count into.
+# An explicit --target keeps the flags off build scripts, which do not link the coverage runtime.
 cargo build --quiet --locked --release --manifest-path fuzz/Cargo.toml --target "$host" "${targets[@]/#/--bin=}"
 
 for target in "${targets[@]}"; do
@@ -49,7 +49,7 @@ for target in "${targets[@]}"; do
   binary="$build/$host/release/$target"
   if [ ! -d "$found" ]; then
     mkdir -p "$found"
-    # A target that is new has nothing there.
+    # A new target has no inputs in the archive.
     tar -xzf fuzz/found.tar.gz -C "$build/corpus" "./$target" 2>/dev/null || true
   fi
   mkdir -p "fuzz/corpus/$target" fuzz/artifacts
@@ -74,7 +74,7 @@ for target in "${targets[@]}"; do
     -max_len="$max_input_bytes" -print_final_stats=1 -artifact_prefix="fuzz/artifacts/$target-" "${words[@]}" \
     "$found" "fuzz/corpus/$target" >"$log" 2>&1 </dev/null; then
     tail -n 60 "$log" >&2
-    printf 'fuzz: %s found something; it is in fuzz/artifacts\n' "$target" >&2
+    printf 'fuzz: %s failed; the failing input is in fuzz/artifacts\n' "$target" >&2
     exit 1
   fi
   sed -n 's/^stat::number_of_executed_units: */  inputs: /p; s/^.*\(cov: [0-9]*\).*DONE.*/  \1/p; s/^#[0-9]*.*DONE *\(cov: [0-9]*\).*/  \1/p' "$log" | sort -u

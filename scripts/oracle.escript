@@ -1,8 +1,8 @@
 #!/usr/bin/env escript
 %% An independent reader of the Erlang external term format, for differential tests (Debian package: erlang-base).
-%% Reads one hex-encoded term a line on standard input and prints, a line each:
+%% Reads one hex-encoded term per line from standard input and prints one line for each:
 %%   ok <hex of the same term re-encoded deterministically>   or   error <reason>
-%% A writer of ours is right when its bytes come back unchanged; a reader is right when it accepts exactly what is ok here.
+%% Our encoder is correct if its bytes come back unchanged; our decoder is correct if it accepts exactly the `ok` terms.
 -mode(compile).
 
 main(_) ->

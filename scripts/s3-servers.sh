@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Installs the S3 servers the tests of the object stores start, once, below ${ANKUSA_CACHE:-~/.cache/ankusa}:
+# Installs the S3 servers that the object store tests start, once, below ${ANKUSA_CACHE:-~/.cache/ankusa}:
 #
 #   s3-servers/bin/weed         SeaweedFS, which checks signatures and digests as S3 does
-#   s3-servers/bin/moto_server  moto, for what is around S3: STS and the metadata of an instance
-#   s3s-fs/bin/s3s-fs           a second opinion, small, in Rust
+#   s3-servers/bin/moto_server  moto, for STS and the instance metadata service
+#   s3s-fs/bin/s3s-fs           a small, independent implementation in Rust
 #
-# Needs python3 with venv, and cargo. Silent and quick when all are there.
+# Needs python3 with venv, and cargo. Prints nothing if all are already installed.
 set -euo pipefail
 
 seaweedfs=4.48 moto=5.2.5 s3s_fs=0.14.1
 cache=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}
 mkdir -p "$cache"
 
-# One at a time: tests that are set up side by side share the cache.
+# Take a lock: concurrent test setups share the cache.
 exec 9>"$cache/s3-servers.lock"
 flock 9
 

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Installs what a bare Debian or Ubuntu machine with only rustup lacks to build the node. Silent and quick when nothing
-# is missing; says what it installs; where it may not install, fails with one sentence that names the packages.
+# Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
+# none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
 #   scripts/setup.sh [--demo] [--test] [--check]
 #
-#   --demo    also what the demo's example requests use: curl and openssl (never a reason to fail)
-#   --test    also what the tests need: Erlang, an independent reader and writer of the stored terms, Python and Node.js,
-#             which run the clients of others, and the object stores of others (scripts/{s3-servers,gcs-servers,azurite}.sh)
-#   --check   also what the checks need: rustfmt and clippy
+#   --demo    also curl and openssl, for the demo's example requests (optional)
+#   --test    also the test dependencies: Erlang (an independent codec for the stored terms), Python and Node.js (for
+#             third-party clients), and third-party object stores (scripts/{s3-servers,gcs-servers,azurite}.sh)
+#   --check   also rustfmt and clippy, for `make check`
 #
-# What is wanted is asked of the machine (does the compiler run, is libclang there with its headers), not of the package
-# manager, so that tools which came another way are taken as they are.
+# Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
+# tools that were installed another way are accepted.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -24,7 +24,7 @@ for option in "$@"; do
     --demo) for_demo=1 ;;
     --test) for_tests=1 ;;
     --check) for_checks=1 ;;
-    *) die "unknown option $option; known are --demo, --test and --check" ;;
+    *) die "unknown option $option; valid options are --demo, --test and --check" ;;
   esac
 done
 
@@ -36,7 +36,7 @@ rust_is_new_enough() {
     die "Rust $found is too old, this needs $wanted or newer: run 'rustup update', then try again"
 }
 
-# The newest libclang installed, by its number: bindgen loads that one, so that one must have its headers.
+# Prints the version of the newest installed libclang: bindgen loads that one, so that one must have its headers.
 installed_libclang() {
   printf '%s\n' /usr/lib/*/libclang-[0-9]*.so* /usr/lib/llvm-*/lib/libclang*.so* |
     sed -n 's/.*libclang-\([0-9][0-9]*\)\(\.[0-9]*\)*\.so.*/\1/p; s|.*/llvm-\([0-9][0-9]*\)/lib/libclang\.so.*|\1|p' |
@@ -44,7 +44,7 @@ installed_libclang() {
 }
 
 libclang_is_whole() {
-  # Somebody who points at a libclang of his own knows where its headers are.
+  # A user who sets LIBCLANG_PATH is responsible for its headers.
   [ -z "${LIBCLANG_PATH:-}" ] || return 0
   local version header
   version=$(installed_libclang)
@@ -57,8 +57,8 @@ libclang_is_whole() {
 
 is_packaged() { apt-cache show "$1" >/dev/null 2>&1; }
 
-# Two packages of 50 MB instead of libclang-dev's 240: the one there is, else the distribution's own choice, else the
-# newest that comes with its headers.
+# Selects two packages (50 MB) instead of libclang-dev (240 MB). Prefers the installed version, then the distribution's
+# default, then the newest version whose headers are packaged.
 libclang_packages() {
   local version
   for version in $(installed_libclang) \
@@ -72,12 +72,12 @@ libclang_packages() {
   echo libclang-dev
 }
 
-# Sets `required`, `wanted` and `missing`, which is both, to the Debian packages of what this machine lacks.
+# Sets `required`, `wanted` and `missing` (their union) to the Debian packages that this machine lacks.
 look() {
   required=() wanted=()
   have "${CXX:-g++}" && have cc || required+=(g++)
   have make || required+=(make)
-  # Unquoted on purpose: one word a package.
+  # Unquoted on purpose: one word per package.
   # shellcheck disable=SC2207
   libclang_is_whole || required+=($(libclang_packages))
   [ "$for_tests" = 0 ] || have escript || required+=(erlang-base)
@@ -88,7 +88,7 @@ look() {
   missing=("${required[@]}" "${wanted[@]}")
 }
 
-# How to become root: "env" for nothing needed, "sudo", or nothing at all. Only what is required may ask for a password.
+# Sets `root` to "env" (already root), "sudo", or "" (cannot install). Only required packages justify a password prompt.
 find_rights() {
   if ! have apt-get; then
     root=''
@@ -112,10 +112,10 @@ apt() {
 }
 
 install_packages() {
-  [ "$root" != sudo ] || sudo -v   # the one question, before the output goes to a log
-  say "asking apt what there is"
-  apt update || say "the package lists could not all be renewed; trying with those at hand"
-  look   # with fresh lists the choice of libclang may be a better one
+  [ "$root" != sudo ] || sudo -v   # prompt for the password before the output is redirected to a log
+  say "updating the apt package lists"
+  apt update || say "some package lists could not be updated; continuing with the existing ones"
+  look   # updated lists may offer a better libclang version
   say "installing with apt: ${missing[*]}"
   apt install --no-install-recommends "${missing[@]}" || die "apt could not install them (see above)"
 }
@@ -133,14 +133,14 @@ if [ ${#missing[@]} -gt 0 ]; then
   elif [ ${#required[@]} -gt 0 ] && have apt-get; then
     die "cannot install without root or sudo; ask an administrator for: apt-get install ${missing[*]}"
   elif [ ${#required[@]} -gt 0 ]; then
-    die "no apt-get here; install what Debian packages as: ${missing[*]}"
+    die "apt-get is not available; install the equivalents of these Debian packages: ${missing[*]}"
   else
-    say "the demo's example requests will want: ${wanted[*]}"
+    say "the demo's example requests need these missing packages: ${wanted[*]}"
   fi
 fi
 
 "${CXX:-g++}" -std=c++20 -fsyntax-only -x c++ - </dev/null 2>/dev/null ||
-  die "the C++ compiler '${CXX:-g++}' cannot do C++20, which RocksDB needs: install g++ 11 or newer, or name another in CXX"
+  die "the C++ compiler '${CXX:-g++}' does not support C++20, which RocksDB needs: install g++ 11 or newer, or set CXX to another compiler"
 
 if [ "$for_checks" = 1 ] && ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then
   have rustup || die "rustfmt or clippy is missing, and there is no rustup to add them"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Programs of others against a running node: the published Python client, and schemathesis, which reads each OpenAPI
-# document and looks for answers that it does not name. Needs python3 with venv and pip, and a built `ankusa`.
+# Runs third-party clients against a node: the published Python client, and schemathesis, which reads each OpenAPI
+# document and searches for undocumented responses. Needs python3 with venv and pip, and a built `ankusa`.
 #
 #   tests/clients/run.sh [PATH OF THE BINARY]
 #
-# The packages (requirements.txt) are installed once, into a folder of ${ANKUSA_CACHE:-~/.cache/ankusa}. What is tried is
-# the same every time.
+# The packages (requirements.txt) are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}. The test cases are the
+# same on every run.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -38,7 +38,7 @@ finish() {
 }
 trap finish EXIT
 
-# Three ports that nobody listens on.
+# Three unused ports.
 read -r ingest admin routes < <(python3 -c '
 import socket
 sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
@@ -63,7 +63,7 @@ export PYTHONDONTWRITEBYTECODE=1
 echo '== the Python client'
 "$venv/bin/python" python_sdk.py
 
-# schemathesis keeps its findings in the folder it runs in.
+# schemathesis keeps its findings in its working directory.
 cd "$work"
 check() {
   local name=$1 url=$2
