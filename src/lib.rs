@@ -2,7 +2,6 @@
 //!
 //! This package contains the node's I/O: configuration, disk, network and clock. Its logic is in `ankusa-actors`.
 
-pub mod blob;
 mod cli;
 pub mod config;
 pub mod front;
@@ -15,6 +14,7 @@ pub mod telemetry;
 
 use std::process::ExitCode;
 
+pub use ankusa_blob as blob;
 use mimalloc::MiMalloc;
 
 /// The allocator of every binary that links this library.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::drill::{DrillOptions, Report, Verdict};
+use crate::harness::drill::{DrillOptions, Report, Verdict};
 use crate::table::DRILLS;
 
 /// The longest a run may take. A drill that would begin later is skipped, which fails the run.

@@ -3,13 +3,16 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::slice;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ankusa_drills::bench::{BENCHES, BenchOptions, floor, queue};
+use ankusa_drills::canary;
 use ankusa_drills::ci::{self, Overall};
-use ankusa_drills::drill::{CannotInject, Drill, DrillOptions, Form, Verdict};
+use ankusa_drills::disks::forgetful;
+use ankusa_drills::harness::drill::{CannotInject, Drill, DrillOptions, Form, Verdict};
+use ankusa_drills::harness::{control, node};
 use ankusa_drills::table::DRILLS;
-use ankusa_drills::{canary, control, forgetful, node};
 use clap::{Parser, Subcommand};
 
 /// The drill found a violation, or a bench missed a bar.
@@ -215,6 +218,12 @@ fn run_ci(seed: u64) -> ExitCode {
     }
     let report = ci::run(seed);
     say(&serde_json::to_string(&report).unwrap_or_default());
+    // Repeated last, so that the end of a truncated log names the cause.
+    for line in
+        report.drills.iter().filter(|line| Overall::of(slice::from_ref(line)) != Overall::Pass)
+    {
+        let _ = writeln!(io::stderr().lock(), "FAILED: {line}");
+    }
     match report.verdict {
         Overall::Pass => ExitCode::SUCCESS,
         Overall::Violated => ExitCode::from(VIOLATED),

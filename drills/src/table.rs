@@ -1,12 +1,16 @@
 //! The table of drills: one row a drill. What is listed, run, run in CI and tried on canaries is what stands here.
 
-use crate::drill::{Ci, Drill, Form, Needs};
-use crate::{
-    archive_crash, backup_hostile, backup_restore, bucket_faults, clock, crash_loop, crash_tree,
-    cut_every_op, cut_ext4, cut_fuse, cut_reorder, dead_disk, drain, flip_objects, flip_store,
-    full_disk, hostile, kill9, kill9_every_op, list_faults, noisy_neighbour, nth, pause,
-    restore_crash, slow_disk, starve,
+use crate::harness::drill::{Ci, Drill, Form, Needs};
+use crate::scenarios::at_rest::{flip_objects, flip_store};
+use crate::scenarios::live::{
+    clock, crash_tree, cut_ext4, cut_fuse, dead_disk, drain, full_disk, hostile, kill9,
+    noisy_neighbour, pause, slow_disk, starve,
 };
+use crate::scenarios::nth;
+use crate::scenarios::object_stores::{
+    archive_crash, backup_hostile, backup_restore, bucket_faults, list_faults, restore_crash,
+};
+use crate::scenarios::recorded::{crash_loop, cut_every_op, cut_reorder, kill9_every_op};
 
 /// Every drill there is. CI runs them in this order.
 pub const DRILLS: &[Drill] = &[

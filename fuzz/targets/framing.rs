@@ -4,9 +4,9 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../src/front/frames.rs"]
+#[path = "../../src/front/http/frames.rs"]
 mod frames;
-#[path = "../../src/front/framing.rs"]
+#[path = "../../src/front/http/framing.rs"]
 mod framing;
 
 use frames::Frames;

@@ -32,7 +32,7 @@ use libfuzzer_sys::fuzz_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::runtime::{Builder, Runtime};
 
-#[path = "../../src/front/framing.rs"]
+#[path = "../../src/front/http/framing.rs"]
 mod framing;
 
 use framing::Framing;

@@ -19,7 +19,7 @@ use super::Config;
 use super::error::{ConfigError, ConfigErrors};
 use super::key::{child, element};
 use crate::blob::environment::Environment;
-use crate::front::tls;
+use crate::front::http::tls;
 use crate::host::HostClock;
 use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_errors};
 

@@ -26,10 +26,10 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::body::{BodyMemory, NoBody, read};
-use super::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
-use super::own_answer::HEADERS_TOO_LARGE;
-use super::table::Endpoint;
+use super::api::table::Endpoint;
+use super::http::body::{BodyMemory, NoBody, read};
+use super::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
+use super::http::own_answer::HEADERS_TOO_LARGE;
 use crate::telemetry::metrics::ParseFailure;
 
 /// The response header that states the durability guarantee of a 201.

@@ -1,34 +1,17 @@
-//! The node's listeners: the ingest port, the admin port and the control socket.
+//! The node's listeners: [`ingest`] receives hooks, [`api`] serves operators, and both use the [`http`] transport.
 
-pub mod admin;
-mod archive;
-pub mod auth;
-mod backup;
-pub mod blob;
-pub mod body;
-mod connection;
-pub mod control;
-mod frames;
-mod framing;
+pub mod api;
 pub mod gauges;
-mod head_watch;
-pub mod http2;
+pub mod http;
 pub mod ingest;
-mod jobs;
-mod limits;
-pub mod listener;
-mod own_answer;
-mod query;
-mod queue;
-mod refusal;
-pub mod routes;
-pub mod routes_admin;
-mod socket;
-pub mod sources;
-pub mod spool;
 pub(crate) mod starting;
-pub mod table;
-pub mod tls;
+
+// Released paths.
+pub use self::api::{
+    admin, auth, blob, control, route_guard as routes_admin, router as routes, sources, spool,
+    table,
+};
+pub use self::http::{body, http2, listener, tls};
 
 use std::net::TcpListener;
 

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::listener::{Acceptor, Origin, Serve, Server, Terms};
+use super::http::listener::{Acceptor, Origin, Serve, Server, Terms};
 
 const GRACE: Duration = Duration::from_secs(1);
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::config::{Config, Role};
-use crate::front::control;
+use crate::front::api::control;
 
 /// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;

@@ -7,13 +7,13 @@ use ankusa_node::blob::options::TransportOptions;
 use ankusa_node::host::HostClock;
 use serde_json::{Value, json};
 
-use crate::azure::access::ACCOUNT;
-use crate::azure::azurite::Azurite;
 use crate::common::node::demo;
 use crate::common::worker::{Answer, Worker};
 use crate::common::{Chance, TestNode, until};
+use crate::support::azure::access::ACCOUNT;
+use crate::support::azure::azurite::Azurite;
 use crate::support::s3_servers::seaweedfs;
-use crate::{gcs, oci};
+use crate::support::{gcs, oci};
 
 /// Archives three hooks to the store `spec` of type `kind`. Fetches them through the catalogue, and again on an empty
 /// volume, where only the bucket's listings can locate them. Then replaces the volume once more, with backups enabled.

@@ -252,8 +252,8 @@ async fn the_proxy_carries_the_store_and_sts_but_not_the_container_endpoint() {
 
 #[tokio::test]
 async fn oci_federation_uses_the_proxy_and_its_metadata_server_does_not() {
-    let scene = crate::oci::Scene::new().await;
-    let (_instance, _listening, spec) = crate::oci::instance::instance(&scene).await;
+    let scene = crate::support::oci::Scene::new().await;
+    let (_instance, _listening, spec) = crate::support::oci::instance::instance(&scene).await;
     let proxy = ScriptedStore::saying([Say::status(403)]).await;
     let target = format!("POST {}/v1/x509", spec.federation_endpoint.as_ref().unwrap());
     let spec = ankusa_node::blob::oci::OciSpec { transport: through(&proxy), ..spec };

@@ -1,18 +1,13 @@
-//! Object store tests: each adapter against real servers and fakes, and whole nodes that use them.
+//! Whole nodes that use object stores. The tests of the adapters are in `blob/tests`.
 #![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod archive;
-mod azure;
 mod credentials;
 mod ctl;
-mod gcs;
-mod local_fs;
-mod oci;
-mod probe;
-mod s3;
-mod support;
-mod transport;
 
 #[allow(dead_code, unused_imports)] // The `node` binary uses the rest.
 #[path = "../node/common/mod.rs"]
 mod common;
+#[allow(dead_code, unused_imports)] // The adapters' tests use the rest.
+#[path = "../../blob/tests/blob/support/mod.rs"]
+mod support;

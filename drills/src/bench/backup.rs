@@ -16,12 +16,12 @@ use tokio::time::sleep;
 use super::clients::{self, Pace, Plan, on_this_thread};
 use super::requests::{Requests, SOURCE};
 use super::{Bar, BenchOptions, BenchReport, Side, machine, median};
-use crate::backup;
-use crate::backup::target::Target;
-use crate::drill::{CannotInject, OrCannot};
-use crate::http::Connection;
-use crate::load::{PATIENCE, PREFIX, SECRET, sign};
-use crate::node::{Node, NodeSetup};
+use crate::harness::backup;
+use crate::harness::backup::target::Target;
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::http::Connection;
+use crate::harness::load::{PATIENCE, PREFIX, SECRET, sign};
+use crate::harness::node::{Node, NodeSetup};
 
 const ROUNDS: usize = 5;
 

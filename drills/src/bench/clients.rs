@@ -18,7 +18,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use super::histogram::Histogram;
 use super::requests::Requests;
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// Longest an answer may be, head and body.
 const ANSWER_BYTES: usize = 4_096;

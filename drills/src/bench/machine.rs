@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// File systems that keep nothing: an fsync on them costs nothing, and a figure that holds one means nothing.
 const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::drill::CannotInject;
+use crate::harness::drill::CannotInject;
 
 /// A bench, as listed and run by name.
 #[derive(Clone, Copy)]

@@ -11,10 +11,10 @@ use serde_json::json;
 use super::clients::on_this_thread;
 use super::process::{Process, free_port};
 use super::requests::SOURCE;
-use crate::drill::{CannotInject, OrCannot};
-use crate::http::Connection;
-use crate::load::{PREFIX, SECRET};
-use crate::node::{COMMAND, store_below};
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::http::Connection;
+use crate::harness::load::{PREFIX, SECRET};
+use crate::harness::node::{COMMAND, store_below};
 
 /// Longest wait for a node to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);

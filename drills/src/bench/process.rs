@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use crate::drill::{CannotInject, OrCannot};
-use crate::ports;
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::ports;
 
 /// Ticks of a second in `/proc`: a constant of the kernel's interface, whatever its own clock runs at.
 const TICKS_PER_SECOND: u64 = 100;

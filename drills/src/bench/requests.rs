@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use ankusa_drills_replay::Rng;
 
-use crate::load::{PREFIX, sign};
+use crate::harness::load::{PREFIX, sign};
 
 /// The source the requests go to.
 pub(in crate::bench) const SOURCE: &str = "github";

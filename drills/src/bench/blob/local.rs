@@ -7,7 +7,7 @@ use ankusa_actors::ports::{BlobKey, BlobScope};
 use ankusa_node::blob::local_fs::{self, LocalFsSpec};
 
 use super::{OBJECT_BYTES, Turns, random_bytes, timed};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// The same bytes by the adapter, and by a copy of a file that the page cache has.
 pub(super) async fn measure(directory: &Path, rounds: usize) -> Result<Turns, CannotInject> {

@@ -18,9 +18,9 @@ use ankusa_node::blob::transport::World;
 use ankusa_node::host::{HostClock, HostEntropy};
 
 use super::{Bar, BenchOptions, BenchReport, Side, machine};
-use crate::drill::{CannotInject, OrCannot};
-use crate::seaweedfs::SeaweedFs;
-use crate::stage::on_a_runtime;
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::seaweedfs::SeaweedFs;
+use crate::harness::stage::on_a_runtime;
 
 /// The size of a segment.
 const OBJECT_BYTES: usize = 16 << 20;

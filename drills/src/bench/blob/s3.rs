@@ -16,8 +16,8 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::task::JoinSet;
 
 use super::{OBJECT_BYTES, Turns, peak, random_bytes, timed};
-use crate::drill::{CannotInject, OrCannot};
-use crate::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
 
 /// What is read of an object at a time.
 const RANGE_BYTES: u64 = 1 << 10;

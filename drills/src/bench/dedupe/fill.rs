@@ -14,7 +14,7 @@ use rocksdb::{Options, SstFileWriter};
 use tokio::time::sleep;
 
 use super::keys::{self, Keys, TENANT};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// The fewest keys.
 pub(super) const LEAST: u64 = 10_000;

@@ -14,7 +14,7 @@ use ankusa_node::rocks::{RocksEngine, RocksOptions};
 use super::fill::{close, take};
 use super::keys::{self, TTL_MS, mix, uuid};
 use crate::bench::histogram::Histogram;
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// Batches that are measured.
 pub(super) const BATCHES: u64 = 2_000;

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use ankusa_node::rocks::RocksOptions;
 
 use super::{Bar, BenchOptions, BenchReport, Side, floor, machine};
-use crate::drill::{CannotInject, OrCannot};
-use crate::stage::on_a_runtime;
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::stage::on_a_runtime;
 use measure::{BATCH_KEYS, BATCHES, Times};
 
 /// Keys there are before anything is measured.

@@ -6,7 +6,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use hyper::HeaderMap;
 use sha2::Sha256;
 
-use crate::load::SECRET;
+use crate::harness::load::SECRET;
 
 /// Keyed once; a check starts with the body.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ pub(super) fn new_id(now_ms: u64) -> [u8; 36] {
 mod tests {
     use super::super::super::requests::body;
     use super::*;
-    use crate::load::sign;
+    use crate::harness::load::sign;
 
     #[test]
     fn only_the_right_signature_fits() {

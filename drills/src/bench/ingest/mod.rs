@@ -16,7 +16,7 @@ use super::machine;
 use super::node::{Node, Serves};
 use super::requests::Requests;
 use super::{BenchOptions, BenchReport};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 use report::Rounds;
 use round::Setup;
 

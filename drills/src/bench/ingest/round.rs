@@ -10,7 +10,7 @@ use crate::bench::histogram::Histogram;
 use crate::bench::node::{Counted, Node, Serves};
 use crate::bench::process::Process;
 use crate::bench::requests::Requests;
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// Of a load, before it is measured: connections are made, memory is touched, the first fsyncs grow the log.
 const WARM_UP_MAX: Duration = Duration::from_secs(1);

@@ -25,8 +25,8 @@ use super::node::{OLD_TENANT, QUICK, Tree, envelope};
 use crate::bench::blob::{peak, world};
 use crate::bench::requests::body;
 use crate::bench::{Bar, BenchOptions, BenchReport, Side, machine, median};
-use crate::drill::{CannotInject, OrCannot};
-use crate::stage::on_a_runtime;
+use crate::harness::drill::{CannotInject, OrCannot};
+use crate::harness::stage::on_a_runtime;
 
 /// Hooks of 1 KiB in the backlog.
 const BACKLOG: u64 = 400_000;

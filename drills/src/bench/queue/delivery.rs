@@ -11,7 +11,7 @@ use crate::bench::node::{Node, Serves};
 use crate::bench::process::our_cpu;
 use crate::bench::requests::Requests;
 use crate::bench::{Bar, BenchOptions, Side, median};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// Of the ack peak, the rate that deliveries have to keep up with.
 const SHARE: f64 = 0.6;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::node::{HANGING, MODULE, OLD_TENANT, QUICK, Tree, envelope};
 use crate::bench::requests::body;
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// Hooks in one batch.
 const BATCH: u64 = 4_096;

@@ -19,7 +19,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::{BenchOptions, BenchReport, machine, median};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 use fill::Past;
 use part::{Acks, Figures, Part};
 use report::{Cost, Measured, Scans, Times};

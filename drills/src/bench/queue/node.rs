@@ -28,7 +28,7 @@ use bytes::Bytes;
 
 use super::timed::{ScanTimes, TimedEngine};
 use crate::bench::requests::body;
-use crate::drill::CannotInject;
+use crate::harness::drill::CannotInject;
 
 /// The module that rows of the bench name.
 pub(super) const MODULE: &str = "Elixir.Ankusa.Sink.Http";

@@ -17,7 +17,7 @@ use super::fill::{Past, fill};
 use super::node::{HANGING, OLD_TENANT, QUICK, Tree};
 use super::timed::ScanTime;
 use crate::bench::process::{Process, our_cpu};
-use crate::drill::{CannotInject, OrCannot};
+use crate::harness::drill::{CannotInject, OrCannot};
 
 /// The hidden command under which the binary is one of these.
 pub const COMMAND: &str = "bench-queue";

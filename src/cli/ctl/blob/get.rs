@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::progress::Progress;
 use super::{Failed, GetArgs, ObjectArgs, asked, bytes, show, stat};
-use crate::front::blob::RANGE_MAX_BYTES;
+use crate::front::api::blob::RANGE_MAX_BYTES;
 
 pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitCode, Failed> {
     let (found, version) = stat(path, &args.object).await?;

@@ -22,7 +22,7 @@ use super::super::http::{ask, whole};
 use super::super::{complain, print};
 use super::verbs::with_query;
 use super::{ended, render, socket, sources};
-use crate::front::blob::VERSION_HEADER;
+use crate::front::api::blob::VERSION_HEADER;
 
 /// The timeout for the start of a response. It is long because the node enforces the store's configured deadline.
 const LIMIT: Duration = Duration::from_secs(86_400);

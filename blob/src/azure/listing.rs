@@ -1,0 +1,287 @@
+//! Listings: the List Blobs request, and the names, sizes and marker on each page.
+
+use std::collections::BTreeSet;
+
+use ankusa_actors::ports::{BlobEntry, BlobError, BlobListing};
+use http::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::objects::Container;
+use super::percent::{decoded, encoded};
+use crate::transport::Ask;
+use crate::xml::{Element, XmlError, read};
+
+impl Container {
+    pub(super) async fn list(
+        &self,
+        prefix: &str,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<BlobEntry>, BlobError> {
+        let mut entries = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
+        loop {
+            let (page, _prefixes) = self.page(&query, self.transport.deadline(deadline)).await?;
+            entries.extend(page.entries);
+            let Some(next) = page.next else { break };
+            if !seen.insert(next.clone()) {
+                return Err(unlisted("its pages form a loop"));
+            }
+            query.token = Some(next);
+        }
+        // Azure sorts by UTF-16 code units, and may list directories first.
+        entries.sort_unstable_by(|one, two| one.key.cmp(&two.key));
+        if entries.windows(2).any(|two| matches!(two, [one, two] if one.key == two.key)) {
+            return Err(unlisted("an object is listed twice"));
+        }
+        Ok(entries)
+    }
+
+    /// Requests one page, and returns it with its prefixes. This API version has no start key, so the caller filters.
+    pub(super) async fn page(
+        &self,
+        listing: &BlobListing,
+        deadline: Instant,
+    ) -> Result<(Page, Vec<String>), BlobError> {
+        let prefix = listing.prefix.as_str();
+        let marker = listing.token.as_deref().unwrap_or_default();
+        let delimiter = if listing.delimited { "/" } else { "" };
+        let mut query = String::from("restype=container&comp=list");
+        for (name, value) in [("prefix", prefix), ("delimiter", delimiter), ("marker", marker)] {
+            if !value.is_empty() {
+                query.push_str(&format!("&{name}={}", encoded(value)));
+            }
+        }
+        let mut url = self.url.clone();
+        url.set_query(Some(&query));
+        let answer = self.send(&Ask::new(Method::GET, url), deadline).await?;
+        if answer.status != StatusCode::OK {
+            return Err(self.language.error(&answer));
+        }
+        let (page, prefixes) =
+            parse_page(&answer.body).map_err(|error| unlisted(&error.to_string()))?;
+        if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
+            return Err(unlisted("a listed object does not match the prefix"));
+        }
+        // Accepting a different page would leave a gap.
+        if page.this.as_ref().is_some_and(|this| this != marker) {
+            return Err(unlisted("received an unrequested page"));
+        }
+        Ok((page, prefixes))
+    }
+}
+
+/// An inconsistent listing is an error, never a shorter listing.
+fn unlisted(why: &str) -> BlobError {
+    BlobError::Transport(format!("invalid listing: {why}"))
+}
+
+/// One List Blobs response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The entries, in response order.
+    pub entries: Vec<BlobEntry>,
+    /// The marker of the page after this one; `None` for the last.
+    pub next: Option<String>,
+    /// The marker of the request, which the service echoes.
+    pub this: Option<String>,
+}
+
+/// Parses a complete page. Omits the directories that an account with a hierarchical namespace lists among its objects.
+///
+/// # Errors
+/// The page is invalid. A truncated page, or one that lacks an object's name or size, is never treated as a shorter page.
+pub fn parse_listing(document: &[u8]) -> Result<Page, XmlError> {
+    Ok(parse_page(document)?.0)
+}
+
+fn parse_page(document: &[u8]) -> Result<(Page, Vec<String>), XmlError> {
+    let mut reading = Reading::default();
+    read(document, |element| reading.ended(element))?;
+    if !reading.has_objects {
+        return Err(XmlError::Unexpected("the response is not a listing"));
+    }
+    let next = reading.next.ok_or(XmlError::Unexpected("NextMarker is missing"))?;
+    let next = Some(next).filter(|marker| !marker.is_empty());
+    Ok((Page { entries: reading.entries, next, this: reading.this }, reading.prefixes))
+}
+
+#[derive(Default)]
+struct Reading {
+    entries: Vec<BlobEntry>,
+    prefixes: Vec<String>,
+    has_objects: bool,
+    next: Option<String>,
+    this: Option<String>,
+    /// The fields of the object being parsed.
+    key: Option<String>,
+    bytes: Option<u64>,
+    is_folder: bool,
+}
+
+impl Reading {
+    fn ended(&mut self, element: &Element<'_>) -> Result<(), XmlError> {
+        match element.path {
+            ["EnumerationResults", "Blobs"] => self.has_objects = true,
+            ["EnumerationResults", "Marker"] => {
+                self.this = Some(element.text.to_owned()).filter(|marker| !marker.is_empty());
+            }
+            ["EnumerationResults", "NextMarker"] => self.next = Some(element.text.to_owned()),
+            ["EnumerationResults", "Blobs", "Blob"] => self.object_ended()?,
+            ["EnumerationResults", "Blobs", "Blob", "Name"] => self.key = Some(name(element)?),
+            ["EnumerationResults", "Blobs", "BlobPrefix", "Name"] => {
+                self.prefixes.push(name(element)?)
+            }
+            ["EnumerationResults", "Blobs", "Blob", "Properties", "Content-Length"] => {
+                let bytes = element.text.parse();
+                self.bytes =
+                    Some(bytes.map_err(|_| XmlError::Unexpected("a size is not a number"))?);
+            }
+            ["EnumerationResults", "Blobs", "Blob", "Properties", "ResourceType"] => {
+                self.is_folder = element.text == "directory";
+            }
+            _other => {}
+        }
+        Ok(())
+    }
+
+    fn object_ended(&mut self) -> Result<(), XmlError> {
+        let (key, bytes) = (self.key.take(), self.bytes.take());
+        if std::mem::take(&mut self.is_folder) {
+            return Ok(());
+        }
+        let key = key.filter(|key| !key.is_empty());
+        let key = key.ok_or(XmlError::Unexpected("an object has no name"))?;
+        let bytes = bytes.ok_or(XmlError::Unexpected("an object has no size"))?;
+        self.entries.push(BlobEntry { key, bytes });
+        Ok(())
+    }
+}
+
+fn name(element: &Element<'_>) -> Result<String, XmlError> {
+    let name =
+        if element.is_encoded { decoded(element.text) } else { Some(element.text.to_owned()) };
+    name.ok_or(XmlError::Unexpected("a name has an invalid encoding"))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    /// Builds a page as the service does, including the byte order mark.
+    fn page(objects: &str, rest: &str) -> String {
+        format!(
+            "\u{feff}<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults \
+             ServiceEndpoint=\"https://myaccount.blob.core.windows.net/\" ContainerName=\"c1\">\
+             <Prefix>a&amp;b/</Prefix><Marker>1!m&#43;</Marker><MaxResults>4</MaxResults><Blobs>{objects}</Blobs>{rest}\
+             </EnumerationResults>"
+        )
+    }
+
+    fn object(name: &str, bytes: &str) -> String {
+        format!(
+            "<Blob>{name}<Properties><Creation-Time>Mon, 30 Nov 2026 10:00:00 GMT</Creation-Time>\
+             <Etag>0x8CBFF45D8A29A19</Etag><Content-Length>{bytes}</Content-Length>\
+             <Content-MD5>sQqNsWTgdUEFt6mb5y4/5Q==</Content-MD5><BlobType>BlockBlob</BlobType>\
+             </Properties><OrMetadata /></Blob>"
+        )
+    }
+
+    fn entry(key: &str, bytes: u64) -> BlobEntry {
+        BlobEntry { key: key.to_owned(), bytes }
+    }
+
+    #[test]
+    fn a_page_has_every_name_as_it_is_its_size_and_the_next_marker() {
+        let objects = object("<Name>a&amp;b/x &lt;1&gt; %41+</Name>", "0")
+            + &object(
+                "<Name Encoded=\"true\">a%26b/%EF%BF%BF+%2541</Name>",
+                "18446744073709551615",
+            )
+            + &object("<Name>a&amp;b/ </Name>", "7");
+        let first = page(&objects, "<NextMarker>2!72!MDAw&#43;--</NextMarker>");
+        let entries = vec![
+            entry("a&b/x <1> %41+", 0),
+            entry("a&b/\u{ffff}+%41", u64::MAX),
+            entry("a&b/ ", 7),
+        ];
+        let next = Some("2!72!MDAw+--".to_owned());
+        let this = Some("1!m+".to_owned());
+        assert_eq!(parse_listing(first.as_bytes()), Ok(Page { entries, next, this: this.clone() }));
+        for end in ["<NextMarker />", "<NextMarker></NextMarker>"] {
+            let none = Page { this: this.clone(), ..Page::default() };
+            assert_eq!(parse_listing(page("", end).as_bytes()), Ok(none));
+        }
+    }
+
+    #[test]
+    fn a_page_says_which_it_is_or_nothing() {
+        let this = |marker: &str| {
+            let page = page("", "<NextMarker/>").replace("<Marker>1!m&#43;</Marker>", marker);
+            parse_listing(page.as_bytes()).unwrap().this
+        };
+        assert_eq!(this("<Marker>a&lt;</Marker>"), Some("a<".to_owned()));
+        assert_eq!((this("<Marker/>"), this("")), (None, None));
+    }
+
+    #[test]
+    fn folders_are_no_objects() {
+        let folder = "<Blob><Name>a</Name><Properties><Content-Length>0</Content-Length>\
+                      <ResourceType>directory</ResourceType></Properties></Blob>";
+        let file = "<Blob><Name>a/b</Name><Properties><ResourceType>file</ResourceType>\
+                    <Content-Length>1</Content-Length></Properties></Blob>";
+        let page = page(&format!("{folder}{file}{folder}"), "<NextMarker/>");
+        let entries = vec![entry("a/b", 1)];
+        assert_eq!(parse_listing(page.as_bytes()).unwrap().entries, entries);
+    }
+
+    #[test]
+    fn half_a_page_is_an_error_wherever_it_is_cut() {
+        let whole = page(&object("<Name>a</Name>", "1"), "<NextMarker/>");
+        assert!(parse_listing(whole.as_bytes()).is_ok());
+        for end in 0..whole.len() {
+            assert!(parse_listing(&whole.as_bytes()[..end]).is_err(), "{end}");
+        }
+    }
+
+    #[test]
+    fn what_lacks_something_is_no_page() {
+        let lacking = [
+            (page("", ""), "NextMarker is missing"),
+            (page(&object("", "1"), "<NextMarker/>"), "an object has no name"),
+            (page(&object("<Name/>", "1"), "<NextMarker/>"), "an object has no name"),
+            (page("<Blob><Name>a</Name></Blob>", "<NextMarker/>"), "an object has no size"),
+            (page(&object("<Name>a</Name>", "-1"), "<NextMarker/>"), "a size is not a number"),
+            (page(&object("<Name>a</Name>", ""), "<NextMarker/>"), "a size is not a number"),
+            (
+                page(&object("<Name Encoded=\"true\">%4</Name>", "1"), "<NextMarker/>"),
+                "a name has an invalid encoding",
+            ),
+            (
+                "<EnumerationResults><NextMarker/></EnumerationResults>".into(),
+                "the response is not a listing",
+            ),
+            ("<html><NextMarker/></html>".into(), "the response is not a listing"),
+        ];
+        for (document, why) in lacking {
+            assert_eq!(parse_listing(document.as_bytes()), Err(XmlError::Unexpected(why)));
+        }
+    }
+    #[test]
+    fn no_byte_that_is_another_does_more_than_be_refused_or_read() {
+        let objects =
+            object("<Name>a&amp;b</Name>", "1") + &object("<Name Encoded=\"true\">%26</Name>", "2");
+        let whole = page(&objects, "<NextMarker>m&#43;</NextMarker>").into_bytes();
+        for at in 0..whole.len() {
+            for byte in *b"\0 <>/&;%\"=1a\xff" {
+                let mut other = whole.clone();
+                other[at] = byte;
+                if let Ok(page) = parse_listing(&other) {
+                    assert!(page.entries.len() <= 2);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! The requests to a container for each operation.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::ports::{
+    Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
+    GET_MAX_BYTES, MultipartConditions, is_range_asked,
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{HeaderName, HeaderValue, RANGE};
+use http::{Method, StatusCode};
+use tokio::time::Instant;
+use url::Url;
+
+use super::blocks::BLOCKS_MAX;
+use super::dialect::Language;
+use super::percent::encoded;
+use super::refusal::says_it_exists;
+use crate::answer::Answer;
+use crate::body::read_in_time;
+use crate::checksum::{DigestKind, base64_digest, check};
+use crate::read_back;
+use crate::transport::{Ask, Dialect as _, PAGE_MAX_BYTES, Transport};
+use crate::version;
+use crate::write::{self, Deadlines, Plan, Writer};
+
+/// Larger than any object. Offsets are clamped to this, because not every server parses larger numbers.
+const OBJECT_MAX_BYTES: u64 = 1 << 50;
+
+/// One container.
+pub(super) struct Container {
+    pub url: Url,
+    pub transport: Transport,
+    pub language: Language,
+    pub encryption_scope: Option<HeaderValue>,
+    pub entropy: Arc<dyn Entropy>,
+}
+
+/// Whether a write may overwrite an existing object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Over {
+    Anything,
+    Nothing,
+}
+
+/// The result of a write.
+pub(super) enum Written {
+    Done,
+    /// A create was rejected because the object seems to exist.
+    IsThere,
+}
+
+impl Over {
+    pub(super) fn insert(self, ask: &mut Ask) -> Result<(), BlobError> {
+        match self {
+            Self::Anything => Ok(()),
+            Self::Nothing => insert(ask, "if-none-match", "*"),
+        }
+    }
+}
+
+/// The [`Blob`] implementation for a container.
+pub(super) struct Azure(Arc<Container>);
+
+impl Azure {
+    pub(super) fn new(container: Container) -> Self {
+        Self(Arc::new(container))
+    }
+}
+
+#[async_trait]
+impl Writer for Azure {
+    fn transport(&self) -> &Transport {
+        &self.0.transport
+    }
+
+    async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
+        match self.0.put(key, body, plan).await? {
+            Written::Done => Ok(()),
+            Written::IsThere => Err(BlobError::AlreadyExists),
+        }
+    }
+
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError> {
+        match self.0.holds(key, body, deadlines).await {
+            // It was deleted since, or another write was incomplete.
+            Err(BlobError::NotFound) => Err(BlobError::Transport(
+                "the object was created and deleted concurrently".to_owned(),
+            )),
+            compared => compared,
+        }
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl Blob for Azure {
+    async fn put(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::put(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn put_if_absent(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        deadline: Option<Instant>,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::until(self.transport(), deadline)).await
+    }
+
+    async fn put_if_absent_in_steps(
+        &self,
+        key: &BlobKey,
+        body: BlobBody,
+        step_limit: Duration,
+    ) -> Result<(), BlobError> {
+        write::create(self, key, &body, Deadlines::per_step(self.transport(), step_limit)).await
+    }
+
+    async fn probe_multipart_create(
+        &self,
+        key: &BlobKey,
+        deadline: Option<Instant>,
+    ) -> Result<MultipartConditions, BlobError> {
+        write::probe_multipart_create(self, key, deadline).await
+    }
+
+    async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
+        let deadline = self.0.transport.deadline(deadline);
+        let mut ask = Ask::new(Method::GET, self.0.object(key)?);
+        ask.answer_max_bytes = GET_MAX_BYTES;
+        let answer = self.0.send(&ask, deadline).await?;
+        if answer.status != StatusCode::OK {
+            return Err(self.0.language.error(&answer));
+        }
+        check(DigestKind::Md5, answer.header("content-md5"), &answer.body).await?;
+        Ok(answer.body)
+    }
+
+    async fn get_range(
+        &self,
+        key: &BlobKey,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.0.range(key, None, offset, length, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
+        let deadline = self.0.transport.deadline(deadline);
+        let ask = Ask::new(Method::DELETE, self.0.object(key)?);
+        let answer = self.0.send(&ask, deadline).await?;
+        if answer.status.is_success() {
+            return Ok(());
+        }
+        let error = self.0.language.error(&answer);
+        if error == BlobError::NotFound { Ok(()) } else { Err(error) }
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<BlobEntry>, BlobError> {
+        self.0.list(prefix, deadline).await
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
+        self.0.head(key, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn get_range_of(
+        &self,
+        key: &BlobKey,
+        version: &str,
+        offset: u64,
+        length: u64,
+        deadline: Option<Instant>,
+    ) -> Result<Bytes, BlobError> {
+        if !is_range_asked(length)? {
+            return Ok(Bytes::new());
+        }
+        self.0.range(key, Some(version), offset, length, self.0.transport.deadline(deadline)).await
+    }
+
+    async fn list_page(
+        &self,
+        query: &BlobListing,
+        deadline: Option<Instant>,
+    ) -> Result<BlobPage, BlobError> {
+        let (page, prefixes) = self.0.page(query, self.0.transport.deadline(deadline)).await?;
+        Ok(query.page(page.entries, prefixes, page.next))
+    }
+}
+
+impl Container {
+    /// Returns the URL of an object.
+    ///
+    /// # Errors
+    /// The service would map the key to a different name: it treats a backslash as a slash, and drops a dot at the end of
+    /// a path segment.
+    pub(super) fn object(&self, key: &BlobKey) -> Result<Url, BlobError> {
+        if key.parts().any(|part| part.contains('\\') || part.ends_with('.')) {
+            let why =
+                "Azure does not support names with a backslash, or with a dot at the end of a part";
+            return Err(BlobError::Misconfigured(format!("{why}: {key}")));
+        }
+        let mut url = self.url.clone();
+        let parts = key.parts().map(encoded);
+        let path = parts.fold(url.path().to_owned(), |path, part| format!("{path}/{part}"));
+        url.set_path(&path);
+        Ok(url)
+    }
+
+    pub(super) fn encrypt(&self, ask: &mut Ask) {
+        if let Some(scope) = &self.encryption_scope {
+            let name = HeaderName::from_static("x-ms-encryption-scope");
+            ask.headers.insert(name, scope.clone());
+        }
+    }
+
+    pub(super) async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
+        self.transport.send(&self.language, ask, deadline).await
+    }
+
+    /// Sends one request of a write.
+    pub(super) async fn write(
+        &self,
+        ask: &Ask,
+        over: Over,
+        deadline: Instant,
+    ) -> Result<Written, BlobError> {
+        let answer = self.send(ask, deadline).await?;
+        if answer.status.is_success() {
+            return Ok(Written::Done);
+        }
+        if over == Over::Nothing && says_it_exists(&self.language.refusal(&answer)) {
+            return Ok(Written::IsThere);
+        }
+        Err(self.language.error(&answer))
+    }
+
+    async fn put(
+        self: &Arc<Self>,
+        key: &BlobKey,
+        body: &BlobBody,
+        plan: Plan,
+    ) -> Result<Written, BlobError> {
+        let over = if plan.if_absent { Over::Nothing } else { Over::Anything };
+        if let Some(parts) = plan.parts(self.transport.options(), body.bytes(), BLOCKS_MAX) {
+            return self.put_blocks(key, (body, parts), over, plan.deadlines).await;
+        }
+        let deadline = plan.deadlines.next();
+        let mut ask = Ask::new(Method::PUT, self.object(key)?);
+        ask.body = read_in_time(body, 0..body.bytes(), deadline).await?;
+        let digest = base64_digest(DigestKind::Md5, &ask.body).await;
+        insert(&mut ask, "x-ms-blob-type", "BlockBlob")?;
+        // The service verifies the first digest on upload, and stores the second to return it with the object.
+        insert(&mut ask, "content-md5", &digest)?;
+        insert(&mut ask, "x-ms-blob-content-md5", &digest)?;
+        over.insert(&mut ask)?;
+        self.encrypt(&mut ask);
+        self.write(&ask, over, deadline).await
+    }
+
+    async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError> {
+        let answer = self.send(&Ask::new(Method::HEAD, self.object(key)?), deadline).await?;
+        if !answer.status.is_success() {
+            return Err(self.language.error(&answer));
+        }
+        version::meta(&answer)
+    }
+
+    /// Reads up to `length` bytes at `offset`, from the version with this ETag if one is given.
+    async fn range(
+        &self,
+        key: &BlobKey,
+        etag: Option<&str>,
+        offset: u64,
+        length: u64,
+        deadline: Instant,
+    ) -> Result<Bytes, BlobError> {
+        let offset = offset.min(OBJECT_MAX_BYTES);
+        let range = offset..offset + length;
+        let mut ask = Ask::new(Method::GET, self.object(key)?);
+        let last = range.end.saturating_sub(1);
+        insert(&mut ask, RANGE.as_str(), &format!("bytes={}-{last}", range.start))?;
+        version::if_match(&mut ask, etag)?;
+        // The limit must also allow for an error response.
+        ask.answer_max_bytes = (range.end - range.start).max(PAGE_MAX_BYTES);
+        let answer = self.send(&ask, deadline).await?;
+        version::check_version(&answer, "etag", key, etag)?;
+        match answer.status {
+            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
+            StatusCode::PARTIAL_CONTENT if is_range(&answer, &range) => Ok(answer.body),
+            StatusCode::PARTIAL_CONTENT => Err(BlobError::Integrity(
+                "the response does not match the requested range".to_owned(),
+            )),
+            status if status.is_success() => Err(BlobError::Misconfigured(format!(
+                "{status}: the store ignored the Range header"
+            ))),
+            _refused => Err(self.language.error(&answer)),
+        }
+    }
+
+    /// Returns whether the object contains exactly `body`. At most one part of each is in memory.
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError> {
+        let meta = self.head(key, deadlines.next()).await?;
+        if meta.bytes != body.bytes() {
+            return Ok(false);
+        }
+        let range =
+            |at, length, deadline| self.range(key, meta.version.as_deref(), at, length, deadline);
+        let at_once = self.transport.options().multipart_part_bytes;
+        match read_back::holds(body, at_once, deadlines, range).await {
+            // Another writer replaced it during the comparison.
+            Err(error) if error == BlobError::replaced(key) => Ok(false),
+            compared => compared,
+        }
+    }
+}
+
+/// Returns whether a response contains exactly `range`, truncated at the end of the object.
+pub fn is_range(answer: &Answer, range: &Range<u64>) -> bool {
+    let number = |digits: &str| digits.parse::<u64>().ok();
+    let judge = || {
+        let said = answer.header("content-range")?.strip_prefix("bytes ")?;
+        let (places, whole) = said.split_once('/')?;
+        let whole = number(whole)?;
+        if whole == 0 {
+            // Azurite sends `0--1/0` for an empty object; the real service returns 416.
+            return Some(answer.body.is_empty());
+        }
+        let (first, last) = places.split_once('-')?;
+        let (first, end) = (number(first)?, number(last)?.checked_add(1)?);
+        let bytes = u64::try_from(answer.body.len()).ok()?;
+        Some(first == range.start && end == range.end.min(whole) && first + bytes == end)
+    };
+    judge().unwrap_or(false)
+}
+
+/// Sets a header. Callers pass only values that are always valid, such as digits and base64.
+pub(super) fn insert(ask: &mut Ask, name: &'static str, value: &str) -> Result<(), BlobError> {
+    let value = HeaderValue::from_str(value)
+        .map_err(|_| BlobError::Misconfigured(format!("{name} cannot be '{value}'")))?;
+    ask.headers.insert(HeaderName::from_static(name), value);
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! A cache for one set of expiring credentials.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ankusa_actors::ports::{BlobError, Clock};
+
+/// A fetched value and its expiry in milliseconds since the Unix epoch; `None` if it never expires.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetched<T> {
+    pub value: T,
+    pub expires_at_ms: Option<u64>,
+}
+
+/// The refresh window is divided into this many steps. Refreshes are at least one step apart, and the value is not used
+/// in the last step, when it could expire on the way to the store.
+const STEPS: u64 = 20;
+
+/// One value that is fetched when it is needed.
+pub struct Cached<T> {
+    /// Never locked across an await.
+    kept: Mutex<Option<Kept<T>>>,
+    /// Locked during a fetch.
+    fetching: tokio::sync::Mutex<()>,
+    early_ms: u64,
+}
+
+struct Kept<T> {
+    fetched: Fetched<T>,
+    last_attempt_ms: u64,
+}
+
+pub(crate) enum Lookup<T> {
+    Fresh(T),
+    /// The value is valid, and the caller should refresh it.
+    Due(T),
+    Missing,
+}
+
+impl<T: Clone + Send> Cached<T> {
+    /// Refreshes begin `early` before the expiry.
+    pub fn new(early: Duration) -> Self {
+        let early_ms = u64::try_from(early.as_millis()).unwrap_or(u64::MAX);
+        Self { kept: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
+    }
+
+    /// Returns the value. If there is no valid one, concurrent callers wait for one fetch. If it expires soon, one
+    /// caller refreshes it while the others use the old value.
+    ///
+    /// # Errors
+    /// The fetch failed and there is no valid value.
+    pub async fn get(
+        &self,
+        clock: &dyn Clock,
+        fetch: impl Future<Output = Result<Fetched<T>, BlobError>> + Send,
+    ) -> Result<T, BlobError> {
+        match self.lookup(clock.now_ms()) {
+            Lookup::Fresh(value) => return Ok(value),
+            Lookup::Due(value) => return Ok(self.refresh(clock, fetch).await.unwrap_or(value)),
+            Lookup::Missing => {}
+        }
+        let _fetching = self.fetching.lock().await;
+        match self.lookup(clock.now_ms()) {
+            Lookup::Fresh(value) | Lookup::Due(value) => Ok(value),
+            Lookup::Missing => Ok(self.keep(fetch.await?, clock)),
+        }
+    }
+
+    /// Drops a value that the store rejected. Returns whether there was one.
+    pub async fn forget(&self) -> bool {
+        self.kept().take().is_some()
+    }
+
+    /// Returns `Due` at most once per step.
+    pub(crate) fn lookup(&self, now_ms: u64) -> Lookup<T> {
+        let mut kept = self.kept();
+        let Some(Kept { fetched, last_attempt_ms }) = &mut *kept else { return Lookup::Missing };
+        let left_ms = fetched.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms));
+        let step_ms = self.early_ms / STEPS;
+        if left_ms <= step_ms {
+            Lookup::Missing
+        } else if left_ms > self.early_ms || now_ms.abs_diff(*last_attempt_ms) < step_ms {
+            Lookup::Fresh(fetched.value.clone())
+        } else {
+            *last_attempt_ms = now_ms;
+            Lookup::Due(fetched.value.clone())
+        }
+    }
+
+    /// Replaces a value that is still valid, unless a fetch is in progress. A failure is logged.
+    pub(crate) async fn refresh(
+        &self,
+        clock: &dyn Clock,
+        fetch: impl Future<Output = Result<Fetched<T>, BlobError>> + Send,
+    ) -> Option<T> {
+        let _fetching = self.fetching.try_lock().ok()?;
+        let fetched = fetch.await.inspect_err(|error| {
+            tracing::warn!(%error, "cannot refresh object store credentials; using the current ones until they expire");
+        });
+        Some(self.keep(fetched.ok()?, clock))
+    }
+
+    fn keep(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
+        let value = fetched.value.clone();
+        *self.kept() = Some(Kept { fetched, last_attempt_ms: clock.now_ms() });
+        value
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Option<Kept<T>>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    struct At(AtomicU64);
+
+    impl Clock for At {
+        fn now_ms(&self) -> u64 {
+            self.0.load(Ordering::SeqCst)
+        }
+    }
+
+    async fn fetched(value: &'static str, end: u64) -> Result<Fetched<&'static str>, BlobError> {
+        Ok(Fetched { value, expires_at_ms: Some(end) })
+    }
+
+    async fn fails() -> Result<Fetched<&'static str>, BlobError> {
+        Err(BlobError::Transport("nobody there".into()))
+    }
+
+    #[tokio::test]
+    async fn a_value_is_kept_until_shortly_before_its_end_and_used_until_its_end() {
+        let clock = At(AtomicU64::new(0));
+        let cached = Cached::new(Duration::from_millis(10));
+        assert_eq!(cached.get(&clock, fails()).await.unwrap_err().as_str(), "transport");
+        assert_eq!(cached.get(&clock, fetched("a", 100)).await, Ok("a"));
+        clock.0.store(89, Ordering::SeqCst);
+        assert_eq!(cached.get(&clock, fetched("b", 200)).await, Ok("a"));
+        clock.0.store(90, Ordering::SeqCst);
+        assert_eq!(cached.get(&clock, fails()).await, Ok("a"), "it has not ended");
+        clock.0.store(100, Ordering::SeqCst);
+        assert_eq!(cached.get(&clock, fails()).await.unwrap_err().as_str(), "transport");
+        assert_eq!(cached.get(&clock, fetched("b", 200)).await, Ok("b"));
+        assert!(cached.forget().await);
+        assert!(!cached.forget().await);
+        assert_eq!(cached.get(&clock, fetched("c", 300)).await, Ok("c"));
+    }
+
+    #[tokio::test]
+    async fn all_who_ask_at_once_wait_for_one_fetch() {
+        let clock = At(AtomicU64::new(0));
+        let (cached, fetches) = (Cached::new(Duration::ZERO), AtomicU64::new(0));
+        let get = || async {
+            let fetch = async {
+                fetches.fetch_add(1, Ordering::SeqCst);
+                tokio::task::yield_now().await;
+                fetched("a", 100).await
+            };
+            cached.get(&clock, fetch).await
+        };
+        let all = tokio::join!(get(), get(), get());
+        assert_eq!(all, (Ok("a"), Ok("a"), Ok("a")));
+        assert_eq!(fetches.load(Ordering::SeqCst), 1);
+    }
+}

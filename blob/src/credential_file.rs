@@ -1,0 +1,92 @@
+//! Reads the small text files that hold credentials: tokens, key files and profiles.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use ankusa_actors::ports::BlobError;
+
+/// The largest file, in bytes.
+const FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// The largest token, in bytes. STS accepts 20,000 characters.
+const TOKEN_MAX_BYTES: usize = 64 << 10;
+
+/// Returns the text of a UTF-8 or UTF-16 file without its byte order mark. Invalid sequences, such as a Latin-1 comment,
+/// are replaced.
+pub(crate) fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_MAX_BYTES {
+        return Err(io::Error::other(format!("the file is larger than {FILE_MAX_BYTES} bytes")));
+    }
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
+    };
+    Ok(match bytes.as_slice() {
+        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
+    })
+}
+
+/// Runs `read`, which reads files, on a blocking thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, BlobError> + Send + 'static,
+) -> Result<T, BlobError> {
+    let joined = tokio::task::spawn_blocking(read).await;
+    joined.map_err(|error| BlobError::Transport(format!("cannot read credentials: {error}")))?
+}
+
+/// Returns the token in a file. The platform rotates these files, so callers read them for every fetch.
+///
+/// # Errors
+/// `transport` if the file is missing or empty, as it can be during a rotation; `forbidden` if it holds something else.
+pub(crate) async fn token(path: &Path) -> Result<String, BlobError> {
+    let path = path.to_owned();
+    blocking(move || {
+        let problem = |why: &str| format!("token file {}: {why}", path.display());
+        let text =
+            read(&path).map_err(|error| BlobError::Transport(problem(&error.to_string())))?;
+        let token = text.trim();
+        if token.is_empty() {
+            return Err(BlobError::Transport(problem("the file is empty")));
+        }
+        if token.len() > TOKEN_MAX_BYTES || !token.bytes().all(|b| matches!(b, b' '..=b'~')) {
+            let why = format!("expected one line of at most {TOKEN_MAX_BYTES} ASCII characters");
+            return Err(BlobError::Forbidden(problem(&why)));
+        }
+        Ok(token.to_owned())
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_is_read_however_an_editor_saved_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let long = vec![b'a'; TOKEN_MAX_BYTES + 1];
+        let cases: [(&[u8], Result<&str, &str>); 7] = [
+            (b"a.b", Ok("a.b")),
+            (b"\xef\xbb\xbfa.b \r\n\r\n", Ok("a.b")),
+            (b"\xff\xfea\0.\0b\0\r\0\n\0", Ok("a.b")),
+            (b"\xfe\xff\0a\0.\0b", Ok("a.b")),
+            (b"\n", Err("transport")),
+            (b"a\nb", Err("forbidden")),
+            (&long, Err("forbidden")),
+        ];
+        for (bytes, expected) in cases {
+            std::fs::write(file.path(), bytes).unwrap();
+            let read = token(file.path()).await;
+            assert_eq!(read.as_deref().map_err(BlobError::as_str), expected);
+        }
+        file.as_file().set_len(FILE_MAX_BYTES + 1).unwrap();
+        assert!(read(file.path()).unwrap_err().to_string().contains("larger than"));
+    }
+}

@@ -1,0 +1,149 @@
+//! Single-request uploads, and the final checks of every upload.
+
+use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::Method;
+use http::header::CONTENT_TYPE;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::object::{UPLOADED_FIELDS, parse_uploaded};
+use super::refusal::upload_error;
+use super::resumable::{Upload, part_bytes};
+use super::{CONTENT, Gcs, Store, header};
+use crate::answer::{Answer, short};
+use crate::body::read_in_time;
+use crate::checksum::{self, DigestKind};
+use crate::read_back;
+use crate::transport::{Ask, Transport};
+use crate::write::{Deadlines, Plan, Writer};
+
+/// The write of one object.
+pub(super) struct Write<'a> {
+    pub(super) key: &'a BlobKey,
+    /// Write only if the object does not exist, which the API expresses as generation 0.
+    pub(super) only_new: bool,
+}
+
+impl Write<'_> {
+    /// Builds the first request of an upload, without its body.
+    pub(super) fn ask(&self, gcs: &Gcs, upload_type: &str) -> Result<Ask, BlobError> {
+        let mut query = vec![
+            ("uploadType", upload_type),
+            ("name", self.key.as_str()),
+            ("fields", UPLOADED_FIELDS),
+        ];
+        if self.only_new {
+            query.push(("ifGenerationMatch", "0"));
+        }
+        if let Some((key, _)) = &gcs.kms_key {
+            query.push(("kmsKeyName", key));
+        }
+        let mut ask = Ask::new(Method::POST, gcs.places.uploads(&query)?);
+        if let Some((_, header)) = &gcs.kms_key {
+            ask.headers.insert("x-goog-encryption-kms-key-name", header.clone());
+        }
+        Ok(ask)
+    }
+
+    pub(super) fn metadata(&self, md5: Option<&str>) -> Bytes {
+        let mut metadata = json!({"name": self.key.as_str(), "contentType": CONTENT});
+        if let (Some(md5), Some(fields)) = (md5, metadata.as_object_mut()) {
+            fields.insert("md5Hash".to_owned(), md5.into());
+        }
+        Bytes::from(metadata.to_string())
+    }
+}
+
+#[async_trait]
+impl Writer for Store {
+    fn transport(&self) -> &Transport {
+        &self.0.transport
+    }
+
+    async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
+        let write = Write { key, only_new: plan.if_absent };
+        if plan.is_multipart {
+            return Upload::new(&self.0, &write, body, plan.deadlines).run().await;
+        }
+        self.0.put_whole(&write, body, plan.deadlines.next()).await
+    }
+
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError> {
+        let part_bytes = part_bytes(self.0.transport.options().multipart_part_bytes);
+        let range = |offset, length, deadline| self.0.range(key, None, offset, length, deadline);
+        read_back::holds(body, part_bytes, deadlines, range).await
+    }
+}
+
+impl Gcs {
+    async fn put_whole(
+        &self,
+        write: &Write<'_>,
+        body: &BlobBody,
+        deadline: Instant,
+    ) -> Result<(), BlobError> {
+        let pieces = read_in_time(body, 0..body.bytes(), deadline).await?;
+        let md5 = checksum::base64_digest(DigestKind::Md5, &pieces).await;
+        let mut ask = write.ask(self, "multipart")?;
+        // Bodies come from untrusted senders. An unpredictable boundary cannot be planted in one.
+        let boundary = format!("{:032x}", self.entropy.bits());
+        let kind = header(&format!("multipart/related; boundary={boundary}"))?;
+        ask.headers.insert(CONTENT_TYPE, kind);
+        ask.headers.insert("x-goog-hash", header(&format!("md5={md5}"))?);
+        ask.body = related(&boundary, write.metadata(Some(&md5)), pieces);
+        let answer = self.transport.send(self, &ask, deadline).await?;
+        if !answer.status.is_success() {
+            return Err(upload_error(&answer, write.only_new, self.transport.now_ms()));
+        }
+        self.landed(write.key, &answer, &md5, body.bytes(), deadline).await
+    }
+
+    /// Compares the stored size and MD5 with what was sent.
+    ///
+    /// # Errors
+    /// `integrity` if they differ. The object is then deleted, so that it is never read.
+    pub(super) async fn landed(
+        &self,
+        key: &BlobKey,
+        answer: &Answer,
+        md5: &str,
+        bytes: u64,
+        deadline: Instant,
+    ) -> Result<(), BlobError> {
+        let Some(uploaded) = parse_uploaded(&answer.body) else {
+            return Err(BlobError::Transport(
+                "the upload response does not describe an object".to_owned(),
+            ));
+        };
+        if uploaded.bytes == bytes && uploaded.md5.as_deref().is_none_or(|told| told == md5) {
+            return Ok(());
+        }
+        if let Some(generation) = &uploaded.generation {
+            let url = self.places.object(key, &[("ifGenerationMatch", generation)])?;
+            let _ = self.transport.send(self, &Ask::new(Method::DELETE, url), deadline).await;
+        }
+        let has = short(&uploaded.md5.unwrap_or_default());
+        let told =
+            format!("sent {bytes} bytes ({md5}), but the store has {} ({has})", uploaded.bytes);
+        Err(BlobError::Integrity(told))
+    }
+}
+
+/// Builds a `multipart/related` body from the metadata and the content.
+fn related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
+    let before =
+        format!("--{boundary}\r\ncontent-type: application/json; charset=UTF-8\r\n\r\n").into();
+    let between = format!("\r\n--{boundary}\r\ncontent-type: {CONTENT}\r\n\r\n").into();
+    let after = format!("\r\n--{boundary}--\r\n").into();
+    let mut body = vec![before, metadata, between];
+    body.extend(content);
+    body.push(after);
+    body
+}

@@ -1,0 +1,283 @@
+//! Resumable uploads: start a session, then send the parts in order. The last part completes the object.
+//!
+//! If the response to a part is lost, the upload queries the store's offset (`Content-Range: bytes */N`) instead of
+//! guessing, and resumes from there. Only the part in flight is in memory. Parts are hashed as they are read, and the
+//! last one carries the digest of the entire object. The store validates it, so a corrupt upload never creates an object.
+//! An upload is cancelled if it fails, finds its key already taken, or is dropped. If that fails too, the store discards
+//! it after a week.
+
+use std::sync::Arc;
+
+use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{CONTENT_RANGE, CONTENT_TYPE, LOCATION, RANGE};
+use http::{HeaderValue, Method, StatusCode};
+use tokio::time::Instant;
+use url::Url;
+
+use super::object::persisted;
+use super::put::Write;
+use super::refusal::upload_error;
+use super::{CONTENT, Gcs, header};
+use crate::answer::Answer;
+use crate::begun::{self, Begun, to_its_end};
+use crate::body::{read_in_time, total};
+use crate::checksum::RunningMd5;
+use crate::multipart::PART_STEP_BYTES;
+use crate::transport::{Ask, Tries};
+use crate::write::Deadlines;
+
+/// One upload in progress.
+pub(super) struct Upload<'a> {
+    gcs: &'a Arc<Gcs>,
+    write: &'a Write<'a>,
+    body: &'a BlobBody,
+    deadlines: Deadlines,
+    digest: PrefixDigest,
+}
+
+/// The session that receives the parts of one object.
+struct Session {
+    gcs: Arc<Gcs>,
+    key: BlobKey,
+    /// The URL grants write access to the object, so it is never disclosed.
+    url: Url,
+}
+
+/// The result of sending the parts, unless that failed.
+enum Filled {
+    Finished(Answer),
+    /// The session no longer exists.
+    Gone,
+}
+
+/// The digest of a prefix of the body. Parts are read in order, but some are read again.
+#[derive(Default)]
+struct PrefixDigest {
+    md5: RunningMd5,
+    bytes: u64,
+}
+
+impl PrefixDigest {
+    /// Hashes the bytes of `pieces` that have not been hashed yet. The first piece starts at offset `at`.
+    async fn add(&mut self, at: u64, pieces: &[Bytes]) {
+        let mut known = usize::try_from(self.bytes.saturating_sub(at)).unwrap_or(usize::MAX);
+        let mut new = Vec::with_capacity(pieces.len());
+        for piece in pieces {
+            let known_of_it = known.min(piece.len());
+            known -= known_of_it;
+            new.push(piece.slice(known_of_it..));
+        }
+        self.bytes += total(&new);
+        self.md5.add(&new).await;
+    }
+}
+
+/// Returns the part size, rounded up to the multiple that the store requires.
+pub(super) fn part_bytes(configured: u64) -> u64 {
+    configured.max(1).checked_next_multiple_of(PART_STEP_BYTES).unwrap_or(PART_STEP_BYTES)
+}
+
+impl<'a> Upload<'a> {
+    pub(super) fn new(
+        gcs: &'a Arc<Gcs>,
+        write: &'a Write<'a>,
+        body: &'a BlobBody,
+        deadlines: Deadlines,
+    ) -> Self {
+        Self { gcs, write, body, deadlines, digest: PrefixDigest::default() }
+    }
+
+    /// Writes the object.
+    ///
+    /// # Errors
+    /// `already_exists` if the write is conditional and the object exists.
+    pub(super) async fn run(mut self) -> Result<(), BlobError> {
+        let mut begun_anew = 0;
+        loop {
+            let session = self.begin().await?;
+            match self.fill(&session.url).await {
+                Ok(Filled::Finished(answer)) => {
+                    session.over();
+                    let md5 = self.digest.md5.base64();
+                    let (bytes, deadline) = (self.body.bytes(), self.deadlines.next());
+                    return self.gcs.landed(self.write.key, &answer, &md5, bytes, deadline).await;
+                }
+                Ok(Filled::Gone) if begun_anew < self.gcs.transport.options().retries => {
+                    session.over();
+                    begun_anew += 1;
+                }
+                Ok(Filled::Gone) => {
+                    session.over();
+                    let text = "the upload session was lost before the upload finished";
+                    return Err(BlobError::Transport(text.to_owned()));
+                }
+                Err(error) => {
+                    session.take_back(self.deadlines.next()).await;
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    async fn begin(&self) -> Result<Begun<Session>, BlobError> {
+        let mut ask = self.write.ask(self.gcs, "resumable")?;
+        ask.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        ask.headers.insert("x-upload-content-type", HeaderValue::from_static(CONTENT));
+        ask.headers.insert("x-upload-content-length", HeaderValue::from(self.body.bytes()));
+        ask.body = vec![self.write.metadata(None)];
+        let (gcs, key) = (Arc::clone(self.gcs), self.write.key.clone());
+        let (only_new, deadline) = (self.write.only_new, self.deadlines.next());
+        let begins = async move {
+            let answer = gcs.transport.send(&*gcs, &ask, deadline).await?;
+            if !answer.status.is_success() {
+                return Err(upload_error(&answer, only_new, gcs.transport.now_ms()));
+            }
+            let Some(location) = answer.header(LOCATION.as_str()) else {
+                let text = "cannot start the upload: the response has no Location header";
+                return Err(BlobError::Transport(text.to_owned()));
+            };
+            let url = gcs.places.session(location)?;
+            Ok(Begun::new(Session { gcs, key, url }))
+        };
+        to_its_end(begins).await
+    }
+
+    /// Sends the parts in order, each from the offset that the store reports.
+    async fn fill(&mut self, session: &Url) -> Result<Filled, BlobError> {
+        let stalls_max = self.gcs.transport.options().retries;
+        let (mut at, mut furthest, mut stalls) = (0, 0, 0);
+        let (mut tries, mut deadline) = (Tries::default(), self.deadlines.next());
+        loop {
+            let (ask, sent_to) = self.part(session, at, deadline).await?;
+            let sent = self.gcs.transport.try_once(&**self.gcs, &ask, deadline, &mut tries).await?;
+            let was_accepted = sent.is_some();
+            let answer = match sent {
+                Some(answer) => answer,
+                None => self.ask_how_far(session, deadline).await?,
+            };
+            match answer.status {
+                StatusCode::PERMANENT_REDIRECT => at = reached(&answer, sent_to)?,
+                status if status.is_success() => return Ok(Filled::Finished(answer)),
+                StatusCode::NOT_FOUND | StatusCode::GONE => return Ok(Filled::Gone),
+                _refused => {
+                    let now_ms = self.gcs.transport.now_ms();
+                    return Err(upload_error(&answer, self.write.only_new, now_ms));
+                }
+            }
+            if at > furthest {
+                (furthest, stalls) = (at, 0);
+                (tries, deadline) = (Tries::default(), self.deadlines.next());
+            } else if was_accepted {
+                // Failed attempts are limited by `tries` and the deadline instead.
+                stalls += 1;
+            }
+            if stalls > stalls_max {
+                let text = format!("the upload is stalled at {furthest} bytes");
+                return Err(BlobError::Transport(text));
+            }
+        }
+    }
+
+    /// Returns the request for the part at `at`, and the part's end offset. If no bytes remain, the request is a status
+    /// query, which completes the upload.
+    async fn part(
+        &mut self,
+        session: &Url,
+        at: u64,
+        deadline: Instant,
+    ) -> Result<(Ask, u64), BlobError> {
+        let bytes = self.body.bytes();
+        let part_bytes = part_bytes(self.gcs.transport.options().multipart_part_bytes);
+        let end = bytes.min(at.saturating_add(part_bytes));
+        let pieces = read_in_time(self.body, at..end, deadline).await?;
+        self.digest.add(at, &pieces).await;
+        let range = if at < end {
+            format!("bytes {at}-{}/{bytes}", end - 1)
+        } else {
+            format!("bytes */{bytes}")
+        };
+        let mut ask = Ask::new(Method::PUT, session.clone());
+        ask.headers.insert(CONTENT_RANGE, header(&range)?);
+        if end == bytes {
+            // Send the object's digest only with the last part. Earlier, the store would compare it with partial content.
+            let md5 = format!("md5={}", self.digest.md5.base64());
+            ask.headers.insert("x-goog-hash", header(&md5)?);
+        }
+        ask.body = pieces;
+        Ok((ask, end))
+    }
+
+    async fn ask_how_far(&self, session: &Url, deadline: Instant) -> Result<Answer, BlobError> {
+        let mut ask = Ask::new(Method::PUT, session.clone());
+        ask.headers.insert(CONTENT_RANGE, header(&format!("bytes */{}", self.body.bytes()))?);
+        self.gcs.transport.send(&**self.gcs, &ask, deadline).await
+    }
+}
+
+#[async_trait]
+impl begun::Upload for Session {
+    fn key(&self) -> &BlobKey {
+        &self.key
+    }
+
+    fn id(&self) -> &str {
+        "a session"
+    }
+
+    /// Cancels the session, so its data never becomes visible. The response makes no difference and is ignored.
+    async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
+        let mut ask = Ask::new(Method::DELETE, self.url.clone());
+        ask.headers.insert(http::header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+        self.gcs.transport.send_abort(&*self.gcs, &ask, deadline).await.map(drop)
+    }
+}
+
+/// Returns the store's offset from a 308 response, after the bytes up to `sent_to` were sent.
+///
+/// # Errors
+/// `integrity` if the store reports more than was sent; `transport` if its range is invalid.
+pub fn reached(answer: &Answer, sent_to: u64) -> Result<u64, BlobError> {
+    let at = persisted(answer.header(RANGE.as_str())).map_err(BlobError::Transport)?;
+    if at > sent_to {
+        let text = format!("the upload session reports {at} bytes, but only {sent_to} were sent");
+        return Err(BlobError::Integrity(text));
+    }
+    Ok(at)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_part_is_a_multiple_of_what_the_store_takes() {
+        for (configured, part) in [
+            (0, 262_144),
+            (1, 262_144),
+            (262_144, 262_144),
+            (262_145, 524_288),
+            (8 << 20, 8 << 20),
+            (u64::MAX, 262_144),
+        ] {
+            assert_eq!(part_bytes(configured), part, "{configured}");
+        }
+    }
+
+    #[tokio::test]
+    async fn bytes_that_are_read_again_are_digested_once() {
+        let whole = Bytes::from_static(b"0123456789");
+        let mut digest = PrefixDigest::default();
+        for (from, to) in [(0, 4), (0, 4), (2, 6), (3, 5), (6, 10), (10, 10)] {
+            let cut = from + (to - from) / 2;
+            let pieces = [whole.slice(from..cut), whole.slice(cut..to)];
+            digest.add(from as u64, &pieces).await;
+        }
+        let mut at_once = RunningMd5::default();
+        at_once.add(&[whole]).await;
+        assert_eq!((digest.bytes, digest.md5.base64()), (10, at_once.base64()));
+    }
+}

@@ -1,0 +1,125 @@
+//! Service-account keys: a JWT signed with the key is exchanged for an access token (RFC 7523).
+
+use std::path::PathBuf;
+
+use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderValue;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use url::Url;
+
+use super::token::parse_token;
+use crate::answer::short;
+use crate::cached::Fetched;
+use crate::credential_file;
+use crate::oci::signing::SigningKey;
+use crate::refreshing::Provider;
+use crate::side::{SideChannel, form_request, oauth_error};
+
+const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
+const SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
+
+/// The lifetime of a signed JWT, in seconds. Google accepts at most an hour.
+const ASSERTION_LIFETIME_S: u64 = 3_600;
+
+/// The location of a JSON key.
+#[derive(Clone)]
+pub(super) enum KeySource {
+    Text(String),
+    /// Read for every token, so a rotated key needs no restart.
+    File(PathBuf),
+}
+
+pub(super) struct Key {
+    pub(super) email: String,
+    id: Option<String>,
+    signer: SigningKey,
+    token_uri: Url,
+}
+
+impl KeySource {
+    /// # Errors
+    /// The key is unreadable, invalid or of another type. The error repeats no secret.
+    pub(super) fn load(&self) -> Result<Key, String> {
+        match self {
+            Self::Text(text) => Key::parse(text),
+            Self::File(path) => credential_file::read(path)
+                .map_err(|error| error.to_string())
+                .and_then(|text| Key::parse(&text))
+                .map_err(|why| format!("{}: {why}", path.display())),
+        }
+    }
+}
+
+impl Key {
+    fn parse(text: &str) -> Result<Self, String> {
+        let json: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| format!("not a JSON key file: {error}"))?;
+        let field = |name: &str| {
+            let value = json.get(name).and_then(Value::as_str).filter(|value| !value.is_empty());
+            value.ok_or_else(|| format!("the key has no {name}"))
+        };
+        let kind = field("type")?;
+        if kind != "service_account" {
+            let kind = short(kind);
+            return Err(format!("type {kind} is not supported; use a service_account key"));
+        }
+        let signer = SigningKey::from_pem(field("private_key")?)
+            .map_err(|error| format!("private_key {error}"))?;
+        let token_uri = Url::parse(field("token_uri").unwrap_or(TOKEN_URI))
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"))
+            .ok_or("token_uri is not an http or https URL")?;
+        let id = field("private_key_id").ok().map(str::to_owned);
+        Ok(Self { email: field("client_email")?.to_owned(), id, signer, token_uri })
+    }
+
+    async fn assertion(&self, now_ms: u64) -> Result<String, BlobError> {
+        let mut header = json!({"alg": "RS256", "typ": "JWT"});
+        if let (Some(id), Some(fields)) = (&self.id, header.as_object_mut()) {
+            fields.insert("kid".to_owned(), id.as_str().into());
+        }
+        let now_s = now_ms / 1_000;
+        let claims = json!({
+            "iss": self.email, "scope": SCOPE, "aud": self.token_uri.as_str(),
+            "iat": now_s, "exp": now_s + ASSERTION_LIFETIME_S,
+        });
+        let signed =
+            [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        // `sign` returns standard base64, and a JWT uses the URL alphabet without padding.
+        let signature = self.signer.sign(signed.clone()).await?;
+        let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        Ok(format!("{signed}.{signature}"))
+    }
+}
+
+pub(super) struct ServiceAccount {
+    pub(super) key: KeySource,
+    pub(super) side: SideChannel,
+}
+
+#[async_trait]
+impl Provider<HeaderValue> for ServiceAccount {
+    async fn fetch(
+        &self,
+        clock: &dyn Clock,
+        deadline: Instant,
+    ) -> Result<Fetched<HeaderValue>, BlobError> {
+        let source = self.key.clone();
+        let key = credential_file::blocking(move || source.load().map_err(BlobError::Forbidden));
+        let key = key.await?;
+        let assertion = key.assertion(clock.now_ms()).await?;
+        let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer");
+        let request = form_request(key.token_uri, &[grant, ("assertion", &assertion)]);
+        let answer = self.side.ask(request, deadline).await?;
+        if !answer.status.is_success() {
+            return Err(oauth_error(&key.email, &answer));
+        }
+        parse_token(&answer.body, clock.now_ms()).map_err(|_| {
+            BlobError::Transport("the token endpoint returned no access token".to_owned())
+        })
+    }
+}

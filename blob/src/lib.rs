@@ -1,0 +1,65 @@
+//! Object stores: one directory per adapter, and the modules that the HTTP adapters share.
+//!
+//! | | |
+//! |---|---|
+//! | [`transport`] | one operation: attempts, backoff and credentials within one deadline |
+//! | [`exchange`] | one request and its response |
+//! | [`retry`] | retryable statuses and backoff |
+//! | [`breaker`] | circuit breakers for failing buckets |
+//! | [`pool`] | connections to one endpoint |
+//! | [`answer`] | responses, and their conversion to errors |
+//! | [`body`], [`checksum`], [`multipart`] | request bodies, digests and part sizes |
+//! | [`write`](mod@write) | deadlines of a write, single or multipart, conditional creates |
+//! | [`begun`] | multipart uploads that must be completed or aborted |
+//! | [`missing`] | confirmation of a 404 that has no error code |
+//! | [`read_back`] | comparison with the existing object after a rejected create |
+//! | [`version`] | HEAD, and reads that are conditional on a version |
+//! | [`cached`], `refreshing`, [`side`] | expiring credentials, and the client that fetches them |
+//! | [`environment`], `credential_file` | variables and files that hold credentials |
+//! | [`proxy`] | the HTTP proxy of a store |
+//! | [`xml`] | the parser for S3 and Azure responses |
+//! | [`observed`] | metrics and tracing for any store |
+//! | [`probe`] | a test of a store's behaviour, including conditional writes |
+//! | [`advice`] | advice for operators about each error |
+//! | [`file_source`] | a file as the body of an object |
+//! | [`local_fs`] | files in a local directory |
+//! | [`s3`] | S3 and compatible stores |
+//! | [`gcs`] | Google Cloud Storage |
+//! | [`azure`] | Azure Blob Storage |
+//! | [`oci`] | Oracle Cloud Object Storage |
+
+pub mod advice;
+pub mod answer;
+pub mod azure;
+mod begun;
+pub mod body;
+pub mod breaker;
+pub mod cached;
+pub mod checksum;
+mod credential_file;
+pub mod environment;
+mod exchange;
+pub mod file_source;
+pub mod gcs;
+pub mod local_fs;
+mod missing;
+pub mod multipart;
+pub mod observed;
+pub mod oci;
+pub mod options;
+pub mod pool;
+pub mod probe;
+pub mod proxy;
+mod read_back;
+mod refreshing;
+pub mod retry;
+pub mod s3;
+pub mod side;
+pub mod spec_error;
+pub mod transport;
+mod version;
+mod write;
+pub mod xml;
+
+pub use begun::uploads_ended;
+pub use write::SINGLE_CREATE_MAX_BYTES;

@@ -1,0 +1,104 @@
+//! Writes and creates, as a sequence of steps on the blocking pool.
+
+use std::sync::Arc;
+
+use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
+use tokio::time::Instant;
+
+use super::unfinished::Unfinished;
+use super::{LocalFs, blocking};
+use crate::body::read_in_time;
+
+/// The chunk size for reading and writing a body, in bytes.
+const AT_ONCE_BYTES: u64 = 4 << 20;
+
+/// A large file is fsynced at this interval, so that the final fsync is a bounded step too.
+const SYNC_EVERY_BYTES: u64 = 16 * AT_ONCE_BYTES;
+
+/// Returns the deadline of a step that starts now.
+type NextDeadline<'a> = &'a (dyn Fn() -> Option<Instant> + Sync);
+
+impl LocalFs {
+    pub(super) async fn replace(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadline: NextDeadline<'_>,
+    ) -> Result<(), BlobError> {
+        let file = self.written(key, body, deadline).await?;
+        blocking(deadline(), move || file.replace()).await
+    }
+
+    pub(super) async fn create(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadline: NextDeadline<'_>,
+    ) -> Result<(), BlobError> {
+        if self.is_there(key, body, deadline).await? {
+            return Ok(());
+        }
+        let file = self.written(key, body, deadline).await?;
+        if blocking(deadline(), move || file.create()).await?
+            || self.is_there(key, body, deadline).await?
+        {
+            return Ok(());
+        }
+        Err(BlobError::Transport(format!("{key} existed but was deleted concurrently")))
+    }
+
+    /// Writes all of `body` to a temporary file in the directory of `key`.
+    async fn written(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadline: NextDeadline<'_>,
+    ) -> Result<Unfinished, BlobError> {
+        let named = key.clone();
+        let mut file = self.at(deadline(), move |place| place.begin(&named)).await?;
+        let mut at = 0;
+        while at < body.bytes() {
+            let end = body.bytes().min(at + AT_ONCE_BYTES);
+            let pieces = read_in_time(body, at..end, deadline()).await?;
+            file = blocking(deadline(), move || file.with(&pieces)).await?;
+            if end.is_multiple_of(SYNC_EVERY_BYTES) {
+                file = blocking(deadline(), move || file.sync().map(|()| file)).await?;
+            }
+            at = end;
+        }
+        Ok(file)
+    }
+
+    /// Returns false if there is no object, and true if it equals `body`. In that case it is also made durable.
+    ///
+    /// # Errors
+    /// `already_exists` if the object has different content.
+    async fn is_there(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadline: NextDeadline<'_>,
+    ) -> Result<bool, BlobError> {
+        let named = key.clone();
+        let object = self.at(deadline(), move |place| place.in_the_way(&named)).await?;
+        let Some(object) = object else { return Ok(false) };
+        if object.bytes() != body.bytes() {
+            return Err(BlobError::AlreadyExists);
+        }
+        let object = Arc::new(object);
+        let mut at = 0;
+        while at < body.bytes() {
+            let end = body.bytes().min(at + AT_ONCE_BYTES);
+            let pieces = read_in_time(body, at..end, deadline()).await?;
+            let object = Arc::clone(&object);
+            if !blocking(deadline(), move || object.holds(at, &pieces)).await? {
+                return Err(BlobError::AlreadyExists);
+            }
+            at = end;
+        }
+        // The write that created it may have been interrupted before it was durable.
+        let named = key.clone();
+        self.at(deadline(), move |place| place.settle(&named, &object)).await?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,161 @@
+//! The access keys of an S3 store. `source` selects where they come from.
+
+mod container;
+mod instance;
+mod location;
+mod profile;
+mod source;
+mod web_identity;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::model::verify::rfc3339_unix_s;
+use ankusa_actors::ports::{BlobError, Clock};
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+pub use instance::{parse_instance_keys, parse_role};
+pub use source::report;
+use source::{Remote, Source, no_keys, select};
+pub use web_identity::parse_sts_keys;
+
+use super::signing::Keys;
+use super::spec::S3Spec;
+use crate::cached::Fetched;
+pub use crate::environment::Environment;
+use crate::refreshing::{Provider, Refreshing};
+use crate::side::SideChannel;
+use crate::spec_error::BlobSpecError;
+
+/// Temporary keys are refreshed this long before they expire. Instances have new ones five minutes before.
+const EARLY: Duration = Duration::from_secs(240);
+
+/// The keys of one store.
+pub(super) enum Chain {
+    Fixed(Arc<Keys>),
+    Fetched(Refreshing<Arc<Keys>>),
+    /// No keys, with the reason.
+    Unusable(String),
+}
+
+struct Fetcher {
+    source: Remote,
+    side: SideChannel,
+}
+
+impl Chain {
+    /// # Errors
+    /// The selected source is misconfigured.
+    pub(super) fn new(
+        spec: &S3Spec,
+        environment: &Environment,
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Self, BlobSpecError> {
+        let source = match select(spec, environment)? {
+            Source::Fixed(keys, _) => return Ok(Self::Fixed(Arc::new(keys))),
+            Source::Unusable(why) => return Ok(Self::Unusable(why)),
+            Source::Remote(source) => source,
+        };
+        let side = if matches!(source, Remote::WebIdentity(_)) {
+            SideChannel::remote(&spec.transport)?
+        } else {
+            SideChannel::new().map_err(|text| BlobSpecError::new("access_key_id", text))?
+        };
+        Ok(Self::Fetched(Refreshing::new(Fetcher { source, side }, EARLY, clock)))
+    }
+
+    /// Returns the keys to sign with.
+    ///
+    /// # Errors
+    /// There are none; `transport` if a retry may succeed.
+    pub(super) async fn get(&self, deadline: Instant) -> Result<Arc<Keys>, BlobError> {
+        match self {
+            Self::Fixed(keys) => Ok(Arc::clone(keys)),
+            Self::Fetched(keys) => keys.get(deadline).await,
+            Self::Unusable(why) => Err(BlobError::Forbidden(why.clone())),
+        }
+    }
+
+    /// Drops rejected keys. Returns whether new ones can be fetched.
+    pub(super) async fn forget(&self) -> bool {
+        let Self::Fetched(keys) = self else { return false };
+        keys.forget().await;
+        true
+    }
+}
+
+#[async_trait]
+impl Provider<Arc<Keys>> for Fetcher {
+    async fn fetch(
+        &self,
+        _: &dyn Clock,
+        deadline: Instant,
+    ) -> Result<Fetched<Arc<Keys>>, BlobError> {
+        let side = &self.side;
+        let Fetched { value, expires_at_ms } = match &self.source {
+            Remote::WebIdentity(identity) => identity.fetch(side, deadline).await?,
+            Remote::Container(container) => container.fetch(side, deadline).await?,
+            Remote::Profile(profile) => {
+                profile.fetch().await?.ok_or_else(|| BlobError::Forbidden(no_keys(profile)))?
+            }
+            Remote::Instance(instance, profile) => {
+                instance.fetch_or(profile.as_ref(), side, deadline).await?
+            }
+        };
+        Ok(Fetched { value: Arc::new(value), expires_at_ms })
+    }
+}
+
+/// The credential fields of an STS or instance response.
+#[derive(Default)]
+struct Told {
+    access_key_id: Option<String>,
+    secret_access_key: Option<String>,
+    session_token: Option<String>,
+    expiration: Option<String>,
+}
+
+impl Told {
+    /// Returns the keys if they are complete.
+    fn keys(self) -> Option<Fetched<Keys>> {
+        let expires_at_s = rfc3339_unix_s(self.expiration?.trim().as_bytes())?;
+        let value = Keys {
+            access_key_id: self.access_key_id.filter(|id| !id.is_empty())?,
+            secret_access_key: self.secret_access_key.filter(|secret| !secret.is_empty())?,
+            session_token: Some(self.session_token.filter(|token| !token.is_empty())?),
+        };
+        let expires_at_ms = u64::try_from(expires_at_s).ok()?.saturating_mul(1_000);
+        Some(Fetched { value, expires_at_ms: Some(expires_at_ms) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn keys_that_are_not_whole_are_none() {
+        let told = |without: &str| {
+            let of = |name: &str, value: &str| Some(value.to_owned()).filter(|_| name != without);
+            Told {
+                access_key_id: of("id", "a"),
+                secret_access_key: of("secret", "s"),
+                session_token: of("token", "t"),
+                expiration: of("end", "1970-01-01T00:01:00Z"),
+            }
+        };
+        let value = Keys {
+            access_key_id: "a".into(),
+            secret_access_key: "s".into(),
+            session_token: Some("t".into()),
+        };
+        assert_eq!(told("").keys(), Some(Fetched { value, expires_at_ms: Some(60_000) }));
+        for lacking in ["id", "secret", "token", "end"] {
+            assert_eq!(told(lacking).keys(), None, "{lacking}");
+        }
+        assert_eq!(Told { expiration: Some("soon".into()), ..told("") }.keys(), None);
+    }
+}

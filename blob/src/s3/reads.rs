@@ -1,0 +1,160 @@
+//! Requests that read part of a bucket: an object's metadata, a range, or a page of a listing.
+
+use ankusa_actors::ports::{BlobError, BlobKey, BlobListing, BlobMeta};
+use bytes::Bytes;
+use http::header::RANGE;
+use http::{Method, StatusCode};
+use tokio::time::Instant;
+
+use super::listing::{ListPage, parse_page};
+use super::{S3, elsewhere, header_value};
+use crate::answer::Answer;
+use crate::transport::PAGE_MAX_BYTES;
+use crate::{missing, version};
+
+/// The largest offset that stores accept.
+const OFFSET_MAX: u64 = i64::MAX.unsigned_abs();
+
+impl S3 {
+    pub(super) async fn head(
+        &self,
+        key: &BlobKey,
+        deadline: Instant,
+    ) -> Result<BlobMeta, BlobError> {
+        let ask = self.ask(Method::HEAD, self.address.of_key(key.as_str(), &[]));
+        let send = || self.transport.send(&self.dialect, &ask, deadline);
+        version::head(send, self.range(key, None, 0, 1, deadline)).await
+    }
+
+    /// Reads a range, from the version with this ETag if one is given.
+    pub(super) async fn range(
+        &self,
+        key: &BlobKey,
+        etag: Option<&str>,
+        offset: u64,
+        length: u64,
+        deadline: Instant,
+    ) -> Result<Bytes, BlobError> {
+        let first = offset.min(OFFSET_MAX);
+        let last = first.saturating_add(length.saturating_sub(1)).min(OFFSET_MAX);
+        let mut ask = self.ask(Method::GET, self.address.of_key(key.as_str(), &[]));
+        ask.headers.insert(RANGE, header_value(&format!("bytes={first}-{last}"))?);
+        version::if_match(&mut ask, etag)?;
+        ask.answer_max_bytes = length.max(PAGE_MAX_BYTES);
+        let answer = self.transport.send(&self.dialect, &ask, deadline).await?;
+        version::check_version(&answer, "etag", key, etag)?;
+        match answer.status {
+            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
+            StatusCode::PARTIAL_CONTENT => part_of(&answer, first, length),
+            // The body is the entire object. A store may ignore ranges in general, or for an empty object.
+            status if status.is_success() => {
+                let at = |offset: u64| {
+                    usize::try_from(offset.min(len(&answer.body))).unwrap_or(usize::MAX)
+                };
+                Ok(answer.body.slice(at(offset)..at(offset.saturating_add(length))))
+            }
+            _refused => Err(self.object_error(key, &answer, deadline).await),
+        }
+    }
+
+    /// Returns the error of a failed read or delete.
+    pub(super) async fn object_error(
+        &self,
+        key: &BlobKey,
+        answer: &Answer,
+        deadline: Instant,
+    ) -> BlobError {
+        let (refusal, error) = self.refused(answer);
+        let names_what_is_missing = matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchBucket");
+        if answer.status != StatusCode::NOT_FOUND || names_what_is_missing {
+            return error;
+        }
+        let list = |query: BlobListing| async move {
+            let (page, prefixes) = self.page(&query, deadline).await?;
+            Ok(query.page(page.entries, prefixes, page.next))
+        };
+        missing::confirm(key, list).await
+    }
+
+    /// Requests one page, and returns it with its common prefixes.
+    pub(super) async fn page(
+        &self,
+        listing: &BlobListing,
+        deadline: Instant,
+    ) -> Result<(ListPage, Vec<String>), BlobError> {
+        let prefix = listing.prefix.as_str();
+        let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+        query.extend(listing.delimited.then_some(("delimiter", "/")));
+        match &listing.token {
+            Some(token) => query.push(("continuation-token", token)),
+            None => query.extend(start_key(listing, self.is_aws).map(|key| ("start-after", key))),
+        }
+        let ask = self.ask(Method::GET, self.address.of_bucket(&query));
+        parse_page(&self.send(&ask, deadline).await.map_err(elsewhere)?.body, listing.delimited)
+    }
+}
+
+/// Returns the start key to send. It may be earlier than the listing's, because the caller filters the page.
+///
+/// Stores that keep directories, such as SeaweedFS, compare names without the slash. After `b.x` they would skip `b/`,
+/// although `.` sorts before `/`. For stores other than AWS, the key therefore ends before any such name.
+fn start_key(listing: &BlobListing, is_aws: bool) -> Option<&str> {
+    let after = listing.start_after.as_deref()?;
+    // Some stores reject a start key outside the prefix.
+    let rest = after.strip_prefix(&listing.prefix)?;
+    let Some(at) = rest.find(|c| c < '/').filter(|_| !is_aws) else { return Some(after) };
+    let (last, _) = rest.get(..at)?.char_indices().next_back()?;
+    after.get(..listing.prefix.len() + last).filter(|_| last > 0)
+}
+
+/// Returns the body of a range response if it is the requested range.
+///
+/// # Errors
+/// `integrity`: it is a different range, or does not specify one.
+pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
+    let wrong = || {
+        BlobError::Integrity(format!(
+            "requested {length} bytes at offset {first}, but received a different range"
+        ))
+    };
+    let told = answer.header("content-range").and_then(|range| {
+        let (range, whole) = range.strip_prefix("bytes ")?.split_once('/')?;
+        let (from, to) = range.split_once('-')?;
+        Some((
+            from.parse::<u64>().ok()?,
+            to.parse::<u64>().ok()?.checked_add(1)?,
+            whole.parse::<u64>().ok(),
+        ))
+    });
+    let Some((from, to, whole)) = told else { return Err(wrong()) };
+    // If the store omits the object's size, a short range cannot be distinguished from the end of the object.
+    let end = whole.unwrap_or(to).min(first.saturating_add(length));
+    if from != first || to != end || to.checked_sub(from) != Some(len(&answer.body)) {
+        return Err(wrong());
+    }
+    Ok(answer.body.clone())
+}
+
+fn len(bytes: &Bytes) -> u64 {
+    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_key_never_passes_a_directory_that_sorts_after_it() {
+        for (after, aws, other) in [
+            ("p-/seg/7", Some("p-/seg/7"), Some("p-/seg/7")),
+            ("p-/seg-7", Some("p-/seg-7"), Some("p-/se")),
+            ("p-/\u{e4}.x", Some("p-/\u{e4}.x"), None),
+            ("q", None, None),
+        ] {
+            let start_after = Some(after.to_owned());
+            let listing =
+                BlobListing { prefix: "p-/".to_owned(), start_after, ..BlobListing::default() };
+            assert_eq!((start_key(&listing, true), start_key(&listing, false)), (aws, other));
+        }
+    }
+}

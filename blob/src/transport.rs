@@ -1,0 +1,372 @@
+//! Runs one operation on a remote store: attempts, backoff, credentials and the circuit breaker, within one deadline.
+//!
+//! The [`Dialect`] supplies the provider-specific parts, such as signing. Each attempt is signed when it is sent, so a
+//! retry has a current timestamp.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ankusa_actors::ports::{BlobError, BlobEvent, BlobScope, Clock, Entropy, Event, Events};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use reqwest::{Body, Request};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use url::Url;
+
+use super::answer::{Answer, Refusal};
+use super::body::{PiecesBody, total};
+use super::breaker::{Breaker, BreakerOptions, Breakers, Ended, Pass};
+use super::exchange::{Exchanged, Times, exchange};
+use super::options::TransportOptions;
+use super::pool::{Pool, Pools};
+use super::retry::{is_transient, retry_after, wait};
+use super::spec_error::BlobSpecError;
+
+/// The maximum size of a response that is not an object, such as a listing page or an error, in bytes.
+pub const PAGE_MAX_BYTES: u64 = 16 << 20;
+
+pub(crate) const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
+
+/// The resources that the adapters of a node share.
+#[derive(Clone)]
+pub struct World {
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    pub events: Arc<dyn Events>,
+    pub pools: Arc<Pools>,
+    pub breakers: Arc<Breakers>,
+}
+
+/// The provider-specific parts of the protocol.
+#[async_trait]
+pub trait Dialect: Send + Sync {
+    /// Authenticates a request with the current time and credentials. Called once per attempt.
+    ///
+    /// # Errors
+    /// No credentials are available. `transport` is retried; any other error is final.
+    async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError>;
+
+    /// Returns the effective status of a response. S3 can send 200 and then report a failure in the body.
+    fn status(&self, answer: &Answer) -> StatusCode {
+        answer.status
+    }
+
+    /// Parses an error response.
+    fn refusal(&self, answer: &Answer) -> Refusal;
+
+    /// Drops the credentials and returns true if the response shows that they have expired and can be renewed. Called for
+    /// an error response that would otherwise be final, with at most one renewal per request.
+    async fn drops_credentials(&self, answer: &Answer, refusal: &Refusal) -> bool;
+
+    /// Returns whether a provider-specific error code means throttling.
+    fn is_throttle(&self, _refusal: &Refusal) -> bool {
+        false
+    }
+
+    /// Returns whether this provider's response is retryable although its status is normally final.
+    fn passes(&self, _status: StatusCode, _refusal: &Refusal) -> bool {
+        false
+    }
+}
+
+/// The template of a request, from which each attempt is built.
+#[derive(Clone, Debug)]
+pub struct Ask {
+    pub method: Method,
+    pub url: Url,
+    pub headers: HeaderMap,
+    pub body: Vec<Bytes>,
+    /// The bytes that the store processes for this request, if more than its body. They determine the timeout.
+    pub moves_bytes: u64,
+    /// The maximum response size, in bytes. A larger response is an error.
+    pub answer_max_bytes: u64,
+}
+
+impl Ask {
+    pub fn new(method: Method, url: Url) -> Self {
+        let (headers, body) = (HeaderMap::new(), Vec::new());
+        Self { method, url, headers, body, moves_bytes: 0, answer_max_bytes: PAGE_MAX_BYTES }
+    }
+
+    /// Returns the size that determines the timeout.
+    pub(crate) fn bytes(&self) -> u64 {
+        total(&self.body).max(self.moves_bytes)
+    }
+}
+
+/// The retry state of one request.
+#[derive(Debug, Default)]
+pub struct Tries {
+    failures: u32,
+    throttles: u32,
+    renewed: bool,
+    bypasses_breaker: bool,
+}
+
+impl Tries {
+    /// Counts a failed attempt. Returns the backoff before the next one, or `None` if there is none.
+    ///
+    /// Throttling is retried beyond `retries`, unless that is 0, and then always waits at least half of the backoff.
+    fn backoff(&mut self, is_throttle: bool, retries: u32, unit: f64) -> Option<Duration> {
+        let count = if is_throttle { &mut self.throttles } else { &mut self.failures };
+        *count = count.saturating_add(1);
+        if *count <= retries {
+            return Some(wait(*count, unit));
+        }
+        (is_throttle && retries > 0).then(|| wait(*count, 0.5 + unit / 2.0))
+    }
+}
+
+/// The HTTP transport to one bucket.
+pub struct Transport {
+    scope: BlobScope,
+    options: TransportOptions,
+    world: World,
+    pool: Arc<Pool>,
+    breaker: Arc<Breaker>,
+    trusts_multipart_conditions: AtomicBool,
+}
+
+/// The result of one attempt.
+enum Attempt {
+    Answered(Answer, Refusal),
+    Failed(Failure),
+}
+
+/// A retryable failure.
+struct Failure {
+    error: BlobError,
+    /// The minimum delay that the store requested.
+    not_before: Option<Duration>,
+    /// Set if the failure counts against the store's health.
+    pass: Option<Pass>,
+}
+
+impl Transport {
+    /// Creates the transport to `bucket` at `endpoint`, which is a scheme, a host and a port.
+    ///
+    /// # Errors
+    /// An option is invalid, or differs from that of a store with the same pool or breaker.
+    pub fn new(
+        scope: BlobScope,
+        endpoint: &Url,
+        bucket: &str,
+        options: &TransportOptions,
+        world: &World,
+    ) -> Result<Self, BlobSpecError> {
+        let origin = endpoint.origin().ascii_serialization();
+        let pool = world.pools.of(&origin, options)?;
+        let breaker =
+            world.breakers.of(&origin, bucket, BreakerOptions::from(options), &world.events)?;
+        let (options, world) = (options.clone(), world.clone());
+        let trusts_multipart_conditions = AtomicBool::new(true);
+        Ok(Self { scope, options, world, pool, breaker, trusts_multipart_conditions })
+    }
+
+    /// Returns whether the store is known to enforce the condition of a create on a multipart upload.
+    pub(crate) fn trusts_multipart_conditions(&self) -> bool {
+        self.trusts_multipart_conditions.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn trust_multipart_conditions(&self, trusts: bool) {
+        self.trusts_multipart_conditions.store(trusts, Ordering::Relaxed);
+    }
+
+    pub const fn options(&self) -> &TransportOptions {
+        &self.options
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.world.clock.now_ms()
+    }
+
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.world.clock
+    }
+
+    /// Returns the deadline of an operation that starts now.
+    pub fn deadline(&self, asked: Option<Instant>) -> Instant {
+        let own = Instant::now() + self.options.op_deadline();
+        asked.map_or(own, |asked| asked.min(own))
+    }
+
+    /// Sends a request, with retries, until the response is final. It may still be an error response.
+    ///
+    /// # Errors
+    /// No final response arrived within the retries or the deadline.
+    pub async fn send(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+    ) -> Result<Answer, BlobError> {
+        self.send_with(dialect, ask, deadline, Tries::default()).await
+    }
+
+    /// Like [`Self::send`], for the abort of an upload. It bypasses the breaker, which the upload's failure may have opened.
+    pub(crate) async fn send_abort(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+    ) -> Result<Answer, BlobError> {
+        let tries = Tries { bypasses_breaker: true, ..Tries::default() };
+        self.send_with(dialect, ask, deadline, tries).await
+    }
+
+    async fn send_with(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+        mut tries: Tries,
+    ) -> Result<Answer, BlobError> {
+        loop {
+            if let Some(answer) = self.try_once(dialect, ask, deadline, &mut tries).await? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Runs one attempt of [`Self::send`], for callers that check their progress before they retry. Returns `None`, after
+    /// the backoff, if the attempt failed and may be retried.
+    ///
+    /// # Errors
+    /// No final response arrived within the retries or the deadline.
+    pub async fn try_once(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+        tries: &mut Tries,
+    ) -> Result<Option<Answer>, BlobError> {
+        let attempt = self.attempt(dialect, ask, deadline, tries.bypasses_breaker).await?;
+        let Failure { error, not_before, pass } = match attempt {
+            Attempt::Answered(answer, refusal) => {
+                let may_renew = !tries.renewed && !answer.status.is_success();
+                if may_renew && dialect.drops_credentials(&answer, &refusal).await {
+                    tries.renewed = true;
+                    return Ok(None);
+                }
+                return Ok(Some(answer));
+            }
+            Attempt::Failed(failure) => failure,
+        };
+        let is_throttle = matches!(error, BlobError::Throttled { .. });
+        let backoff = tries.backoff(is_throttle, self.options.retries, self.world.entropy.unit());
+        let again_at =
+            backoff.map(|wait| Instant::now() + wait.max(not_before.unwrap_or_default()));
+        let Some(again_at) = again_at.filter(|at| *at < deadline) else {
+            if let Some(pass) = pass {
+                pass.ended(Ended::Failed);
+            }
+            return Err(if is_throttle || backoff.is_none() { error } else { BlobError::Deadline });
+        };
+        if let Some(pass) = pass {
+            pass.retried();
+        }
+        self.world.events.emit(&Event::Blob(BlobEvent::Retried { scope: self.scope }));
+        sleep_until(again_at).await;
+        Ok(None)
+    }
+
+    /// # Errors
+    /// The failure must not be retried.
+    async fn attempt(
+        &self,
+        dialect: &dyn Dialect,
+        ask: &Ask,
+        deadline: Instant,
+        bypasses_breaker: bool,
+    ) -> Result<Attempt, BlobError> {
+        if Instant::now() >= deadline {
+            return Err(BlobError::Deadline);
+        }
+        let pass = if bypasses_breaker { Some(self.breaker.bypass()) } else { self.breaker.ask() };
+        let pass = pass.ok_or(BlobError::BreakerOpen)?;
+        let _connection = self.pool.checkout(deadline).await?;
+        let mut request = request(ask);
+        match timeout_at(deadline, dialect.authorize(&mut request, deadline)).await {
+            Err(_) => return Err(BlobError::Deadline),
+            Ok(Err(error @ BlobError::Transport(_))) => {
+                return Ok(Attempt::Failed(Failure { error, not_before: None, pass: None }));
+            }
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok(())) => {}
+        }
+        // Added after signing, because proxies may rewrite it.
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        let times = Times { began: Instant::now(), deadline, options: &self.options };
+        match exchange(self.pool.client(), request, ask, &times).await {
+            Exchanged::Whole(answer) => {
+                let small = times.small(ask, &answer);
+                Ok(self.judged(dialect, answer, pass, small))
+            }
+            Exchanged::Broken(why) => {
+                let error = BlobError::Transport(why);
+                Ok(Attempt::Failed(Failure { error, not_before: None, pass: Some(pass) }))
+            }
+            Exchanged::CutOff { is_silent } => {
+                pass.ended(if is_silent { Ended::Failed } else { Ended::Unsaid });
+                Err(BlobError::Deadline)
+            }
+            Exchanged::TooLong => Err(BlobError::Misconfigured(format!(
+                "a single read is limited to {} bytes",
+                ask.answer_max_bytes
+            ))),
+        }
+    }
+
+    fn judged(
+        &self,
+        dialect: &dyn Dialect,
+        answer: Answer,
+        pass: Pass,
+        small: Option<Duration>,
+    ) -> Attempt {
+        let answer = Answer { status: dialect.status(&answer), ..answer };
+        if answer.status.is_success() {
+            pass.ended(Ended::Answered { small });
+            return Attempt::Answered(answer, Refusal::default());
+        }
+        let refusal = dialect.refusal(&answer);
+        let not_before = retry_after(answer.status, &answer.headers, self.now_ms());
+        let throttles = answer.status == StatusCode::TOO_MANY_REQUESTS
+            || not_before.is_some()
+            || dialect.is_throttle(&refusal);
+        let is_transient = is_transient(answer.status);
+        let passes = dialect.passes(answer.status, &refusal);
+        if throttles && (is_transient || passes) {
+            pass.ended(Ended::Unsaid);
+            let seconds = not_before.map_or(1, |least| least.as_millis().div_ceil(1_000).max(1));
+            let seconds = u64::try_from(seconds).unwrap_or(u64::MAX);
+            let error = BlobError::Throttled { seconds };
+            return Attempt::Failed(Failure { error, not_before, pass: None });
+        }
+        if is_transient {
+            let error = answer.error(&refusal, self.now_ms());
+            return Attempt::Failed(Failure { error, not_before: None, pass: Some(pass) });
+        }
+        pass.ended(Ended::Answered { small });
+        if passes {
+            let error = BlobError::Transport(format!("{} {}", answer.status, refusal.code));
+            return Attempt::Failed(Failure { error, not_before: None, pass: None });
+        }
+        Attempt::Answered(answer, refusal)
+    }
+}
+
+fn request(ask: &Ask) -> Request {
+    let mut request = Request::new(ask.method.clone(), ask.url.clone());
+    *request.headers_mut() = ask.headers.clone();
+    if total(&ask.body) > 0 {
+        *request.body_mut() = Some(Body::wrap(PiecesBody::new(&ask.body)));
+    } else if matches!(ask.method, Method::PUT | Method::POST) {
+        // PUT and POST need a length even if the body is empty, and hyper omits it then.
+        request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+    request
+}

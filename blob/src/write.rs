@@ -1,0 +1,158 @@
+//! Writes to an HTTP store: deadlines, the choice between one request and a multipart upload, and conditional creates.
+//!
+//! Some stores enforce the condition of a create on a single PUT and ignore it on a multipart upload. Unless a store is
+//! known to enforce both, a create of up to [`SINGLE_CREATE_MAX_BYTES`] is sent as one request. A larger one first checks
+//! that the key is free, which does not protect it from a concurrent writer.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ankusa_actors::ports::{Blob, BlobBody, BlobError, BlobKey, MultipartConditions};
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use super::advice::lacks_conditional_writes;
+use super::multipart::parts;
+use super::options::TransportOptions;
+use super::transport::Transport;
+
+/// The largest create that is sent as one request although it exceeds `multipart_threshold_bytes`. It is held in memory.
+pub const SINGLE_CREATE_MAX_BYTES: u64 = 64 << 20;
+
+/// The deadlines of a transfer that takes several requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Deadlines {
+    /// One deadline for all steps.
+    Until(Instant),
+    /// Each step has this long.
+    PerStep(Duration),
+}
+
+impl Deadlines {
+    pub(crate) fn until(transport: &Transport, deadline: Option<Instant>) -> Self {
+        Self::Until(transport.deadline(deadline))
+    }
+
+    pub(crate) fn per_step(transport: &Transport, limit: Duration) -> Self {
+        Self::PerStep(limit.min(transport.options().op_deadline()))
+    }
+
+    /// Returns the deadline of a step that starts now.
+    pub(crate) fn next(self) -> Instant {
+        match self {
+            Self::Until(deadline) => deadline,
+            Self::PerStep(limit) => Instant::now() + limit,
+        }
+    }
+}
+
+/// The parameters of one write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    pub(crate) if_absent: bool,
+    pub(crate) is_multipart: bool,
+    pub(crate) deadlines: Deadlines,
+}
+
+impl Plan {
+    /// Returns the ranges of the parts, or `None` for a single request.
+    pub(crate) fn parts(
+        self,
+        options: &TransportOptions,
+        bytes: u64,
+        parts_max: u64,
+    ) -> Option<Vec<Range<u64>>> {
+        let one_part = || std::iter::once(0..bytes).collect();
+        self.is_multipart.then(|| parts(options, bytes, parts_max).unwrap_or_else(one_part))
+    }
+}
+
+/// The provider-specific part of a write.
+#[async_trait]
+pub(crate) trait Writer: Blob {
+    fn transport(&self) -> &Transport;
+
+    /// # Errors
+    /// `already_exists` if the condition failed, whatever the existing object contains.
+    async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError>;
+
+    /// Returns whether the object contains exactly `body`.
+    async fn holds(
+        &self,
+        key: &BlobKey,
+        body: &BlobBody,
+        deadlines: Deadlines,
+    ) -> Result<bool, BlobError>;
+}
+
+fn is_large(store: &impl Writer, body: &BlobBody) -> bool {
+    body.bytes() > store.transport().options().multipart_threshold_bytes
+}
+
+pub(crate) async fn put(
+    store: &impl Writer,
+    key: &BlobKey,
+    body: &BlobBody,
+    deadlines: Deadlines,
+) -> Result<(), BlobError> {
+    let plan = Plan { if_absent: false, is_multipart: is_large(store, body), deadlines };
+    store.write(key, body, plan).await
+}
+
+pub(crate) async fn create(
+    store: &impl Writer,
+    key: &BlobKey,
+    body: &BlobBody,
+    deadlines: Deadlines,
+) -> Result<(), BlobError> {
+    let is_trusted = store.transport().trusts_multipart_conditions();
+    let is_multipart =
+        is_large(store, body) && (is_trusted || body.bytes() > SINGLE_CREATE_MAX_BYTES);
+    let written = if is_multipart && !is_trusted && exists(store, key, deadlines).await? {
+        Err(BlobError::AlreadyExists)
+    } else {
+        store.write(key, body, Plan { if_absent: true, is_multipart, deadlines }).await
+    };
+    match written {
+        // An earlier attempt may have stored it and lost its response.
+        Err(BlobError::AlreadyExists) if store.holds(key, body, deadlines).await? => Ok(()),
+        written => written,
+    }
+}
+
+async fn exists(
+    store: &impl Writer,
+    key: &BlobKey,
+    deadlines: Deadlines,
+) -> Result<bool, BlobError> {
+    match store.head(key, Some(deadlines.next())).await {
+        Ok(_) => Ok(true),
+        Err(BlobError::NotFound) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Sends a conditional multipart upload of one small part over an existing object.
+pub(crate) async fn probe_multipart_create(
+    store: &impl Writer,
+    key: &BlobKey,
+    deadline: Option<Instant>,
+) -> Result<MultipartConditions, BlobError> {
+    let deadlines = Deadlines::until(store.transport(), deadline);
+    let is_enforced = async {
+        let (first, second) = (BlobBody::from(&b"first"[..]), BlobBody::from(&b"second"[..]));
+        store.write(key, &first, Plan { if_absent: false, is_multipart: false, deadlines }).await?;
+        let conditional = Plan { if_absent: true, is_multipart: true, deadlines };
+        match store.write(key, &second, conditional).await {
+            Err(BlobError::AlreadyExists) => store.holds(key, &first, deadlines).await,
+            Err(error) if !lacks_conditional_writes(&error) => Err(error),
+            Ok(()) | Err(_) => Ok(false),
+        }
+    };
+    let is_enforced = is_enforced.await;
+    // The result is valid even if the object stays behind.
+    let _ = store.delete(key, Some(deadlines.next())).await;
+    let is_enforced = is_enforced?;
+    store.transport().trust_multipart_conditions(is_enforced);
+    Ok(if is_enforced { MultipartConditions::Enforced } else { MultipartConditions::NotEnforced })
+}

@@ -1,0 +1,6 @@
+//! Tests of the Azure adapter.
+
+mod answers;
+mod faults;
+mod objects;
+mod tokens;

@@ -1,0 +1,4 @@
+//! Tests of the OCI adapter.
+
+mod adapter;
+mod faults;

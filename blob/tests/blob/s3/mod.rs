@@ -1,0 +1,54 @@
+//! The S3 adapter before real servers, and before one that says what no server says when asked to.
+
+use std::sync::Arc;
+
+use crate::support::host::{HostClock, HostEntropy};
+use ankusa_actors::ports::{Blob, BlobBody, BlobKey, BlobScope, Event, Events};
+use ankusa_blob::breaker::Breakers;
+use ankusa_blob::pool::Pools;
+use ankusa_blob::s3::{S3Spec, open};
+use ankusa_blob::transport::World;
+
+mod answers;
+mod credentials;
+mod faults;
+mod servers;
+mod uploads;
+
+struct Quiet;
+
+impl Events for Quiet {
+    fn emit(&self, _: &Event<'_>) {}
+}
+
+fn world() -> World {
+    World {
+        clock: Arc::new(HostClock),
+        entropy: Arc::new(HostEntropy),
+        events: Arc::new(Quiet),
+        pools: Arc::new(Pools::default()),
+        breakers: Arc::new(Breakers::default()),
+    }
+}
+
+fn store(spec: &S3Spec) -> Arc<dyn Blob> {
+    open(spec, BlobScope::Segments, &world()).unwrap()
+}
+
+fn key(text: &str) -> BlobKey {
+    BlobKey::new(text).unwrap()
+}
+
+fn body(bytes: &'static [u8]) -> BlobBody {
+    bytes.into()
+}
+
+/// More than is sent at once.
+fn large() -> Vec<u8> {
+    let mut state = 1_u32;
+    let mut next = || {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        state.to_be_bytes()[0]
+    };
+    (0..(9 << 20) + 3).map(|_| next()).collect()
+}

@@ -1,0 +1,33 @@
+//! The real clock and randomness, and polling in real time.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ankusa_actors::ports::{Clock, Entropy};
+
+pub struct HostClock;
+
+impl Clock for HostClock {
+    fn now_ms(&self) -> u64 {
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
+    }
+}
+
+pub struct HostEntropy;
+
+impl Entropy for HostEntropy {
+    fn bits(&self) -> u128 {
+        rand::random()
+    }
+}
+
+/// Polls until `poll` returns a value. Panics after a minute.
+pub async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        if let Some(value) = poll().await {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -1,0 +1,24 @@
+//! Parts that the drills share. [`stage`] combines a [`node`] process, its clients ([`load`]), its sink ([`worker`]) and
+//! their [`journal`], and runs the checker. [`drill`] defines a drill's options and report.
+
+pub mod archive;
+pub mod backup;
+mod cannot_inject;
+pub mod control;
+pub mod drill;
+pub mod http;
+pub mod journal;
+pub mod load;
+pub mod node;
+mod plan;
+pub mod ports;
+pub mod reader;
+pub mod recorded;
+pub mod repeats;
+pub mod scratch;
+pub mod seaweedfs;
+pub mod series;
+pub mod stage;
+pub mod timings;
+pub mod watch;
+pub mod worker;

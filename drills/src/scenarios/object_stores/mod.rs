@@ -1,0 +1,8 @@
+//! Drills of the archive, backups and restores.
+
+pub mod archive_crash;
+pub mod backup_hostile;
+pub mod backup_restore;
+pub mod bucket_faults;
+pub mod list_faults;
+pub mod restore_crash;

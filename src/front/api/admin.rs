@@ -1,0 +1,88 @@
+//! An operator-facing listener: the admin port, or the route guard's management port. Binds to loopback unless tokens
+//! protect it.
+//!
+//! * **Owns:** its connections; the listening socket outlives it.
+//! * **Talks to:** the actors that its routes call.
+//! * **Supervised by:** `front`, one_for_one: it keeps responding while the core is down.
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::supervision::{Crash, told_to_crash};
+use axum::Router;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
+
+use super::router::Routes;
+use crate::front::http::listener::{Acceptor, Server, Terms};
+
+pub enum AdminServerMsg {
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for AdminServerMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub struct AdminServerArgs {
+    pub socket: Arc<TcpListener>,
+    pub terms: Terms,
+    pub drain: Duration,
+    pub routes: Router,
+    /// Whether the node is shutting down, as opposed to restarting this actor: see
+    /// [`ankusa_actors::node::Handles::stopping`].
+    pub stopping: watch::Receiver<bool>,
+}
+
+pub struct AdminServerState {
+    server: Option<Server>,
+    args: AdminServerArgs,
+}
+
+pub struct AdminServer;
+
+impl Actor for AdminServer {
+    type Msg = AdminServerMsg;
+    type State = AdminServerState;
+    type Arguments = AdminServerArgs;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<AdminServerMsg>,
+        args: AdminServerArgs,
+    ) -> Result<AdminServerState, ActorProcessingErr> {
+        let routes = Routes(args.routes.clone());
+        let server = Server::start(Acceptor::tcp(&args.socket)?, args.terms.clone(), routes);
+        Ok(AdminServerState { server: Some(server), args })
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<AdminServerMsg>,
+        message: AdminServerMsg,
+        _: &mut AdminServerState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            AdminServerMsg::Crash => told_to_crash(),
+        }
+    }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<AdminServerMsg>,
+        state: &mut AdminServerState,
+    ) -> Result<(), ActorProcessingErr> {
+        if *state.args.stopping.borrow() {
+            crate::front::close_socket(&state.args.socket);
+        }
+        if let Some(server) = state.server.take() {
+            server.stop(state.args.drain).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! Admin routes for one hook by id, and for the archive.
+
+use ankusa_actors::archive::{
+    ArchiveError, Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch, NodeFilter,
+};
+use ankusa_actors::model::archive::{Day, node_name};
+use ankusa_actors::model::ids::HookId;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::jobs;
+use super::query::{Fields, InvalidFilter};
+use super::queue::Answer;
+use super::refusal::Refusal;
+use super::router::{Api, Control, failed, unavailable};
+use super::table::Table;
+use crate::blob::advice::what_to_do;
+
+pub(super) fn routes() -> Table<Api> {
+    let lookup: &[(&str, &[u16])] = &[("GET", &[200, 400, 404, 500, 502, 503])];
+    Table::new()
+        .route("/v1/archive", get(status), &[("GET", &[200, 400, 503])])
+        .route("/v1/hooks/{id}", get(hook), lookup)
+        .route("/v1/hooks/{id}/body", get(body), lookup)
+}
+
+/// Routes for jobs that can read or write the entire archive. They are served on the control socket only.
+pub(super) fn control_routes() -> Router<Control> {
+    Router::new()
+        .route("/v1/archive/flush", post(flush))
+        .route("/v1/archive/reconcile", post(reconcile))
+        .route("/v1/archive/verify", post(verify))
+}
+
+/// The scope that a route of [`routes`] requires.
+pub(super) fn scope_of(path: &str) -> Option<&'static str> {
+    if path == "/v1/archive" {
+        return Some("archive:read");
+    }
+    let below_id = path.strip_prefix("/v1/hooks/")?.contains('/');
+    Some(if below_id { "payloads:read" } else { "hooks:read" })
+}
+
+type IdInPath = Result<Path<String>, PathRejection>;
+
+async fn find(api: &Api, id: IdInPath, query: Option<String>) -> Result<FoundHook, Refusal> {
+    let all = Fields::read(query.as_deref(), &["all_local"])?.read_as("all_local")?;
+    let search = if all == Some(true) { LocalSearch::All } else { LocalSearch::Nearby };
+    let id = id.ok().and_then(|Path(id)| HookId::parse_typed(&id)).ok_or_else(|| {
+        let message = "a hook id is the UUIDv7 returned when the hook was accepted";
+        Refusal::new(StatusCode::BAD_REQUEST, &json!({"error": "invalid_id", "message": message}))
+    })?;
+    match api.admin.handles.archive.fetch(id, search).await {
+        Ok(Fetched::Found(hook)) => Ok(*hook),
+        Ok(Fetched::NotFound { exhaustive }) => {
+            let mut body = json!({"error": "hook_not_found", "id": id.as_str()});
+            if !exhaustive {
+                body["message"] = json!(format!(
+                    "only the {} MiB of local hooks nearest in time were searched; if the clock has stepped back, \
+                     repeat with all_local=true (ctl: --all-local)",
+                    LOCAL_SEARCH_MAX_BYTES >> 20
+                ));
+            }
+            Err(Refusal::new(StatusCode::NOT_FOUND, &body))
+        }
+        Err(error) => Err(match explain(&error) {
+            (StatusCode::SERVICE_UNAVAILABLE, body) => unavailable(&body).into(),
+            (status, body) => Refusal::new(status, &body),
+        }),
+    }
+}
+
+async fn hook(
+    State(api): State<Api>,
+    id: IdInPath,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, Refusal> {
+    let FoundHook { envelope, seq, location } = find(&api, id, query).await?;
+    let mut hook = api.admin.describe_hook(&envelope, seq);
+    let (location, segment) = match location {
+        HookLocation::Local => ("local", None),
+        HookLocation::Quarantine => ("quarantine", None),
+        HookLocation::Archive(key) => ("archive", Some(key)),
+    };
+    hook["location"] = json!(location);
+    hook["segment"] = json!(segment);
+    Ok(Json(hook))
+}
+
+/// A body is untrusted input, so it is never served under the content type that its sender chose.
+async fn body(
+    State(api): State<Api>,
+    id: IdInPath,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    let envelope = find(&api, id, query).await?.envelope;
+    let attachment = format!("attachment; filename=\"{}.bin\"", envelope.id);
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (CONTENT_DISPOSITION, attachment.as_str()),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    Ok((headers, envelope.body).into_response())
+}
+
+async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+    Fields::read(query.as_deref(), &[])?;
+    Ok(Json(api.admin.archive_status().map_err(failed)?))
+}
+
+async fn flush(
+    State(Control { api, .. }): State<Control>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    Fields::read(query.as_deref(), &[])?;
+    api.admin.writable_archive().map_err(failed)?;
+    Ok(run(|report| async move { api.admin.handles.archive.flush(&report).await }))
+}
+
+async fn reconcile(
+    State(Control { api, .. }): State<Control>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    let fields = Fields::read(query.as_deref(), &["node", "all"])?;
+    let filter = match (fields.text("node"), fields.read_as("all")?.unwrap_or(false)) {
+        (None, false) => NodeFilter::Own,
+        (None, true) => NodeFilter::All,
+        // An alternate directory, `<node>~2`, belongs to its node.
+        (Some(node), false) if !node.is_empty() => {
+            NodeFilter::Named(node_name(node.split('~').next().unwrap_or(node)))
+        }
+        (Some(_), _) => return Err(InvalidFilter("node".to_owned()).into()),
+    };
+    let archive = api.admin.writable_archive().map_err(failed)?.clone();
+    Ok(run(|report| async move {
+        archive.reconcile(&api.admin.handles.archive, &filter, &report).await
+    }))
+}
+
+async fn verify(
+    State(Control { api, .. }): State<Control>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    let day: Option<Day> = Fields::read(query.as_deref(), &["day"])?.read_as("day")?;
+    let archive = api.admin.archive().map_err(failed)?.clone();
+    Ok(run(|report| async move { archive.verify(day, &report).await }))
+}
+
+/// Runs a job and streams its report.
+fn run<R, F>(job: impl FnOnce(watch::Sender<R>) -> F) -> Response
+where
+    R: Default + Serialize + Send + Sync + 'static,
+    F: Future<Output = Result<(), ArchiveError>> + Send + 'static,
+{
+    let (sender, report) = watch::channel(R::default());
+    let job = job(sender);
+    let job =
+        async { job.await.map_or_else(|error| explain(&error).1, |()| json!({"done": true})) };
+    jobs::stream(report, job, || explain(&ArchiveError::Interrupted("the job failed")).1)
+}
+
+fn explain(error: &ArchiveError) -> (StatusCode, Value) {
+    let unavailable = |name: &str, message: String| {
+        (StatusCode::SERVICE_UNAVAILABLE, json!({"error": name, "message": message}))
+    };
+    match error {
+        ArchiveError::Corrupt { key, reason } => (
+            StatusCode::BAD_GATEWAY,
+            json!({"error": "archive_corrupt", "key": key, "reason": reason.as_str(), "message": reason.to_string()}),
+        ),
+        ArchiveError::CorruptRow { family, key, reason } => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            json!({"error": "corrupt_value", "family": family, "key": key, "reason": reason}),
+        ),
+        ArchiveError::Bucket { error: cause, .. } => {
+            unavailable("archive_unavailable", format!("{error}; {}", what_to_do(cause)))
+        }
+        ArchiveError::Interrupted(_) => unavailable("archive_unavailable", error.to_string()),
+        ArchiveError::Store(_) => unavailable("store_unavailable", error.to_string()),
+    }
+}

@@ -1,0 +1,77 @@
+//! Admin routes for backups.
+
+use ankusa_actors::admin::describe_run;
+use ankusa_actors::backup::{BackupError, BackupHandle, list_backups, verification_report};
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::jobs;
+use super::query::Fields;
+use super::queue::Answer;
+use super::refusal::Refusal;
+use super::router::{Api, Control};
+use super::table::Table;
+
+pub(super) fn routes() -> Table<Api> {
+    Table::new().route("/v1/backup", get(status), &[("GET", &[200, 400])])
+}
+
+/// Routes that read or write the object stores. They are served on the control socket only.
+pub(super) fn control_routes() -> Router<Control> {
+    Router::new()
+        .route("/v1/backup/now", post(now))
+        .route("/v1/backup/list", get(list))
+        .route("/v1/backup/verify", post(verify))
+}
+
+async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
+    Fields::read(query.as_deref(), &[])?;
+    Ok(Json(api.admin.backup_status()))
+}
+
+fn enabled(control: Control, RawQuery(query): RawQuery) -> Result<BackupHandle, Refusal> {
+    Fields::read(query.as_deref(), &[])?;
+    let backup = control.api.admin.handles.backup;
+    if backup.settings().is_none() {
+        let body = json!({"error": "backup_disabled", "message": "backup.enabled is false"});
+        return Err(Refusal::new(StatusCode::CONFLICT, &body));
+    }
+    Ok(backup)
+}
+
+async fn now(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
+    let backup = enabled(control, query)?;
+    let progress = backup.progress();
+    let job = async move {
+        match backup.run_now().await {
+            Ok(run) => done(describe_run(&run)),
+            Err(error) => error.to_json(),
+        }
+    };
+    Ok(jobs::stream(progress, job, panicked))
+}
+
+async fn list(State(control): State<Control>, query: RawQuery) -> Result<Json<Value>, Refusal> {
+    Ok(Json(list_backups(enabled(control, query)?.targets()).await))
+}
+
+async fn verify(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
+    let (backup, progress) = (enabled(control, query)?, watch::Sender::default());
+    let report = progress.subscribe();
+    let job = async move { done(verification_report(&backup.verify(&progress).await)) };
+    Ok(jobs::stream(report, job, panicked))
+}
+
+fn done(mut report: Value) -> Value {
+    report["done"] = json!(true);
+    report
+}
+
+fn panicked() -> Value {
+    BackupError::Interrupted("the job failed").to_json()
+}

@@ -1,0 +1,18 @@
+//! The admin API: its listeners, its [`router`], and one module of handlers per area.
+
+pub mod admin;
+mod archive;
+pub mod auth;
+mod backup;
+pub mod blob;
+pub mod control;
+mod jobs;
+mod limits;
+mod query;
+mod queue;
+mod refusal;
+pub mod route_guard;
+pub mod router;
+pub mod sources;
+pub mod spool;
+pub mod table;

@@ -1,0 +1,12 @@
+//! The HTTP transport of all listeners: connections, TLS, request framing and their limits.
+
+pub mod body;
+mod connection;
+mod frames;
+mod framing;
+mod head_watch;
+pub mod http2;
+pub mod listener;
+pub(super) mod own_answer;
+mod socket;
+pub mod tls;
