@@ -1,5 +1,5 @@
-//! The whole instrument of the recorded drills on a stand-in: a program of a hundred lines that commits hooks the documented
-//! way over RocksDB, and the same program with one rule broken. The drill must pass the first and catch the others.
+//! Tests the recorded drills end to end on a stand-in: a small program that follows the node's commit protocol on
+//! RocksDB, and variants of it with one rule broken. The drill must pass the correct program and detect each variant.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ const PLAN: LoadPlan = LoadPlan::new(11);
 const HOOKS: u64 = 63;
 const AT_MS: u64 = 1_688_169_000_086;
 
-/// How the stand-in breaks the protocol.
+/// The variants of the stand-in: the correct one, then each way of breaking the protocol.
 const RIGHT: &str = "right";
 const ACK_BEFORE_SYNC: &str = "ack before sync";
 const ACK_BEFORE_APPLY: &str = "ack before apply";
@@ -72,7 +72,7 @@ fn envelope(number: u64) -> Vec<u8> {
     ])
 }
 
-/// The stand-in at work.
+/// A running stand-in.
 struct StandIn {
     database: DB,
     mark: File,
@@ -83,7 +83,7 @@ impl StandIn {
     fn open(root: &Path, mark: &Path, how: String) -> Self {
         let store = store_below(root);
         std::fs::create_dir_all(&store).unwrap();
-        // RocksDB syncs its own directory; the way to it is ours to sync.
+        // RocksDB syncs its own directory; we must sync its parents.
         for directory in [root, &root.join("default")] {
             File::open(directory).unwrap().sync_all().unwrap();
         }
@@ -240,7 +240,7 @@ fn child_commits_and_delivers() {
     }
 }
 
-/// Every shape but reordered pages.
+/// Every policy except page reordering.
 const PLAIN: [Policy; 4] =
     [Policy::DropUnsynced, Policy::KeepAll, Policy::Torn512, Policy::ZeroTail];
 
@@ -248,7 +248,7 @@ fn drill(how: &str) -> Outcome {
     drill_with(how, &PLAIN, 1)
 }
 
-/// Records the stand-in, cuts its disk at every operation, and judges every image.
+/// Records the stand-in, simulates a power cut at every operation, and checks every image.
 fn drill_with(how: &str, policies: &[Policy], draws: u64) -> Outcome {
     let scratch = Scratch::in_memory().unwrap();
     let recorder = Recorder::new(&scratch).unwrap();
@@ -275,7 +275,7 @@ fn drill_with(how: &str, policies: &[Policy], draws: u64) -> Outcome {
     images::judge_all(recording, timeline.cuts(), &scratch).unwrap()
 }
 
-/// Which invariants were violated, and how many images could not be read.
+/// Returns the violated invariants and the number of unreadable images.
 fn found(outcome: &Outcome) -> (BTreeSet<Invariant>, usize) {
     let (mut violated, mut unreadable) = (BTreeSet::new(), 0);
     for finding in &outcome.findings {
@@ -295,7 +295,7 @@ fn a_stand_in_that_keeps_the_protocol_passes_at_every_cut() {
         "{:#?}",
         outcome.findings.iter().take(5).collect::<Vec<_>>()
     );
-    // Not vacuous: many different images under each policy.
+    // Guard against a vacuous pass: each policy must produce many distinct images.
     assert!(outcome.images.values().all(|images| *images > 60), "{:?}", outcome.images);
     assert!(outcome.opened > 300, "{}", outcome.opened);
 }

@@ -1,4 +1,4 @@
-//! What follows a connection beside its parser says the same of bytes that come at once and of bytes that come in pieces.
+//! The framing trackers that run alongside the HTTP parser reach the same state regardless of how the input is chunked.
 #![no_main]
 #![allow(dead_code)]
 

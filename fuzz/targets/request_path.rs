@@ -1,5 +1,5 @@
-//! Bytes on a connection, through the HTTP parser with the node's settings, to the verdict: no panic, an answer from the
-//! documented set, and no request that the node's own reading of the bytes did not see begin where the parser saw it.
+//! Raw connection bytes, through the HTTP parser with the node's settings, to the response: nothing panics, the response
+//! is a documented one, and the node's framing tracker agrees with the parser on where each request begins.
 #![no_main]
 #![allow(dead_code)]
 
@@ -67,7 +67,7 @@ fn source(id: &str, verify: &str) -> Source {
     }
 }
 
-/// Without batchers behind it: what passes every check is `store_unavailable`.
+/// Builds an ingest without batchers, so a request that passes every check gets `store_unavailable`.
 fn ingest() -> Ingest {
     let sources: Sources = [
         source("open", r#"{"type":"none"}"#),
@@ -166,7 +166,8 @@ async fn serve(bytes: &[u8]) {
     let asked = AtomicU64::new(0);
     let service = service_fn(|request: Request<Incoming>| {
         let number = asked.fetch_add(1, Ordering::Relaxed);
-        // Where the parser finds a request, one was seen; and nothing is read behind one that was refused for its head.
+        // The tracker saw every request that the parser finds, and nothing is read after a request with an ambiguous
+        // head.
         assert!(number < heads || ambiguous == Some(number), "{number} of {heads}, {ambiguous:?}");
         async move {
             let is_ambiguous = ambiguous == Some(number);
