@@ -36,7 +36,7 @@ export CARGO_TARGET_DIR="$build" CARGO_INCREMENTAL=0
 export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares"
-# The crate that contains the object store parsers depends on RocksDB.
+# The targets depend on ankusa-node, which links RocksDB.
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
   rocksdb=$(scripts/build-rocksdb.sh)
   eval "$rocksdb"
