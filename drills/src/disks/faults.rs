@@ -1,4 +1,4 @@
-//! Faults of the disk below one directory, switched on and off while the node runs: the recorder without a recording.
+//! Disk faults below one directory, toggled while the node runs. Uses the recorder library with recording turned off.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -10,7 +10,7 @@ use ankusa_drills_replay::control::{PAGE_BYTES, Word};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::recorded::recorder::find_library;
 
-/// The switches.
+/// The fault switches, stored in a control page that is shared with the node.
 #[derive(Debug)]
 pub struct Faults {
     library: PathBuf,
@@ -19,17 +19,18 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// For everything below `root`, which has no symbolic link in its path. The switches are in a file at `page`.
+    /// Creates switches for all files below `root`, whose path must contain no symbolic link. `page` is the path of the
+    /// control page.
     ///
     /// # Errors
-    /// When the library is not there, or the file cannot be made.
+    /// When the recorder library is missing, or the control page cannot be created.
     pub fn new(root: &Path, page: PathBuf) -> Result<Self, CannotInject> {
         let file = File::create(&page).or_cannot("make the control page")?;
         file.set_len(PAGE_BYTES).or_cannot("make the control page")?;
         Ok(Self { library: find_library()?, root: root.to_owned(), page })
     }
 
-    /// What puts a process under the switches.
+    /// Returns the environment variables that subject a process to these faults.
     #[must_use]
     pub fn environment(&self) -> Vec<(OsString, OsString)> {
         vec![
@@ -39,7 +40,7 @@ impl Faults {
         ]
     }
 
-    /// Sets a switch. The process sees it at once.
+    /// Sets a switch. The change takes effect in the process immediately.
     ///
     /// # Errors
     /// When the page cannot be written.
@@ -49,7 +50,7 @@ impl Faults {
         page.write_all_at(&value.to_le_bytes(), word.offset()).or_cannot("write the control page")
     }
 
-    /// What a word holds now: a switch, or what was counted.
+    /// Reads a word of the control page: a switch or a counter.
     ///
     /// # Errors
     /// When the page cannot be read.

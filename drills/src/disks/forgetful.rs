@@ -1,4 +1,5 @@
-//! The file system that forgets (`ankusa-drills-fs`), in a process of its own: this is both ends of the pipe to it.
+//! Runs the FUSE file system that drops unsynced writes (`ankusa-drills-fs`) in a separate process. This module
+//! implements both ends of the pipe to that process.
 
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
@@ -8,17 +9,17 @@ use ankusa_drills_fs::mount::Mounted;
 use crate::disks::keeper::{Keeper, MOUNTED, Rights};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The hidden command under which the binary is the file system.
+/// The hidden subcommand that runs this binary as the file system.
 pub const COMMAND: &str = "forgetful";
 
-/// The words of the pipe.
+/// Commands of the pipe protocol.
 const CUT: &str = "cut";
 const ON: &str = "on";
 
-/// The file system: mounts itself, then does as it is told until its standard input ends.
+/// Mounts the file system, then executes commands from standard input until EOF.
 ///
 /// # Errors
-/// When it cannot mount, or is not heard.
+/// When the mount or I/O on the pipe fails.
 pub fn run(at: &Path) -> io::Result<()> {
     let owner = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     let mounted = Mounted::at(at, owner)?;
@@ -41,26 +42,26 @@ pub fn run(at: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What a cut found and forgot.
+/// Statistics of a simulated power cut.
 #[derive(Clone, Copy, Debug)]
 pub struct Cut {
     /// Fsyncs since the mount.
     pub syncs: u64,
-    /// Writes that were forgotten.
+    /// Unsynced writes that were dropped.
     pub forgotten: u64,
 }
 
-/// The other end.
+/// The drill's handle to the file system process.
 pub struct Forgetful {
     keeper: Keeper,
     path: PathBuf,
 }
 
 impl Forgetful {
-    /// Mounts one over the directory `at`.
+    /// Mounts a new file system on the directory `at`.
     ///
     /// # Errors
-    /// When there is no `/dev/fuse`, or no right to mount.
+    /// When `/dev/fuse` is missing, or mounting is not permitted.
     pub fn mount(at: &Path) -> Result<Self, CannotInject> {
         let this = std::env::current_exe().or_cannot("find this program")?;
         let words = [this.into_os_string(), COMMAND.into(), at.into()];
@@ -68,16 +69,16 @@ impl Forgetful {
         Ok(Self { path: keeper.path(at), keeper })
     }
 
-    /// Where it is.
+    /// Returns the path of the mounted file system.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The power goes: every call fails from here on, and what was not fsynced is forgotten.
+    /// Simulates a power cut: every later call fails, and data that was not fsynced is dropped.
     ///
     /// # Errors
-    /// When the file system is gone.
+    /// When the file system process has exited.
     pub fn cut(&mut self, seed: u64) -> Result<Cut, CannotInject> {
         let said = self.keeper.ask(&format!("{CUT} {seed}"))?;
         let numbers = said.split_once(' ').and_then(|(syncs, forgotten)| {
@@ -86,10 +87,10 @@ impl Forgetful {
         numbers.ok_or_else(|| CannotInject(format!("cut the power: the file system said {said:?}")))
     }
 
-    /// The power is back.
+    /// Restores power after a cut.
     ///
     /// # Errors
-    /// When the file system is gone.
+    /// When the file system process has exited.
     pub fn power_on(&mut self) -> Result<(), CannotInject> {
         match self.keeper.ask(ON)?.as_str() {
             ON => Ok(()),

@@ -1,7 +1,7 @@
-//! A process with mounts of its own.
+//! A helper process that holds mounts in its own mount namespace.
 //!
-//! What it mounts is reached through its root in `/proc`: nobody else has to enter anything, no other process sees a mount,
-//! and when the process ends, which it does when the drill does, all of it is gone.
+//! Its mounts are accessed through `/proc/<pid>/root`, so no other process has to enter the namespace or sees them in its
+//! mount table. The process exits with the drill, which removes all of its mounts.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -10,19 +10,19 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// Whose rights the process has over its mounts.
+/// The privileges that the process needs for its mounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rights {
-    /// A user namespace's, or root's where there are none.
+    /// A user namespace, falling back to root where user namespaces are unavailable.
     Anybodys,
-    /// Root's: devices are mounted by nobody else.
+    /// Root, which is required to mount block devices.
     Roots,
 }
 
-/// What the process says once it has mounted.
+/// The line that the process prints once it has mounted.
 pub const MOUNTED: &str = "mounted";
 
-/// The process. It is ended when this is dropped.
+/// The helper process. It is killed on drop.
 pub struct Keeper {
     child: Child,
     input: ChildStdin,
@@ -30,10 +30,10 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Runs a program that says [`MOUNTED`] once it has, and lives as long as its standard input.
+    /// Runs a program that prints [`MOUNTED`] after mounting and exits when its standard input is closed.
     ///
     /// # Errors
-    /// When the rights or the mount are not to be had.
+    /// When the privileges are missing or the mount fails.
     pub fn start(rights: Rights, words: &[OsString]) -> Result<Self, CannotInject> {
         let is_root = rustix::process::geteuid().is_root();
         match rights {
@@ -62,23 +62,23 @@ impl Keeper {
         }
         let mut why = String::new();
         if let Some(mut errors) = keeper.child.stderr.take() {
-            // What cannot be read is not told.
+            // Best effort: stderr only adds detail to the error.
             let _ = std::io::Read::read_to_string(&mut errors, &mut why);
         }
         Err(CannotInject(format!("mount in a namespace of its own: {}", why.trim())))
     }
 
-    /// A path as the process sees it, for everybody else.
+    /// Translates a path inside the namespace to one that other processes can use.
     #[must_use]
     pub fn path(&self, inside: &Path) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.child.id()));
         root.join(inside.strip_prefix("/").unwrap_or(inside))
     }
 
-    /// Tells the process a line and answers the line it says to that.
+    /// Sends a line to the process and returns its one-line reply.
     ///
     /// # Errors
-    /// When it is gone.
+    /// When the process has exited.
     pub fn ask(&mut self, line: &str) -> Result<String, CannotInject> {
         writeln!(self.input, "{line}").or_cannot("tell the keeper of the mounts something")?;
         self.hear()
@@ -93,7 +93,7 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // Whether it is gone already does not matter.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,6 +1,5 @@
-//! A real ext4 on a loop device, whose image lies on an XFS that can clone files: a clone of the image, which takes the
-//! kernel an instant, is the disk at that instant, and mounting it is what a start after a power cut does: the journal is
-//! replayed.
+//! A real ext4 on a loop device, with its image on an XFS that supports reflinks. Cloning the image is nearly instant and
+//! captures the disk at that moment. Mounting the clone replays the journal, like a boot after a power cut.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,14 +9,14 @@ use rustix::fs::ioctl_ficlone;
 use crate::disks::keeper::{Keeper, Rights};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The size of the disk, and of the XFS that holds it and a clone, in MiB. mkfs.xfs makes none below 300.
+/// Sizes in MiB of the disk, and of the XFS that holds it and one clone. mkfs.xfs requires at least 300 MiB.
 const DISK_MIB: u64 = 256;
 const HOST_MIB: u64 = 1_024;
 
-/// Sets everything up below the directory it is given, then does what it is told, a command a line.
+/// Sets up the mounts below the given directory, then executes one command per line of standard input.
 ///
-/// No image lies on a mount that another one of these is mounted upon: such a pair would hold on to each other when the
-/// process is killed, and the loop devices with them.
+/// No image is stored on a file system that also holds one of these mount points. Such a pair would keep each other alive
+/// after the process is killed, and leak the loop devices.
 const SCRIPT: &str = r#"
 set -e
 cd "$0"
@@ -36,7 +35,7 @@ while read -r line; do
 done
 "#;
 
-/// The disk.
+/// An ext4 disk that supports snapshots.
 pub struct Snapshots {
     keeper: Keeper,
     host: PathBuf,
@@ -51,10 +50,10 @@ pub struct Snapshot {
 }
 
 impl Snapshots {
-    /// Mounts a new one below the directory `at`.
+    /// Mounts a new disk below the directory `at`.
     ///
     /// # Errors
-    /// When it takes rights, loop devices or programs that are not there.
+    /// When the required privileges, loop devices or programs are missing.
     pub fn mount(at: &Path) -> Result<Self, CannotInject> {
         let words = [
             "sh".into(),
@@ -69,16 +68,16 @@ impl Snapshots {
         Ok(Self { keeper, host, live, taken: 0 })
     }
 
-    /// The mounted disk.
+    /// Returns the path of the mounted disk.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.live
     }
 
-    /// The disk as it is at this instant.
+    /// Takes a snapshot of the disk.
     ///
     /// # Errors
-    /// When it cannot be cloned.
+    /// When the image cannot be cloned.
     pub fn take(&mut self) -> Result<Snapshot, CannotInject> {
         self.taken += 1;
         let file = format!("disk-{}.img", self.taken);
@@ -88,10 +87,10 @@ impl Snapshots {
         Ok(Snapshot { file })
     }
 
-    /// Takes the disk away and puts the snapshot in its place. Nobody may use the disk.
+    /// Unmounts the disk and mounts the snapshot instead. The disk must not be in use.
     ///
     /// # Errors
-    /// When somebody does, or the snapshot cannot be mounted.
+    /// When the disk is in use, or the snapshot cannot be mounted.
     pub fn put(&mut self, Snapshot { file }: Snapshot) -> Result<(), CannotInject> {
         self.tell("umount live")?;
         self.tell(&format!("mv host/{file} host/disk.img"))?;

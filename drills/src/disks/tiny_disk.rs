@@ -1,4 +1,4 @@
-//! A small file system in memory that a drill can fill, for whoever may make a user namespace or is root.
+//! A small tmpfs that a drill can fill. Requires user namespaces or root.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,24 +11,24 @@ use std::time::Duration;
 use crate::disks::keeper::{Keeper, Rights};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// What the keeper runs: it mounts, says so, and lives as long as its standard input.
+/// The keeper's script: mounts the tmpfs, prints `mounted`, and runs until its standard input is closed.
 const MOUNT: &str =
     r#"mount -t tmpfs -o "size=$1,mode=0700" tmpfs "$0" && echo mounted && exec cat"#;
 
-/// Wait between two looks whether there is room to fill again.
+/// Interval between attempts to fill space that has become free.
 const TOP_UP_EVERY: Duration = Duration::from_millis(5);
 
-/// The file system.
+/// A mounted tmpfs of a fixed size.
 pub struct TinyDisk {
     path: PathBuf,
     _keeper: Keeper,
 }
 
 impl TinyDisk {
-    /// Mounts one of `mib` MiB over the directory `at`.
+    /// Mounts a tmpfs of `mib` MiB on the directory `at`.
     ///
     /// # Errors
-    /// When neither a user namespace nor root makes that possible.
+    /// When the mount fails both in a user namespace and as root.
     pub fn mount(at: &Path, mib: u64) -> Result<Self, CannotInject> {
         let size = format!("{mib}m");
         let words = ["sh".into(), "-c".into(), MOUNT.into(), at.into(), size.into()];
@@ -36,16 +36,16 @@ impl TinyDisk {
         Ok(Self { path: keeper.path(at), _keeper: keeper })
     }
 
-    /// Where it is.
+    /// Returns the path of the mounted file system.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Fills it up, and keeps it full.
+    /// Fills the disk and keeps it full.
     ///
     /// # Errors
-    /// When there can be no file.
+    /// When the filler file cannot be created.
     pub fn fill(&self) -> Result<Filler, CannotInject> {
         let path = self.path.join("filler");
         let file = File::create(&path).or_cannot("fill the disk")?;
@@ -70,7 +70,7 @@ fn fill(mut file: File, goes_on: &AtomicBool, was_full: &AtomicBool) {
     }
 }
 
-/// What fills the disk. Dropped, it gives the room back.
+/// The file and the thread that keep the disk full. Dropping this frees the space.
 pub struct Filler {
     path: PathBuf,
     filling: Arc<AtomicBool>,
@@ -79,16 +79,16 @@ pub struct Filler {
 }
 
 impl Filler {
-    /// Whether there was no room left once.
+    /// Returns whether the disk has been full at least once.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::SeqCst)
     }
 
-    /// Gives the room back.
+    /// Frees the space.
     ///
     /// # Errors
-    /// When it cannot.
+    /// When the filler file cannot be removed.
     pub fn free(mut self) -> Result<(), CannotInject> {
         self.stop();
         std::fs::remove_file(&self.path).or_cannot("free the disk")
@@ -97,7 +97,7 @@ impl Filler {
     fn stop(&mut self) {
         self.filling.store(false, Ordering::SeqCst);
         if let Some(thread) = self.thread.take() {
-            // It does not panic.
+            // The thread does not panic.
             let _ = thread.join();
         }
     }

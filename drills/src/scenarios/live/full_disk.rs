@@ -1,9 +1,10 @@
-//! A disk of 192 MiB that fills up under load and is freed again; every third time the node is killed and started while
-//! it is full.
+//! Fills a 192 MiB disk under load, then frees the space. In every third round the node is killed and restarted while the
+//! disk is full.
 //!
-//! While it is full hooks are refused and everybody is answered, `/ready` says `no_space`, the series rise. Once there is
-//! room again hooks are taken without anybody doing anything. A start on the full disk comes up, or refuses and says why;
-//! one that comes up takes hooks after the freeing without another start. Nothing acked is lost.
+//! While the disk is full, hooks are rejected, every client gets a response, `/ready` reports `no_space` and the failure
+//! metrics rise. Once space is freed, the node accepts hooks without intervention. A start on the full disk either
+//! succeeds or fails with the reason; if it succeeds, the node accepts hooks after space is freed, without another
+//! restart. No acked hook is lost.
 
 use std::time::{Duration, Instant};
 
@@ -18,30 +19,30 @@ use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 use crate::harness::timings::millis;
 use crate::harness::watch::{Said, Watch};
 
-/// Fillings, unless asked otherwise.
+/// Default number of rounds.
 const ROUNDS: u64 = 3;
 
-/// Every so many rounds the node is killed and started while the disk is full.
+/// Interval, in rounds, at which the node is killed and restarted while the disk is full.
 const RESTART_EVERY: u64 = 3;
 
 const CLIENTS: usize = 16;
 
 const DISK_MIB: u64 = 192;
 
-/// Small, so that the log has not already taken the room that hooks need for the length of a drill.
+/// Small, so that the WAL has not preallocated enough space for all the hooks of the drill.
 const WRITE_BUFFER_BYTES: u64 = 1 << 20;
 
-/// How long the disk stays full once that has been noticed, in milliseconds.
+/// Time for which the disk stays full after the node has detected it, in milliseconds.
 const FULL_MS: std::ops::Range<u64> = 1_000..3_000;
 
-/// Longest wait for somebody to be refused, and for `/ready` to say why. Bounds on hanging.
+/// Timeouts for the first rejection, and for `/ready` to report the reason. They only detect hangs.
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
 const TOLD_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long a node that was started on the full disk is given to show what it makes of it.
+/// Time allowed for a node started on the full disk to become ready or exit.
 const MAKES_OF_IT: Duration = Duration::from_secs(4);
 
-/// The bar: hooks are taken this long after the freeing.
+/// Target time from freeing the space to accepting hooks again.
 const BAR_RESUME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -59,7 +60,7 @@ struct Figures {
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -95,7 +96,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// One filling. Answers the node that lives on.
+/// Fills and frees the disk once. Returns the running node.
 async fn fill_once(
     stage: &mut Stage,
     node: Node,
@@ -133,7 +134,7 @@ async fn fill_once(
     filler.free()?;
     let node = match survivor {
         Some(node) => node,
-        // It refused to start: whoever manages the process starts it again, once there is room.
+        // The node failed to start. Restart it now that there is space, as a process manager would.
         None => match stage.start(&place).await? {
             Some(node) => node,
             None => return Ok(None),
@@ -156,7 +157,7 @@ async fn fill_once(
     Ok(Some(node))
 }
 
-/// Waits until the disk is full and somebody was refused. Answers when it was full.
+/// Waits until the disk is full and a hook has been rejected. Returns the time at which the disk became full.
 async fn fullness(
     stage: &mut Stage,
     filler: &crate::disks::tiny_disk::Filler,
@@ -180,7 +181,7 @@ async fn fullness(
     Ok(full)
 }
 
-/// Kills the node and starts it while the disk is full. Answers it if it came up.
+/// Kills the node and restarts it while the disk is full. Returns the node if it started.
 async fn restart_full(
     stage: &mut Stage,
     node: Node,
@@ -213,7 +214,7 @@ async fn restart_full(
     Ok(None)
 }
 
-/// Whether the last words name what there is none of.
+/// Returns whether the log names lack of disk space as the cause.
 fn says_why(log: &str) -> bool {
     ["no_space", "No space left", "no space", "disk is full"]
         .iter()
@@ -224,8 +225,8 @@ fn says_no_space(said: &Said) -> bool {
     matches!(said, Said::NotReady(Some(reason)) if reason == "no_space")
 }
 
-/// Failed writes of the class. A disk that fills up slowly has hooks refused before a write fails, so nothing may need a
-/// reopen.
+/// Returns the number of `no_space` write failures. Reopens are not checked: on a disk that fills slowly, hooks are
+/// rejected before a write fails, so a reopen may never be needed.
 async fn counted(node: &Node) -> Result<f64, CannotInject> {
     let series = node.series().await?;
     let labels = [("class", "no_space")];
