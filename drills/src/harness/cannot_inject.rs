@@ -2,15 +2,15 @@
 
 use std::fmt::Display;
 
-/// The drill could not do what it is about, which is neither a pass nor a violation.
+/// The drill could not inject its fault. This is neither a pass nor a violation.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct CannotInject(pub String);
 
-/// Says what could not be done when something fails.
+/// Converts an error into a [`CannotInject`] that names the failed step.
 pub trait OrCannot<T> {
     /// # Errors
-    /// When this is an error: that `what` cannot be done, and why.
+    /// `self` is an error. The message is `cannot <what>: <error>`.
     fn or_cannot(self, what: impl Display) -> Result<T, CannotInject>;
 }
 

@@ -1,8 +1,8 @@
-//! The calibration of the recorder and its faults: a program known to be right, run under them first.
+//! Calibration of the recorder and its faults: a known-correct control program runs under them before the node does.
 //!
-//! It appends a record, syncs it, and only then acknowledges it. After an error it trusts nothing it wrote since it last
-//! heard of a success, and writes everything again. An instrument that sees it lose a record is wrong, and a drill that
-//! uses it is void.
+//! The program appends a record, fsyncs it, and only then acknowledges it. After an error it distrusts its earlier writes
+//! and rewrites the whole file. If a fault injector shows it losing a record, the injector is wrong, and any drill that
+//! uses the injector is invalid.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,32 +19,32 @@ use crate::harness::recorded::fault::Fault;
 use crate::harness::recorded::recorder::Recorder;
 use crate::harness::scratch::Scratch;
 
-/// The hidden command the binary runs it under.
+/// The hidden subcommand that runs the control program.
 pub const COMMAND: &str = "control";
 
-/// Records it appends.
+/// The number of records that the program appends.
 pub const RECORDS: usize = 40;
 
-/// Bytes of a record: no divisor of a page or a sector.
+/// The record size, chosen not to divide a page or a sector.
 const RECORD_BYTES: usize = 700;
 
-/// How often it tries a step that fails, with [`PAUSE`] between: longer than any fault of a calibration is held.
+/// Attempts of a failing step, [`PAUSE`] apart. Together they outlast any calibration fault.
 const ATTEMPTS: u32 = 500;
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// How long a fault that stays is held.
+/// The duration of a sticky fault.
 const HOLD: Duration = Duration::from_millis(40);
 
-/// Longest wait for the program to write its records.
+/// Timeout for the program to write its records.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(20);
 
-/// What is written once a record is synced.
+/// Written to the mark file after each record is synced.
 const ACKNOWLEDGEMENT: &[u8] = b"one more";
 
-/// The program. Appends to `path`, acknowledges in `mark`, and reads back what it wrote.
+/// Runs the control program: appends to `path`, acknowledges in `mark`, and reads the records back.
 ///
 /// # Errors
-/// When a step fails again and again, or it reads back something else.
+/// A step keeps failing, or the data read back differs.
 pub fn run(path: &Path, mark: &Path) -> io::Result<()> {
     let mut mark = File::create(mark)?;
     let mut options = File::options();
@@ -75,7 +75,7 @@ fn append(file: &File, from: usize, last: usize) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The first `count` records, each of a byte of its own.
+/// Returns the first `count` records, each filled with a different byte.
 fn records(count: usize) -> Vec<u8> {
     let bytes = (0..count).map(|number| u8::try_from(number + 1).unwrap_or(u8::MAX));
     bytes.flat_map(|byte| [byte; RECORD_BYTES]).collect()
@@ -92,15 +92,15 @@ fn again<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// The program while it runs, for an instrument that cuts it off.
+/// The running control program, for a fault injector that interrupts it.
 pub struct Running(Child);
 
-/// Starts the program. It goes on until its records are written or it is killed.
+/// Starts the program. It runs until its records are written or it is killed.
 ///
 /// # Errors
-/// When it cannot be started.
+/// The program cannot be started.
 pub fn start(file: &Path, mark: &Path) -> Result<Running, CannotInject> {
-    // What an earlier trial acknowledged is not this one's.
+    // Clear the acknowledgements of an earlier trial.
     File::create(mark).or_cannot("prepare the control program")?;
     let this = std::env::current_exe().or_cannot("find this program")?;
     let mut command = Command::new(this);
@@ -109,10 +109,10 @@ pub fn start(file: &Path, mark: &Path) -> Result<Running, CannotInject> {
 }
 
 impl Running {
-    /// Waits until it has acknowledged so many records.
+    /// Waits until the program has acknowledged `records` records.
     ///
     /// # Errors
-    /// When that takes longer than [`WRITTEN_WITHIN`].
+    /// The wait exceeds [`WRITTEN_WITHIN`].
     pub fn wait_for(&self, records: usize, mark: &Path) -> Result<(), CannotInject> {
         let began = Instant::now();
         while acknowledged(mark)? < records {
@@ -124,31 +124,31 @@ impl Running {
         Ok(())
     }
 
-    /// Ends the program, if it has not ended, and waits until it is gone.
+    /// Kills the program if it is still running, and waits for it to exit.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// Waiting for the process fails.
     pub fn kill(mut self) -> Result<(), CannotInject> {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         self.0.wait().or_cannot("wait for the control program")?;
         Ok(())
     }
 }
 
-/// How many records the program has acknowledged.
+/// Returns the number of records that the program has acknowledged.
 ///
 /// # Errors
-/// When that cannot be read.
+/// The mark file cannot be read.
 pub fn acknowledged(mark: &Path) -> Result<usize, CannotInject> {
     let marked = std::fs::metadata(mark).or_cannot("read what was acknowledged")?.len();
     Ok(usize::try_from(marked).unwrap_or(0) / ACKNOWLEDGEMENT.len())
 }
 
-/// Holds the instrument to having kept so many records.
+/// Checks that the file still contains the first `acknowledged` records.
 ///
 /// # Errors
-/// When one is missing: the instrument is wrong.
+/// A record is missing, which means that the fault injector is wrong.
 pub fn holds(file: &Path, acknowledged: usize) -> Result<(), CannotInject> {
     let contents = std::fs::read(file).unwrap_or_default();
     let kept = (0..=acknowledged).rev().find(|count| contents.starts_with(&records(*count)));
@@ -161,18 +161,18 @@ pub fn holds(file: &Path, acknowledged: usize) -> Result<(), CannotInject> {
     Ok(())
 }
 
-/// Runs the program under the recorder and checks that no cut, of any kind, loses a record it acknowledged.
+/// Runs the program under the recorder and checks that no cut, under any policy, loses an acknowledged record.
 ///
 /// # Errors
-/// When it cannot be run, or the instrument says that it loses something.
+/// The program cannot be run, or a crash image lacks an acknowledged record.
 pub fn calibrate(seed: u64) -> Result<(), CannotInject> {
     calibrate_under(seed, None)
 }
 
-/// The same with a fault, which must come, and after which the program must go on.
+/// Like [`calibrate`], with a fault that must fire and that the program must survive.
 ///
 /// # Errors
-/// As [`calibrate`]; and when the fault does not come.
+/// As [`calibrate`], or the fault does not fire.
 pub fn calibrate_fault(seed: u64, fault: &Fault) -> Result<(), CannotInject> {
     calibrate_under(seed, Some(fault))
 }
@@ -205,7 +205,7 @@ fn calibrate_under(seed: u64, fault: Option<&Fault>) -> Result<(), CannotInject>
     loses_nothing(seed, &recorder)
 }
 
-/// Heals the fault once it was held, or once the program has ended without it.
+/// Clears the fault [`HOLD`] after it fires. Returns early if the program exits without hitting it.
 fn heal(recorder: &Recorder, child: &mut Child) -> Result<(), CannotInject> {
     while !recorder.has_fired()? {
         if child.try_wait().or_cannot("wait for the control program")?.is_some() {

@@ -1,4 +1,4 @@
-//! What a drill is, what one is given and what it answers. The drills themselves are rows of [`crate::table`].
+//! A drill's definition, options and report. The drills themselves are listed in [`crate::table`].
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,29 +15,29 @@ use serde_json::Value;
 
 pub use super::cannot_inject::{CannotInject, OrCannot};
 
-/// Violations written out in a report; the rest are counted.
+/// The maximum number of violations that a report lists; the rest are only counted.
 const VIOLATIONS_TOLD: usize = 20;
 
 /// A drill, as listed and run by name.
 #[derive(Clone, Copy)]
 pub struct Drill {
     pub name: &'static str,
-    /// What is broken, and what must hold.
+    /// The injected fault and the expected behaviour.
     pub what: &'static str,
-    /// What `--cycles` counts.
+    /// The unit that `--cycles` counts.
     pub cycles_are: &'static str,
-    /// What the machine must have.
+    /// Requirements on the machine.
     pub needs: Needs,
-    /// How CI runs it; `None`: on demand only.
+    /// The CI run; `None` if the drill runs on demand only.
     pub ci: Option<Ci>,
-    /// The broken builds it must catch, by their features.
+    /// The Cargo features of the canaries that the drill must detect.
     pub canaries: &'static [&'static str],
-    /// The shortest run that catches each of them.
+    /// The shortest run that detects each of them.
     pub canary_form: Form,
     pub run: fn(&DrillOptions) -> Result<Report, CannotInject>,
 }
 
-/// What a drill needs beyond a plain user's rights. A machine without it skips the drill, and says so.
+/// A requirement beyond an unprivileged user's rights. On a machine that lacks it, the drill is reported as skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
     Nothing,
@@ -45,14 +45,14 @@ pub enum Needs {
     Fuse,
     /// Root, and loop devices.
     RootAndLoop,
-    /// A mount of its own: root, or user namespaces.
+    /// A mount namespace: root, or user namespaces.
     UserNamespace,
     /// SeaweedFS, as `scripts/setup.sh --test` installs it.
     S3Server,
 }
 
 impl Needs {
-    /// The need in words, for the list.
+    /// Describes the requirement for `list`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -64,7 +64,7 @@ impl Needs {
         }
     }
 
-    /// Why this machine cannot run it; `None` when it can.
+    /// Returns the reason that this machine does not meet the requirement, or `None` if it does.
     #[must_use]
     pub fn missing(self) -> Option<String> {
         match self {
@@ -76,7 +76,7 @@ impl Needs {
                 .err()
                 .map(|error| format!("needs /dev/fuse: {error}")),
             Self::RootAndLoop => {
-                // The owner of our own entry is our effective user.
+                // `/proc/self` is owned by our effective user.
                 let root = std::fs::metadata("/proc/self").is_ok_and(|entry| entry.uid() == 0);
                 if !root {
                     return Some("needs root".to_owned());
@@ -100,7 +100,7 @@ impl Needs {
     }
 }
 
-/// How often, how long and how densely a drill breaks things. What is unset is the drill's own default.
+/// The size of a run. Unset fields use the drill's defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Form {
     pub cycles: Option<u64>,
@@ -110,7 +110,7 @@ pub struct Form {
 }
 
 impl Form {
-    /// As the drill itself would have it.
+    /// Uses all of the drill's defaults.
     pub const DEFAULT: Self = Self { cycles: None, seconds: None, stride: None, rows: None };
 
     #[must_use]
@@ -128,7 +128,7 @@ impl Form {
         Self { stride: Some(stride), ..Self::DEFAULT }
     }
 
-    /// As options of a run.
+    /// Converts to the options of a run.
     #[must_use]
     pub fn options(self) -> DrillOptions {
         DrillOptions {
@@ -141,7 +141,7 @@ impl Form {
     }
 }
 
-/// As arguments of `run`.
+/// Formats as arguments of `run`.
 impl Display for Form {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cycles, seconds, stride, rows } = *self;
@@ -153,32 +153,32 @@ impl Display for Form {
     }
 }
 
-/// How CI runs a drill.
+/// A drill's CI run.
 #[derive(Clone, Copy, Debug)]
 pub struct Ci {
     pub form: Form,
-    /// Seconds it may take on two cores. The sum over the table is what CI may take.
+    /// Time budget in seconds, on two cores. The sum over the table is the budget of CI.
     pub budget_s: u64,
 }
 
-/// How a drill is run. What a drill does not use it ignores.
+/// The options of a run. A drill ignores those that do not apply to it.
 #[derive(Clone, Debug, Default)]
 pub struct DrillOptions {
-    /// Everything random follows from it, but for how threads interleave.
+    /// Determines all randomness except thread interleaving.
     pub seed: u64,
-    /// How often to break something. Unset: the drill's own default.
+    /// The number of faults to inject. Unset: the drill's default.
     pub cycles: Option<u64>,
-    /// For how long to go on breaking things, instead of a number of times.
+    /// Inject faults for this long, instead of a fixed number of times.
     pub lasting: Option<Duration>,
-    /// Look at every Nth cut only, whatever `cycles` says. Unset: as many as fit the time of an automatic run.
+    /// Check only every Nth cut, overriding `cycles`. Unset: as many cuts as fit the time of an automatic run.
     pub stride: Option<u64>,
-    /// Rows of a backlog. Unset: the drill's own default.
+    /// The backlog size in rows. Unset: the drill's default.
     pub rows: Option<u64>,
-    /// Leave the files of a drill that found something, for somebody to look at.
+    /// Keep the files of a drill that found a violation, for inspection.
     pub keeps_evidence: bool,
 }
 
-/// How a drill ended.
+/// The result of a drill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -186,30 +186,30 @@ pub enum Verdict {
     Violated,
 }
 
-/// What a drill found. Serialized, it is the drill's one line of JSON.
+/// A drill's findings, serialized as one line of JSON.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     pub drill: &'static str,
     pub seed: u64,
     pub verdict: Verdict,
-    /// Requests answered 201.
+    /// Requests that got a 201.
     pub acked: u64,
-    /// Requests answered 503, or refused before anything was stored.
+    /// Requests that got a 503, or were rejected before anything was stored.
     pub refused: u64,
-    /// Requests without an answer.
+    /// Requests that got no response.
     pub unknown: u64,
-    /// What else the drill counted, by name.
+    /// Drill-specific counts, by name.
     pub counts: BTreeMap<Cow<'static, str>, Value>,
     pub violations_total: usize,
-    /// How often each invariant was violated, by its code.
+    /// The number of violations of each invariant, by its code.
     pub invariants_violated: BTreeMap<&'static str, usize>,
-    /// The first violations, each with where it was found.
+    /// The first violations, each with its location.
     pub violations: Vec<String>,
     pub elapsed_ms: u128,
 }
 
 impl Report {
-    /// A report of a drill that found nothing wrong yet.
+    /// Creates a report with no violations.
     #[must_use]
     pub fn new(drill: &'static str, seed: u64) -> Self {
         Self {
@@ -227,12 +227,12 @@ impl Report {
         }
     }
 
-    /// Adds a number or a figure under a name.
+    /// Records a count or measurement under a name.
     pub fn count(&mut self, name: impl Into<Cow<'static, str>>, value: impl Into<Value>) {
         self.counts.insert(name.into(), value.into());
     }
 
-    /// Adds what was found in one place: every violation is counted, one of each invariant is told.
+    /// Adds the violations found at one location. All are counted, and the first of each invariant is listed.
     pub fn violated(&mut self, place: &str, broken: &Broken) {
         for (invariant, (violations, first)) in &broken.by_invariant {
             *self.invariants_violated.entry(invariant.code()).or_default() += violations;
@@ -243,13 +243,13 @@ impl Report {
         }
     }
 
-    /// Adds something that must not happen, by the number of the invariant it violates.
+    /// Adds a violation of the invariant with this code.
     pub fn violated_as(&mut self, invariant: &'static str, finding: String) {
         *self.invariants_violated.entry(invariant).or_default() += 1;
         self.violated_by(format!("{invariant}: {finding}"));
     }
 
-    /// Takes over what another report found.
+    /// Merges the violations of another report.
     pub fn take(&mut self, other: Self) {
         for (invariant, violations) in other.invariants_violated {
             *self.invariants_violated.entry(invariant).or_default() += violations;
@@ -259,7 +259,7 @@ impl Report {
         self.violations_total += untold;
     }
 
-    /// Adds something that must not happen and that is no invariant of a store: a node that does not start, say.
+    /// Adds a violation that matches no store invariant, such as a node that does not start.
     pub fn violated_by(&mut self, finding: String) {
         self.verdict = Verdict::Violated;
         self.violations_total += 1;
@@ -269,14 +269,14 @@ impl Report {
     }
 }
 
-/// The violations of one place, summed up: thousands of them say no more than the first.
+/// A summary of the violations at one location: the count and the first violation of each invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
     by_invariant: BTreeMap<Invariant, (usize, Violation)>,
 }
 
 impl Broken {
-    /// Sums up. Nothing when nothing is violated.
+    /// Summarizes violations. Returns `None` if there are none.
     #[must_use]
     pub fn by(violations: Vec<Violation>) -> Option<Self> {
         let mut by_invariant: BTreeMap<Invariant, (usize, Violation)> = BTreeMap::new();

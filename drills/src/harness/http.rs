@@ -1,4 +1,4 @@
-//! The little HTTP/1.1 the drills need: one request on a new connection, many on a kept one, over TCP or a unix socket.
+//! A minimal HTTP/1.1 client with keep-alive, over TCP or a Unix socket.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -15,20 +15,20 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: StatusCode,
     pub body: Bytes,
 }
 
-/// Why there is no answer.
+/// The reason that a request got no response.
 #[derive(Debug, Error)]
 pub enum NoAnswer {
-    /// Nothing listens: the request was not sent.
+    /// Connecting failed, so the request was not sent.
     #[error("no connection: {0}")]
     NotConnected(std::io::Error),
-    /// The connection ended before a byte of the request was sent on it.
+    /// The connection closed before any of the request was sent.
     #[error("the connection had ended: {0}")]
     NotSent(hyper::Error),
     #[error("the connection ended: {0}")]
@@ -39,16 +39,16 @@ pub enum NoAnswer {
     TimedOut(Duration),
 }
 
-/// A kept connection.
+/// A keep-alive connection.
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
 }
 
 impl Connection {
-    /// Connects to a port of this machine.
+    /// Connects to a loopback port.
     ///
     /// # Errors
-    /// When nothing listens there.
+    /// Connecting fails.
     pub async fn to_port(port: u16) -> Result<Self, NoAnswer> {
         let stream = TcpStream::connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
             .await
@@ -57,10 +57,10 @@ impl Connection {
         Self::over(stream).await
     }
 
-    /// Connects to a unix socket.
+    /// Connects to a Unix socket.
     ///
     /// # Errors
-    /// When nothing listens there.
+    /// Connecting fails.
     pub async fn to_socket(path: &Path) -> Result<Self, NoAnswer> {
         Self::over(UnixStream::connect(path).await.map_err(NoAnswer::NotConnected)?).await
     }
@@ -69,15 +69,15 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Self, NoAnswer> {
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        // It ends with the connection, whose errors the request sees too.
+        // The task ends with the connection. Its errors also surface in the request.
         tokio::spawn(connection);
         Ok(Self { sender })
     }
 
-    /// Sends one request and waits for the whole answer, at most `patience`. After an error the connection is of no use.
+    /// Sends one request and waits up to `patience` for the complete response. The connection is unusable after an error.
     ///
     /// # Errors
-    /// When the connection ends, or patience does.
+    /// The connection closes, or the request times out.
     pub async fn send(
         &mut self,
         method: Method,
@@ -96,7 +96,7 @@ impl Connection {
         }
         let request = request.body(Full::new(body))?;
         let exchange = async {
-            // After an answer the connection is ready a moment later.
+            // The connection becomes ready shortly after the previous response.
             self.sender.ready().await.map_err(NoAnswer::NotSent)?;
             let sent = self.sender.try_send_request(request).await;
             let response = sent.map_err(|failed| match failed.message() {

@@ -1,8 +1,8 @@
-//! What clients were told and what the sink saw, written down as it happens.
+//! A live record of the responses that clients received and the requests that the sink received.
 //!
-//! Under the recorder each line is also appended to the operation log as a mark, so that it has its place among the
-//! operations on the disk: an answer is written down after it arrived, a delivery before it is answered. Both are on the
-//! safe side: the log never says that something was promised before it was.
+//! Under the recorder, each event is also appended to the operation log as a mark, which orders it among the disk
+//! operations. A response is recorded after it arrives, and a delivery before the sink responds. Both are conservative:
+//! the log never shows a promise earlier than it was made.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,17 +17,17 @@ use ankusa_drills_replay::oplog::{Kind, encode};
 use super::plan::LoadPlan;
 use crate::harness::timings::Timings;
 
-/// One line of the journal.
+/// One journal entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A client was answered. Requests are numbered by the load plan.
+    /// A client received a response. Requests are numbered by the load plan.
     Answered { number: u64, outcome: Outcome },
-    /// The sink saw a request, and is about to answer it.
+    /// The sink received a request and is about to respond.
     Seen(Delivery),
 }
 
 impl Event {
-    /// The event as a mark.
+    /// Encodes the event as a mark.
     #[must_use]
     pub fn to_mark(&self) -> String {
         match self {
@@ -43,7 +43,7 @@ impl Event {
         }
     }
 
-    /// The event a mark says; nothing when it is none of ours.
+    /// Decodes a mark. Returns `None` if it is not a journal event.
     #[must_use]
     pub fn from_mark(mark: &[u8]) -> Option<Self> {
         let words: Vec<&str> = std::str::from_utf8(mark).ok()?.split(' ').collect();
@@ -65,7 +65,7 @@ impl Event {
     }
 }
 
-/// How many requests ended how.
+/// Request counts by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub acked: u64,
@@ -74,7 +74,7 @@ pub struct Tally {
     pub unknown: u64,
 }
 
-/// How much of a journal was settled.
+/// Counts of the entries that [`Journal::settle`] removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Settled {
     acked: u64,
@@ -84,19 +84,19 @@ struct Settled {
 
 #[derive(Default)]
 struct Pages {
-    /// By the number of the request.
+    /// Outcomes by request number.
     answers: BTreeMap<u64, Outcome>,
-    /// Requests that were told that their event was known.
+    /// Requests whose response reported a duplicate.
     repeats: BTreeSet<u64>,
     deliveries: Vec<Delivery>,
-    /// When each request was sent, and when it was answered: counted in what was written here.
+    /// The send and response time of each request, on the logical clock `now`.
     times: BTreeMap<u64, (u64, Option<u64>)>,
     now: u64,
-    /// How often the sink saw each hook.
+    /// The number of times that the sink received each hook.
     attempts: BTreeMap<String, u32>,
-    /// What was settled and is no longer written here.
+    /// Counts of the entries that were settled and removed.
     settled: Settled,
-    /// The marks could not all be written: the log is of no use.
+    /// Writing a mark failed, so the operation log is unusable.
     torn: bool,
 }
 
@@ -109,16 +109,16 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// A journal in memory.
+    /// Creates an in-memory journal.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A journal that also marks the operation log at `log`.
+    /// Creates a journal that also appends marks to the operation log at `log`.
     ///
     /// # Errors
-    /// When the log cannot be opened.
+    /// The log cannot be opened.
     pub fn marking(log: &Path) -> io::Result<Self> {
         Ok(Self {
             pages: Mutex::default(),
@@ -127,7 +127,7 @@ impl Journal {
         })
     }
 
-    /// A request is about to be sent: until its answer is written down, its outcome is unknown.
+    /// Records that a request is about to be sent. Its outcome is unknown until its response is recorded.
     pub fn sending(&self, number: u64) {
         let mut pages = self.pages();
         pages.now += 1;
@@ -136,30 +136,30 @@ impl Journal {
         pages.answers.insert(number, Outcome::Unknown);
     }
 
-    /// The request was not sent after all: it is in no ledger.
+    /// Removes a request that was never sent.
     pub fn not_sent(&self, number: u64) {
         let mut pages = self.pages();
         pages.times.remove(&number);
         pages.answers.remove(&number);
     }
 
-    /// The answer to this request says that its event was known.
+    /// Records that the response to this request reported a duplicate.
     pub fn repeats(&self, number: u64) {
         self.pages().repeats.insert(number);
     }
 
-    /// Every request so far whose event was known.
+    /// Returns the requests that were reported as duplicates.
     #[must_use]
     pub fn repeated(&self) -> BTreeSet<u64> {
         self.pages().repeats.clone()
     }
 
-    /// A client has its answer, or has given up on it.
+    /// Records that a client received its response or stopped waiting for it.
     pub fn answered(&self, number: u64, outcome: Outcome) {
         self.write(&Event::Answered { number, outcome });
     }
 
-    /// The sink has a request and will answer 2xx, or not.
+    /// Records a request to the sink. Returns whether the sink accepts it, as `accepts` decides from the attempt number.
     pub fn seen(&self, id: &str, body: Digest, accepts: impl FnOnce(u32) -> bool) -> bool {
         let mut pages = self.pages();
         let attempts = pages.attempts.entry(id.to_owned()).or_default();
@@ -175,12 +175,12 @@ impl Journal {
         self.write_on(&mut self.pages(), event);
     }
 
-    /// The lock is held: memory and log tell the same order.
+    /// Runs under the lock, so that memory and the log have the same order.
     fn write_on(&self, pages: &mut Pages, event: &Event) {
         if let Some(mut log) = self.marks.as_ref() {
             let mut record = Vec::new();
             encode(&mut record, Kind::Mark, 0, 0, event.to_mark().as_bytes(), b"");
-            // One write to a file opened for append: it lands whole, in its place.
+            // A single write in append mode is atomic and keeps its order in the log.
             pages.torn |= !matches!(log.write(&record), Ok(written) if written == record.len());
         }
         match event {
@@ -196,7 +196,7 @@ impl Journal {
         }
     }
 
-    /// Every request sent so far, with how it ended.
+    /// Returns every request sent so far, with its outcome.
     #[must_use]
     pub fn requests(&self, plan: &LoadPlan) -> Vec<Request> {
         self.pages()
@@ -206,7 +206,7 @@ impl Journal {
             .collect()
     }
 
-    /// Every request so far that is to be delivered in order.
+    /// Returns every request so far that must be delivered in order.
     #[must_use]
     pub fn lane_requests(&self, plan: &LoadPlan) -> Vec<LaneRequest> {
         let pages = self.pages();
@@ -223,13 +223,13 @@ impl Journal {
         pages.answers.iter().filter_map(in_order).collect()
     }
 
-    /// Every request so far, by its number, with how it ended.
+    /// Returns the outcome of every request so far, by request number.
     #[must_use]
     pub fn answers(&self) -> BTreeMap<u64, Outcome> {
         self.pages().answers.clone()
     }
 
-    /// Whatever was answered since then counts as not answered: to the disk of that moment it has not happened.
+    /// Resets every outcome recorded since the snapshot `then` to unknown, to match a disk image from that moment.
     pub fn back_to(&self, then: &BTreeMap<u64, Outcome>) {
         for (number, outcome) in &mut self.pages().answers {
             if then.get(number) != Some(outcome) {
@@ -238,36 +238,36 @@ impl Journal {
         }
     }
 
-    /// How this request ended; nothing if it was never sent.
+    /// Returns the outcome of a request, or `None` if it was never sent.
     #[must_use]
     pub fn outcome(&self, number: u64) -> Option<Outcome> {
         self.pages().answers.get(&number).cloned()
     }
 
-    /// Everything the sink saw so far.
+    /// Returns every request that the sink has received.
     #[must_use]
     pub fn deliveries(&self) -> Vec<Delivery> {
         self.pages().deliveries.clone()
     }
 
-    /// Forgets what is over, so that a long drill's evidence does not grow: every request but the refused, and every
-    /// delivery. Answers the ids of the hooks that were acked.
+    /// Drops finished entries to bound the memory of a long drill: all deliveries, and all requests that were neither
+    /// rejected nor possibly quarantined. Returns the ids of the acked hooks.
     ///
-    /// To be called only with no client at work, once a drained store was judged: every acked hook was delivered, and
-    /// nothing is stored but what is held. Whatever comes up again after that is a body that no client sent. The refused stay, so that
-    /// one that comes up is called what it is.
+    /// Call this only while no client is running, after checking a drained store: every acked hook is then delivered, and
+    /// only quarantined hooks remain. A dropped hook that reappears is reported as a body that no client sent. Rejected
+    /// requests are kept so that one that appears is reported as such.
     pub fn settle(&self, plan: &LoadPlan) -> Vec<String> {
         let mut pages = self.pages();
         let (mut ids, mut kept) = (Vec::new(), BTreeMap::new());
         for (number, outcome) in std::mem::take(&mut pages.answers) {
             match outcome {
                 Outcome::Acked { id } => ids.push(id),
-                // What it may have become stays in the pen, too.
+                // It may have been quarantined, and would then stay in the pen.
                 Outcome::Unknown if plan.is_forged(number) => {
                     kept.insert(number, outcome);
                 }
                 Outcome::Unknown => pages.settled.unknown += 1,
-                // It stays in the pen.
+                // A quarantined hook stays in the pen.
                 Outcome::Held | Outcome::Refused => {
                     kept.insert(number, outcome);
                 }
@@ -282,7 +282,7 @@ impl Journal {
         ids
     }
 
-    /// Requests the sink saw, settled ones included.
+    /// Returns the number of requests that the sink received, including settled ones.
     #[must_use]
     pub fn sink_requests(&self) -> u64 {
         let pages = self.pages();
@@ -304,13 +304,13 @@ impl Journal {
         }
     }
 
-    /// How long clients waited, and for what.
+    /// Returns the clients' latencies and outcomes.
     #[must_use]
     pub fn timings(&self) -> &Timings {
         &self.timings
     }
 
-    /// Whether every mark was written whole.
+    /// Returns whether every mark was written completely.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         !self.pages().torn

@@ -22,28 +22,28 @@ pub use super::plan::{
     SourcePlan,
 };
 
-/// The secret every source verifies with, the way GitHub signs.
+/// The secret with which every source verifies GitHub-style signatures.
 pub const SECRET: &str = "a secret known to every client of a drill";
 
-/// Longest wait for an answer. Longer than any answer of a node that works.
+/// Response timeout. A working node always responds sooner.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Wait before connecting again to a node that is not there.
+/// Delay before reconnecting to a node that is down.
 const RECONNECT: Duration = Duration::from_millis(5);
 
-/// Wait after a refusal: a provider would wait longer, and a client that does not wait at all spends the whole plan on
-/// refusals.
+/// Delay after a rejection. A provider would wait longer, but without any delay a client would use up the whole plan on
+/// rejections.
 const AFTER_REFUSAL: Duration = Duration::from_millis(20);
 
-/// Clients at work.
+/// Running clients.
 pub struct Load {
     clients: JoinSet<()>,
     stop: Arc<AtomicBool>,
 }
 
 impl Load {
-    /// Starts `clients` keep-alive clients that post the requests from `next` on, until `next` reaches `end` or they are
-    /// stopped. Every answer goes to the journal.
+    /// Starts `clients` keep-alive clients that post requests from number `next` until it reaches `end` or they are
+    /// stopped. Every outcome is recorded in the journal.
     #[must_use]
     pub fn start(
         clients: usize,
@@ -69,13 +69,13 @@ impl Load {
         Self { clients: running, stop }
     }
 
-    /// Lets every client finish the request it is at, and no other.
+    /// Stops each client after its current request.
     pub async fn stop(self) {
         self.stop.store(true, Ordering::SeqCst);
         self.finish().await;
     }
 
-    /// Waits for the last request to be answered.
+    /// Waits for the last request to finish.
     pub async fn finish(mut self) {
         while self.clients.join_next().await.is_some() {}
     }
@@ -94,7 +94,7 @@ impl Client {
     async fn run(self) {
         let mut kept: Option<Connection> = None;
         while !self.stop.load(Ordering::SeqCst) {
-            // Connected before a number is drawn: a request that was never sent is in no ledger.
+            // Connect before taking a number, so that the journal has no request that was never sent.
             let connected = match kept.take() {
                 Some(connection) => Ok(connection),
                 None => Connection::to_port(self.port).await,
@@ -145,7 +145,7 @@ impl Client {
     }
 }
 
-/// `sha256=` and the HMAC of the body under [`SECRET`].
+/// Returns `sha256=` followed by the HMAC of the body under [`SECRET`].
 #[must_use]
 pub fn sign(body: &[u8]) -> String {
     format!("sha256={}", hmac_sha256(SECRET, body))
@@ -154,7 +154,7 @@ pub fn sign(body: &[u8]) -> String {
 /// Returns the HMAC-SHA256 of a message, in lowercase hex.
 #[must_use]
 pub fn hmac_sha256(key: &str, message: &[u8]) -> String {
-    // HMAC takes a key of any length.
+    // HMAC accepts a key of any length.
     let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key.as_bytes()) else {
         return String::new();
     };
@@ -162,7 +162,7 @@ pub fn hmac_sha256(key: &str, message: &[u8]) -> String {
     Digest::from_bytes(mac.finalize().into_bytes().into()).to_string()
 }
 
-/// Whether the answer says that the event was known.
+/// Returns whether the response reports a duplicate.
 fn is_duplicate(answer: &Result<Answer, NoAnswer>) -> bool {
     let accepted = answer
         .as_ref()
@@ -177,8 +177,7 @@ struct Accepted {
     status: String,
 }
 
-/// What an answer means. A 201 promises a hook, a 202 that what came is held, and every other answer says that nothing was
-/// stored.
+/// Classifies a response: 201 is an ack, 202 means quarantined, and any other status means that nothing was stored.
 pub(crate) fn outcome(answer: Result<Answer, NoAnswer>) -> Outcome {
     let Ok(Answer { status, body }) = answer else { return Outcome::Unknown };
     if status == StatusCode::ACCEPTED {
@@ -189,7 +188,7 @@ pub(crate) fn outcome(answer: Result<Answer, NoAnswer>) -> Outcome {
     }
     match serde_json::from_slice::<Accepted>(&body) {
         Ok(Accepted { id, status }) if status == "accepted" => Outcome::Acked { id },
-        // A 201 that does not say what it accepted still promised it: an id no hook has will be found missing.
+        // A 201 without a valid body is still an ack. No hook has this id, so the checker reports it as lost.
         _ => Outcome::Acked { id: String::from_utf8_lossy(&body).into_owned() },
     }
 }
@@ -216,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_body_is_signed_as_github_signs() {
-        // As `openssl dgst -sha256 -hmac` has it.
+        // Computed with `openssl dgst -sha256 -hmac`.
         assert_eq!(
             sign(b"{}"),
             "sha256=4cceb881015806c7f2a8c999dab1e3da6e86f58f6d026b6d3049d055c15af708"

@@ -1,4 +1,4 @@
-//! A node process: its configuration, its start, its death, and what it says about itself.
+//! A node process: configuring, starting, stopping and querying it.
 
 mod adjusting;
 pub mod asking;
@@ -23,31 +23,31 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::ports;
 
-/// The hidden command under which the binary is a node.
+/// The hidden subcommand that runs this binary as a node.
 pub const COMMAND: &str = "node";
 
-/// Longest wait for a node to become ready.
+/// Timeout for a node to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest wait for a node that was asked to stop.
+/// Timeout for a graceful stop.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest wait for an answer of the control socket; a dump of a big store takes a while.
+/// Timeout for a control socket response. Dumping a large store is slow.
 const CONTROL_PATIENCE: Duration = Duration::from_secs(120);
 
-/// Longest wait for a drained store to hold still.
+/// Timeout for a drained store to stop changing.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Time in which a store must not change to be called settled.
+/// A store that is unchanged for this long counts as settled.
 const SETTLING: Duration = Duration::from_millis(250);
 
-/// Wait between two looks at something that will come about.
+/// Polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Lines of a node's log that go into an error.
+/// The number of log lines included in an error.
 const LOG_LINES: usize = 12;
 
-/// Everything a node is started with. The same setup starts the same node again: same store, same ports.
+/// A node's launch settings. Restarting from the same setup reuses the store and the ports.
 #[derive(Clone, Debug)]
 pub struct NodeSetup {
     data_dir: PathBuf,
@@ -55,21 +55,21 @@ pub struct NodeSetup {
     log: PathBuf,
     http_port: u16,
     environment: Vec<(OsString, OsString)>,
-    /// A program, with its first arguments, that becomes the node.
+    /// A wrapper program that execs the node, and its leading arguments.
     wrapper: Vec<OsString>,
 }
 
 impl NodeSetup {
-    /// Writes a configuration: the sources of the load, delivering to `sink_url`, on free ports. Configuration and log go
-    /// into `directory`, the store below `data_dir`.
+    /// Writes a configuration with free ports and the load's sources, which deliver to `sink_url`. The configuration and
+    /// the log go in `directory`, and the store under `data_dir`.
     ///
     /// # Errors
-    /// When there is no free port, or the configuration cannot be written.
+    /// No port is free, or the configuration cannot be written.
     pub fn new(directory: &Path, data_dir: &Path, sink_url: &str) -> Result<Self, CannotInject> {
         Self::write(directory, data_dir, sink_url, false)
     }
 
-    /// The same, but one source of the load is delivered in order.
+    /// Like [`Self::new`], but two of the load's sources have ordered sinks.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -89,7 +89,7 @@ impl NodeSetup {
     ) -> Result<Self, CannotInject> {
         let [http_port, admin_port] = ports::free()?;
         let config = directory.join("ankusa.yml");
-        // JSON is YAML.
+        // JSON is valid YAML.
         let text = configuration(data_dir, http_port, admin_port, sink_url, lanes).to_string();
         std::fs::write(&config, text).or_cannot("write the node's configuration")?;
         Ok(Self {
@@ -112,13 +112,13 @@ impl NodeSetup {
         self
     }
 
-    /// The port of ingest.
+    /// The ingest port.
     #[must_use]
     pub fn http_port(&self) -> u16 {
         self.http_port
     }
 
-    /// Where the database is.
+    /// The store directory.
     #[must_use]
     pub fn store(&self) -> PathBuf {
         store_below(&self.data_dir)
@@ -131,17 +131,17 @@ impl NodeSetup {
     /// Starts the node and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started ([`NotReady::CannotStart`]), ends by itself, or is not ready in time.
+    /// The node cannot be spawned ([`NotReady::CannotStart`]), exits, or is not ready in time.
     pub async fn start(&self) -> Result<Node, NotReady> {
         let mut node = self.spawn()?;
         node.wait_until_ready().await?;
         Ok(node)
     }
 
-    /// Starts the node and waits for nothing.
+    /// Starts the node without waiting for readiness.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// The process cannot be spawned.
     pub fn spawn(&self) -> Result<Node, NotReady> {
         let cannot = |error: std::io::Error| NotReady::CannotStart(error.to_string());
         let log = File::options().create(true).append(true).open(&self.log).map_err(cannot)?;
@@ -155,7 +155,7 @@ impl NodeSetup {
             .args(["start", "--config"])
             .arg(&self.config)
             .envs(self.environment.iter().cloned());
-        // The node is what its configuration says, whatever the drill's own environment says.
+        // Keep the drill's own environment from overriding the node's configuration.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_configuration(name)) {
             command.env_remove(name);
         }
@@ -170,7 +170,7 @@ impl NodeSetup {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// The last lines the node wrote.
+    /// Returns the last lines of the node's log.
     fn log_tail(&self) -> String {
         let text = self.log();
         let lines: Vec<&str> = text.lines().collect();
@@ -178,16 +178,16 @@ impl NodeSetup {
     }
 }
 
-/// The database below a data directory.
+/// Returns the store directory under a data directory.
 #[must_use]
 pub fn store_below(data_dir: &Path) -> PathBuf {
     data_dir.join("default/store")
 }
 
-/// Why a node did not come up.
+/// The reason that a node did not become ready.
 #[derive(Debug, thiserror::Error)]
 pub enum NotReady {
-    /// Nothing about the node: the process could not be made.
+    /// The process could not be spawned, which is not the node's fault.
     #[error("the node process cannot be started: {0}")]
     CannotStart(String),
     #[error("the node ended by itself ({status}); it said last:\n{log}")]
@@ -197,7 +197,7 @@ pub enum NotReady {
 }
 
 impl NotReady {
-    /// In one line: what the node said last, without what it said before.
+    /// Formats the error on one line, with only the last line of the log.
     #[must_use]
     pub fn brief(&self) -> String {
         let last = |log: &str| log.lines().last().unwrap_or_default().to_owned();
@@ -216,7 +216,7 @@ impl NotReady {
     }
 }
 
-/// A running node. Dropped, it is killed.
+/// A running node. It is killed when dropped.
 pub struct Node {
     setup: NodeSetup,
     child: Child,
@@ -224,7 +224,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// How long it took from the start of the process until it was ready.
+    /// The time from process start to readiness.
     #[must_use]
     pub fn ready_after(&self) -> Duration {
         self.ready_after
@@ -233,7 +233,7 @@ impl Node {
     /// Waits until the node is ready.
     ///
     /// # Errors
-    /// When it ends by itself, or is not ready in time.
+    /// The node exits, or is not ready in time.
     pub async fn wait_until_ready(&mut self) -> Result<(), NotReady> {
         let started = Instant::now();
         while started.elapsed() < READY_WITHIN {
@@ -252,10 +252,10 @@ impl Node {
         Err(NotReady::TooLate { log: self.setup.log_tail() })
     }
 
-    /// SIGKILL, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// When it cannot be killed, or was already dead: then it died by itself.
+    /// The process cannot be killed, or had already exited.
     pub fn kill(mut self) -> Result<(), CannotInject> {
         if let Ok(Some(status)) = self.child.try_wait() {
             return Err(CannotInject(format!(
@@ -268,10 +268,10 @@ impl Node {
         Ok(())
     }
 
-    /// Asks the node to stop and waits until it has. Answers its exit status in words, `exit status: 0` for a clean stop.
+    /// Stops the node gracefully and waits for it to exit. Returns the exit status as text: `exit status: 0` if clean.
     ///
     /// # Errors
-    /// When it cannot be asked, or does not end in time.
+    /// The stop request fails, or the node does not exit in time.
     pub async fn stop(mut self) -> Result<String, CannotInject> {
         self.control(Method::POST, "/v1/stop").await.or_cannot("ask the node to stop")?;
         let asked = Instant::now();
@@ -286,10 +286,10 @@ impl Node {
         )))
     }
 
-    /// Every row of the store, as the node tells them.
+    /// Fetches every row of the store from the node.
     ///
     /// # Errors
-    /// When the node does not answer, or its dump is none.
+    /// The node does not respond, or the dump is invalid.
     pub async fn dump(&self) -> Result<Dump, CannotInject> {
         let answer =
             self.control(Method::GET, "/v1/dump").await.or_cannot("get a dump from the node")?;
@@ -302,11 +302,11 @@ impl Node {
         Dump::read(BufReader::new(answer.body.as_ref())).or_cannot("read the node's dump")
     }
 
-    /// Every row, once nothing moves any more: two dumps in a row are the same. A dump is read in pages, and what
-    /// follows a last delivery (the reclaiming of its hook, markers that expire) takes a moment.
+    /// Fetches every row once two consecutive dumps are equal. A dump is read in pages, and the cleanup after the last
+    /// delivery (reclaiming its hook, expiring markers) takes a moment.
     ///
     /// # Errors
-    /// When the node does not answer, its dump is none, or something still moves after [`SETTLED_WITHIN`].
+    /// The node does not respond, the dump is invalid, or the store still changes after [`SETTLED_WITHIN`].
     pub async fn settled_dump(&self) -> Result<Dump, CannotInject> {
         let started = Instant::now();
         let mut last = self.dump().await?;
@@ -321,10 +321,10 @@ impl Node {
         Err(CannotInject(format!("get a dump that holds still within {SETTLED_WITHIN:?}")))
     }
 
-    /// What the node says about itself.
+    /// Fetches the node's status.
     ///
     /// # Errors
-    /// When it does not answer, or not with JSON.
+    /// The node does not respond with JSON.
     pub async fn status(&self) -> Result<Value, CannotInject> {
         let answer = self
             .control(Method::GET, "/v1/status")
@@ -333,14 +333,14 @@ impl Node {
         serde_json::from_slice(&answer.body).or_cannot("read the node's status")
     }
 
-    /// Waits until the node says that nothing is left to deliver or archive. Answers whether that came about.
+    /// Waits until the node reports nothing left to deliver or archive. Returns false on timeout.
     ///
     /// # Errors
-    /// When the node does not say.
+    /// The status request fails.
     pub async fn drain(&self, within: Duration) -> Result<bool, CannotInject> {
         let started = Instant::now();
         while started.elapsed() < within {
-            // A node whose store is closed for a moment cannot say.
+            // The queue counters are missing while the store is briefly closed.
             if matches!(is_drained(&self.status().await?), Ok(true)) {
                 return Ok(true);
             }
@@ -357,7 +357,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Nothing to do about a process that cannot be killed, and one that is gone is what we want.
+        // Ignore errors: the process has either exited already or cannot be killed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -370,7 +370,7 @@ async fn is_ready(port: u16) -> bool {
     answer.is_ok_and(|answer| answer.status == StatusCode::OK)
 }
 
-/// Whether a status says that the queue waits for nothing.
+/// Returns whether a status shows no outstanding work in the queue.
 fn is_drained(status: &Value) -> Result<bool, CannotInject> {
     let counter = |name: &str| {
         let value = status.get("queue").and_then(|queue| queue.get(name)).and_then(Value::as_i64);

@@ -10,37 +10,37 @@ pub const SOURCES: [SourcePlan; 3] = [
     SourcePlan { id: "gamma", tenant: SHARED, dedupes: true },
 ];
 
-/// The source that holds what does not verify. All it gets is forged.
+/// The source that quarantines hooks that fail verification. It receives only forged requests.
 pub const HOLDING: SourcePlan = SourcePlan { id: "delta", tenant: "acme", dedupes: false };
 
-/// A source of many tenants, each with a lane of its own. Where URLs name tenants it gets half of what is to be in order.
+/// A source with many tenants and one lane per tenant. When URLs name tenants, it receives half of the ordered requests.
 pub const CROWDED: SourcePlan = SourcePlan { id: "epsilon", tenant: SHARED, dedupes: false };
 
-/// One request in so many is, where a plan forges: of a multiple of [`AT_ONCE`], the last.
+/// With forgeries, the last of every this many requests is forged. A multiple of [`AT_ONCE`].
 const FORGED_ONE_IN: u64 = 16;
 
-/// The tenant of a source that answers the URLs of every tenant.
+/// The tenant of a source that accepts any tenant in its URL.
 const SHARED: &str = "default";
 
-/// Tenants of that source, where URLs name them.
+/// The number of tenants of such a source, when URLs name tenants.
 const TENANTS: u64 = 50;
 
-/// How often a repeated event is sent at once.
+/// The number of concurrent requests for a repeated event.
 const AT_ONCE: u64 = 4;
 
-/// How many requests ago an event was, that is sent once more.
+/// The distance, in requests, between an event and its late retry.
 const LATE: std::ops::Range<u64> = 200..2_000;
 
-/// The header with the key of the event.
+/// The header with the event's dedupe key.
 pub const KEY_HEADER: &str = "x-github-delivery";
 
-/// The source whose hooks are delivered in order, where a node is set up so.
+/// The source whose hooks are delivered in order, if the node is configured with lanes.
 pub const ORDERED_SOURCE: &str = "beta";
 
-/// The header whose value its hooks are in order by.
+/// The header that selects the lane of that source's hooks.
 pub const LANE_HEADER: &str = "x-drill-lane";
 
-/// Values of it.
+/// The number of distinct values of that header.
 const LANES: u64 = 8;
 
 /// The path prefix of ingest.
@@ -51,47 +51,47 @@ pub const PREFIX: &str = "/webhooks";
 pub struct SourcePlan {
     pub id: &'static str,
     pub tenant: &'static str,
-    /// Whether it tells repetitions by the key of the event.
+    /// Whether the source deduplicates by event key.
     pub dedupes: bool,
 }
 
-/// What is sent: request `n` of a plan is the same whenever it is asked for.
+/// A deterministic sequence of requests: request `n` of a plan is always the same.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadPlan {
     pub seed: u64,
-    /// Events are sent more than once, with the key of the first time, and two sources have many tenants.
+    /// Events are resent with their original key, and two sources have many tenants.
     repeats: bool,
-    /// Some requests are signed by somebody who does not know the secret.
+    /// Some requests have an invalid signature.
     forges: bool,
 }
 
 impl LoadPlan {
-    /// Every request is another event.
+    /// Creates a plan in which every request is a distinct event.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self { seed, repeats: false, forges: false }
     }
 
-    /// Of the sources that know keys, half of the events are sent four times at once, and one request in eight is one of
-    /// an event of a while ago. The URL names the tenant.
+    /// Creates a plan with duplicates. For sources that deduplicate, half of the events are sent four times concurrently,
+    /// and one request in eight retries an older event. URLs name the tenant.
     #[must_use]
     pub fn with_repeats(seed: u64) -> Self {
         Self { seed, repeats: true, forges: false }
     }
 
-    /// One request in [`FORGED_ONE_IN`] is forged, and sent to the source that holds what does not verify.
+    /// Forges one request in [`FORGED_ONE_IN`] and sends it to the quarantining source.
     #[must_use]
     pub const fn with_forgeries(self) -> Self {
         Self { forges: true, ..self }
     }
 
-    /// Whether request `number` is one of these. None is of an event that is told of more than once.
+    /// Returns whether request `number` is forged. A forged event is never repeated.
     #[must_use]
     pub const fn is_forged(&self, number: u64) -> bool {
         self.forges && number % FORGED_ONE_IN == FORGED_ONE_IN - 1
     }
 
-    /// The request that first told of the event that request `number` tells of.
+    /// Returns the number of the first request for the same event as request `number`.
     #[must_use]
     pub fn event(&self, number: u64) -> u64 {
         if self.is_forged(number) {
@@ -104,14 +104,14 @@ impl LoadPlan {
         if self.repeats && self.source_of(event).dedupes { event } else { number }
     }
 
-    /// Of four requests in a row, all tell of one event, or each of its own.
+    /// Each block of four requests is either one event or four distinct events.
     fn event_at_once(&self, number: u64) -> u64 {
         let first = number - number % AT_ONCE;
         let is_repeated = Rng::new(self.seed.rotate_left(23) ^ first).below(2) == 0;
         if is_repeated { first } else { number }
     }
 
-    /// The request of a while ago whose event this one may tell of once more. Never one that comes first.
+    /// Returns the older request whose event this one may retry. The first request of a block is never a retry.
     fn late(&self, number: u64) -> Option<u64> {
         let mut chance = Rng::new(self.seed.rotate_left(17) ^ number);
         let back = LATE.start + chance.below(LATE.end - LATE.start);
@@ -138,7 +138,7 @@ impl LoadPlan {
         }
     }
 
-    /// Where request `number` is posted to.
+    /// The path that request `number` is posted to.
     #[must_use]
     pub fn path(&self, number: u64) -> String {
         let SourcePlan { id, tenant, .. } = self.source(number);
@@ -152,7 +152,7 @@ impl LoadPlan {
         }
     }
 
-    /// What request `number` says to be in order by.
+    /// The value of the lane header of request `number`.
     #[must_use]
     pub fn lane(&self, number: u64) -> u64 {
         let mut rng = self.rng(number);
@@ -171,8 +171,8 @@ impl LoadPlan {
         (source == ORDERED_SOURCE).then(|| format!("{source} {}", self.lane(number)))
     }
 
-    /// The body of request `number`: the number of its event, then bytes of every value, up to 2 KiB or, for one in 64, 16 KiB. Some
-    /// bodies lie in the hooks family and some, beyond 4 KiB, in its blob files.
+    /// The body of request `number`: its event number, then random bytes, up to 2 KiB or, for one in 64, 16 KiB. Some
+    /// bodies are therefore stored inline in the hooks column family, and those over 4 KiB in its blob files.
     #[must_use]
     pub fn body(&self, number: u64) -> Vec<u8> {
         let number = self.event(number);
@@ -187,7 +187,7 @@ impl LoadPlan {
         body
     }
 
-    /// Request `number`, as a ledger has it.
+    /// Returns request `number` in the checker's format.
     #[must_use]
     pub fn request(&self, number: u64, outcome: Outcome) -> Request {
         Request {

@@ -1,4 +1,4 @@
-//! Ports of this machine for whoever is started by a drill.
+//! Free loopback ports for the processes that a drill starts.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
@@ -6,12 +6,12 @@ use super::cannot_inject::{CannotInject, OrCannot};
 
 const FIND: &str = "find a free port";
 
-/// Ports nobody listens on. Somebody may take one before it is used; then who was to use it says so and does not come up.
+/// Returns unused ports. If another process binds one first, the intended user reports that and fails to start.
 ///
 /// # Errors
-/// There are none.
+/// No port is free.
 pub fn free<const N: usize>() -> Result<[u16; N], CannotInject> {
-    // All at once: two that are looked for one after the other can be the same.
+    // Bind all ports before releasing any, or the same port could be returned twice.
     let bind = |_| TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     let listeners = (0..N).map(bind).collect::<Result<Vec<TcpListener>, _>>().or_cannot(FIND)?;
     let mut ports = [0; N];

@@ -1,4 +1,4 @@
-//! A store's rows, read from its files: without the node, without its operators, and without writing a byte.
+//! Reads a store's rows from its files, read-only and without the node or its merge operators.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use ankusa_drills_check::{Dump, Family, Row, merge};
 use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, MergeOperands, Options};
 use thiserror::Error;
 
-/// Why a store cannot be read.
+/// The reason that a store cannot be read.
 #[derive(Debug, Error)]
 pub enum CannotRead {
-    /// What the node would be told too.
+    /// The node would get the same error.
     #[error("the database refuses to open: {0}")]
     Refused(rocksdb::Error),
     #[error("the database breaks while it is read: {0}")]
@@ -19,7 +19,7 @@ pub enum CannotRead {
     NoNumber { family: &'static str, key: &'static str, bytes: usize },
 }
 
-/// Reads stores. What RocksDB wants to log goes to a directory of its own.
+/// Reads stores. RocksDB's info logs go to a separate directory.
 #[derive(Clone, Debug)]
 pub struct Reader {
     logs: PathBuf,
@@ -32,17 +32,19 @@ impl Reader {
         Self { logs: logs.to_owned() }
     }
 
-    /// Every row of the store at `path`. A directory without a `CURRENT` file holds no database yet: a store in which
-    /// nothing was ever written.
+    /// Reads every row of the store at `path`. A directory without a `CURRENT` file has no database yet and counts as an
+    /// empty store.
     ///
     /// # Errors
-    /// When the database refuses to open or breaks while it is read.
+    /// The database fails to open, or a read fails.
     pub fn dump(&self, path: &Path) -> Result<Dump, CannotRead> {
-        // The documented mode: what it refuses, a node refuses, or has to show that nothing acked lies behind it.
+        // The node's recovery mode. If it fails, the node must either not start or prove that no acked hook follows the
+        // corruption.
         self.read(path, DBRecoveryMode::TolerateCorruptedTailRecords)
     }
 
-    /// Every row of a store whose log is damaged, up to the damage: what is left when nothing acked lies behind it.
+    /// Reads every row of a store with a corrupt WAL, up to the corruption. This is what remains if no acked hook follows
+    /// it.
     ///
     /// # Errors
     /// As [`Self::dump`].
@@ -64,7 +66,7 @@ impl Reader {
             .map_err(CannotRead::Refused)?;
         let mut rows = Vec::new();
         for family in Family::ALL {
-            // A cut may come between the creation of two families.
+            // A cut may fall between the creation of two column families.
             let Some(handle) = database.cf_handle(family.name()) else { continue };
             for row in database.iterator_cf(handle, IteratorMode::Start) {
                 let (key, value) = row.map_err(CannotRead::Broken)?;
@@ -88,7 +90,7 @@ impl Reader {
     fn family_options(&self, name: &str, mode: DBRecoveryMode) -> Options {
         let mut options = self.options(mode);
         if name == Family::Counters.name() {
-            // No partial merges: the whole chain is folded at once, when it is read.
+            // No partial merges: the whole operand chain is folded on read.
             options.set_merge_operator(merge::OPERATOR_NAME, fold, |_, _, _| None);
         }
         options
@@ -99,7 +101,7 @@ fn fold(_key: &[u8], existing: Option<&[u8]>, operands: &MergeOperands) -> Optio
     merge::fold(existing, operands.iter())
 }
 
-/// The number under a key of the default family.
+/// Returns the number stored under a key of the default column family.
 fn number(rows: &[Row], key: &'static str) -> Result<Option<u64>, CannotRead> {
     let Some(row) =
         rows.iter().find(|row| row.family == Family::Default && row.key == key.as_bytes())

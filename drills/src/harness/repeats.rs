@@ -1,8 +1,8 @@
-//! Events that are told of more than once: what their requests come to together, and what they owe each other.
+//! Checks for events that are sent more than once.
 //!
-//! The judge takes it that no body is sent twice. So the requests of one event, which have one body and one key, are one
-//! request to it: acked if any of them was, unknown if any may have been, and refused only if all were. What it cannot see
-//! is judged here: every request that was acked was told the same hook, and at most one of them that it was new.
+//! The checker assumes that no body is sent twice. The requests of one event share a body and a key, so they are merged
+//! into one request: acked if any was, unknown if any may have been, and rejected only if all were. This module checks
+//! what the merge hides: every ack returned the same hook id, and at most one reported it as new.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +10,21 @@ use ankusa_drills_check::{Invariant, Outcome, Request, Violation};
 
 use crate::harness::load::LoadPlan;
 
-/// What is known of events whose requests have left the evidence.
+/// The state of events whose requests were settled and dropped from the journal.
 #[derive(Debug, Default)]
 pub struct Repeats {
-    /// The hook of each, if anybody was told.
+    /// The hook id of each event, if any request was acked.
     over: BTreeMap<u64, Option<String>>,
 }
 
 /// The requests of one event.
 #[derive(Debug, Default)]
 struct Event {
-    /// Hooks that were told as new.
+    /// Hook ids that were acked as new.
     new: Vec<String>,
-    /// Hooks that were told as known.
+    /// Hook ids that were acked as duplicates.
     known: BTreeSet<String>,
-    /// It is forged: nobody told of it but once.
+    /// The event was quarantined. It is forged, so it was sent only once.
     held: bool,
     unknown: bool,
 }
@@ -66,7 +66,7 @@ fn events(
 }
 
 impl Repeats {
-    /// The requests as the judge takes them, and what is wrong with how they were answered.
+    /// Returns the merged requests for the checker, and any violations among their responses.
     #[must_use]
     pub fn requests(
         &self,
@@ -87,9 +87,9 @@ impl Repeats {
                 violations.push(Violation { invariant: Invariant::KeysMakeOneHook, evidence });
             }
             match before {
-                // It was delivered and reclaimed, and the evidence of that is gone.
+                // The hook was delivered and reclaimed, and its journal entries are gone.
                 Some(Some(_)) => {}
-                // It may have been.
+                // The hook may have been delivered and reclaimed already.
                 Some(None) if new == 0 => requests.push(plan.request(number, Outcome::Unknown)),
                 Some(None) | None => requests.push(plan.request(number, event.outcome())),
             }
@@ -97,7 +97,7 @@ impl Repeats {
         (requests, violations)
     }
 
-    /// All that was acked is delivered and leaves the evidence. Answers the hooks that were new in it, each once.
+    /// Settles the events once every acked hook is delivered. Returns the ids of the hooks not settled before, each once.
     pub fn settle(
         &mut self,
         plan: &LoadPlan,
@@ -119,7 +119,7 @@ impl Repeats {
         ids
     }
 
-    /// Events that are over and were told.
+    /// Returns the number of settled events that were acked.
     #[must_use]
     pub fn count(&self) -> usize {
         self.over.values().flatten().count()

@@ -1,4 +1,4 @@
-//! Where drills put their files.
+//! Temporary directories for drills.
 
 use std::path::{Path, PathBuf};
 
@@ -6,32 +6,31 @@ use tempfile::TempDir;
 
 use crate::harness::drill::{CannotInject, DrillOptions, OrCannot, Report, Verdict};
 
-/// Overrides where scratch directories are made.
+/// The environment variable that overrides the parent of scratch directories.
 const VARIABLE: &str = "ANKUSA_DRILLS_SCRATCH";
 
-/// A file system in memory, where there is one.
+/// An in-memory file system, used if it exists.
 const MEMORY: &str = "/dev/shm";
 
-/// A directory that is removed with everything in it when this is dropped. Its path has no symbolic link in it, as the
-/// recorder needs it.
+/// A directory that is removed recursively when dropped. Its path contains no symbolic links, as the recorder requires.
 pub struct Scratch {
     directory: TempDir,
     path: PathBuf,
 }
 
 impl Scratch {
-    /// On a real disk: for stores whose fsyncs are to cost something.
+    /// Creates a directory on a real disk, for stores that need real fsync latency.
     ///
     /// # Errors
-    /// When no directory can be made.
+    /// The directory cannot be created.
     pub fn on_disk() -> Result<Self, CannotInject> {
         Self::below(std::env::var_os(VARIABLE).map_or_else(std::env::temp_dir, PathBuf::from))
     }
 
-    /// In memory where there is such a place, else on disk: for thousands of images.
+    /// Creates a directory in memory if possible, else on disk. Suited to building thousands of images.
     ///
     /// # Errors
-    /// When no directory can be made.
+    /// The directory cannot be created.
     pub fn in_memory() -> Result<Self, CannotInject> {
         if std::env::var_os(VARIABLE).is_none()
             && let Ok(scratch) = Self::below(PathBuf::from(MEMORY))
@@ -55,26 +54,26 @@ impl Scratch {
         &self.path
     }
 
-    /// A new directory in it.
+    /// Creates a subdirectory.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// The directory cannot be created.
     pub fn subdirectory(&self, name: &str) -> Result<PathBuf, CannotInject> {
         let path = self.path.join(name);
         std::fs::create_dir_all(&path).or_cannot(format_args!("make {}", path.display()))?;
         Ok(path)
     }
 
-    /// A directory of its own below this one, removed when the room is dropped.
+    /// Creates a nested scratch directory, which is removed when the returned value is dropped.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// The directory cannot be created.
     pub fn room(&self) -> Result<Self, CannotInject> {
         Self::below(self.path.clone())
     }
 
-    /// Removes the directory, unless the drill found something and somebody wants to look at it: then the report says
-    /// where it is.
+    /// Removes the directory, unless the drill found a violation and evidence was requested. In that case, adds its path
+    /// to the report.
     pub fn keep_evidence(self, options: &DrillOptions, report: &mut Report) {
         if options.keeps_evidence && report.verdict == Verdict::Violated {
             report.count("evidence", self.directory.keep().display().to_string());

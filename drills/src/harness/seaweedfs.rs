@@ -1,4 +1,4 @@
-//! SeaweedFS: a real S3 server, started for a drill or a bench and ended with it.
+//! SeaweedFS: a real S3 server that runs for the duration of a drill or benchmark.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,15 +16,15 @@ use crate::harness::ports;
 pub const ACCESS_KEY_ID: &str = "AKIDEXAMPLE";
 pub const SECRET_ACCESS_KEY: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
 pub const REGION: &str = "us-east-1";
-/// The one bucket it has.
+/// The server's only bucket.
 pub const BUCKET: &str = "drills";
 
-/// Longer than it takes to start.
+/// Startup timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Its ports beside that of S3.
+/// The flags for its ports other than the S3 port.
 const PORTS: [&str; 9] = [
     "s3.port.grpc",
     "s3.port.iceberg",
@@ -44,7 +44,7 @@ pub struct SeaweedFs {
 }
 
 impl SeaweedFs {
-    /// Starts it on `directory`, and waits until it has the bucket.
+    /// Starts the server in `directory` and creates the bucket.
     ///
     /// # Errors
     /// It is not installed, or does not start.
@@ -63,7 +63,7 @@ impl SeaweedFs {
             .arg("server")
             .arg(format!("-dir={}", directory.display()))
             .args(["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", "-master.telemetry=false"])
-            // Files are as large as they need to be: the space of eight gigabytes is not asked for beforehand.
+            // Grow volume files on demand instead of preallocating eight gigabytes.
             .args(["-master.volumePreallocate=false", "-master.volumeSizeLimitMB=1024"])
             .args(["-volume.max=64", "-volume.minFreeSpacePercent=0"])
             .arg(format!("-s3.config={}", config.display()))
@@ -129,7 +129,7 @@ impl SeaweedFs {
             .or_cannot("build an S3 client")
     }
 
-    /// Through its own shell: making buckets is no business of a store.
+    /// Creates the bucket through the SeaweedFS shell, since object store clients do not create buckets.
     async fn make_bucket(&self, directory: &Path) -> Result<(), CannotInject> {
         let master = self.master(directory)?;
         let began = Instant::now();
@@ -159,7 +159,7 @@ impl SeaweedFs {
         }
     }
 
-    /// The address of its master, as its own arguments have it.
+    /// Reads the master's address from the server's command line.
     fn master(&self, directory: &Path) -> Result<String, CannotInject> {
         let arguments = fs::read(format!("/proc/{}/cmdline", self.child.id()));
         let arguments = arguments.or_cannot(format_args!("ask for {}", directory.display()))?;
@@ -182,10 +182,10 @@ impl Drop for SeaweedFs {
     }
 }
 
-/// Where `scripts/s3-servers.sh` puts it.
+/// Returns the path at which `scripts/s3-servers.sh` installs SeaweedFS.
 ///
 /// # Errors
-/// It is not there.
+/// SeaweedFS is not installed.
 pub fn program() -> Result<PathBuf, CannotInject> {
     let set = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
     let cache = set("ANKUSA_CACHE")

@@ -1,11 +1,11 @@
-//! The node's metrics, as a scrape shows them.
+//! Parses a scrape of the node's metrics.
 
 /// A scrape.
 #[derive(Clone, Debug)]
 pub struct Series(pub String);
 
 impl Series {
-    /// The sum of the series of this name that have all of these labels. None when there is no such series.
+    /// Sums the series with this name and all of these labels. Returns `None` if no series matches.
     #[must_use]
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
         let values: Vec<f64> = self

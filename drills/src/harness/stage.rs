@@ -1,4 +1,4 @@
-//! What live drills share: one store with its clients and its sink, the ledgers of both, and the judge.
+//! Shared by the live drills: one store, its clients and sink, their journal, and the checker.
 
 use std::future::Future;
 use std::ops::Range;
@@ -23,37 +23,37 @@ use crate::harness::scratch::Scratch;
 use crate::harness::timings::{Span, millis};
 use crate::harness::worker::Worker;
 
-/// Longest wait for the queue to drain.
+/// Timeout for the queue to drain.
 const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Longest wait for a node to take hooks again once nothing is broken any more. A bound on hanging, not a figure.
+/// Timeout for a node to accept hooks again after a fault is cleared. It detects hangs and is not a performance target.
 pub const AGAIN_WITHIN: Duration = Duration::from_secs(90);
 
-/// Wait between two looks at something that will come about.
+/// Polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Runs a drill on a runtime of its own.
+/// Runs a drill on a new runtime.
 ///
 /// # Errors
-/// What the drill says, or that there is no runtime.
+/// The drill fails, or the runtime cannot be built.
 pub fn on_a_runtime<T>(
     drill: impl Future<Output = Result<T, CannotInject>>,
 ) -> Result<T, CannotInject> {
     runtime()?.block_on(drill)
 }
 
-/// What the futures of a drill run on.
+/// Builds the runtime for a drill.
 ///
 /// # Errors
-/// When there are no threads for it.
+/// Its threads cannot be started.
 pub fn runtime() -> Result<Runtime, CannotInject> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build().or_cannot("start a runtime")
 }
 
-/// Starts a node. One that does not come up on its own store is a violation, and the end of the drill.
+/// Starts a node. Failure to start on its own store is a violation: `None` is returned and the drill must end.
 ///
 /// # Errors
-/// When no process can be made, or it never came up at all.
+/// The process cannot be spawned, or the node fails to start before any hook was acked.
 pub async fn start(
     setup: &NodeSetup,
     journal: &Journal,
@@ -73,14 +73,14 @@ pub async fn start(
     }
 }
 
-/// One store, and everything around it.
+/// One store with its node setup, load, sink and report.
 pub struct Stage {
     pub options: DrillOptions,
     pub setup: NodeSetup,
     pub journal: Arc<Journal>,
     pub report: Report,
     pub rng: Rng,
-    /// Rows that dispatch had claimed when the store was looked at.
+    /// The total of claimed rows found when checking the store's files.
     pub claimed: usize,
     /// The bucket, if the node archives.
     pub archive: Option<BucketReader>,
@@ -89,23 +89,23 @@ pub struct Stage {
     reader: Reader,
     history: SeqHistory,
     scratch: Scratch,
-    /// It stops when it is dropped.
+    /// The sink. It stops when dropped.
     _worker: Worker,
     began: Instant,
     slowest_ready: Duration,
-    /// When hooks were last taken again.
+    /// The time of the last recovery, when hooks were accepted again.
     recovered: Option<Instant>,
 }
 
-/// The node's `store.reopen_min_interval_ms`, and a little.
+/// Slightly more than the node's `store.reopen_min_interval_ms`.
 const BETWEEN_REOPENS: Duration = Duration::from_millis(5_500);
 
 impl Stage {
-    /// A stage with the store in `data_dir`, and a sink that takes as many milliseconds for each answer as are drawn from
+    /// Creates a stage with the store in `data_dir` and a sink that delays each response by a random time in
     /// `sink_delay_ms`.
     ///
     /// # Errors
-    /// When something of it cannot be made.
+    /// The sink or the files cannot be set up.
     pub async fn new(
         drill: &'static str,
         options: &DrillOptions,
@@ -137,10 +137,10 @@ impl Stage {
         })
     }
 
-    /// A stage whose store lies in its own scratch directory, with a sink that answers at once.
+    /// Creates a stage with the store in its scratch directory and a sink that responds immediately.
     ///
     /// # Errors
-    /// When something of it cannot be made.
+    /// The sink or the files cannot be set up.
     pub async fn plain(
         drill: &'static str,
         options: &DrillOptions,
@@ -150,15 +150,15 @@ impl Stage {
         Self::new(drill, options, scratch, &data_dir, 0..1).await
     }
 
-    /// A directory of the drill's own.
+    /// Creates a directory in the drill's scratch directory.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// The directory cannot be created.
     pub fn subdirectory(&self, name: &str) -> Result<PathBuf, CannotInject> {
         self.scratch.subdirectory(name)
     }
 
-    /// Whether another round is wanted after `rounds` of them; `default` where nothing was asked for.
+    /// Returns whether to run another round after `rounds`. `default` applies if neither cycles nor a duration is set.
     #[must_use]
     pub fn goes_on(&self, rounds: u64, default: u64) -> bool {
         match (self.options.cycles, self.options.lasting) {
@@ -168,16 +168,16 @@ impl Stage {
         }
     }
 
-    /// Milliseconds drawn from a range.
+    /// Returns a random duration from a range of milliseconds.
     pub fn draw_ms(&mut self, range: &Range<u64>) -> Duration {
         let spread = range.end.saturating_sub(range.start).max(1);
         Duration::from_millis(range.start + self.rng.below(spread))
     }
 
-    /// Starts the node. A node that does not come up on its own store is a violation, and the end of the drill.
+    /// Starts the node. Failure to start on its own store is a violation: `None` is returned and the drill must end.
     ///
     /// # Errors
-    /// When no process can be made, or it never came up at all.
+    /// The process cannot be spawned, or the node fails to start before any hook was acked.
     pub async fn start(&mut self, place: &str) -> Result<Option<Node>, CannotInject> {
         let node = start(&self.setup, &self.journal, &mut self.report, place).await?;
         let ready_after = node.as_ref().map_or(Duration::ZERO, Node::ready_after);
@@ -185,14 +185,14 @@ impl Stage {
         Ok(node)
     }
 
-    /// Clients at work.
+    /// Starts clients that run until stopped.
     #[must_use]
     pub fn load(&self, clients: usize) -> Load {
         let port = self.setup.http_port();
         Load::start(clients, port, self.plan, &self.next, u64::MAX, &self.journal)
     }
 
-    /// The next request of the plan, for a client of the drill's own. Until it is answered its outcome is unknown.
+    /// Takes the plan's next request, for a drill's custom client. Its outcome is unknown until a response is recorded.
     #[must_use]
     pub fn draw_request(&self) -> (u64, &'static str, Vec<u8>) {
         let number = self.next.fetch_add(1, Ordering::SeqCst);
@@ -206,13 +206,13 @@ impl Stage {
         self.next.load(Ordering::SeqCst)
     }
 
-    /// What clients waited for since then.
+    /// Summarizes the requests that finished since `from`.
     #[must_use]
     pub fn since(&self, from: Instant) -> Span {
         self.journal.timings().since(from)
     }
 
-    /// Waits until `count` hooks that were acked after `from`. False when that takes longer than `within`.
+    /// Waits until `count` hooks were acked after `from`. Returns false if that takes longer than `within`.
     pub async fn acks(&self, from: Instant, count: usize, within: Duration) -> bool {
         let began = Instant::now();
         while self.since(from).acked() < count {
@@ -224,15 +224,15 @@ impl Stage {
         true
     }
 
-    /// Waits until the store may be reopened at once again: what a fault costs is then not counted with what the one
-    /// before it still costs.
+    /// Waits out the store's minimum reopen interval, so that the previous fault does not inflate the next one's recovery
+    /// time.
     pub async fn rest(&self) {
         if let Some(recovered) = self.recovered {
             sleep(BETWEEN_REOPENS.saturating_sub(recovered.elapsed())).await;
         }
     }
 
-    /// Waits until hooks are taken again, and answers how long after `from` the first was. Else it is a violation.
+    /// Waits until hooks are accepted again, and returns the time from `from` to the first ack. A timeout is a violation.
     pub async fn takes_hooks_again(&mut self, place: &str, from: Instant) -> Option<Duration> {
         if self.acks(from, 20, AGAIN_WITHIN).await {
             self.recovered = Some(Instant::now());
@@ -242,7 +242,7 @@ impl Stage {
         None
     }
 
-    /// Judges the store of a process that is gone or does not move, from its files.
+    /// Checks the store from its files. The node must be dead or paused.
     pub fn judge_files(&mut self, place: &str) {
         match self.reader.dump(&self.setup.store()) {
             Ok(dump) => {
@@ -273,10 +273,10 @@ impl Stage {
         Load::start(clients, port, self.plan, &self.next, end, &self.journal).finish().await;
     }
 
-    /// Lets the node deliver what it owes, and judges that everything was.
+    /// Lets the node drain, and checks that everything was delivered.
     ///
     /// # Errors
-    /// When the node does not answer.
+    /// The node does not respond.
     pub async fn drain_and_judge(&mut self, node: &Node, place: &str) -> Result<(), CannotInject> {
         if !node.drain(DRAINED_WITHIN).await? {
             self.report.violated_by(format!(
@@ -290,10 +290,10 @@ impl Stage {
         Ok(())
     }
 
-    /// Asks the node to stop, and holds it to ending well.
+    /// Stops the node gracefully. An unclean exit is a violation.
     ///
     /// # Errors
-    /// When it cannot be asked, or does not end.
+    /// The stop request fails, or the node does not exit.
     pub async fn stop(&mut self, node: Node, place: &str) -> Result<(), CannotInject> {
         let status = node.stop().await?;
         if status != "exit status: 0" {
@@ -319,7 +319,7 @@ impl Stage {
         }
     }
 
-    /// Requests of these numbers that were accepted without an answer: nobody was told, and yet they were delivered.
+    /// Counts the requests in `numbers` that got no response but were delivered.
     #[must_use]
     pub fn accepted_unanswered(&self, numbers: Range<u64>) -> usize {
         let delivered: std::collections::BTreeSet<_> =
@@ -330,7 +330,7 @@ impl Stage {
             .count()
     }
 
-    /// The report, with what every live drill counts.
+    /// Returns the report, with the counts common to all live drills.
     #[must_use]
     pub fn conclude(self, rounds: u64) -> Report {
         let Self { journal, mut report, next, began, slowest_ready, scratch, options, .. } = self;

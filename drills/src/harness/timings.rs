@@ -1,4 +1,4 @@
-//! How long clients waited, and for what.
+//! Client-side latencies and outcomes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,19 +7,19 @@ use hyper::StatusCode;
 
 use crate::harness::http::{Answer, NoAnswer};
 
-/// What a wait ended with.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Acked,
     Refused,
-    /// The connection ended.
+    /// The connection closed.
     Closed,
-    /// Nothing came as long as a client waits: somebody was forgotten.
+    /// The client timed out: the node never responded.
     LeftWaiting,
 }
 
 impl End {
-    /// What an answer, or none, ends a wait with.
+    /// Classifies a response or its absence.
     #[must_use]
     pub fn of(answer: &Result<Answer, NoAnswer>) -> Self {
         match answer {
@@ -43,21 +43,21 @@ struct Wait {
     end: End,
 }
 
-/// Every wait of every client, in the order in which they ended.
+/// The latency of every request, in order of completion.
 #[derive(Debug, Default)]
 pub struct Timings {
     waits: Mutex<Vec<Wait>>,
 }
 
 impl Timings {
-    /// A wait ends now.
+    /// Records a request that has just finished.
     pub fn add(&self, took: Duration, end: End) {
-        // The moment is taken under the lock: it is in order.
+        // Read the clock under the lock to keep the entries sorted.
         let mut waits = self.waits();
         waits.push(Wait { ended: Instant::now(), took, end });
     }
 
-    /// The waits that ended from `from` on, up to `to`.
+    /// Summarizes the requests that finished between `from` and `to`, inclusive.
     #[must_use]
     pub fn between(&self, from: Instant, to: Instant) -> Span {
         let waits = self.waits();
@@ -79,7 +79,7 @@ impl Timings {
         span
     }
 
-    /// The waits that ended from `from` on.
+    /// Summarizes the requests that finished since `from`.
     #[must_use]
     pub fn since(&self, from: Instant) -> Span {
         self.between(from, Instant::now())
@@ -90,16 +90,16 @@ impl Timings {
     }
 }
 
-/// The waits of a stretch of time, summed up.
+/// A summary of the requests in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// How long each ack took, shortest first.
+    /// Ack latencies in ascending order.
     acks: Vec<Duration>,
     pub first_ack: Option<Instant>,
     pub refused: usize,
     pub closed: usize,
     pub left_waiting: usize,
-    /// The longest wait, whatever it was for.
+    /// The highest latency of any outcome.
     pub slowest: Duration,
 }
 
@@ -109,7 +109,7 @@ impl Span {
         self.acks.len()
     }
 
-    /// The wait that this many acks of a hundred do not exceed, in whole milliseconds. None without any ack.
+    /// Returns a percentile of the ack latency in milliseconds, or `None` if there were no acks.
     #[must_use]
     pub fn percentile_ms(&self, percent: usize) -> Option<u64> {
         let rank = (self.acks.len() * percent).div_ceil(100).max(1);
@@ -117,7 +117,7 @@ impl Span {
     }
 }
 
-/// Whole milliseconds.
+/// Converts to milliseconds, rounding down.
 #[must_use]
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

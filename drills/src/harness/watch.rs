@@ -1,4 +1,4 @@
-//! Watches `/ready` of a node while a drill goes on, and remembers every change.
+//! Polls a node's `/ready` during a drill and records every change.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,22 +8,22 @@ use tokio::time::sleep;
 
 use crate::harness::node::asking::ready_at;
 
-/// Wait between two looks.
+/// Polling interval.
 const EVERY: Duration = Duration::from_millis(50);
 
-/// What `/ready` said.
+/// A result of polling `/ready`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
     Ready,
     /// 503, with `reasons.store` if it has one.
     NotReady(Option<String>),
-    /// No answer.
+    /// No response.
     Nothing,
 }
 
 type Changes = Arc<Mutex<Vec<(Instant, Said)>>>;
 
-/// A watch. It ends when this is dropped.
+/// A background poller. It stops when dropped.
 pub struct Watch {
     changes: Changes,
     task: JoinHandle<()>,
@@ -38,8 +38,8 @@ impl Watch {
         Self { changes, task }
     }
 
-    /// The first moment from `from` on at which it said something that `wanted` answers yes to. What it said before and has
-    /// not taken back since counts as said at `from`.
+    /// Returns the first time at or after `from` at which the state matched `wanted`. A state that began earlier and
+    /// still held counts as observed at `from`.
     #[must_use]
     pub fn first(&self, from: Instant, wanted: impl Fn(&Said) -> bool) -> Option<Instant> {
         let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -49,7 +49,7 @@ impl Watch {
         before.into_iter().chain(later).find(|(_, said)| wanted(said)).map(|(at, _)| at)
     }
 
-    /// Waits for such a moment. None when it does not come within `within`.
+    /// Waits for [`Self::first`] to find a match. Returns `None` on timeout.
     pub async fn wait_for(
         &self,
         from: Instant,
@@ -66,7 +66,7 @@ impl Watch {
         }
     }
 
-    /// Everything that was said from `from` on, in words.
+    /// Describes every change since `from`.
     #[must_use]
     pub fn told(&self, from: Instant) -> Vec<String> {
         let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! The sink: an HTTP server on loopback that writes down what it receives and answers 200, or now and then 503.
+//! The sink: a loopback HTTP server that records what it receives and responds with 200, or occasionally 503.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,28 +22,28 @@ use tokio::time::sleep;
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::journal::Journal;
 
-/// One request in this many is answered 503.
+/// One request in this many gets a 503.
 const REFUSES_ONE_IN: u64 = 20;
 
-/// The sink at work. It stops when this is dropped.
+/// The running sink. It stops when dropped.
 pub struct Worker {
     port: u16,
     accepting: JoinHandle<()>,
 }
 
 impl Worker {
-    /// Starts a sink on a free port. Which attempts of which hooks it refuses follows from the seed.
+    /// Starts a sink on a free port. The seed determines which attempts of which hooks it rejects.
     ///
     /// # Errors
-    /// When it cannot listen.
+    /// No port can be bound.
     pub async fn start(seed: u64, journal: Arc<Journal>) -> Result<Self, CannotInject> {
         Self::slow(seed, journal, 0..1).await
     }
 
-    /// The same, but every answer takes as many milliseconds as are drawn from the range.
+    /// Like [`Self::start`], but delays each response by a random time in `delay_ms`.
     ///
     /// # Errors
-    /// When it cannot listen.
+    /// No port can be bound.
     pub async fn slow(
         seed: u64,
         journal: Arc<Journal>,
@@ -61,7 +61,7 @@ impl Worker {
         Ok(Self { port, accepting })
     }
 
-    /// Where a node is to deliver to.
+    /// The URL for a node to deliver to.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}/hooks", self.port)
@@ -76,7 +76,7 @@ impl Drop for Worker {
 
 async fn serve(stream: TcpStream, seed: u64, journal: Arc<Journal>, delay_ms: Range<u64>) {
     let service = service_fn(|request| receive(request, seed, &journal, &delay_ms));
-    // A node that is killed breaks its connections; that is no error here.
+    // Connection errors are expected when the node is killed.
     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
@@ -99,7 +99,7 @@ async fn receive(
         return Ok(response);
     };
     let body = Digest::of(&body.to_bytes());
-    // A header that says otherwise is as wrong as a body that is: nobody sent what it names.
+    // A wrong digest header is as bad as a wrong body. Record the header's digest, which matches nothing that was sent.
     let body = match said.and_then(|said| said.parse().ok()) {
         Some(said) if said != body => said,
         _ => body,

@@ -1,4 +1,4 @@
-//! What a drill may change about a node before it is started.
+//! Changes to a node's setup before it starts.
 
 use std::ffi::OsString;
 
@@ -8,10 +8,10 @@ use super::NodeSetup;
 use crate::harness::drill::{CannotInject, OrCannot};
 
 impl NodeSetup {
-    /// Lays `patch` over the configuration, object by object.
+    /// Merges `patch` recursively into the configuration.
     ///
     /// # Errors
-    /// When the configuration cannot be read or written.
+    /// The configuration cannot be read or written.
     pub fn with_config(self, patch: &Value) -> Result<Self, CannotInject> {
         let text = std::fs::read(&self.config).or_cannot("read the node's configuration")?;
         let mut config: Value =
@@ -22,7 +22,7 @@ impl NodeSetup {
         Ok(self)
     }
 
-    /// Starts the node through another program that becomes it: `words`, and then the node's own.
+    /// Starts the node through a wrapper that execs it. The command line is `words` followed by the node's own.
     #[must_use]
     pub fn through<W: Into<OsString>>(mut self, words: impl IntoIterator<Item = W>) -> Self {
         self.wrapper = words.into_iter().map(Into::into).collect();

@@ -1,4 +1,4 @@
-//! Signals to a running node, and what it says about itself besides its status.
+//! Signals to a running node, and queries other than its status.
 
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::series::Series;
 
-/// Longest wait for `/ready`, which promises not to hang behind a disk.
+/// Timeout for `/ready`, which must not block on the disk.
 const READY_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What `/ready` answered.
+/// A response from `/ready`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub status: StatusCode,
@@ -30,7 +30,7 @@ impl Readiness {
         self.status == StatusCode::OK
     }
 
-    /// Why the store is not ready: `reasons.store`.
+    /// The reason that the store is not ready: `reasons.store`.
     #[must_use]
     pub fn store_reason(&self) -> Option<&str> {
         self.body.pointer("/reasons/store").and_then(Value::as_str)
@@ -47,22 +47,22 @@ pub struct TreeChild {
 
 impl Node {
     /// # Errors
-    /// When the process is gone.
+    /// The process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<(), CannotInject> {
         kill_process(self.pid()?, signal).or_cannot("send the node a signal")
     }
 
     /// # Errors
-    /// When it has none any more.
+    /// The process id is invalid.
     pub fn pid(&self) -> Result<Pid, CannotInject> {
         let raw = i32::try_from(self.child.id()).or_cannot("name the node's process")?;
         Pid::from_raw(raw).ok_or_else(|| CannotInject("name the node's process".to_owned()))
     }
 
-    /// Waits for the process to end by itself. Nothing when it does not within `within`.
+    /// Waits for the process to exit. Returns `None` on timeout.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// Waiting for the process fails.
     pub async fn ended(&mut self, within: Duration) -> Result<Option<ExitStatus>, CannotInject> {
         let began = Instant::now();
         loop {
@@ -74,15 +74,15 @@ impl Node {
         }
     }
 
-    /// What `/ready` of the ingest port answers.
+    /// Requests `/ready` on the ingest port.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// The node does not respond.
     pub async fn ready(&self) -> Result<Readiness, NoAnswer> {
         ready_at(self.setup.http_port).await
     }
 
-    /// Whether `/health` of the ingest port is green.
+    /// Returns whether `/health` on the ingest port responds with 200.
     pub async fn is_alive(&self) -> bool {
         let Ok(mut connection) = Connection::to_port(self.setup.http_port).await else {
             return false;
@@ -92,25 +92,25 @@ impl Node {
         answer.is_ok_and(|answer| answer.status == StatusCode::OK)
     }
 
-    /// Whether the control socket answers.
+    /// Returns whether the control socket responds.
     pub async fn control_answers(&self) -> bool {
         self.control(Method::GET, "/v1/status").await.is_ok()
     }
 
-    /// A scrape.
+    /// Scrapes the node's metrics.
     ///
     /// # Errors
-    /// When the node does not answer.
+    /// The node does not respond.
     pub async fn series(&self) -> Result<Series, CannotInject> {
         let answer =
             self.control(Method::GET, "/metrics").await.or_cannot("scrape the node's metrics")?;
         Ok(Series(String::from_utf8_lossy(&answer.body).into_owned()))
     }
 
-    /// Makes a child of the tree panic. Answers the status, 404 when it does not run at the moment.
+    /// Triggers a panic in a child of the supervision tree. Returns the status, which is 404 if the child is not running.
     ///
     /// # Errors
-    /// When there is no answer: whoever crashes the server it asks may not hear of it.
+    /// No response arrives, which can happen when the child is the server that handles this request.
     pub async fn crash(&self, child: &str) -> Result<StatusCode, NoAnswer> {
         let answer = self.control(Method::POST, &format!("/v1/crash?child={child}")).await?;
         Ok(answer.status)
@@ -119,7 +119,7 @@ impl Node {
     /// Every child of the supervision tree.
     ///
     /// # Errors
-    /// When the control socket does not answer: between two incarnations of it, say.
+    /// The control socket does not respond, for example while it restarts.
     pub async fn tree(&self) -> Result<Vec<TreeChild>, NoAnswer> {
         let answer = self.control(Method::GET, "/v1/tree").await?;
         let tree: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
@@ -127,10 +127,10 @@ impl Node {
         Ok(children.into_iter().flatten().filter_map(child).collect())
     }
 
-    /// An object of the node's segments: put, got or removed, by its control socket.
+    /// Puts, gets or deletes an object in the node's segment store, through the control socket.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// The node does not respond.
     pub async fn object(&self, method: Method, key: &str, body: Bytes) -> Result<Answer, NoAnswer> {
         let path = format!("/v1/blob/object?store=segments&key={key}");
         let mut connection = Connection::to_socket(&self.setup.control_socket()).await?;
@@ -146,17 +146,17 @@ impl Node {
         connection.send(Method::POST, path, &[], body.to_string().into(), CONTROL_PATIENCE).await
     }
 
-    /// The last lines the node wrote.
+    /// Returns the last lines of the node's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         self.setup.log_tail()
     }
 }
 
-/// What `/ready` answers on a port of this machine.
+/// Requests `/ready` on a loopback port.
 ///
 /// # Errors
-/// When there is no answer.
+/// The node does not respond.
 pub async fn ready_at(port: u16) -> Result<Readiness, NoAnswer> {
     let mut connection = Connection::to_port(port).await?;
     let answer = connection.send(Method::GET, "/ready", &[], Bytes::new(), READY_PATIENCE).await?;

@@ -1,4 +1,4 @@
-//! What a drilled node is started with.
+//! The configuration of a node under test.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -9,22 +9,22 @@ use crate::harness::load::{
     CROWDED, HOLDING, KEY_HEADER, LANE_HEADER, ORDERED_SOURCE, PREFIX, SECRET, SOURCES,
 };
 
-/// Base of the retry delays, in milliseconds: a drill does not wait for a sink as long as a node in production.
+/// Base retry delay in milliseconds, shorter than in production.
 const RETRY_BASE_MS: u64 = 20;
 
-/// How long a sink that failed some times in a row is left alone, at first and at most, in milliseconds: likewise.
+/// Initial and maximum open time of a sink's circuit breaker in milliseconds, also shorter than in production.
 const BREAKER_OPEN_MS: u64 = 200;
 const BREAKER_MAX_OPEN_MS: u64 = 1_000;
 
-/// The pen takes whatever a load forges.
+/// Quarantine rate and burst, high enough to admit every forged request.
 const HELD_AT_ONCE: u64 = 1_000_000;
 
-/// Hooks of the tenant of one source a second, and at once: less than the load sends, so that some are refused, each of
-/// which must be nowhere.
+/// Rate (hooks per second) and burst for one source's tenant. Both are below the load, so some requests are rejected, and
+/// those must not be stored or delivered.
 const LIMITED_PER_S: u64 = 100;
 const LIMITED_BURST: u64 = 50;
 
-/// Limits that the load meets and that it does not: for drills that judge what was refused.
+/// Configures a tenant limit that the load exceeds and a node limit that it does not, for drills that check rejections.
 #[must_use]
 pub fn limits() -> Value {
     let [_, limited, _] = SOURCES;
@@ -34,7 +34,7 @@ pub fn limits() -> Value {
     }})
 }
 
-/// The sources of the load, delivering to `sink_url`; two of them in order, where there are `lanes`.
+/// Configures the load's sources to deliver to `sink_url`. With `lanes`, two of them are ordered.
 pub(super) fn configuration(
     data_dir: &Path,
     http_port: u16,
@@ -93,7 +93,7 @@ pub(super) fn configuration(
     })
 }
 
-/// Whether a variable of the environment would be taken for a part of the configuration.
+/// Returns whether the node would read this environment variable as configuration.
 pub(super) fn is_configuration(variable: &OsStr) -> bool {
     variable == "PORT" || variable.as_encoded_bytes().starts_with(b"ANKUSA_")
 }

@@ -1,4 +1,4 @@
-//! A fault of the disk at the Nth call of a kind, set on the recorder's control page.
+//! A disk fault at the Nth call of a kind, set through the recorder's control page.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +8,20 @@ use tokio::time::sleep;
 use super::recorder::Recorder;
 use crate::harness::drill::CannotInject;
 
-/// Wait between two looks whether it has come.
+/// Interval for polling whether the fault has fired.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
-/// Which calls can fail.
+/// The kind of call that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calls {
     Syncs,
-    /// Writes, and whatever makes, moves or removes a name.
+    /// Writes, and calls that create, rename or remove a directory entry.
     Writes,
     Reads,
 }
 
 impl Calls {
-    /// The word that counts down to the one that fails, and the word of what it says.
+    /// Returns the control page words for the countdown and the errno.
     #[must_use]
     pub fn words(self) -> (Word, Word) {
         match self {
@@ -39,16 +39,16 @@ pub struct Fault {
     /// The first call that fails, from 1.
     pub nth: u64,
     pub errno: i32,
-    /// Every later call fails too, until it is healed.
+    /// Every later call also fails, until the fault is cleared.
     pub sticky: bool,
-    /// Bytes of a failing write that land before the rest fails; 0: none.
+    /// The number of bytes that a failing write stores before it fails.
     pub short_bytes: u64,
-    /// Only calls on paths that contain this; empty: on every path.
+    /// Only calls on paths that contain this string fail. Empty matches every path.
     pub filter: &'static str,
 }
 
 impl Fault {
-    /// In words.
+    /// Describes the fault for a report.
     #[must_use]
     pub fn place(&self) -> String {
         let Self { calls, nth, errno, sticky, short_bytes, filter } = self;
@@ -67,10 +67,10 @@ impl Fault {
 }
 
 impl Recorder {
-    /// Sets a fault. The recorded process meets it at its Nth call from now.
+    /// Sets a fault. The recorded process hits it at its Nth call from now.
     ///
     /// # Errors
-    /// When the control page cannot be written.
+    /// The control page cannot be written.
     pub fn arm(&self, fault: &Fault) -> Result<(), CannotInject> {
         let (countdown, errno) = fault.calls.words();
         let filter = fault.filter.as_bytes();
@@ -83,10 +83,10 @@ impl Recorder {
         self.set(countdown, fault.nth)
     }
 
-    /// Takes it back.
+    /// Clears the fault.
     ///
     /// # Errors
-    /// When the control page cannot be written.
+    /// The control page cannot be written.
     pub fn heal(&self) -> Result<(), CannotInject> {
         for word in
             [Word::FailSync, Word::FailWrite, Word::FailRead, Word::Sticky, Word::ShortWrite]
@@ -96,18 +96,18 @@ impl Recorder {
         Ok(())
     }
 
-    /// Whether it has come.
+    /// Returns whether the fault has fired.
     ///
     /// # Errors
-    /// When the control page cannot be read.
+    /// The control page cannot be read.
     pub fn has_fired(&self) -> Result<bool, CannotInject> {
         Ok(self.get(Word::SeenFaults)? > 0)
     }
 
-    /// Waits until it has come, holds it for `hold`, and heals. Answers when it was healed.
+    /// Waits until the fault fires, and clears it after `hold`. Returns the time at which it was cleared.
     ///
     /// # Errors
-    /// When the control page cannot be used.
+    /// The control page cannot be read or written.
     pub async fn heal_after(&self, hold: Duration) -> Result<Instant, CannotInject> {
         while !self.has_fired()? {
             sleep(LOOK_AGAIN).await;

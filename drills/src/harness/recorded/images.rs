@@ -1,4 +1,4 @@
-//! Every cut of a recording, in every legal shape, opened and judged without a node.
+//! Builds the crash images of a recording for every cut and policy, and checks them without a node.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,22 +13,23 @@ use crate::harness::node::store_below;
 use crate::harness::reader::{CannotRead, Reader};
 use crate::harness::scratch::Scratch;
 
-/// A name survives only where its directory was synced: harsher than ext4 or XFS, and what POSIX promises.
+/// A directory entry survives only if its directory was synced. This is all that POSIX promises, and harsher than ext4 or
+/// XFS.
 pub const NAME_RULE: NameRule = NameRule::Strict;
 
-/// A recording, and what is asked of it.
+/// A recording, and the parameters for checking it.
 #[derive(Clone, Copy)]
 pub struct Recording<'a> {
     /// The recorded directory, a node's data directory, as it was before the first operation.
     pub base: &'a Disk,
     pub ops: &'a [Op<'a>],
     pub timeline: &'a Timeline,
-    /// What earlier stores of the same node had made durable.
+    /// The seqs that earlier runs of the same node made durable.
     pub history: &'a SeqHistory,
     pub seed: u64,
-    /// In what shapes a cut leaves the disk.
+    /// The policies that determine the disk's state after a cut.
     pub policies: &'a [Policy],
-    /// How many images are drawn of each cut and shape.
+    /// The number of random images per cut and policy.
     pub draws: u64,
 }
 
@@ -41,7 +42,7 @@ pub struct Shot {
 }
 
 impl Shot {
-    /// Where it was taken, in words.
+    /// Describes the image's cut and policy for a report.
     #[must_use]
     pub fn place(&self) -> String {
         let (at, policy) = (self.cut.end, self.policy.name());
@@ -49,7 +50,7 @@ impl Shot {
         format!("cut at operation {at}, {policy}{drawn}")
     }
 
-    /// What the image is drawn with: the same whichever thread builds it, and whatever was looked at before.
+    /// Returns the RNG that builds the image. It depends on neither the thread nor the images checked before.
     #[must_use]
     pub fn rng(&self, seed: u64) -> Rng {
         let at = u64::try_from(self.cut.end).unwrap_or(0);
@@ -59,7 +60,7 @@ impl Shot {
     }
 }
 
-/// What is wrong with one image.
+/// A problem found in one image.
 #[derive(Clone, Debug)]
 pub struct Finding {
     pub shot: Shot,
@@ -69,7 +70,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Where it was found, in words.
+    /// Describes the finding's location for a report.
     #[must_use]
     pub fn place(&self) -> String {
         let restarted = if self.restarted { ", node restarted" } else { "" };
@@ -81,25 +82,25 @@ impl Finding {
 #[derive(Clone, Debug)]
 pub enum What {
     Broken(Broken),
-    /// The same, and nothing but lanes that the next start may find: a node has to show that it does.
+    /// Only stalled lanes, which the next start may repair. A real node must show that it does.
     Stalled(Broken),
-    /// The database does not open, or breaks, or no node comes up on it: nothing can be judged.
+    /// The database cannot be opened or read, or a node does not start on it, so nothing can be checked.
     Unreadable(String),
 }
 
-/// What came of looking at many images.
+/// The result of checking many images.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub images: BTreeMap<&'static str, u64>,
-    /// Images of other bytes than the one before them under their policy: those that had to be opened.
+    /// Images that had to be opened because they differ from the previous image of their policy.
     pub opened: u64,
-    /// Images whose log is damaged in its middle, which an honest cut can do. They were judged as far as they read.
+    /// Images with mid-WAL corruption, which a legal cut can cause. They were checked up to the corruption.
     pub damaged: Vec<Shot>,
     pub findings: Vec<Finding>,
 }
 
 impl Outcome {
-    /// Adds what came of looking at others.
+    /// Merges the result of other images.
     pub fn add(&mut self, other: Self) {
         for (policy, images) in other.images {
             *self.images.entry(policy).or_default() += images;
@@ -110,10 +111,10 @@ impl Outcome {
     }
 }
 
-/// Judges every image of these cuts, on every processor.
+/// Checks every image of these cuts, using all cores.
 ///
 /// # Errors
-/// When an image cannot be built.
+/// An image cannot be built.
 pub fn judge_all(
     recording: Recording<'_>,
     cuts: &[Cut],
@@ -140,7 +141,7 @@ pub fn judge_all(
     })
 }
 
-/// One thread's work place: a disk that is replayed once, and a directory per policy that shows image after image.
+/// One thread's state: a disk that is replayed once, and one directory per policy that is reused for successive images.
 struct Bench<'a> {
     recording: Recording<'a>,
     disk: Disk,
@@ -154,21 +155,21 @@ struct Bench<'a> {
 struct View {
     policy: Policy,
     mirror: Mirror,
-    /// What the image on show holds. Nothing before the first.
+    /// The content of the current image; `None` before the first.
     read: Option<Read>,
 }
 
-/// What came of reading an image.
+/// The result of reading an image.
 enum Read {
     Whole(Dump),
-    /// Up to a damage of the log.
+    /// The rows before a corrupt WAL record.
     Damaged(Dump),
     Refused(String),
 }
 
 impl Read {
-    /// A cut that reorders pages may damage the log in its middle, and what was synced is all before that. Any other shape
-    /// leaves a log whose end alone is torn.
+    /// A cut that reorders pages may corrupt the middle of the WAL, but only after everything that was synced. Every
+    /// other policy can only tear the WAL's tail.
     fn of(reader: &Reader, store: &Path, policy: Policy) -> Self {
         match reader.dump(store) {
             Ok(dump) => Self::Whole(dump),

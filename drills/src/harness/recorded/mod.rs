@@ -1,16 +1,15 @@
-//! Drills that cut one recording at every operation: what they share.
+//! Shared by the drills that cut one recording at every operation.
 //!
-//! A node runs under the recorder and takes hooks; every operation it asks of the disk is in one totally ordered log,
-//! with every answer and every delivery in its place among them. Then, before each of these operations, the disk is built
-//! as a cut at that moment could have left it, and judged: what was acked by then is there or was delivered, what was
-//! refused is not, counters are counts, rows fit. A sample of the images is given to a real node, which must come up by
-//! itself and deliver the rest.
+//! A node ingests hooks under the recorder, which writes every disk operation, response and delivery to one totally
+//! ordered log. For the moment before each operation, the drill builds the disk image that a crash could have left, and
+//! checks it: acked hooks are stored or delivered, rejected hooks are absent, counters match the rows, and the rows are
+//! consistent. A real node is started on a sample of the images, and must recover unaided and deliver the rest.
 //!
-//! Half way through, one fsync fails, as on a disk that loses a page and says so once. The hooks it was to make durable
-//! are refused, and from then on no image may hold them.
+//! Halfway through, one fsync fails, as on a disk that loses a page and reports it once. The hooks that it covered are
+//! rejected, and no later image may contain them.
 //!
-//! The recorded node's fsyncs take a while: as long as on a real disk, so that whoever answers before the fsync returns is
-//! caught, on a machine whose fsync costs nothing too.
+//! The recorded node's fsyncs are delayed to take as long as on a real disk. A response sent before the fsync returns is
+//! therefore caught even on a machine with instant fsyncs.
 
 pub mod fault;
 pub mod images;
@@ -40,33 +39,35 @@ const HOOKS: u64 = 2_000;
 /// Concurrent clients while recording.
 const CLIENTS: usize = 32;
 
-/// Images looked at unless asked otherwise: what takes about a minute.
+/// The default number of images to check, which takes about a minute.
 const IMAGES: u64 = 2_400;
 
 /// One image in this many is also given to a real node.
 const RESTART_ONE_IN: usize = 120;
 
-/// Images with stalled lanes and nothing else wrong that a real node may put right, at most. More are no passing moment.
+/// The maximum number of images with only stalled lanes that a real node may repair. More than this is not a transient
+/// state.
 const RESTART_STALLED: usize = 4;
 
-/// Damaged images that are also given to a real node, at most: it must show that nothing acked lies behind the damage.
+/// The maximum number of images with a corrupt WAL that a real node is started on. It must prove that no acked hook
+/// follows the corruption.
 const RESTART_DAMAGED: usize = 8;
 
-/// A drill of this kind.
+/// A drill that checks the crash images of one recording.
 #[derive(Clone, Copy, Debug)]
 pub struct ImageDrill {
     pub name: &'static str,
-    /// In what shapes a cut leaves the disk.
+    /// The policies that determine the disk's state after a cut.
     pub policies: &'static [Policy],
-    /// How many images are drawn of each cut and shape.
+    /// The number of random images per cut and policy.
     pub draws: u64,
 }
 
 impl ImageDrill {
-    /// Records one session and judges its images.
+    /// Records one session and checks its images.
     ///
     /// # Errors
-    /// When the drill could not do what it is about.
+    /// The drill could not inject its fault.
     pub fn run(&self, options: &DrillOptions) -> Result<Report, CannotInject> {
         let started = Instant::now();
         control::calibrate(options.seed)?;
@@ -110,7 +111,7 @@ impl ImageDrill {
         let mut outcome = images::judge_all(recording, &cuts, &scratch)?;
         report.count("images_a_minute", a_minute(&outcome, judging));
         let mut shots = to_restart(recording, &cuts, &outcome);
-        // Unless they are too many, the node that is started on them decides.
+        // If few images have stalled lanes, restarting a node on them decides the result.
         let is_stalled = |finding: &Finding| matches!(finding.what, What::Stalled(_));
         let stalled: Vec<Shot> =
             outcome.findings.iter().filter(|finding| is_stalled(finding)).map(|f| f.shot).collect();
@@ -132,7 +133,8 @@ impl ImageDrill {
         Ok(report)
     }
 
-    /// Every how many cuts to look: as asked, or for about as many images as asked for.
+    /// Returns the step between checked cuts: `--stride` if set, else the step that yields about the requested number of
+    /// images.
     fn stride(&self, options: &DrillOptions, cuts: usize) -> usize {
         let number = |asked: u64| usize::try_from(asked).unwrap_or(usize::MAX);
         let images = number(options.cycles.unwrap_or(IMAGES)).max(1);
@@ -142,7 +144,7 @@ impl ImageDrill {
 }
 
 trait OrVoid<T> {
-    /// A node that does not come up on an empty disk says nothing about crashes.
+    /// Treats a node that does not start on an empty disk as a setup failure, since no crash was tested.
     fn or_void(self) -> Result<T, CannotInject>;
 }
 
@@ -157,7 +159,7 @@ impl<T> OrVoid<T> for Result<T, NotRecorded> {
     }
 }
 
-/// Some images drawn from the seed, and some of those whose log is damaged.
+/// Picks the images to restart a node on: a seeded sample, and some with a corrupt WAL.
 fn to_restart(recording: Recording<'_>, cuts: &[Cut], outcome: &Outcome) -> Vec<Shot> {
     let images = outcome.images.values().sum::<u64>();
     let count = usize::try_from(images).unwrap_or(0).div_ceil(RESTART_ONE_IN);
@@ -173,7 +175,7 @@ fn a_minute(outcome: &Outcome, since: Instant) -> u64 {
     images.saturating_mul(60_000) / elapsed_ms.max(1)
 }
 
-/// Adds how many images were looked at.
+/// Adds the image counts to a report.
 pub fn count_images(report: &mut Report, outcome: &Outcome) {
     let unreadable = |finding: &&Finding| matches!(finding.what, What::Unreadable(_));
     report.count("images", outcome.images.values().sum::<u64>());
@@ -183,7 +185,7 @@ pub fn count_images(report: &mut Report, outcome: &Outcome) {
     report.count("images_unreadable", outcome.findings.iter().filter(unreadable).count());
 }
 
-/// Adds findings to a report, with where they were found.
+/// Adds findings to a report, with their locations.
 pub fn tell(report: &mut Report, place: &str, findings: impl IntoIterator<Item = Finding>) {
     for finding in findings {
         let place = format!("{place}{}", finding.place());

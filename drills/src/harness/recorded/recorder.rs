@@ -1,4 +1,4 @@
-//! The recorder's side of a drill: where it logs, what it is told, and the library that is loaded.
+//! The drill's interface to the recorder: its log, its control page and the preloaded library.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -10,10 +10,10 @@ use ankusa_drills_replay::control::{FILTER_OFFSET, PAGE_BYTES, Word};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::scratch::Scratch;
 
-/// The library's file name, as cargo makes it.
+/// The library's file name, as built by Cargo.
 const LIBRARY: &str = "libankusa_drills_shim.so";
 
-/// Overrides where the library is looked for.
+/// The environment variable that overrides the library's path.
 const VARIABLE: &str = "ANKUSA_DRILLS_SHIM";
 
 /// One recording: an empty root, a log, a mark file and a control page.
@@ -30,7 +30,7 @@ impl Recorder {
     /// Prepares a recording in a scratch directory.
     ///
     /// # Errors
-    /// When the library is not there, or the files cannot be made.
+    /// The library is missing, or the files cannot be created.
     pub fn new(scratch: &Scratch) -> Result<Self, CannotInject> {
         let root = scratch.subdirectory("root")?;
         let [log, mark, page] = ["oplog", "mark", "page"].map(|name| scratch.path().join(name));
@@ -57,8 +57,8 @@ impl Recorder {
         &self.mark
     }
 
-    /// What makes a process be recorded. Its fsyncs are logged and not carried out: the cut is modelled, and a drill on a
-    /// machine whose disk is busy takes as long as any other.
+    /// Returns the environment that records a process. Its fsyncs are logged but not executed: the cut is simulated
+    /// anyway, and a busy disk then does not slow the drill.
     #[must_use]
     pub fn environment(&self) -> Vec<(OsString, OsString)> {
         let path = |path: &Path| path.as_os_str().to_owned();
@@ -72,10 +72,10 @@ impl Recorder {
         ]
     }
 
-    /// Sets a word of the control page. The recorded process sees it at once.
+    /// Sets a word of the control page. The recorded process sees it immediately.
     ///
     /// # Errors
-    /// When the page cannot be written.
+    /// The page cannot be written.
     pub fn set(&self, word: Word, value: u64) -> Result<(), CannotInject> {
         let page =
             File::options().write(true).open(&self.page).or_cannot("open the control page")?;
@@ -89,10 +89,10 @@ impl Recorder {
         page.write_all_at(filter, FILTER_OFFSET).or_cannot("write the control page")
     }
 
-    /// What a word of the control page holds now: a fault, or what was counted.
+    /// Reads a word of the control page: a fault setting or a counter.
     ///
     /// # Errors
-    /// When the page cannot be read.
+    /// The page cannot be read.
     pub fn get(&self, word: Word) -> Result<u64, CannotInject> {
         let page = File::open(&self.page).or_cannot("open the control page")?;
         let mut value = [0; 8];
@@ -100,7 +100,7 @@ impl Recorder {
         Ok(u64::from_le_bytes(value))
     }
 
-    /// What makes a process meet faults, without being recorded.
+    /// Returns the environment that injects faults into a process without recording it.
     #[must_use]
     pub fn environment_of_faults(&self) -> Vec<(OsString, OsString)> {
         let mut environment = self.environment();
@@ -108,16 +108,16 @@ impl Recorder {
         environment
     }
 
-    /// The whole log.
+    /// Reads the operation log.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// The log cannot be read.
     pub fn read_log(&self) -> Result<Vec<u8>, CannotInject> {
         std::fs::read(&self.log).or_cannot("read the operation log")
     }
 }
 
-/// The library: where the variable says, or beside this program, or where cargo puts what a program depends on.
+/// Finds the library: at the path in [`VARIABLE`], next to this executable, or in Cargo's `deps` directory.
 pub(crate) fn find_library() -> Result<PathBuf, CannotInject> {
     if let Some(path) = std::env::var_os(VARIABLE) {
         return PathBuf::from(path)

@@ -1,4 +1,4 @@
-//! Some of the images again, with a real node: it must come up on them by itself, and then keep every promise to the end.
+//! Starts a real node on some of the images. It must recover unaided and then keep every guarantee until drained.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::harness::reader::Reader;
 use crate::harness::scratch::Scratch;
 use crate::harness::worker::Worker;
 
-/// Longest wait for a restarted node to deliver what it owes.
+/// Timeout for a restarted node to finish its pending deliveries.
 const DRAINED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Images of `cuts` drawn from the seed, to start a node on.
+/// Picks a seeded sample of the images of `cuts` to start a node on.
 #[must_use]
 pub fn draw(recording: Recording<'_>, cuts: &[Cut], count: usize) -> Vec<Shot> {
     let mut rng = Rng::new(recording.seed.rotate_left(41));
@@ -36,10 +36,10 @@ pub fn draw(recording: Recording<'_>, cuts: &[Cut], count: usize) -> Vec<Shot> {
     drawn
 }
 
-/// Starts a node on each of these images. Answers what was wrong.
+/// Starts a node on each of these images and returns the findings.
 ///
 /// # Errors
-/// When an image cannot be built, or no node be started at all.
+/// An image cannot be built, or a node cannot be spawned.
 pub async fn judge_some(
     recording: Recording<'_>,
     mut shots: Vec<Shot>,
@@ -67,8 +67,8 @@ pub async fn judge_some(
     Ok(findings)
 }
 
-/// Starts a node on an image, lets it deliver what it owes, and judges what was told before the cut against all that was
-/// delivered, before and after.
+/// Starts a node on an image and lets it drain. Checks the responses from before the cut against all deliveries, from
+/// before and after it.
 async fn restart(
     recording: Recording<'_>,
     cut: Cut,
@@ -82,7 +82,8 @@ async fn restart(
         history.learn(&dump);
     }
     let journal = Arc::new(Journal::new());
-    // What still waits is what the recorded sink refused: the same sink would refuse all of it again, in a row.
+    // Use another seed: the pending hooks are those that the recorded sink rejected, and the same seed would reject them
+    // all again in a row.
     let worker = Worker::start(recording.seed.rotate_left(23), Arc::clone(&journal)).await?;
     let node = match NodeSetup::with_lanes(directory, data_dir, &worker.url())?.start().await {
         Ok(node) => node,

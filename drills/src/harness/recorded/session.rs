@@ -1,4 +1,4 @@
-//! One run of a node under the recorder: started, loaded, hit by a failing fsync, and ended.
+//! One run of a node under the recorder: start, load, an optional fsync failure, and shutdown.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use crate::harness::node::{NodeSetup, NotReady, limits};
 use crate::harness::scratch::Scratch;
 use crate::harness::worker::Worker;
 
-/// How long an fsync takes at least, in microseconds.
+/// The minimum duration of an fsync, in microseconds.
 const SYNC_DELAY_US: u64 = 2_000;
 
-/// What the one failing fsync says: input/output error.
+/// The errno of the failing fsync.
 const EIO: u64 = 5;
 
-/// Wait between two looks at how far the load is.
+/// Interval for polling the load's progress.
 const LOOK_AGAIN: Duration = Duration::from_millis(2);
 
-/// Longest wait for the recorded node to deliver everything.
+/// Timeout for the recorded node to deliver everything.
 const DRAINED_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a node is put through while it is recorded.
+/// The workload and faults of a recorded run.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub seed: u64,
@@ -40,27 +40,27 @@ pub struct Session {
     pub ends: Ends,
 }
 
-/// How a session ends.
+/// The way that a session ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ends {
-    /// Everything delivered, then stopped as an operator would.
+    /// The node drains and is stopped gracefully.
     Stopped,
-    /// Killed as soon as the last request is answered.
+    /// The node is killed right after the last response.
     Killed,
 }
 
-/// What came of it, but for the log.
+/// The result of a session, apart from its log.
 #[derive(Clone, Copy, Debug)]
 pub struct Recorded {
     pub tally: Tally,
-    /// Everything was delivered and the node ended well; always, where it was killed.
+    /// The node drained and exited cleanly. Always true if it was killed.
     pub ended_well: bool,
 }
 
-/// Why there is no recording.
+/// The reason that recording failed.
 #[derive(Debug)]
 pub enum NotRecorded {
-    /// The node did not come up on what the disk held.
+    /// The node did not start on the disk's contents.
     Down(NotReady),
     CannotInject(CannotInject),
 }
@@ -72,10 +72,10 @@ impl From<CannotInject> for NotRecorded {
 }
 
 impl Session {
-    /// Runs it.
+    /// Runs the session.
     ///
     /// # Errors
-    /// When the node does not come up, or the session cannot be recorded.
+    /// The node does not start, or the session cannot be recorded.
     pub async fn record(
         &self,
         scratch: &Scratch,

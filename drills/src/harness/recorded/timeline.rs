@@ -1,4 +1,4 @@
-//! A recording as a timeline: which operations can be cut at, and what had been promised at each.
+//! A recording as a timeline: the possible cuts, and the responses and deliveries before each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,19 +9,19 @@ use ankusa_drills_replay::Op;
 use crate::harness::journal::Event;
 use crate::harness::load::LoadPlan;
 
-/// A moment at which the power may go: everything before operation `end` happened, and nothing from it on.
+/// A possible moment of power loss: the operations before `end` happened, and no others.
 ///
-/// The disk has been as it is since just after the operation before `begin`: from `begin` on there are only marks.
+/// The operations in `begin..end` are all marks, so the disk is unchanged throughout that range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub begin: usize,
     pub end: usize,
 }
 
-/// What had happened before a recording began.
+/// The history before a recording began.
 #[derive(Clone, Debug, Default)]
 pub struct Past {
-    /// Requests, each with the outcome it will always have.
+    /// Requests with their final outcomes.
     pub requests: Vec<Request>,
     pub deliveries: Vec<Delivery>,
 }
@@ -62,7 +62,7 @@ impl Timeline {
         &self.cuts
     }
 
-    /// Where in the log the first client was answered; the end of the log if none was.
+    /// Returns the log position of the first response, or `usize::MAX` if there is none.
     #[must_use]
     pub fn first_answer(&self) -> usize {
         let answers = |event: &Event| matches!(event, Event::Answered { .. });
@@ -70,7 +70,7 @@ impl Timeline {
         first.map_or(usize::MAX, |(at, _)| *at)
     }
 
-    /// Where in the log hooks were acked again after some had been refused; the end of the log if they were not.
+    /// Returns the log position of the first ack after a rejection, or `usize::MAX` if there is none.
     #[must_use]
     pub fn acks_again(&self) -> usize {
         let refuses =
@@ -81,8 +81,8 @@ impl Timeline {
         events.find(|(_, event)| acks(event)).map_or(usize::MAX, |(at, _)| *at)
     }
 
-    /// What clients knew at a cut, of all that is in `requests` (see [`Self::unanswered`]). Whatever had not been answered
-    /// is unknown.
+    /// Returns `requests` (see [`Self::unanswered`]) with the outcomes that clients knew at a cut. Requests without a
+    /// response by then stay unknown.
     #[must_use]
     pub fn requests_at(&self, cut: Cut, requests: &[Request]) -> Vec<Request> {
         let mut known = requests.to_vec();
@@ -100,18 +100,18 @@ impl Timeline {
         known
     }
 
-    /// Every request of the past as it was answered, then every request of the recording, unanswered.
+    /// Returns the past requests with their outcomes, followed by the recording's requests with unknown outcomes.
     #[must_use]
     pub fn unanswered(&self) -> Vec<Request> {
         let new = self.numbers.clone().map(|number| self.plan.request(number, Outcome::Unknown));
         self.past.requests.iter().cloned().chain(new).collect()
     }
 
-    /// What the sink saw before a cut, as the strictest judge would have it.
+    /// Returns the deliveries before a cut, under the strictest interpretation.
     ///
-    /// While the disk stood still, from `begin` to `end`, hooks were acked and hooks were delivered. The power could have
-    /// gone at any point between: a hook that was acked, and delivered only later, had to be on the disk in the meantime.
-    /// Such a delivery was seen, and does not count as accepted.
+    /// Hooks may be acked and delivered between `begin` and `end`, while the disk is unchanged. Power could fail at any
+    /// point in that range, so a hook that was acked first and delivered later had to be on disk in between. Such a
+    /// delivery is returned as seen but not accepted.
     #[must_use]
     pub fn deliveries_at(&self, cut: Cut) -> Vec<Delivery> {
         let mut acked: BTreeSet<&str> = self.past.requests.iter().filter_map(acked_id).collect();
