@@ -1,6 +1,6 @@
-//! The rules that can be broken on purpose, and whether this build breaks one.
+//! The canaries: Cargo features that each break one rule deliberately.
 
-/// Every canary: its feature, and whether this build carries it.
+/// Each canary's feature, and whether it is enabled in this build.
 pub const ALL: [(&str, bool); 22] = [
     ("canary-ack-before-apply", cfg!(feature = "canary-ack-before-apply")),
     ("canary-ack-before-sync", cfg!(feature = "canary-ack-before-sync")),
@@ -26,7 +26,7 @@ pub const ALL: [(&str, bool); 22] = [
     ("canary-trust-manifest", cfg!(feature = "canary-trust-manifest")),
 ];
 
-/// The canaries this build carries. None, but for a build that is to be caught.
+/// Returns the canaries enabled in this build. A normal build has none.
 #[must_use]
 pub fn carried() -> Vec<&'static str> {
     ALL.into_iter().filter(|(_, carried)| *carried).map(|(name, _)| name).collect()

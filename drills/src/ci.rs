@@ -1,4 +1,4 @@
-//! Every drill of the table in its short form, with one seed, in at most [`LIMIT`], with one report.
+//! Runs the short form of every CI drill with one seed, within [`LIMIT`], and produces one report.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -8,16 +8,16 @@ use serde::Serialize;
 use crate::harness::drill::{DrillOptions, Report, Verdict};
 use crate::table::DRILLS;
 
-/// The longest a run may take. A drill that would begin later is skipped, which fails the run.
+/// The time limit of a run. A drill that would start later is skipped, which fails the run.
 pub const LIMIT: Duration = Duration::from_secs(900);
 
-/// What one drill came to.
+/// The result of one drill.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum Line {
     Pass(Timed),
     Violated(Timed),
-    /// Nothing is known. `expected` where the table says that it needs what this machine lacks.
+    /// The drill has no result. `expected` is true if this machine lacks a requirement listed in the table.
     Skipped {
         drill: &'static str,
         reason: String,
@@ -25,7 +25,7 @@ pub enum Line {
     },
 }
 
-/// A drill that ran. Its own report has the verdict too, under the same name and with the same value.
+/// A drill that ran. Its report repeats the verdict, with the same field name and value.
 #[derive(Clone, Debug, Serialize)]
 pub struct Timed {
     pub drill: &'static str,
@@ -34,7 +34,7 @@ pub struct Timed {
     pub report: Report,
 }
 
-/// The whole run. Serialized, it is the one line of JSON.
+/// The result of the run, serialized as one line of JSON.
 #[derive(Clone, Debug, Serialize)]
 pub struct CiReport {
     pub seed: u64,
@@ -43,18 +43,18 @@ pub struct CiReport {
     pub drills: Vec<Line>,
 }
 
-/// How a run ended.
+/// The verdict of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Overall {
     Pass,
     Violated,
-    /// Nothing was violated, and something that should have been tried was not.
+    /// No violation was found, but a drill that should have run did not.
     Incomplete,
 }
 
 impl Overall {
-    /// What a run comes to: a violation says more than anything that was not tried.
+    /// Computes the verdict. A violation takes precedence over a skipped drill.
     #[must_use]
     pub fn of(lines: &[Line]) -> Self {
         let mut overall = Self::Pass;
@@ -69,7 +69,7 @@ impl Overall {
     }
 }
 
-/// Runs them all. What goes on is told on standard error.
+/// Runs the drills and logs progress to standard error.
 #[must_use]
 pub fn run(seed: u64) -> CiReport {
     let started = Instant::now();
@@ -107,7 +107,7 @@ pub fn run(seed: u64) -> CiReport {
 }
 
 fn tell(line: &str) {
-    // Whoever closed it does not want to hear more.
+    // Ignore a closed standard error.
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 

@@ -15,15 +15,15 @@ use ankusa_drills::harness::{control, node};
 use ankusa_drills::table::DRILLS;
 use clap::{Parser, Subcommand};
 
-/// The drill found a violation, or a bench missed a bar.
+/// Exit status: the drill found a violation, or a benchmark missed a threshold.
 const VIOLATED: u8 = 1;
-/// The drill could not do what it is about.
+/// Exit status: the drill could not inject its fault.
 const CANNOT_INJECT: u8 = 2;
 
-/// How often a drill that is expected to find something may run before it has failed to.
+/// The maximum number of runs with `--expect-violation`.
 const CANARY_RUNS_MOST: u64 = 10;
 
-/// Crash drills and benches of an Ankusa node. Exit status: 0 pass, 1 violated, 2 could not inject.
+/// Crash drills and benchmarks for Ankusa node. Exit status: 0 passed, 1 violation found, 2 could not inject the fault.
 #[derive(Parser)]
 #[command(name = "ankusa-drills", version)]
 struct Arguments {
@@ -33,78 +33,77 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List the drills and benches.
+    /// List the drills and benchmarks.
     List,
-    /// Run every drill in its short form, at most 15 minutes in all, and print one line of JSON. Exit status 2: something
-    /// that this machine can do was not done.
+    /// Run the short form of every drill, within 15 minutes in total, and print one line of JSON. Exits 2 if a drill that
+    /// this machine supports did not run.
     Ci {
-        /// What everything random follows from. Default: the day, as in 20260131.
+        /// Random seed. Default: today's UTC date, such as 20260131.
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// List the builds to be caught, a line each: the feature, the drill, the arguments to run it with.
+    /// List the canary builds, one per line: the feature, the drill that must detect it, and the drill's arguments.
     Canaries,
     /// Run a drill.
     Run {
         name: String,
-        /// What everything random follows from.
+        /// Random seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How often to break something.
+        /// Number of faults to inject. `list` shows the unit for each drill.
         #[arg(long, conflicts_with = "seconds")]
         cycles: Option<u64>,
-        /// How long to go on breaking things.
+        /// Inject faults for this many seconds.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Look at every Nth cut only, in drills that look at cuts.
+        /// Check only every Nth cut, in drills that check cuts.
         #[arg(long)]
         stride: Option<u64>,
-        /// Rows of a backlog, in drills that make one.
+        /// Backlog size in rows, in drills that build a backlog.
         #[arg(long)]
         rows: Option<u64>,
-        /// Answer with one line of JSON.
+        /// Print the report as one line of JSON.
         #[arg(long)]
         json: bool,
-        /// Pass if, and only if, the drill finds an invariant violated: for builds with a rule broken on purpose. Runs
-        /// again with the next seeds, up to ten times, until it does.
+        /// Pass only if the drill finds a violated invariant, for canary builds. Tries up to ten consecutive seeds.
         #[arg(long)]
         expect_violation: bool,
     },
-    /// Run a bench.
+    /// Run a benchmark.
     Bench {
         name: String,
-        /// Exit 0 whether or not every bar was passed.
+        /// Exit 0 even if a threshold is missed.
         #[arg(long)]
         report: bool,
-        /// How often the floors and the node take turns.
+        /// Number of rounds, each of which measures the baselines and the node.
         #[arg(long)]
         rounds: Option<usize>,
-        /// Seconds of each load.
+        /// Duration of each load, in seconds.
         #[arg(long)]
         seconds: Option<u64>,
-        /// Connections of the load.
+        /// Number of client connections.
         #[arg(long)]
         connections: Option<usize>,
-        /// Rows of a store that is called large.
+        /// Number of rows in the large store.
         #[arg(long)]
         rows: Option<u64>,
-        /// Dedupe keys a store is filled with.
+        /// Number of keys to prefill: dedupe keys for `dedupe`, objects to list for `blob`.
         #[arg(long)]
         keys: Option<u64>,
         /// Size of the store that `backup` restores, in MiB. Default: 2048.
         #[arg(long)]
         store_mib: Option<u64>,
-        /// Answer with the line of JSON alone.
+        /// Print only the line of JSON.
         #[arg(long)]
         json: bool,
-        /// Where the stores are made, on the disk to be measured. Default: below the working directory.
+        /// Directory for the stores, on the disk to measure. Default: the working directory.
         #[arg(long)]
         dir: Option<PathBuf>,
     },
     /// The program that calibrates the recorder.
     #[command(name = control::COMMAND, hide = true)]
     Control { file: PathBuf, mark: PathBuf },
-    /// The file system that forgets.
+    /// The FUSE file system that drops unsynced data.
     #[command(name = forgetful::COMMAND, hide = true)]
     Forgetful { at: PathBuf },
 }
@@ -112,7 +111,7 @@ enum Command {
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     match arguments.next().as_deref() {
-        // The node has a command line of its own.
+        // The node parses its own arguments.
         Some(node::COMMAND) => return ankusa_node::run(arguments),
         Some(queue::part::COMMAND) => return queue::part::run(&arguments.collect::<Vec<_>>()),
         Some(floor::COMMAND) => return floor::run(&arguments.collect::<Vec<_>>()),
@@ -189,18 +188,18 @@ fn ci_form(drill: &Drill) -> String {
 fn canaries() -> ExitCode {
     let mut lines: Vec<String> = DRILLS
         .iter()
-        // What this machine cannot run it cannot be caught with here.
+        // Omit drills that this machine cannot run.
         .filter(|drill| drill.needs.missing().is_none())
         .flat_map(|drill| drill.canaries.iter().map(move |canary| (canary, drill)))
         .map(|(canary, drill)| format!("{canary} {} {}", drill.name, drill.canary_form))
         .collect();
-    // One build after the other, whichever drills must catch it.
+    // Group by canary, so that each is built only once.
     lines.sort();
     lines.iter().for_each(|line| say(line.trim_end()));
     ExitCode::SUCCESS
 }
 
-/// A build with a rule broken on purpose proves nothing about the others, and must not be taken for one of them.
+/// Returns an error in a canary build, whose results must not be mistaken for those of a normal build.
 fn canary_refusal() -> Option<CannotInject> {
     let carried = canary::carried();
     (!carried.is_empty()).then(|| {
@@ -231,13 +230,13 @@ fn run_ci(seed: u64) -> ExitCode {
     }
 }
 
-/// Today's date in UTC as a number, as `date -u +%Y%m%d` has it.
+/// Returns today's UTC date as a number, like `date -u +%Y%m%d`.
 fn seed_of_the_day() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     date_number(since.as_secs() / 86_400)
 }
 
-/// The civil date of a day since 1970, as a number. Years begin in March here, so that leap days come last.
+/// Converts days since 1970 to a YYYYMMDD number. Years start in March internally, so that leap days come last.
 fn date_number(day: u64) -> u64 {
     let day = day + 719_468;
     let (era, day) = (day / 146_097, day % 146_097);
@@ -249,7 +248,7 @@ fn date_number(day: u64) -> u64 {
     (era * 400 + year) * 10_000 + month * 100 + day
 }
 
-/// Before anything else, so that a run that never ends can be repeated too.
+/// Prints the seed. Called first, so that even a run that hangs can be reproduced.
 fn tell_seed(seed: u64) {
     let _ = writeln!(io::stderr().lock(), "seed {seed}");
 }
@@ -277,7 +276,7 @@ fn run(name: &str, options: &DrillOptions, json: bool, expect_violation: bool) -
         } else {
             say(&report.to_string());
         }
-        // A build with a rule broken on purpose is caught when the judge catches it, not when it fails in some other way.
+        // A canary counts as detected only if the checker reports a violated invariant, not on any other failure.
         let as_wanted = if expect_violation {
             !report.invariants_violated.is_empty()
         } else {
@@ -307,7 +306,7 @@ fn bench(name: &str, options: &BenchOptions, report_only: bool, json: bool) -> E
     }
 }
 
-/// A line on standard output. Whoever closed it does not want to hear more.
+/// Prints a line to standard output, ignoring a closed pipe.
 fn say(line: &str) {
     let _ = writeln!(io::stdout().lock(), "{line}");
 }

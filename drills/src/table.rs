@@ -1,4 +1,4 @@
-//! The table of drills: one row a drill. What is listed, run, run in CI and tried on canaries is what stands here.
+//! The table of drills. Listing, running, CI and the canary checks all read it.
 
 use crate::harness::drill::{Ci, Drill, Form, Needs};
 use crate::scenarios::at_rest::{flip_objects, flip_store};
@@ -12,7 +12,7 @@ use crate::scenarios::object_stores::{
 };
 use crate::scenarios::recorded::{crash_loop, cut_every_op, cut_reorder, kill9_every_op};
 
-/// Every drill there is. CI runs them in this order.
+/// All drills, in the order that CI runs them.
 pub const DRILLS: &[Drill] = &[
     Drill {
         name: "kill9",
@@ -322,7 +322,7 @@ pub const DRILLS: &[Drill] = &[
         name: "cut_ext4",
         what: "live power cuts under load on a real ext4, whose journal is replayed: nothing acked is lost, no operator is needed",
         cycles_are: "cuts",
-        // And mkfs.xfs, which few machines have: on demand only.
+        // Also needs mkfs.xfs, which few machines have, so it runs on demand only.
         needs: Needs::RootAndLoop,
         ci: None,
         canaries: &[],

@@ -1,9 +1,9 @@
-//! The load generator. It shares the cores with what it measures, so it is as cheap as it can be: one thread, requests
-//! made beforehand, one write and one read an answer.
+//! The load generator. It shares the cores with the server, so it is kept cheap: one thread, prebuilt requests, and one
+//! write and one read per request.
 //!
-//! A *closed* load sends the next request of a connection when the last one is answered: it finds the most there is. A
-//! *paced* load sends on a schedule, and a request that had to wait for its connection is counted from when it was due:
-//! an answer that took long does not hide the ones behind it.
+//! A *closed* load sends a connection's next request when the previous response arrives, which finds the peak rate. A
+//! *paced* load sends on a schedule and measures a delayed request from when it was due, so that a slow response does not
+//! hide the requests queued behind it (coordinated omission).
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -20,22 +20,22 @@ use super::histogram::Histogram;
 use super::requests::Requests;
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// Longest an answer may be, head and body.
+/// The maximum size of a response, including its head.
 const ANSWER_BYTES: usize = 4_096;
 
-/// Longest wait for the last answers.
+/// Timeout for the last responses.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// How connections send.
+/// The pacing of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pace {
-    /// As fast as they are answered.
+    /// Each connection sends as soon as it has a response.
     Closed,
-    /// So many requests a second, all connections together.
+    /// A fixed number of requests per second, over all connections.
     PerSecond(f64),
 }
 
-/// What is sent, from where, and for how long.
+/// The target, concurrency, pace and duration of a load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) port: u16,
@@ -46,39 +46,39 @@ pub(super) struct Plan {
     pub(super) measured: Duration,
 }
 
-/// What came of it.
+/// The result of a load.
 #[derive(Clone, Debug)]
 pub(super) struct Answers<T> {
-    /// Answers of 201 within [`Answers::lasted`].
+    /// The number of 201 responses within [`Answers::lasted`].
     pub(super) acked: u64,
-    /// Answers of anything else.
+    /// The number of other responses.
     pub(super) refused: u64,
     pub(super) lasted: Duration,
-    /// Of the 201s.
+    /// The latency of the 201 responses.
     pub(super) latency: Histogram,
     /// CPU time of the server.
     pub(super) cpu: Duration,
-    /// What the caller saw shortly before the beginning and shortly after the end.
+    /// The results of `look` just before and just after the measured interval.
     pub(super) seen: (T, T),
 }
 
 impl<T> Answers<T> {
-    /// 201s a second.
+    /// Acks per second.
     pub(super) fn per_second(&self) -> f64 {
         self.acked as f64 / self.lasted.as_secs_f64()
     }
 
-    /// CPU of the server for each 201, in microseconds.
+    /// The server's CPU time per ack, in microseconds.
     pub(super) fn cpu_us(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.acked as f64
     }
 }
 
-/// Puts load on a port. `cpu` tells the CPU time of the server so far. `look` is called before the measured time begins
-/// and after it has ended, while the load goes on, and may take its time.
+/// Runs a load against a port. `cpu` returns the server's CPU time so far. `look` is called before and after the measured
+/// interval, while the load is running, and may be slow.
 ///
 /// # Errors
-/// When a connection cannot be made or breaks, or `cpu` or `look` fails.
+/// A connection fails, or `cpu` or `look` fails.
 pub(super) fn run<T>(
     plan: Plan,
     requests: &Rc<Requests>,
@@ -88,7 +88,7 @@ pub(super) fn run<T>(
     on_this_thread(drive(plan, requests, cpu, look))
 }
 
-/// Runs a load, and whatever else is to share its thread.
+/// Runs a load, and any tasks that share its thread, on a single-threaded runtime.
 pub(super) fn on_this_thread<T>(
     work: impl Future<Output = Result<T, CannotInject>>,
 ) -> Result<T, CannotInject> {
@@ -97,7 +97,7 @@ pub(super) fn on_this_thread<T>(
     LocalSet::new().block_on(&runtime, work)
 }
 
-/// [`run`], within [`on_this_thread`].
+/// Like [`run`], for use inside [`on_this_thread`].
 pub(super) async fn drive<T>(
     plan: Plan,
     requests: &Rc<Requests>,
@@ -146,7 +146,7 @@ enum Phase {
     #[default]
     WarmUp,
     Measured,
-    /// The load goes on while the end is looked at.
+    /// The load continues during the final `look`.
     After,
     Over,
 }
@@ -174,7 +174,7 @@ impl Tally {
     }
 }
 
-/// When the requests of one connection are due: spread evenly between those of the others.
+/// The send times of one connection, staggered evenly among those of the others.
 struct Schedule {
     begin: Instant,
     number: usize,
@@ -197,7 +197,7 @@ impl Client {
     }
 
     async fn paced(mut self, schedule: Schedule) -> io::Result<()> {
-        // A golden-ratio step, so that neighbours in time are not neighbours in number.
+        // A golden-ratio step, so that consecutive connections are not consecutive in time.
         let share = (schedule.number as f64 * 0.618_033_988_75).fract();
         let mut due = schedule.begin + schedule.every.mul_f64(share);
         while self.tally.phase.get() != Phase::Over {
@@ -205,7 +205,7 @@ impl Client {
             if !had_to_wait {
                 sleep_until(due.into()).await;
             }
-            // The timer wakes late by up to a millisecond, which is the generator's and nobody else's.
+            // The timer fires up to a millisecond late. That delay is the generator's, so it is not counted.
             self.post(if had_to_wait { due } else { Instant::now() }).await?;
             due += schedule.every;
         }
@@ -220,11 +220,11 @@ impl Client {
     }
 }
 
-/// One kept connection, and no more HTTP than it takes to find the end of an answer.
+/// A keep-alive connection that parses just enough HTTP to find the end of a response.
 struct Connection {
     stream: TcpStream,
     buffer: Box<[u8; ANSWER_BYTES]>,
-    /// Bytes of the last 201. The next one has as many, so it is told by its length and its first line.
+    /// The length of the last 201. The next has the same length, so its length and status line identify it.
     expected: usize,
 }
 
@@ -235,7 +235,7 @@ impl Connection {
         Ok(Self { stream, buffer: Box::new([0; ANSWER_BYTES]), expected: 0 })
     }
 
-    /// Whether the answer was a 201.
+    /// Sends a request and returns whether the response was a 201.
     async fn post(&mut self, request: &[u8]) -> io::Result<bool> {
         self.stream.write_all(request).await?;
         let mut filled = 0;
@@ -271,7 +271,7 @@ fn is_created(answer: &[u8]) -> bool {
     answer.starts_with(b"HTTP/1.1 201 ")
 }
 
-/// Bytes of the whole answer, or request, once its head is there.
+/// Returns the total length of a response or request, or `None` if its head is incomplete.
 pub(super) fn answer_length(answer: &[u8]) -> io::Result<Option<usize>> {
     const NAME: &[u8] = b"content-length:";
     let Some(head) = memchr::memmem::find(answer, b"\r\n\r\n") else {

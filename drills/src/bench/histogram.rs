@@ -1,18 +1,18 @@
-//! Times, counted in buckets that are never wider than a sixty-fourth of what they hold: many threads' worth of answers
-//! cost one small array, and a percentile is off by 1.6 % at most.
+//! A latency histogram whose buckets are at most 1/64 as wide as their values. Any number of samples fits in one small
+//! array, and a percentile is off by at most 1.6%.
 
 use std::time::Duration;
 
-/// Buckets of every power of two.
+/// Buckets per power of two.
 const PER_OCTAVE: u64 = 64;
 
-/// Bits of [`PER_OCTAVE`].
+/// The base-2 logarithm of [`PER_OCTAVE`].
 const OCTAVE_BITS: u32 = PER_OCTAVE.trailing_zeros();
 
-/// Buckets up to the largest number of nanoseconds there is.
+/// Enough buckets for `u64::MAX` nanoseconds.
 const BUCKETS: usize = 64 * 59;
 
-/// How often which time was taken.
+/// Sample counts by duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Histogram {
     counts: Vec<u64>,
@@ -26,7 +26,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts one time. More than 584 years count as that.
+    /// Records a sample, saturating at 584 years.
     pub(super) fn record(&mut self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         if let Some(count) = self.counts.get_mut(bucket(nanos)) {
@@ -35,7 +35,7 @@ impl Histogram {
         }
     }
 
-    /// Counts everything another has counted.
+    /// Merges another histogram into this one.
     pub(super) fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(&other.counts) {
             *count += more;
@@ -43,12 +43,12 @@ impl Histogram {
         self.total += other.total;
     }
 
-    /// How many times were counted.
+    /// The number of samples.
     pub(super) fn count(&self) -> u64 {
         self.total
     }
 
-    /// The time that `percent` of all took at most, in milliseconds; no number while nothing has been counted.
+    /// Returns a percentile in milliseconds, or NaN if there are no samples.
     pub(super) fn percentile_ms(&self, percent: u64) -> f64 {
         // At least one, so that the lowest percentile is the smallest time and not zero.
         let wanted = self.total.saturating_mul(percent).div_ceil(100).max(1);
@@ -63,7 +63,7 @@ impl Histogram {
     }
 }
 
-/// The first 128 numbers have a bucket each; from there on every octave has [`PER_OCTAVE`].
+/// The first 128 values have a bucket each. Every later power of two has [`PER_OCTAVE`] buckets.
 fn bucket(nanos: u64) -> usize {
     let octave = u64::from((u64::BITS - nanos.leading_zeros()).saturating_sub(OCTAVE_BITS + 1));
     usize::try_from(octave * PER_OCTAVE + (nanos >> octave)).unwrap_or(usize::MAX)

@@ -1,17 +1,17 @@
-//! What the figures were measured on. Nothing is pinned: neither processes to cores nor clocks to a frequency.
+//! Describes the machine that a benchmark runs on. Neither CPU affinity nor clock frequency is pinned.
 
 use std::fs;
 use std::path::Path;
 
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// File systems that keep nothing: an fsync on them costs nothing, and a figure that holds one means nothing.
+/// In-memory file systems. Their fsyncs are free, so any figure that includes one is meaningless.
 const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
 
-/// The machine, as lines of a report.
+/// Describes the machine for a report.
 ///
 /// # Errors
-/// When the directory cannot be resolved.
+/// The directory cannot be resolved.
 pub(super) fn describe(directory: &Path) -> Result<Vec<String>, CannotInject> {
     let directory = directory.canonicalize().or_cannot("resolve the directory of the bench")?;
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
@@ -43,11 +43,11 @@ fn cpu_model(cpuinfo: &str) -> String {
     model.map_or_else(|| "unknown processor".to_owned(), |(_, name)| name.trim().to_owned())
 }
 
-/// Kind and device of the file system a path is on: of the mounts it is below, the last of the longest.
+/// Returns the type and device of the file system that holds a path: the deepest mount above it, and the last if tied.
 fn mount_of(path: &Path, mountinfo: &str) -> Option<(String, String)> {
     let mut best: Option<(usize, String, String)> = None;
     for line in mountinfo.lines() {
-        // ... mount point, options, optional fields, then a hyphen: kind, device, options.
+        // The fields are: ..., mount point, options, optional fields, a hyphen, type, device, options.
         let (before, after) = line.split_once(" - ")?;
         let point = Path::new(before.split(' ').nth(4)?);
         let mut after = after.split(' ');
@@ -60,7 +60,7 @@ fn mount_of(path: &Path, mountinfo: &str) -> Option<(String, String)> {
     best.map(|(_, kind, device)| (kind, device))
 }
 
-/// The release of RocksDB that made the store in `path`, by its newest options file.
+/// Reads the RocksDB version from the newest options file of the store at `path`.
 pub(super) fn rocksdb_version(path: &Path) -> Option<String> {
     let files = fs::read_dir(path).ok()?.flatten().map(|file| file.path());
     let options = files.filter(|file| {

@@ -1,7 +1,7 @@
-//! The table of benches, and what one answers.
+//! The table of benchmarks, and their options and report.
 //!
-//! A bench measures the node and its own floors in turns, in one process tree, and holds ratios of the two against bars.
-//! It runs alone, in a release build; nothing here is ever part of a test.
+//! A benchmark alternates between the node and its baselines (floors) in one process tree, and compares their ratios with
+//! thresholds (bars). Run it on its own, in a release build. Benchmarks are never part of a test.
 
 mod backup;
 mod blob;
@@ -23,16 +23,16 @@ use serde::Serialize;
 
 use crate::harness::drill::CannotInject;
 
-/// A bench, as listed and run by name.
+/// A benchmark, as listed and run by name.
 #[derive(Clone, Copy)]
 pub struct Bench {
     pub name: &'static str,
-    /// What is measured against what.
+    /// The measurement and its baseline.
     pub what: &'static str,
     pub run: fn(&BenchOptions) -> Result<BenchReport, CannotInject>,
 }
 
-/// Every bench there is.
+/// All benchmarks.
 pub const BENCHES: [Bench; 7] = [
     Bench {
         name: "archive",
@@ -71,33 +71,33 @@ pub const BENCHES: [Bench; 7] = [
     },
 ];
 
-/// How a bench is run. What is unset is the bench's own default.
+/// The options of a run. Unset fields use the benchmark's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct BenchOptions {
-    /// How often the floors and the node take turns.
+    /// The number of rounds, each of which measures the floors and the node.
     pub rounds: Option<usize>,
-    /// Seconds of each load.
+    /// The duration of each load, in seconds.
     pub seconds: Option<u64>,
-    /// Connections of the load.
+    /// The number of client connections.
     pub connections: Option<usize>,
-    /// Rows of a store that is called large.
+    /// The number of rows in the large store.
     pub rows: Option<u64>,
-    /// Dedupe keys a store is filled with.
+    /// The number of keys to prefill: dedupe keys for `dedupe`, objects to list for `blob`.
     pub keys: Option<u64>,
     /// The size of the store that is restored, in MiB.
     pub store_mib: Option<u64>,
-    /// Where the stores are made, on the disk that is to be measured. Unset: below the working directory.
+    /// The directory for the stores, on the disk to measure. Unset: the working directory.
     pub directory: Option<PathBuf>,
 }
 
-/// On which side of its bar a value passes.
+/// The side of its threshold on which a value passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     AtMost,
     AtLeast,
 }
 
-/// One figure that is owed.
+/// A measured value and its threshold.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Bar {
     pub name: String,
@@ -109,7 +109,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// Holds a value against its bar. A value that is no number passes no bar.
+    /// Compares a value with its threshold. NaN always fails.
     #[must_use]
     pub fn new(name: impl Into<String>, value: f64, side: Side, bar: f64) -> Self {
         let pass = match side {
@@ -120,25 +120,25 @@ impl Bar {
     }
 }
 
-/// What a bench measured.
+/// A benchmark's results.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct BenchReport {
     pub bench: &'static str,
     pub bars: Vec<Bar>,
-    /// Everything else, for people: the machine, each round, medians.
+    /// Human-readable details: the machine, each round, and the medians.
     #[serde(skip)]
     pub lines: Vec<String>,
 }
 
 impl BenchReport {
-    /// The one line a program reads.
+    /// Formats the report as one line of JSON.
     #[must_use]
     pub fn json(&self) -> String {
         // Serializing numbers and text cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Whether every bar was passed.
+    /// Returns whether every threshold was met.
     #[must_use]
     pub fn passes(&self) -> bool {
         self.bars.iter().all(|bar| bar.pass)
@@ -161,7 +161,7 @@ impl fmt::Display for BenchReport {
     }
 }
 
-/// The middle of the values, or the mean of the two in the middle; no number for none.
+/// Returns the median, or NaN if there are no values.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;

@@ -1,5 +1,4 @@
-//! A node under a bench: one source that verifies as GitHub signs, knows events by their ids and has limits, one sink, and
-//! what it is to do with its hooks.
+//! A node under benchmark. It has one source with GitHub signatures, deduplication by event id, rate limits and one sink.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,33 +15,33 @@ use crate::harness::http::Connection;
 use crate::harness::load::{PREFIX, SECRET};
 use crate::harness::node::{COMMAND, store_below};
 
-/// Longest wait for a node to become ready.
+/// Timeout for a node to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest wait for an answer of the admin port, under full load.
+/// Timeout for a response from the admin port under full load.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Wait between two looks at a node that is starting.
+/// Interval for polling a starting node.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Longest wait for deliveries that a load has left.
+/// Timeout for the deliveries that remain after a load.
 const DELIVERED_WITHIN: Duration = Duration::from_mins(10);
 
-/// Wait between two looks at how many are left.
+/// Interval for polling the remaining deliveries.
 const COUNT_AGAIN: Duration = Duration::from_millis(100);
 
-/// What counts deliveries that are not made.
+/// The gauges that count outstanding deliveries.
 const UNDELIVERED: [&str; 3] =
     ["ankusa_queue_pending", "ankusa_queue_scheduled", "ankusa_queue_inflight"];
 
-/// What the node does.
+/// The roles of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Serves {
     /// Roles edge and storage: rows and archive obligations are written, and nothing is delivered.
     AcksAndObligations,
     /// Role edge alone: rows are written and nothing is delivered.
     Acks,
-    /// Roles edge and dispatch: hooks are delivered to this port, and gone.
+    /// Roles edge and dispatch: hooks are delivered to this port and then deleted.
     Deliveries { sink_port: u16 },
 }
 
@@ -54,23 +53,23 @@ pub(super) struct Node {
     admin_port: u16,
 }
 
-/// What the node has counted since its start.
+/// The node's counters since its start.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Counted {
-    /// Fsyncs of the log that answers waited for.
+    /// WAL fsyncs that acks waited for.
     pub(super) fsyncs: f64,
     pub(super) hooks: f64,
-    /// Keys and values handed to the database.
+    /// Bytes of keys and values written to the database.
     pub(super) bytes: f64,
 }
 
 impl Node {
-    /// Starts one on an empty store in `directory`, which must exist.
+    /// Starts a node on an empty store in `directory`, which must exist.
     pub(super) fn start(directory: &Path, serves: Serves) -> Result<Self, CannotInject> {
         let (http_port, admin_port) = (free_port()?, free_port()?);
         let data_dir = directory.join("data");
         let config = directory.join("ankusa.yml");
-        // JSON is YAML.
+        // JSON is valid YAML.
         std::fs::write(&config, configuration(&data_dir, http_port, admin_port, serves))
             .or_cannot("write the node's configuration")?;
         let arguments = [COMMAND, "start", "--config", &config.display().to_string()];
@@ -85,7 +84,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Where its database is.
+    /// The store directory.
     pub(super) fn store(&self) -> &Path {
         &self.store
     }
@@ -125,7 +124,7 @@ impl Node {
         )))
     }
 
-    /// What its metrics say.
+    /// Reads the counters from the node's metrics.
     pub(super) async fn counted(&self) -> Result<Counted, CannotInject> {
         let text = get(self.admin_port, "/metrics").await?;
         let of = |name: &str| sample_or_why(&text, name);
@@ -148,7 +147,7 @@ async fn get(port: u16, path: &str) -> Result<String, CannotInject> {
     Ok(String::from_utf8_lossy(&answer.body).into_owned())
 }
 
-/// The value of the one series of a name.
+/// Returns the value of the only series with this name.
 fn sample(text: &str, name: &str) -> Option<f64> {
     let line = text
         .lines()
@@ -163,12 +162,12 @@ fn sample_or_why(text: &str, name: &str) -> Result<f64, CannotInject> {
 
 fn configuration(data_dir: &Path, http_port: u16, admin_port: u16, serves: Serves) -> String {
     let (roles, sink_port): (&[&str], u16) = match serves {
-        // Nobody listens there, and nobody is to: no role delivers.
+        // Nothing needs to listen on this port, because no role delivers.
         Serves::AcksAndObligations => (&["edge", "storage"], 9),
         Serves::Acks => (&["edge"], 9),
         Serves::Deliveries { sink_port } => (&["edge", "dispatch"], sink_port),
     };
-    // Limits that nobody reaches: each is looked at for every hook.
+    // Limits that are never reached but are checked for every hook.
     let limit = json!({
         "rate": 1_000_000,
         "burst": 1_000_000,

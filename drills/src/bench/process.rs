@@ -1,4 +1,4 @@
-//! Processes of the bench: this very program under another command, its CPU time, and its end.
+//! Child processes of a benchmark: this executable under another subcommand, and their CPU time.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::ports;
 
-/// Ticks of a second in `/proc`: a constant of the kernel's interface, whatever its own clock runs at.
+/// Ticks per second in `/proc`. This is fixed by the kernel ABI, regardless of the kernel's own tick rate.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// A child of the bench. It is killed when this is dropped, and ends by itself when the bench does.
+/// A child process. It is killed when dropped; a floor also exits when the benchmark does.
 pub(super) struct Process {
     what: String,
     child: Child,
@@ -20,11 +20,11 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts this program with other arguments and an empty environment, so that nothing outside decides how it runs.
-    /// What it says on standard error goes into `log`; what it says on standard output is for [`Process::line`].
+    /// Starts this executable with `arguments` and an empty environment, so that no outside setting affects it. Its
+    /// standard error goes to `log`, and [`Process::line`] reads its standard output.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// The process cannot be started.
     pub(super) fn start(
         what: &str,
         arguments: impl IntoIterator<Item = String>,
@@ -36,7 +36,7 @@ impl Process {
         let mut child = Command::new(this)
             .args(arguments)
             .env_clear()
-            // Held until this is dropped: a floor ends when it is closed.
+            // Kept open until this is dropped: a floor exits when it closes.
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)
@@ -46,10 +46,10 @@ impl Process {
         Ok(Self { what: what.to_owned(), child, said })
     }
 
-    /// The next line it says, waited for as long as it lives.
+    /// Reads the next line of output, without a timeout.
     ///
     /// # Errors
-    /// When it ends without one.
+    /// The process exits without printing a line.
     pub(super) fn line(&mut self) -> Result<String, CannotInject> {
         let mut line = String::new();
         if let Some(said) = &mut self.said {
@@ -61,16 +61,16 @@ impl Process {
         Ok(line.trim().to_owned())
     }
 
-    /// Lets it go on where it waits for a line.
+    /// Sends a newline to resume a process that is waiting for one.
     ///
     /// # Errors
-    /// When it has ended.
+    /// The process has exited.
     pub(super) fn go_on(&mut self) -> Result<(), CannotInject> {
         let told = self.child.stdin.as_mut().map_or(Ok(()), |stdin| writeln!(stdin));
         told.or_cannot(format_args!("tell {} to go on", self.what))
     }
 
-    /// Whether it still runs.
+    /// Returns whether the process is still running.
     pub(super) fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
@@ -78,7 +78,7 @@ impl Process {
     /// See [`cpu_of`].
     ///
     /// # Errors
-    /// When it has ended.
+    /// The process has exited.
     pub(super) fn cpu(&self) -> Result<Duration, CannotInject> {
         cpu_of(&self.child.id().to_string())
             .ok_or_else(|| CannotInject(format!("cannot read the CPU time of {}", self.what)))
@@ -87,7 +87,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Nothing to do about a process that cannot be killed, and one that is gone is what we want.
+        // Ignore errors: the process has either exited already or cannot be killed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -102,12 +102,12 @@ pub(super) fn cpu_of(pid: &str) -> Option<Duration> {
 /// CPU time of this process so far; see [`cpu_of`].
 ///
 /// # Errors
-/// When it cannot be read.
+/// The CPU time cannot be read.
 pub(super) fn our_cpu() -> Result<Duration, CannotInject> {
     cpu_of("self").ok_or_else(|| CannotInject("cannot read the CPU time".to_owned()))
 }
 
-/// `utime` and `stime`, the 14th and 15th field. The second is a name in parentheses that may hold anything.
+/// Sums `utime` and `stime`, fields 14 and 15. Field 2 is a name in parentheses that may contain any character.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ').skip(11);
@@ -115,10 +115,10 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// A port nobody listens on. Somebody may take it before we do; then the node says so and does not come up.
+/// Returns an unused port. If another process binds it first, the node reports that and fails to start.
 ///
 /// # Errors
-/// When there is none.
+/// No port is free.
 pub(super) fn free_port() -> Result<u16, CannotInject> {
     let [port] = ports::free()?;
     Ok(port)
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn the_time_of_a_busy_process_passes() {
-        // Ends, however slow the machine is; a clock that stands still or runs back would keep it here.
+        // Terminates however slow the machine is, unless the CPU time fails to advance.
         let before = cpu_of("self").unwrap();
         while cpu_of("self").unwrap() <= before {}
     }

@@ -1,4 +1,4 @@
-//! What every load sends: signed webhooks as GitHub sends them, made before the clock starts.
+//! The requests of every load: signed GitHub-style webhooks, built before the measurement starts.
 
 use std::cell::Cell;
 
@@ -9,31 +9,31 @@ use crate::harness::load::{PREFIX, sign};
 /// The source the requests go to.
 pub(in crate::bench) const SOURCE: &str = "github";
 
-/// Different requests. Enough that no two neighbours are alike, few enough to stay in a cache.
+/// The number of distinct bodies: enough that consecutive requests differ, and few enough to stay in the CPU cache.
 const DIFFERENT: u64 = 256;
 
 /// Bytes of a body.
 pub(super) const BODY_BYTES: usize = 1024;
 
-/// Hexadecimal digits of an event's id that are its own.
+/// The number of hex digits that vary between event ids.
 pub(in crate::bench) const EVENT_DIGITS: usize = 12;
 
-/// What is before them.
+/// The constant prefix of an event id.
 pub(in crate::bench) const EVENT_PREFIX: &str = "72d3162e-cc78-11e3-81ab-";
 
-/// Requests as they go over the wire, head and body.
+/// Requests in wire format.
 #[derive(Debug)]
 pub(super) struct Requests {
     wire: Vec<Vec<u8>>,
-    /// Where the digits of the event are, the same in all.
+    /// The offset of the event digits, which is the same in every request.
     event_at: usize,
-    /// The next event that has not been told of: a node that has served one load would answer its events in the next as
-    /// repeated, and commit nothing.
+    /// The next unused event number. If a later load reused events, the node would ack them as duplicates and commit
+    /// nothing.
     next: Cell<u64>,
 }
 
 impl Requests {
-    /// The same bodies at every call.
+    /// Builds the requests. The bodies are deterministic.
     pub(super) fn new() -> Self {
         let wire: Vec<Vec<u8>> = (0..DIFFERENT).map(request).collect();
         let first = wire.first().map_or(&[][..], Vec::as_slice);
@@ -43,7 +43,7 @@ impl Requests {
         Self { wire, event_at, next: Cell::new(0) }
     }
 
-    /// Puts the next request into `into`: bodies repeat, events do not, whoever asks.
+    /// Writes the next request to `into`. Bodies repeat, but event ids are unique across all callers.
     pub(super) fn write(&self, into: &mut Vec<u8>) {
         let number = self.next.replace(self.next.get() + 1);
         let at = usize::try_from(number % DIFFERENT).unwrap_or_default();
@@ -61,7 +61,7 @@ impl Default for Requests {
     }
 }
 
-/// Its digits. Neighbours are far apart, as ids drawn at random are.
+/// Returns an event's digits. Consecutive events are far apart, like random ids.
 pub(in crate::bench) fn event(number: u64) -> [u8; EVENT_DIGITS] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut left = number.wrapping_mul(0x9e37_79b9_7f4b) & 0xffff_ffff_ffff;
@@ -84,7 +84,7 @@ fn request(number: u64) -> Vec<u8> {
     [head.as_bytes(), &body].concat()
 }
 
-/// JSON of the kind pushes are made of, names and hashes, of exactly [`BODY_BYTES`] bytes: it compresses as one does.
+/// Builds exactly [`BODY_BYTES`] bytes of push-like JSON with names and hashes, so that it compresses realistically.
 pub(super) fn body(number: u64) -> Vec<u8> {
     let mut rng = Rng::new(number);
     let mut text = format!("{{\"ref\":\"refs/heads/main\",\"number\":{number},\"commits\":[");

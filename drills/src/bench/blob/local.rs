@@ -1,4 +1,4 @@
-//! Objects on a disk.
+//! Benchmarks the local file system adapter.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,7 +9,7 @@ use ankusa_node::blob::local_fs::{self, LocalFsSpec};
 use super::{OBJECT_BYTES, Turns, random_bytes, timed};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The same bytes by the adapter, and by a copy of a file that the page cache has.
+/// Writes the same bytes through the adapter and by copying a file from the page cache.
 pub(super) async fn measure(directory: &Path, rounds: usize) -> Result<Turns, CannotInject> {
     let spec = LocalFsSpec { root: directory.join("objects") };
     let store = local_fs::open(&spec, BlobScope::Segments, &super::world())

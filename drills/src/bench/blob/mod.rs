@@ -1,8 +1,8 @@
-//! `bench blob`: objects of the archive, against what there is without us: `cp` and an fsync on a disk, and the
-//! `object_store` crate on a real S3 server, in the same run and in turns.
+//! `bench blob`: compares the object store adapters with `cp` plus fsync on a local disk, and with the `object_store`
+//! crate on a real S3 server. The two sides alternate within one run.
 //!
-//! SeaweedFS is started by the bench, below the directory that is measured; `scripts/s3-servers.sh` installs it. Server
-//! and clients share the cores, on both sides of each ratio.
+//! The benchmark starts SeaweedFS under the measured directory; `scripts/s3-servers.sh` installs it. The server and the
+//! clients share the cores on both sides of each ratio.
 
 mod local;
 pub(super) mod peak;
@@ -25,25 +25,25 @@ use crate::harness::stage::on_a_runtime;
 /// The size of a segment.
 const OBJECT_BYTES: usize = 16 << 20;
 
-/// Keys of the listing, unless asked otherwise.
+/// The default number of keys to list.
 const KEYS: u64 = 100_000;
 
-/// How often both sides take turns.
+/// The default number of rounds.
 const ROUNDS: usize = 20;
 
-/// Against `cp` and an fsync.
+/// The minimum speed relative to `cp` plus fsync.
 const LOCAL_VS_CP: f64 = 0.8;
 
-/// Against the `object_store` crate.
+/// The minimum speed relative to the `object_store` crate.
 const S3_VS_CRATE: f64 = 0.9;
 
-/// What an upload of 1 GiB may add to the memory of the process, in MiB.
+/// The maximum memory growth during a 1 GiB upload, in MiB.
 const UPLOAD_MIB: f64 = 64.0;
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When there is no server, or it does not take what it is given.
+/// The server does not start, or a request fails.
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let base = options.directory.clone().unwrap_or_else(|| PathBuf::from("."));
     let scratch = tempfile::Builder::new().prefix("bench-blob-").tempdir_in(&base);
@@ -69,7 +69,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Whoever waits may watch.
+    /// Adds a line to the report and prints it as progress.
     fn tell(&mut self, line: String) {
         let _ = writeln!(io::stderr(), "{line}");
         self.lines.push(line);
@@ -114,7 +114,7 @@ impl Bench {
     }
 }
 
-/// How long both sides took, turn by turn.
+/// The durations of both sides in each round.
 #[derive(Default)]
 struct Turns {
     ours: Vec<Duration>,
@@ -122,7 +122,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// How many times as fast ours is.
+    /// The speedup of our adapter over the baseline.
     fn ratio(&self) -> f64 {
         median(&self.theirs).as_secs_f64() / median(&self.ours).as_secs_f64()
     }
@@ -161,7 +161,7 @@ async fn timed<T, E: std::fmt::Display>(
     Ok((done, began.elapsed()))
 }
 
-/// Bytes that do not compress.
+/// Returns incompressible bytes.
 fn random_bytes(length: usize) -> bytes::Bytes {
     use rand::Rng as _;
     let mut bytes = vec![0; length];

@@ -3,14 +3,14 @@
 use std::fmt::Display;
 use std::fs;
 
-/// Forgets the most so far. Answers what there is now, in KiB.
+/// Resets this process's peak. Returns its current resident memory, in KiB.
 pub(in crate::bench) fn reset() -> Option<f64> {
-    // 5: the peak is what there is now.
+    // Writing 5 resets the peak to the current value.
     fs::write("/proc/self/clear_refs", "5").ok()?;
     field("self", "VmRSS:")
 }
 
-/// The most since then, in KiB.
+/// Returns the peak since [`reset`], in KiB.
 pub(in crate::bench) fn since() -> Option<f64> {
     of("self")
 }

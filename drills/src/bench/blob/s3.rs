@@ -1,4 +1,4 @@
-//! Objects on a real S3 server, by our adapter and by the `object_store` crate.
+//! Benchmarks our adapter and the `object_store` crate against a real S3 server.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use super::{OBJECT_BYTES, Turns, peak, random_bytes, timed};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::seaweedfs::{ACCESS_KEY_ID, BUCKET, REGION, SECRET_ACCESS_KEY, SeaweedFs};
 
-/// What is read of an object at a time.
+/// The size of a range read.
 const RANGE_BYTES: u64 = 1 << 10;
 
-/// Ranges of a turn.
+/// Range reads per round.
 const RANGES: u64 = 200;
 
-/// Keys written at once.
+/// The number of concurrent writers.
 const WRITERS: u64 = 16;
 
 pub(super) struct Stores {
     ours: Arc<dyn Blob>,
-    /// The same, but that it sends an object of the size of a segment in one piece, as the crate does.
+    /// Like `ours`, but uploads a segment-sized object in one request, as the crate does.
     whole: Arc<dyn Blob>,
     theirs: AmazonS3,
 }
@@ -57,7 +57,7 @@ impl Stores {
         Ok(Self { ours, whole, theirs })
     }
 
-    /// Objects of the size of a segment, each in one request.
+    /// Uploads segment-sized objects, each in one request.
     pub(super) async fn puts(&self, rounds: usize) -> Result<Turns, CannotInject> {
         let mut turns = Turns::default();
         for n in 0..rounds {
@@ -72,7 +72,8 @@ impl Stores {
         Ok(turns)
     }
 
-    /// The same in two parts, which is what the default options come to. Ours have an MD5 each, which the crate has not.
+    /// Uploads segment-sized objects in two parts, as the default options do. Our adapter computes an MD5 per part; the
+    /// crate does not.
     pub(super) async fn puts_in_parts(&self, rounds: usize) -> Result<Turns, CannotInject> {
         let mut turns = Turns::default();
         for n in 0..rounds {
@@ -94,7 +95,7 @@ impl Stores {
         upload.complete().await.map(drop)
     }
 
-    /// Parts of an object, one after the other.
+    /// Reads ranges of an object sequentially.
     pub(super) async fn ranges(&self, rounds: usize) -> Result<Turns, CannotInject> {
         let whole = random_bytes(OBJECT_BYTES);
         let (name, length) = ("ranges/object", u64::try_from(OBJECT_BYTES).unwrap_or(u64::MAX));
@@ -123,7 +124,7 @@ impl Stores {
         Ok(turns)
     }
 
-    /// Small objects, for the listing.
+    /// Writes small objects for the listing.
     pub(super) async fn fill(&self, keys: u64) -> Result<(), CannotInject> {
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
@@ -158,7 +159,7 @@ impl Stores {
         Ok(turns)
     }
 
-    /// An object that was never whole in memory. Answers by how much the process grew at most, in MiB.
+    /// Streams an object that is never fully in memory. Returns the peak memory growth in MiB, and the duration.
     pub(super) async fn upload(&self, bytes: u64) -> Result<(f64, Duration), CannotInject> {
         let piece = random_bytes(1 << 20);
         let body = BlobBody::of_source(Arc::new(Endless { piece, bytes }));
@@ -183,7 +184,7 @@ fn expect(whole: &Bytes, offset: u64, read: &Bytes) -> Result<(), BlobError> {
     Err(BlobError::Integrity("other bytes than were written".to_owned()))
 }
 
-/// A piece over and over, as a file would be read.
+/// A source that repeats one buffer, standing in for a file.
 struct Endless {
     piece: Bytes,
     bytes: u64,

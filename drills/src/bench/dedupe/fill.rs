@@ -1,5 +1,5 @@
-//! A store with very many dedupe keys: nearly all written as sorted table files with the options of their family, the
-//! newest in batches through the store's adapter, so that its upper levels are not empty.
+//! Fills a store with dedupe keys. Most are ingested as SST files built with their column family's options. The newest
+//! are written in batches through the store adapter, so that the upper LSM levels are not empty.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,25 +16,25 @@ use tokio::time::sleep;
 use super::keys::{self, Keys, TENANT};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The fewest keys.
+/// The minimum number of keys.
 pub(super) const LEAST: u64 = 10_000;
 
-/// One key in so many is written in a batch.
+/// One key in this many is written in a batch.
 const IN_BATCHES: u64 = 50;
 
-/// Keys of such a batch.
+/// Keys per batch.
 const BATCH: usize = 4_096;
 
-/// Bytes of a table file, as compaction would make them.
+/// The size of an SST file, as compaction would write it.
 const TABLE_BYTES: u64 = 64 << 20;
 
-/// Rows between two looks at the size of a file.
+/// Rows between checks of the file size.
 const LOOK_EVERY: u64 = 4_096;
 
-/// Longest wait for compaction to come to rest.
+/// Timeout for compaction to finish.
 const SETTLED_WITHIN: Duration = Duration::from_secs(300);
 
-/// What there is now.
+/// The contents of a filled store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Filled {
     pub(super) in_tables: u64,
@@ -43,7 +43,7 @@ pub(super) struct Filled {
     pub(super) bytes: u64,
 }
 
-/// Makes the store in `path` with so many keys, all live.
+/// Creates a store at `path` with `count` unexpired keys.
 pub(super) async fn fill(
     path: &Path,
     options: RocksOptions,
@@ -72,7 +72,7 @@ pub(super) async fn close(engine: &RocksEngine, kv: Box<dyn Kv>) {
     engine.close(kv).await;
 }
 
-/// Both kinds of rows at once: each is as much work.
+/// Writes the SST files of the keys and of their expiry entries in parallel, since both take equally long.
 fn tables(
     beside: &Path,
     options: &Options,
@@ -103,11 +103,11 @@ fn tables(
     })
 }
 
-/// Entries of one millisecond come in the order of their keys. They are few, and next to each other.
+/// Sorts the entries of each millisecond by key. They are few, and adjacent in the input.
 fn sorted_in_time(
     entries: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
 ) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-    /// The tag and the time.
+    /// The length of the tag and the timestamp.
     const TIME_BYTES: usize = 9;
     let mut entries = entries.peekable();
     let mut moment: std::vec::IntoIter<(Vec<u8>, Vec<u8>)> = Vec::new().into_iter();
@@ -158,7 +158,7 @@ fn write(
     Ok(files)
 }
 
-/// The newest keys, in the order they came, as the Writer takes them.
+/// Writes the newest keys in arrival order, as the Writer does.
 async fn batches(kv: &dyn Kv, keys: Keys, which: std::ops::Range<u64>) -> Result<(), CannotInject> {
     let mut ops = Ops::default();
     ops.new_tenant(TenantOrd::FIRST, TENANT, TenantOrd(TenantOrd::FIRST.0 + 1));
@@ -173,14 +173,14 @@ async fn batches(kv: &dyn Kv, keys: Keys, which: std::ops::Range<u64>) -> Result
     kv.sync().await.or_cannot("sync the store")
 }
 
-/// A key that was free.
+/// Adds the writes that record a new key.
 pub(super) fn take(ops: &mut Ops, text: &[u8], value: DedupeValue) {
     if let Some(key) = keys::key(text) {
         ops.take_key(TenantOrd::FIRST, key, value, Held::Nothing);
     }
 }
 
-/// Waits until nothing is flushed or compacted any more.
+/// Waits until no flush or compaction is running.
 async fn settle(kv: &dyn Kv) -> Result<(), CannotInject> {
     let began = std::time::Instant::now();
     while began.elapsed() < SETTLED_WITHIN {
@@ -193,7 +193,7 @@ async fn settle(kv: &dyn Kv) -> Result<(), CannotInject> {
     Ok(())
 }
 
-/// How many tables, and their bytes.
+/// Returns the number and total size of the SST files.
 fn size(path: &Path) -> std::io::Result<(usize, u64)> {
     let (mut tables, mut bytes) = (0, 0);
     for file in std::fs::read_dir(path)? {

@@ -1,36 +1,35 @@
-//! Keys as a provider makes them, spread evenly and known in two orders: as bytes sort, and as they came.
+//! Generates uniformly distributed, provider-style keys that can be enumerated in both byte order and arrival order.
 //!
-//! Table files are written in order, so whoever writes a hundred million rows must know the order without sorting them:
-//! that of the keys for the keys, that of time for their expiry. So the key that came `n`th is the `n * a`th in order,
-//! modulo how many there are, and back.
+//! SST files must be written in sorted order: keys by their bytes, and expiry entries by time. To avoid sorting a hundred
+//! million rows, the `n`th key to arrive has sort position `n * a` modulo the count, which is invertible.
 
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::keys::{DedupeKey, DedupeValue, ExpiryKey};
 
-/// How long a key is remembered, in milliseconds: the node's default.
+/// The node's default dedupe TTL, in milliseconds.
 pub(super) const TTL_MS: u64 = 259_200_000;
 
-/// No key expires while it is measured.
+/// Added to every expiry, so that no key expires during the benchmark.
 const SPARE_MS: u64 = 86_400_000;
 
-/// Whose keys.
+/// The tenant that owns the keys.
 pub(super) const TENANT: &str = "acme";
 const SOURCE: &str = "github";
 
-/// Bytes of a key: a UUID.
+/// The length of a key, which is a UUID.
 const UUID_BYTES: usize = 36;
 
 /// The keys of one store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Keys {
     count: u64,
-    /// Coprime to the count, and its inverse.
+    /// A multiplier coprime to the count. `back` is its modular inverse.
     spread: u64,
     back: u64,
     now_ms: u64,
 }
 
-/// Spreads bits (splitmix64).
+/// The splitmix64 mixing function.
 pub(super) fn mix(number: u64) -> u64 {
     let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -38,11 +37,11 @@ pub(super) fn mix(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Two thirds of the way to where the numbers repeat, in round figures.
+/// The multiplier as a percentage of the count: roughly the golden ratio.
 const GOLDEN_PERCENT: u64 = 62;
 
 impl Keys {
-    /// `count` keys, at least 2, that came over the time a key is remembered and up to `now_ms`.
+    /// Creates `count` keys (at least 2) that arrived evenly over one TTL, up to `now_ms`.
     pub(super) fn new(count: u64, now_ms: u64) -> Self {
         let count = count.max(2);
         let mut spread = (count / 100 * GOLDEN_PERCENT).max(1);
@@ -58,30 +57,30 @@ impl Keys {
         self.count
     }
 
-    /// Which key in order came `nth`.
+    /// Returns the sort position of the `nth` key to arrive.
     pub(super) fn in_order(&self, nth: u64) -> u64 {
         times(nth, self.spread, self.count)
     }
 
-    /// Which came as the `nth` in order.
+    /// Returns the arrival position of the key at a sort position.
     pub(super) fn as_came(&self, in_order: u64) -> u64 {
         times(in_order, self.back, self.count)
     }
 
-    /// When the key expires that came `nth`.
+    /// Returns the expiry time of the `nth` key to arrive.
     pub(super) fn expires_at_ms(&self, nth: u64) -> u64 {
         let share = u128::from(TTL_MS) * u128::from(nth) / u128::from(self.count);
         self.now_ms + SPARE_MS + u64::try_from(share).unwrap_or(TTL_MS)
     }
 
-    /// The key with this place in the order of all.
+    /// Returns the key at a sort position.
     pub(super) fn text(&self, in_order: u64) -> [u8; UUID_BYTES] {
         let stride = u128::MAX / u128::from(self.count);
         let within = u128::from(mix(in_order)) << 64 | u128::from(mix(!in_order));
         uuid(u128::from(in_order) * stride + within % stride)
     }
 
-    /// What stands under the key that came `nth`.
+    /// Returns the value stored under the `nth` key to arrive.
     pub(super) fn value(&self, nth: u64) -> DedupeValue {
         let expires_at_ms = self.expires_at_ms(nth);
         let original = HookId::v7(expires_at_ms - TTL_MS, mix(nth).into());
@@ -89,7 +88,7 @@ impl Keys {
     }
 }
 
-/// A key of the source. Its names are short, so that it always is one.
+/// Builds a dedupe key. The tenant and source names are short, so this never returns `None`.
 pub(super) fn key(text: &[u8]) -> Option<DedupeKey<'_>> {
     DedupeKey::new(TENANT, SOURCE, text)
 }
@@ -115,7 +114,7 @@ fn times(one: u64, other: u64, modulo: u64) -> u64 {
     u64::try_from(product).unwrap_or_default()
 }
 
-/// What undoes a multiplication, if anything does (Euclid).
+/// Returns the modular inverse if it exists, by the extended Euclidean algorithm.
 fn inverse(of: u64, modulo: u64) -> Option<u64> {
     let whole = i128::from(modulo);
     let (mut rest, mut next_rest) = (whole, i128::from(of) % whole);

@@ -1,4 +1,4 @@
-//! Batches of fresh keys: a look-up, then a durable commit.
+//! Times batches of new keys: a lookup, then a durable commit.
 
 use std::fmt;
 use std::path::Path;
@@ -16,23 +16,23 @@ use super::keys::{self, TTL_MS, mix, uuid};
 use crate::bench::histogram::Histogram;
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// Batches that are measured.
+/// The number of measured batches.
 pub(super) const BATCHES: u64 = 2_000;
 
-/// Keys of each.
+/// Keys per batch.
 pub(super) const BATCH_KEYS: u64 = 256;
 
-/// Batches looked up before that: what a cache holds it holds by then.
+/// The number of batches looked up first, to warm the caches.
 const WARM_UP: u64 = 100;
 
-/// How long things took.
+/// Latencies per batch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Times {
-    /// The look-up, which finds nothing.
+    /// The lookup, which finds nothing.
     pub(super) miss: Histogram,
     /// The durable write.
     write: Histogram,
-    /// Both.
+    /// The lookup and the write together.
     pub(super) commit: Histogram,
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn measure(path: &Path, options: RocksOptions) -> Result<Times,
     let now_ms = u64::try_from(now_ms).unwrap_or_default();
     let engine = RocksEngine::new(path, options);
     let kv = engine.open().await.or_cannot("open the store")?;
-    // No two runs over one store ask for the same keys.
+    // Seed so that no two runs on one store use the same keys.
     let mut fresh =
         Fresh(mix(now_ms) ^ u64::try_from(options.block_cache_bytes).unwrap_or_default());
     for _ in 0..WARM_UP {
@@ -81,7 +81,7 @@ pub(super) async fn measure(path: &Path, options: RocksOptions) -> Result<Times,
     Ok(times)
 }
 
-/// None of them is there.
+/// Looks up a batch, and fails if any key exists.
 async fn look_up(kv: &dyn Kv, batch: &[[u8; 36]]) -> Result<(), CannotInject> {
     let wanted = batch.iter().filter_map(|text| Some(keys::key(text)?.encode())).collect();
     let found = kv.multi_get(Cf::Index, wanted).await.or_cannot("look keys up")?;
@@ -91,7 +91,7 @@ async fn look_up(kv: &dyn Kv, batch: &[[u8; 36]]) -> Result<(), CannotInject> {
     Ok(())
 }
 
-/// Keys that nobody has.
+/// Generates keys that are not in the store.
 struct Fresh(u64);
 
 impl Fresh {

@@ -1,11 +1,11 @@
-//! `bench dedupe`: what it costs to find that keys are new, and to take them, where a hundred million others are.
+//! `bench dedupe`: the cost of looking up and recording new keys in a store with a hundred million others.
 //!
-//! For filters of 10 bits and none, a store is filled; over each, with a block cache of 64 MiB and of 1 GiB, batches of
-//! fresh keys are looked up and then committed durably, by the store's own adapter and the node's own builders. The same
-//! is done over an empty store. The figures of a commit are those of the look-up and the durable write together.
+//! One store is filled with 10-bit Bloom filters and one without. On each, with a 64 MiB and a 1 GiB block cache, batches
+//! of new keys are looked up and then committed durably, using the node's store adapter and batch builders. An empty
+//! store is the baseline. A commit's time includes both the lookup and the durable write.
 //!
-//! Both stores with keys lie on the disk one after the other, never together. What is read of them comes from the page
-//! cache of the machine as far as that reaches, on both sides of each ratio.
+//! Only one filled store exists at a time. Reads are served from the page cache as far as it reaches, on both sides of
+//! each ratio.
 
 mod fill;
 mod keys;
@@ -22,31 +22,32 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::stage::on_a_runtime;
 use measure::{BATCH_KEYS, BATCHES, Times};
 
-/// Keys there are before anything is measured.
+/// The default number of prefilled keys.
 const KEYS: u64 = 100_000_000;
 
-/// Bits a key of the filters, in the order they are measured.
+/// Bloom filter bits per key, in measurement order.
 const BLOOMS: [u32; 2] = [10, 0];
 
 const SMALL_CACHE: usize = 64 << 20;
 const LARGE_CACHE: usize = 1 << 30;
 
-/// The documented commit over as many keys with a cache of 1 GiB, in milliseconds, on another machine.
+/// The threshold for the median commit with a 1 GiB cache, in milliseconds. It was measured with as many keys on another
+/// machine.
 const COMMIT_P50_MS: f64 = 6.0;
 
-/// How many times the same commit over an empty store it may take.
+/// The maximum commit time relative to an empty store.
 const COMMIT_VS_EMPTY: f64 = 4.0;
 
-/// How long the disk's own fsync is measured for.
+/// The duration of the raw fsync measurement.
 const FSYNC_FOR: Duration = Duration::from_secs(5);
 
-/// Tables of a filled store are many, and a disk that has just written them is busy.
+/// Generous, because a filled store has many SST files and the disk is still busy writing them.
 const OPEN_DEADLINE_MS: u64 = 600_000;
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When a store cannot be filled or used.
+/// A store cannot be filled or used.
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let base = options.directory.clone().unwrap_or_else(|| PathBuf::from("."));
     let scratch = tempfile::Builder::new().prefix("bench-dedupe-").tempdir_in(&base);
@@ -76,7 +77,7 @@ fn options(bloom_bits_per_key: u32, block_cache_bytes: usize) -> RocksOptions {
 }
 
 impl Bench {
-    /// A run takes half an hour: whoever waits may watch.
+    /// Adds a line to the report and prints it as progress, since a run takes half an hour.
     fn tell(&mut self, line: String) {
         let _ = writeln!(io::stderr(), "{line}");
         self.lines.push(line);
@@ -102,7 +103,7 @@ impl Bench {
         Ok(BenchReport { bench: "dedupe", bars, lines: self.lines })
     }
 
-    /// Over a store filled for it, with a small and a large cache.
+    /// Fills a store, and measures it with the small and the large cache.
     async fn with_filters(&mut self, bloom: u32) -> Result<[Times; 2], CannotInject> {
         let store = self.directory.join(format!("bloom-{bloom}"));
         let began = Instant::now();

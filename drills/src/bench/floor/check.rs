@@ -1,4 +1,4 @@
-//! What every receiver does with a webhook before it stores it: check the signature, give it an id.
+//! The work that any receiver does before storing a webhook: verify the signature and assign an id.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,17 +8,17 @@ use sha2::Sha256;
 
 use crate::harness::load::SECRET;
 
-/// Keyed once; a check starts with the body.
+/// An HMAC that is keyed once and cloned for each request.
 #[derive(Clone)]
 pub(super) struct Key(Hmac<Sha256>);
 
 impl Key {
-    /// `None` never: HMAC takes a key of any length.
+    /// Never returns `None`: HMAC accepts a key of any length.
     pub(super) fn new() -> Option<Self> {
         Hmac::new_from_slice(SECRET.as_bytes()).ok().map(Self)
     }
 
-    /// Whether GitHub's signature header fits the body.
+    /// Returns whether GitHub's signature header matches the body.
     pub(super) fn signed(&self, headers: &HeaderMap, body: &[u8]) -> bool {
         let value = headers.get("x-hub-signature-256").map(|value| value.as_bytes());
         let Some(signature) = value.and_then(|value| value.strip_prefix(b"sha256=")) else {

@@ -1,9 +1,9 @@
-//! RocksDB under the node's own options, and one group of hooks as one batch: what any receiver with these promises must
-//! write.
+//! Writes each group of hooks as one RocksDB batch, with the node's options. This is the minimum that any receiver with
+//! the same guarantees must write.
 //!
-//! For each hook its value, a delivery row, a due key, an archive obligation, a dedupe key and its entry in the expiry
-//! index; for each group a look at its dedupe keys, an active marker, eight counter operands and two facts. Keys are as wide
-//! and as ordered as the node's.
+//! Per hook: its value, a delivery row, a due key, an archive obligation, a dedupe key and its expiry index entry. Per
+//! group: a lookup of its dedupe keys, an active marker, eight counter operands and two metadata rows. Keys have the same
+//! size and order as the node's.
 
 use std::path::Path;
 
@@ -18,35 +18,35 @@ use crate::bench::requests::{self, EVENT_DIGITS, EVENT_PREFIX, SOURCE};
 /// Bytes of a hook's value.
 pub(super) const VALUE_BYTES: usize = HEAD_BYTES + crate::bench::requests::BODY_BYTES;
 
-/// What is kept of a hook beside its body.
+/// The stored bytes of a hook other than its body.
 pub(super) const HEAD_BYTES: usize = 76;
 
 /// Bytes of a delivery row.
 const ROW_BYTES: usize = 180;
 
-/// The node's default, which no options file tells.
+/// The node's default, which the options file does not record.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 
-/// Memtable of the counters family, as the node has it.
+/// The memtable size of the counters column family, as in the node.
 const COUNTERS_BUFFER_BYTES: usize = 4 << 20;
 
-/// Room for what a group writes once.
+/// Batch capacity for the per-group writes.
 const GROUP_BYTES: usize = 1_024;
 
-/// Bytes a hook adds to a batch beside its value and its row: four keys, two small values, four heads.
+/// The batch bytes per hook besides its value and its row: keys, small values and record headers.
 const KEYS_BYTES: usize = 8 + 10 + 23 + 5 + 9 + 8 + 2 * DEDUPE_BYTES + 8 + ID_BYTES + 6 * 16;
 
-/// What a dedupe key is made of after its tag: tenant, source and event.
+/// The length of a dedupe key after its tag: tenant, source and event.
 const DEDUPE_BYTES: usize =
     "default\0".len() + 2 + SOURCE.len() + EVENT_PREFIX.len() + EVENT_DIGITS;
 
-/// The text of a hook's id, which its dedupe key names.
+/// The length of a hook id as text, which is stored under its dedupe key.
 const ID_BYTES: usize = 36;
 
 const TENANT: [u8; 4] = 1_u32.to_be_bytes();
 const NODE: [u8; 4] = 0_u32.to_be_bytes();
 
-/// An open database and the row every hook gets.
+/// An open database, and the delivery row that is written for every hook.
 pub(super) struct Database {
     db: DB,
     unsynced: WriteOptions,
@@ -54,8 +54,8 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// A new one in `path`, with the options of the store in `like`. The counters family is the exception: a merge
-    /// operator is code, so it gets its options here, and an operator that adds.
+    /// Creates a database at `path` with the options of the store at `like`. A merge operator cannot be loaded from an
+    /// options file, so the counters column family gets its options and an adding operator here.
     pub(super) fn open(path: &Path, like: &Path) -> Result<Self, FloorError> {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         let (mut options, families) = Options::load_latest(like, Env::new()?, false, cache)?;
@@ -71,7 +71,7 @@ impl Database {
         Ok(Self { db, unsynced, row: [b'r'; ROW_BYTES] })
     }
 
-    /// Applies the hooks of one group, the first under `first`, without a sync.
+    /// Applies one group of hooks, starting at seq `first`, without an fsync.
     pub(super) fn apply<'v>(
         &self,
         first: u64,
@@ -123,14 +123,14 @@ impl Database {
     }
 }
 
-/// What the dedupe key of this event is made of.
+/// Returns the dedupe key of an event, without its tag.
 fn dedupe(event: u64) -> [u8; DEDUPE_BYTES] {
     let source = u16::try_from(SOURCE.len()).unwrap_or_default().to_be_bytes();
     let event = requests::event(event);
     key(&[b"default\0", &source, SOURCE.as_bytes(), EVENT_PREFIX.as_bytes(), &event])
 }
 
-/// Pending rows, their bytes, archive obligations and dedupe keys, of the tenant and of the node.
+/// Updates the tenant's and the node's counters: pending rows, their bytes, archive obligations and dedupe keys.
 fn count_group(batch: &mut WriteBatch, counters: &ColumnFamily, hooks: i64, bytes: i64) {
     for owner in [NODE, TENANT] {
         for (field, delta) in [(1, hooks), (5, bytes), (6, hooks), (7, hooks)] {
@@ -140,7 +140,7 @@ fn count_group(batch: &mut WriteBatch, counters: &ColumnFamily, hooks: i64, byte
     }
 }
 
-/// The parts, one after the other. They are `N` bytes.
+/// Concatenates the parts, which must total `N` bytes.
 fn key<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut bytes = [0; N];
     let mut places = bytes.iter_mut();

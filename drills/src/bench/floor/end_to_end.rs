@@ -1,5 +1,5 @@
-//! The end-to-end floor: hyper, HMAC, UUIDv7, a writer thread, a syncer thread, and a 201 after the fsync. No actors, no
-//! refusals, no fences: a receiver that keeps the one promise and cannot fail.
+//! The end-to-end floor: hyper, HMAC, UUIDv7, a writer thread, a syncer thread, and a 201 after the fsync. It has no
+//! actors, load shedding or fences: it guarantees durability and does not recover from errors.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use super::check::now_ms;
 use super::database::{Database, HEAD_BYTES, VALUE_BYTES};
 use super::server::{self, Hook, Keep};
 
-/// Hooks that wait for the writer.
+/// The capacity of the writer's queue, in hooks.
 const WAITING_MAX: usize = 8_192;
 
-/// Hooks of one group, as the node has it by default.
+/// The maximum hooks per group, as in the node's defaults.
 const GROUP_HOOKS_MAX: usize = 4_096;
 
-/// Groups applied ahead of their fsync, as the node has it by default.
+/// The maximum groups applied ahead of their fsync, as in the node's defaults.
 const UNSYNCED_MAX: usize = 8;
 
 type Callers = Vec<oneshot::Sender<()>>;
@@ -46,16 +46,16 @@ impl Keep for ToWriter {
 pub(super) fn serve(directory: &Path, like: &Path) -> Result<(), FloorError> {
     let database = Arc::new(Database::open(directory, like)?);
     let (to_writer, jobs) = mpsc::channel(WAITING_MAX);
-    // One more is in the syncer's hands.
+    // The syncer holds one more group.
     let (applied, groups) = sync_channel(UNSYNCED_MAX - 1);
     let writes = Arc::clone(&database);
-    // A thread that fails drops its end: every caller is then refused, and the load generator says so.
+    // A thread that fails drops its channel end. Every request is then rejected, which the load generator reports.
     std::thread::spawn(move || write(&writes, jobs, &applied));
     std::thread::spawn(move || sync(&database, &groups));
     server::serve(ToWriter(to_writer))
 }
 
-/// Group after group, each of everything that waits.
+/// Writes all waiting hooks as one group, in a loop.
 fn write(
     database: &Database,
     mut jobs: mpsc::Receiver<Job>,
@@ -70,7 +70,7 @@ fn write(
     Ok(())
 }
 
-/// One sync for every group applied so far, and their answers.
+/// Runs one fsync for all groups applied so far and acks their hooks, in a loop.
 fn sync(database: &Database, groups: &Receiver<Callers>) -> Result<(), FloorError> {
     while let Ok(mut callers) = groups.recv() {
         groups.try_iter().for_each(|more| callers.extend(more));

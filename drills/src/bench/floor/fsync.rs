@@ -1,4 +1,4 @@
-//! The disk's floor: 4 KiB behind the last, and an `fdatasync`. Everything durable costs at least that.
+//! The disk floor: a 4 KiB append and an `fdatasync`. Any durable write costs at least this much.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,10 +10,10 @@ use super::super::histogram::Histogram;
 /// Bytes appended before each sync: the smallest the file system writes.
 const BLOCK_BYTES: usize = 4_096;
 
-/// Appends and syncs one block after the other for as long as it is told.
+/// Appends and syncs one block at a time for `lasting`, and returns the latencies.
 ///
 /// # Errors
-/// When the file cannot be written or synced.
+/// The file cannot be written or synced.
 pub(in crate::bench) fn measure(directory: &Path, lasting: Duration) -> io::Result<Histogram> {
     let path = directory.join("fsync");
     let mut file = File::create(&path)?;

@@ -1,4 +1,4 @@
-//! The HTTP floor: nothing is kept.
+//! The HTTP floor, which stores nothing.
 
 use super::FloorError;
 use super::server::{self, Hook, Keep};

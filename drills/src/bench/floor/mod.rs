@@ -1,8 +1,8 @@
-//! The floors: what the same work costs when it is written as directly as it can be, without a node around it.
+//! The floors: baselines that do the node's work as directly as possible, to give a lower bound on its cost.
 //!
-//! Each runs as a process of its own, so that its CPU time is told apart from the load generator's, and ends when its
-//! standard input does. None uses a line of the node's: they make their own keys and ids, and the database's options they
-//! read from a store the node has made.
+//! Each runs in its own process, so that its CPU time is separate from the load generator's, and exits when its standard
+//! input closes. Floors share no code with the node: they build their own keys and ids, and read the RocksDB options from
+//! a store that the node created.
 
 mod check;
 mod database;
@@ -20,10 +20,10 @@ use std::time::Duration;
 
 pub(super) use store::Spent;
 
-/// The hidden command under which the binary is a floor.
+/// The hidden subcommand that runs this binary as a floor.
 pub const COMMAND: &str = "bench-floor";
 
-/// Which floor.
+/// The kind of floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Floor {
     /// hyper, HMAC, UUIDv7, 201.
@@ -45,8 +45,8 @@ impl Floor {
         }
     }
 
-    /// What [`run`] is to be called with. `like` is a store of the node's, whose options are taken; the floor's own goes
-    /// into `directory`. The times are of [`Floor::Store`] alone: the others serve until they are ended.
+    /// Returns the command line for [`run`]. The floor creates its store in `directory`, with the options of the node's
+    /// store at `like`. Only [`Floor::Store`] uses the durations; the others serve until they are stopped.
     pub(super) fn arguments(
         self,
         directory: &Path,
@@ -61,10 +61,10 @@ impl Floor {
     }
 }
 
-/// Why a floor ended.
+/// The error that stops a floor.
 type FloorError = Box<dyn Error + Send + Sync>;
 
-/// The whole process: the arguments of [`Floor::arguments`] behind the command.
+/// The floor process's entry point. Takes the output of [`Floor::arguments`], without the subcommand.
 #[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     match serve(arguments) {
@@ -93,7 +93,7 @@ fn serve(arguments: &[String]) -> Result<(), FloorError> {
     }
 }
 
-/// Whoever started this holds the other end, and lets go of it at the latest when it is killed.
+/// Exits when standard input closes. The parent holds the other end, so this also happens if the parent is killed.
 fn end_with_standard_input() {
     std::thread::spawn(|| {
         let _ = io::stdin().read_to_end(&mut Vec::new());
@@ -101,7 +101,7 @@ fn end_with_standard_input() {
     });
 }
 
-/// A line for whoever started this.
+/// Writes a line to the parent process.
 fn say(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}")?;

@@ -1,4 +1,4 @@
-//! A bare hyper server: reads a body, checks its signature, gives it an id, has it kept, answers 201.
+//! A bare hyper server: reads a body, verifies its signature, assigns an id, stores the hook and responds with 201.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -16,20 +16,20 @@ use tokio::net::TcpListener;
 use super::check::{Key, new_id, now_ms};
 use super::{FloorError, say};
 
-/// A hook that was signed.
+/// A hook with a valid signature.
 pub(super) struct Hook {
     pub(super) id: [u8; 36],
     pub(super) at_ms: u64,
     pub(super) body: Bytes,
 }
 
-/// What becomes of hooks before they are answered.
+/// Stores hooks before they are acked.
 pub(super) trait Keep: Clone + Send + Sync + 'static {
-    /// Whether it is kept.
+    /// Returns whether the hook was stored.
     fn keep(&self, hook: Hook) -> impl Future<Output = bool> + Send;
 }
 
-/// Serves until the process ends, on the runtime the node runs on by default. Says its port.
+/// Prints the port and serves until the process exits, on the same kind of runtime as the node's default.
 pub(super) fn serve(keep: impl Keep) -> Result<(), FloorError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(accept(keep))
@@ -45,7 +45,7 @@ async fn accept(keep: impl Keep) -> Result<(), FloorError> {
         let (keep, key) = (keep.clone(), key.clone());
         tokio::spawn(async move {
             let service = service_fn(|request| answer(&key, &keep, request));
-            // A connection that ends early is the load generator's to report.
+            // The load generator reports connections that close early.
             let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
         });
     }

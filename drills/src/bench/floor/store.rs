@@ -1,4 +1,4 @@
-//! The store's floor: a writer thread that builds and applies groups, and a syncer thread behind it, as fast as they go.
+//! The store floor: a writer thread that builds and applies groups, and a syncer thread, both at full speed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use super::{FloorError, say};
 use crate::bench::process::cpu_of;
 use crate::bench::requests::body;
 
-/// Hooks of a group: what 256 connections send while the group before is on its way.
+/// Hooks per group: one from each of 256 connections, sent while the previous group commits.
 const GROUP_HOOKS: u64 = 256;
 
-/// Groups under way: one being synced, one being applied, and what lies between.
+/// Groups in flight: one being synced, one being applied, and the rest queued between them.
 const PIPELINED: usize = 4;
 
-/// What one run of the store's floor cost. It is the line the process says.
+/// The cost of one run of the store floor, which the process prints as one line.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::bench) struct Spent {
     /// Hooks made durable in the measured time.
@@ -40,14 +40,14 @@ impl Spent {
     }
 }
 
-/// A moment of the run.
+/// A sample of the clock, the CPU time and the number of durable hooks.
 struct Moment {
     at: Instant,
     cpu: Duration,
     hooks: u64,
 }
 
-/// Writes until the time is over, says what that cost, and ends.
+/// Writes for the given time, then prints the cost.
 pub(super) fn measure(
     directory: &Path,
     like: &Path,
@@ -95,7 +95,7 @@ pub(super) fn measure(
     Ok(say(&serde_json::to_string(&spent)?)?)
 }
 
-/// One sync for every group applied so far, again and again.
+/// Runs one fsync for all groups applied so far, in a loop.
 fn sync_applied(
     database: &Database,
     applied: &Receiver<()>,

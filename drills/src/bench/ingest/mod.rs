@@ -1,8 +1,8 @@
-//! `bench ingest`: what accepting a hook costs, against what it must cost.
+//! `bench ingest`: the cost of accepting a hook, compared with its lower bound.
 //!
-//! Four floors and the node take turns: a bare fsync, a bare HTTP server, a bare writer and syncer over RocksDB, and the
-//! three put together; then the node. Every figure that is held against a bar is a ratio of two measured in one run. CPU
-//! time a hook is the figure to trust on a machine that others use too.
+//! Each round measures four floors (a bare fsync, a bare HTTP server, a bare writer and syncer over RocksDB, and the
+//! three combined) and the node. Every figure with a threshold is a ratio of two measurements from the same run. On a
+//! shared machine, CPU time per hook is the most reliable figure.
 
 mod report;
 mod round;
@@ -20,18 +20,18 @@ use crate::harness::drill::{CannotInject, OrCannot};
 use report::Rounds;
 use round::Setup;
 
-/// Fewer say little: a neighbour's burst can spoil one or two.
+/// Fewer rounds are unreliable: a noisy neighbour can spoil one or two.
 const ROUNDS: usize = 5;
 
-/// Of each load, a second to warm up not counted.
+/// The duration of each load, excluding one second of warm-up.
 const SECONDS: u64 = 5;
 
 const CONNECTIONS: usize = 256;
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the node or a floor cannot be run.
+/// The node or a floor cannot be run.
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let base = options.directory.clone().unwrap_or_else(|| PathBuf::from("."));
     let scratch = tempfile::Builder::new().prefix("bench-").tempdir_in(&base);
@@ -50,7 +50,7 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let mut rounds = Vec::new();
     for number in 1..=options.rounds.unwrap_or(ROUNDS).max(1) {
         let round = setup.round()?;
-        // A run takes minutes: whoever waits may watch.
+        // Print progress, since a run takes minutes.
         let told = round.lines(number);
         let _ = writeln!(io::stderr(), "{}", told.join("\n"));
         lines.extend(told);
@@ -61,7 +61,7 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     Ok(BenchReport { bench: "ingest", bars: rounds.bars(), lines })
 }
 
-/// The store of a node that was started once: the floors take its options.
+/// Starts a node once and returns its store, from which the floors read their options.
 fn store_of_the_node(directory: &Path) -> Result<PathBuf, CannotInject> {
     std::fs::create_dir(directory).or_cannot(format_args!("make {}", directory.display()))?;
     Ok(Node::start(directory, Serves::AcksAndObligations)?.store().to_owned())

@@ -1,4 +1,4 @@
-//! Rounds as text, and what is held against the bars.
+//! Formats the rounds and compares them with the thresholds.
 
 use super::round::{Peak, Round, Served};
 use crate::bench::histogram::Histogram;
@@ -8,7 +8,7 @@ use crate::bench::{Bar, Side, median};
 pub(super) struct Rounds<'a>(pub(super) &'a [Round]);
 
 impl Round {
-    /// CPU of the node for a hook, in the floors' own.
+    /// The node's CPU time per hook, relative to the sum of the HTTP and store floors.
     fn cpu_ratio(&self) -> f64 {
         self.node.peak.cpu_us / (self.http.peak.cpu_us + self.store.cpu_us_a_hook())
     }
@@ -25,7 +25,7 @@ impl Round {
         self.node.half.percentile_ms(99) / self.fsync.percentile_ms(99)
     }
 
-    /// The round as lines, its number counted from one.
+    /// Formats the round. `number` starts at one.
     pub(super) fn lines(&self, number: usize) -> Vec<String> {
         let (store, fsync) = (self.store, &self.fsync);
         let mut lines = vec![
@@ -88,14 +88,14 @@ impl Rounds<'_> {
         median(self.0.iter().map(of).collect())
     }
 
-    /// Every time of the run, whatever its round.
+    /// Merges a histogram across all rounds.
     fn all(&self, of: impl Fn(&Round) -> &Histogram) -> Histogram {
         let mut all = Histogram::default();
         self.0.iter().for_each(|round| all.add(of(round)));
         all
     }
 
-    /// What the whole run came to, before the bars.
+    /// Formats the summary that precedes the thresholds.
     pub(super) fn lines(&self) -> Vec<String> {
         let fsync = self.all(|round| &round.fsync);
         let http = self.median(|round| round.http.peak.cpu_us);
@@ -134,8 +134,8 @@ impl Rounds<'_> {
         ]
     }
 
-    /// The bars: medians of the rounds' own ratios, whose two sides were measured within a minute of each other; for the
-    /// tail at half the rate all times of the run, because one round's 99th percentile is a handful of answers.
+    /// Compares the medians of the per-round ratios with the thresholds. Both sides of a ratio were measured within a
+    /// minute. The tail latency at half rate uses all samples of the run, because one round's p99 rests on a handful.
     pub(super) fn bars(&self) -> Vec<Bar> {
         let tail = self.all(|round| &round.node.half).percentile_ms(99)
             / self.all(|round| &round.fsync).percentile_ms(99);

@@ -1,4 +1,4 @@
-//! One round: every floor and the node, one after the other, on empty stores of the same disk.
+//! One round: every floor and the node in turn, on empty stores on the same disk.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -12,39 +12,39 @@ use crate::bench::process::Process;
 use crate::bench::requests::Requests;
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// Of a load, before it is measured: connections are made, memory is touched, the first fsyncs grow the log.
+/// The maximum warm-up of a load, during which connections open, memory is paged in and the first fsyncs grow the WAL.
 const WARM_UP_MAX: Duration = Duration::from_secs(1);
 
-/// How everything is run.
+/// The settings of a run.
 pub(super) struct Setup {
-    /// Where stores are made and removed.
+    /// The parent directory of the temporary stores.
     pub(super) directory: PathBuf,
     /// A store of the node, for its options.
     pub(super) like: PathBuf,
     pub(super) connections: usize,
-    /// Of every load.
+    /// The measured duration of each load.
     pub(super) measured: Duration,
     pub(super) requests: Rc<Requests>,
 }
 
-/// What a closed load of many connections made of a server.
+/// A server's performance under a closed load with many connections.
 #[derive(Clone, Debug)]
 pub(super) struct Peak {
     pub(super) per_second: f64,
-    /// CPU of the server for an acked hook, in microseconds.
+    /// The server's CPU time per acked hook, in microseconds.
     pub(super) cpu_us: f64,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) refused: u64,
 }
 
-/// What one server was found to do.
+/// The measurements of one server.
 #[derive(Clone, Debug)]
 pub(super) struct Served {
     pub(super) peak: Peak,
-    /// Answers to one connection.
+    /// Latency with one connection.
     pub(super) low: Histogram,
-    /// Answers at half the peak rate.
+    /// Latency at half the peak rate.
     pub(super) half: Histogram,
 }
 
@@ -69,14 +69,14 @@ impl Setup {
         Plan { port, connections, pace, warm_up: self.warm_up(), measured: self.measured }
     }
 
-    /// Does all of it once.
+    /// Runs one round.
     pub(super) fn round(&self) -> Result<Round, CannotInject> {
         let http = self.floor(Floor::Http, "http")?;
         let store = self.store()?;
         let end_to_end = self.floor(Floor::EndToEnd, "end-to-end")?;
         let directory = Fresh::below(&self.directory, "node")?;
         let node = Node::start(&directory.0, Serves::AcksAndObligations)?;
-        // What a disk does changes by the second: the low load is held against what it did just before and just after.
+        // Disk latency varies by the second, so measure fsync just before and just after the low load.
         let mut fsync = self.fsync()?;
         let low = self.load(node.http_port, 1, Pace::Closed, || node.cpu())?.latency;
         fsync.add(&self.fsync()?);
@@ -97,7 +97,7 @@ impl Setup {
         serde_json::from_str(&line).or_cannot("read what the store's floor said")
     }
 
-    /// One connection, the peak, and half of it, of a floor that serves.
+    /// Measures a floor server with one connection, at its peak rate, and at half of that.
     fn floor(&self, floor: Floor, name: &str) -> Result<Served, CannotInject> {
         let directory = Fresh::below(&self.directory, name)?;
         let (floor, port) = self.serving(floor, &directory.0)?;
@@ -108,7 +108,7 @@ impl Setup {
         Ok(Served { peak, low, half })
     }
 
-    /// The peak, and how many fsyncs and bytes a hook cost in it.
+    /// Measures the node's peak rate, and its fsyncs and bytes per hook at that rate.
     fn node_peak(&self, node: &Node) -> Result<(Peak, (f64, f64)), CannotInject> {
         let plan = self.plan(node.http_port, self.connections, Pace::Closed);
         let look = async || node.counted().await;
@@ -136,7 +136,7 @@ impl Setup {
         Process::start("a floor", arguments, &directory.join("floor.log"))
     }
 
-    /// A floor that has said its port.
+    /// Starts a floor and reads its port.
     fn serving(&self, floor: Floor, directory: &Path) -> Result<(Process, u16), CannotInject> {
         let mut process = self.start(floor, directory)?;
         let port = process.line()?.parse().or_cannot("read the port of a floor")?;
@@ -156,7 +156,7 @@ impl Peak {
     }
 }
 
-/// A new directory, gone with everything in it when this is dropped: what one store left is not the next one's burden.
+/// A new directory that is removed when dropped, so that one store's files do not affect the next measurement.
 struct Fresh(PathBuf);
 
 impl Fresh {
@@ -169,7 +169,7 @@ impl Fresh {
 
 impl Drop for Fresh {
     fn drop(&mut self) {
-        // The whole bench's directory is removed at the end anyway.
+        // Ignore errors: the parent directory is removed at the end anyway.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }

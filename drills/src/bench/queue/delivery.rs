@@ -1,4 +1,5 @@
-//! Whether delivery keeps up: a whole node at 60 % of the rate it can ack at, with a sink on loopback that answers at once.
+//! Measures whether delivery keeps up: a complete node at 60% of its peak ack rate, with a loopback sink that responds
+//! immediately.
 
 use std::fmt;
 use std::path::Path;
@@ -13,28 +14,28 @@ use crate::bench::requests::Requests;
 use crate::bench::{Bar, BenchOptions, Side, median};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// Of the ack peak, the rate that deliveries have to keep up with.
+/// The fraction of the peak ack rate that delivery must sustain.
 const SHARE: f64 = 0.6;
 
-/// How long the peak is looked for, and how long deliveries keep up with its share.
+/// The duration of the peak measurement. `MINUTE` is the duration of the delivery load.
 const PEAK: Duration = Duration::from_secs(10);
 const MINUTE: Duration = Duration::from_secs(60);
 
 const WARM_UP: Duration = Duration::from_secs(2);
 const CONNECTIONS: usize = 256;
 
-/// One round. Rates are hooks a second, CPU is in microseconds a hook.
+/// One round. Rates are in hooks per second, and CPU times in microseconds per hook.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeptUp {
     peak: f64,
     ack_cpu_us: f64,
     accepted: f64,
     delivered: f64,
-    /// Median and 99th percentile of the answers, from when each request was due.
+    /// The p50 and p99 ack latency, measured from when each request was due.
     ack_ms: [f64; 2],
-    /// Of the node, until nothing was left to deliver: where more are acked than delivered, those are paid for as well.
+    /// The node's CPU time until the queue drained, so that it includes any backlog left by the load.
     cpu_us: f64,
-    /// The same of load and sink, which share its cores.
+    /// The CPU time of the load generator and the sink, which share the node's cores.
     bench_cpu_us: f64,
 }
 
@@ -59,13 +60,13 @@ impl fmt::Display for KeptUp {
     }
 }
 
-/// By the medians of the rounds; none without one.
+/// Compares the medians of the rounds with the thresholds. Returns nothing if there are no rounds.
 pub(super) fn bars(rounds: &[KeptUp]) -> Vec<Bar> {
     if rounds.is_empty() {
         return Vec::new();
     }
     let of = |ratio: fn(&KeptUp) -> f64| median(rounds.iter().map(ratio).collect());
-    // A node that answers late is sent less, and would keep up with that.
+    // Check the accepted rate too: a slow node is sent fewer hooks, and could keep up with those.
     let accepted = of(|round| round.accepted / (round.peak * SHARE));
     let delivered = of(|round| round.delivered / round.accepted);
     let dearer = of(|round| round.cpu_us / round.ack_cpu_us);
@@ -76,7 +77,7 @@ pub(super) fn bars(rounds: &[KeptUp]) -> Vec<Bar> {
     ]
 }
 
-/// Measures the peak of acks, and then deliveries at a share of it.
+/// Measures the peak ack rate, and then delivery at a fraction of it.
 pub(super) fn measure(directory: &Path, options: &BenchOptions) -> Result<KeptUp, CannotInject> {
     let requests = Rc::new(Requests::new());
     let connections = options.connections.unwrap_or(CONNECTIONS).max(1);
@@ -118,7 +119,7 @@ pub(super) fn measure(directory: &Path, options: &BenchOptions) -> Result<KeptUp
     })
 }
 
-/// A directory, gone with everything in it when this is dropped.
+/// A directory that is removed recursively when dropped.
 struct Home(std::path::PathBuf);
 
 impl Home {

@@ -1,4 +1,4 @@
-//! Stores with a past: millions of rows, written with the node's own builders in batches far larger than its groups.
+//! Prefills stores with millions of rows, using the node's batch builders with batches far larger than its groups.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -21,18 +21,18 @@ use crate::harness::drill::{CannotInject, OrCannot};
 /// Hooks in one batch.
 const BATCH: u64 = 4_096;
 
-/// Rows the past is made of a second: so many are due in one second of the active index.
+/// The simulated arrival rate: this many rows are due in each second of the active index.
 const ROWS_PER_SECOND: u64 = 10_000;
 
-/// Bytes of a body. Smaller than a provider's, so that ten million fit; no figure here is of bodies.
+/// The body size. It is smaller than a provider's so that ten million fit; no figure here measures bodies.
 const BODY_BYTES: usize = 256;
 
-/// Of idle tenants: when what they have is due.
+/// The delay until the rows of idle tenants are due.
 const AN_HOUR_MS: u64 = 3_600_000;
 
 const VERSION: ValueVersion = ValueVersion::V0;
 
-/// What a store holds before anything is measured.
+/// The contents of a store before the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Past {
     Empty,
@@ -40,9 +40,9 @@ pub(super) enum Past {
     Pending,
     /// Every row is dead.
     Dead,
-    /// Every hook was delivered and is gone.
+    /// Every hook was delivered and deleted.
     Passed,
-    /// A tenant a row, each with a retry in an hour.
+    /// One tenant per row, each with a retry due in an hour.
     Tenants,
 }
 
@@ -69,7 +69,7 @@ impl FromStr for Past {
     }
 }
 
-/// Makes the store in `directory` with so many rows. Answers the bytes of its files.
+/// Creates a store in `directory` with `rows` rows. Returns its size on disk in bytes.
 pub(super) async fn fill(directory: &Path, past: Past, rows: u64) -> Result<u64, CannotInject> {
     let roles = Roles { edge: false, dispatch: false, storage: false };
     let tree = Tree::start(directory, roles).await?;
@@ -92,7 +92,7 @@ struct Filling {
     body: Bytes,
 }
 
-/// A hook of the batch at hand.
+/// A hook in the current batch.
 struct Row {
     due: DueKey,
     value: DueValue,
@@ -112,7 +112,7 @@ impl Filling {
         }
     }
 
-    /// The ordinals of everybody there is.
+    /// Registers the ordinals of all tenants.
     async fn tenants(&self, store: &StoreHandle) -> Result<(), CannotInject> {
         let count = match self.past {
             Past::Tenants => u32::try_from(self.rows).or_cannot("count the tenants")?,
@@ -125,7 +125,7 @@ impl Filling {
         apply(store, ops).await
     }
 
-    /// When a row came, evenly over the time before now.
+    /// Returns a row's arrival time. Arrivals are spread evenly over the recent past.
     fn at_ms(&self, seq: Seq) -> u64 {
         let back = self.rows.saturating_sub(seq.0) * 1_000 / ROWS_PER_SECOND;
         self.now_ms.saturating_sub(back + 2_000)
@@ -215,7 +215,7 @@ impl Filling {
     }
 }
 
-/// Removes the markers of rows that are not due any more, as dispatch does.
+/// Removes the active markers of rows that are no longer due, as dispatch does.
 fn unmark(rows: &[Row], ops: &mut Ops) {
     let mut markers: Vec<ActiveKey> = rows.iter().map(|row| row.due.active()).collect();
     markers.dedup();

@@ -1,10 +1,11 @@
-//! `bench queue`: what a hook costs as the queue grows, against what it costs on an empty store.
+//! `bench queue`: the cost of a hook on a large queue, compared with an empty store.
 //!
-//! Stores with a past of millions of rows are written with the node's own builders, and hooks then handed to the node's
-//! own tree over them, in turns with the same over an empty store. Every measurement is a process of its own. CPU time a
-//! hook includes what makes the hook and waits for its ack, the same on both sides, and no HTTP.
+//! Stores are prefilled with millions of rows using the node's batch builders. Hooks are then submitted to the node's
+//! supervision tree, alternating between the prefilled store and an empty one. Each measurement runs in its own process.
+//! CPU time per hook includes building the hook and waiting for its ack, equally on both sides, and excludes HTTP.
 //!
-//! The one part of the drills that uses pieces of the node directly: it judges what they cost, and nothing they promise.
+//! Unlike the drills, this uses the node's components directly: it measures their cost and checks none of their
+//! guarantees.
 
 pub(super) mod archive;
 mod delivery;
@@ -24,37 +25,37 @@ use fill::Past;
 use part::{Acks, Figures, Part};
 use report::{Cost, Measured, Scans, Times};
 
-/// What a queue is called large from on.
+/// The default number of rows in a large queue.
 const ROWS: u64 = 10_000_000;
 
-/// Turns of an empty store and one with a past.
+/// The default number of rounds, each with an empty and a prefilled store.
 const ROUNDS: usize = 3;
 
-/// Hooks of one load: so many that compaction has begun in an empty store too, which costs a third of an ack.
+/// Hooks per load: enough for compaction, which is a third of an ack's cost, to start in the empty store too.
 const HOOKS: u64 = 600_000;
 
-/// Hooks sent one after the other, to time the scans of each.
+/// Hooks sent one at a time, to time the scans for each.
 const SINGLE_HOOKS: u64 = 100;
 
-/// Starts a round whose first scans are timed: each has a handful, of microseconds.
+/// Starts per round whose first scans are timed. Each start has only a few, lasting microseconds.
 const STARTS: usize = 7;
 
 /// Pages of dead letters read.
 const PAGES: u64 = 21;
 
-/// Tenants that take turns in one load.
+/// The number of tenants interleaved in one load.
 const INTERLEAVED: u64 = 1_000;
 
-/// A tenant that is idle for so many rows of the other stores.
+/// The idle-tenant store has one tenant per this many rows of the other stores.
 const ROWS_AN_IDLE_TENANT: u64 = 1_000;
 
-/// Where the parts say what went wrong.
+/// The error log of the child processes.
 const LOG: &str = "part.log";
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When a part cannot be run.
+/// A part cannot be run.
 pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let mut bench = Bench::new(options)?;
     bench.tell(format!(
@@ -69,10 +70,10 @@ pub(super) fn run(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     Ok(BenchReport { bench: "queue", bars: bench.measured.bars(), lines: bench.lines })
 }
 
-/// Runs its last part alone: `bench delivery`.
+/// Runs only the last part: `bench delivery`.
 ///
 /// # Errors
-/// When it cannot be run.
+/// The part cannot be run.
 pub(super) fn run_delivery(options: &BenchOptions) -> Result<BenchReport, CannotInject> {
     let mut bench = Bench::new(options)?;
     bench.deliveries(options)?;
@@ -115,7 +116,7 @@ impl Bench {
         Ok(())
     }
 
-    /// A run takes half an hour: whoever waits may watch.
+    /// Adds a line to the report and prints it as progress, since a run takes half an hour.
     fn tell(&mut self, line: String) {
         let _ = writeln!(io::stderr(), "{line}");
         self.lines.push(line);
@@ -191,7 +192,7 @@ impl Bench {
     }
 
     fn costs(&mut self, past: Past, store: &Path) -> Result<(), CannotInject> {
-        // Those that stay come last: they would be part of the past of the others.
+        // Run the undelivered load last: its hooks stay in the store and would affect the other load.
         for delivered in [true, false] {
             let load = Acks { hooks: HOOKS, tenants: 1, delivered };
             let mut times = Times::default();
@@ -205,7 +206,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Against a store that was started as often and has never held a hook.
+    /// Compares claim scans with those of a store that was started equally often but never held a hook.
     fn scans(&mut self, store: &Path) -> Result<(), CannotInject> {
         let empty = self.scratch()?;
         self.run(empty.path(), &Part::Fill { past: Past::Empty.word().to_owned(), rows: 0 })?;
@@ -219,7 +220,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Over a copy: what one start compacts, the next would not meet.
+    /// Times the scans after a start. Uses a copy of the store, because a start compacts data that the next one should
+    /// see.
     fn restarted(&self, store: &Path) -> Result<Scans, CannotInject> {
         let copy = self.scratch()?;
         copy_files(store, copy.path()).or_cannot("copy a store")?;
@@ -250,7 +252,7 @@ impl Bench {
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for file in std::fs::read_dir(from)? {
         let file = file?;
-        // Hundreds of megabytes of nothing, which the node makes again.
+        // Skip the reserve file: it is hundreds of megabytes, and the node recreates it.
         if file.file_name() != "reserve" {
             std::fs::copy(file.path(), to.join(file.file_name()))?;
         }

@@ -1,5 +1,5 @@
-//! The node's own tree inside this process: its store, its Writer, its dispatch, and hooks handed to the batchers as the
-//! edge does after it has checked them. No sockets, so what is measured is the queue.
+//! The node's supervision tree in this process: the store, the Writer and dispatch. Hooks are submitted to the batchers
+//! as the edge does after verification. There are no sockets, so only the queue is measured.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,29 +30,29 @@ use super::timed::{ScanTimes, TimedEngine};
 use crate::bench::requests::body;
 use crate::harness::drill::CannotInject;
 
-/// The module that rows of the bench name.
+/// The sink module name in the benchmark's rows.
 pub(super) const MODULE: &str = "Elixir.Ankusa.Sink.Http";
 
-/// The source whose sink answers at once.
+/// The source whose sink responds immediately.
 pub(super) const QUICK: &str = "quick";
 
-/// The source whose sink never answers.
+/// The source whose sink never responds.
 pub(super) const HANGING: &str = "hanging";
 
-/// Whose the past of a store is, and the source that hangs.
+/// The tenant of the prefilled rows and of the hanging source.
 pub(super) const OLD_TENANT: &str = "idle-1";
 
-/// Longest wait for the tree to stop. Attempts of the sink that hangs are cut off.
+/// Timeout for the tree to stop. Attempts on the hanging sink are aborted.
 const STOP_WITHIN: Duration = Duration::from_secs(60);
 
-/// Nobody listens.
+/// Discards all events.
 struct Silent;
 
 impl Events for Silent {
     fn emit(&self, _: &Event<'_>) {}
 }
 
-/// Takes every hook at once.
+/// A sink that accepts every hook immediately.
 #[derive(Debug, Default)]
 pub(super) struct Quick {
     taken: AtomicU64,
@@ -80,7 +80,7 @@ impl Sink for Quick {
     }
 }
 
-/// Takes none.
+/// A sink that never responds.
 struct Hanging;
 
 #[async_trait]
@@ -110,7 +110,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Starts one over the store in `directory`.
+    /// Starts a tree on the store in `directory`.
     pub(super) async fn start(directory: &Path, roles: Roles) -> Result<Self, CannotInject> {
         Self::start_with(directory, roles, NodeOptions::default()).await
     }
@@ -155,7 +155,7 @@ impl Tree {
         &self.node.handles().store
     }
 
-    /// Has a hook committed and waits until it is acked. False if it was refused.
+    /// Submits a hook and waits for its ack. Returns false if it was rejected.
     pub(super) async fn ack(&self, source: &str, tenant: &str) -> bool {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let at =
@@ -178,7 +178,7 @@ impl Tree {
         matches!(answer, ankusa_actors::queue::CommitAnswer::Committed(_))
     }
 
-    /// Stops it, the store last.
+    /// Stops the tree, the store last.
     pub(super) async fn stop(self) -> Result<(), CannotInject> {
         if self.node.stop(STOP_WITHIN).await {
             Ok(())
@@ -188,7 +188,7 @@ impl Tree {
     }
 }
 
-/// A hook as a provider's push makes one, the headers of the bench's requests included.
+/// Builds the envelope of a provider's push event, with headers from the benchmark's requests.
 pub(super) fn envelope(
     number: u64,
     now_ms: u64,
@@ -257,9 +257,9 @@ fn settings(roles: Roles) -> NodeSettings {
         batcher: BatcherConfig::default(),
         dedupe: DedupeConfig::default(),
         tenants: TenantsConfig::default(),
-        // Nobody but what is measured reads.
+        // Disable the scrub, so that only the measured work reads.
         store: StoreConfig { scrub_bytes_per_s: 0, ..StoreConfig::default() },
-        // As a node with a sink that hangs should be configured: it does not hold every slot.
+        // The recommended setting with a hanging sink: it cannot occupy every slot.
         dispatch: DispatchConfig { sink_concurrency: Some(16), ..DispatchConfig::default() },
     }
 }

@@ -1,4 +1,4 @@
-//! One measurement in a process of its own, so that its CPU time and its memory are nobody else's.
+//! Runs one measurement in its own process, to isolate its CPU time and memory.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -19,31 +19,31 @@ use super::timed::ScanTime;
 use crate::bench::process::{Process, our_cpu};
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The hidden command under which the binary is one of these.
+/// The hidden subcommand that runs this binary as one measurement.
 pub const COMMAND: &str = "bench-queue";
 
-/// Hooks that wait for their ack at a time.
+/// The number of hooks in flight.
 const IN_FLIGHT: usize = 256;
 
-/// Hooks of a load before the other has its turn. Those that are delivered are, by then: an empty store stays one.
+/// Hooks per turn of a load. A delivering load drains by the end of each turn, so an empty store stays empty.
 const HOOKS_A_TURN: u64 = 10_000;
 
-/// What a load says before each turn.
+/// The line that a load prints before each turn.
 const WAITING: &str = "waiting";
 
-/// Wait between two looks at something that is to happen.
+/// Polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
-/// Longer than dispatch pauses between two looks.
+/// Longer than dispatch's pause between two scans.
 const SCANNED_WITHIN: Duration = Duration::from_millis(4);
 
-/// Longest wait for compaction, or for the last delivery.
+/// Timeout for compaction, or for the last delivery.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Dead letters on a page.
 const PAGE: usize = 100;
 
-/// What to do.
+/// The measurement to run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Part {
     Fill { past: String, rows: u64 },
@@ -56,13 +56,13 @@ pub(super) enum Part {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Acks {
     pub(super) hooks: u64,
-    /// They are of so many tenants, in turn.
+    /// The number of tenants, used round-robin.
     pub(super) tenants: u64,
-    /// Whether they are delivered too, by a sink that takes them at once.
+    /// Whether the hooks are also delivered, to a sink that accepts them immediately.
     pub(super) delivered: bool,
 }
 
-/// What it came to.
+/// The result of a measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Figures {
     Filled {
@@ -74,7 +74,7 @@ pub(super) enum Figures {
         per_second: f64,
         rss_bytes: u64,
     },
-    /// Of claims, and of what is looked at once after a start.
+    /// The times of claim scans, and of the scans that run once after a start.
     Scans {
         first_us: Vec<f64>,
         warm_us: f64,
@@ -88,7 +88,7 @@ pub(super) enum Figures {
 }
 
 impl Part {
-    /// Does it in a process of its own, over the store in `directory`.
+    /// Runs the measurement in a child process, on the store in `directory`.
     pub(super) fn run(&self, directory: &Path, log: &Path) -> Result<Figures, CannotInject> {
         let mut process = self.start(directory, log)?;
         figures(&said(&mut process, log)?)
@@ -101,8 +101,8 @@ impl Part {
     }
 }
 
-/// Two loads of as many hooks, each over its store and in a process of its own. They take turns of a fraction of a second:
-/// a shared machine changes its speed by more within a minute than the bars allow.
+/// Runs two loads of equal size, each on its own store and in its own process. They alternate in sub-second turns,
+/// because the speed of a shared machine varies more within a minute than the thresholds allow.
 pub(super) fn in_turns(
     loads: [(&Path, Acks); 2],
     log: &Path,
@@ -131,13 +131,13 @@ fn figures(line: &str) -> Result<Figures, CannotInject> {
     serde_json::from_str(line).or_cannot("read what a part of the bench said")
 }
 
-/// Blocks the thread the runtime was entered on, which runs nothing of the tree.
+/// Blocks the thread that entered the runtime, which runs none of the tree's tasks.
 fn wait_for_turn() -> Result<(), CannotInject> {
     writeln!(io::stdout(), "{WAITING}").or_cannot("ask for a turn")?;
     io::stdin().read_line(&mut String::new()).or_cannot("wait for a turn").map(drop)
 }
 
-/// The whole process: a directory and a [`Part`] behind the command.
+/// The child process's entry point. Takes a directory and a [`Part`].
 #[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     let figures = match arguments {
@@ -174,7 +174,7 @@ async fn filled(directory: &Path, past: Past, rows: u64) -> Result<Figures, Cann
     let begun = Instant::now();
     let disk_bytes = fill(directory, past, rows).await?;
     let took_s = begun.elapsed().as_secs_f64();
-    // What the writing left to do is not what is measured afterwards; but a restart is to meet all that is in the log.
+    // Finish the fill's compactions so that they are not measured, except where a restart must replay the whole WAL.
     if !matches!(past, Past::Passed | Past::Empty) {
         let roles = Roles { edge: false, dispatch: false, storage: false };
         let tree = Tree::start(directory, roles).await?;
@@ -184,7 +184,7 @@ async fn filled(directory: &Path, past: Past, rows: u64) -> Result<Figures, Cann
     Ok(Figures::Filled { took_s, disk_bytes })
 }
 
-/// Waits until nothing is flushed or compacted.
+/// Waits until no flush or compaction is running.
 async fn quiet(tree: &Tree) -> Result<(), CannotInject> {
     let mut quiet = 0;
     until("compaction", async || {
@@ -214,7 +214,7 @@ async fn acks(directory: &Path, load: Acks) -> Result<Figures, CannotInject> {
     let roles = Roles { edge: true, dispatch: load.delivered, storage: false };
     let tree = Arc::new(Tree::start(directory, roles).await?);
     let source = if load.delivered { QUICK } else { HANGING };
-    // A tenth of it before the clock starts: files are opened, the log grows, what is due to a sink that hangs is claimed.
+    // Warm up with a tenth of the load: files are opened, the WAL grows, and rows due for a hanging sink are claimed.
     send(&tree, source, load, load.hooks / 10).await?;
     quiet(&tree).await?;
     wait_for_turn()?;
@@ -226,7 +226,7 @@ async fn acks(directory: &Path, load: Acks) -> Result<Figures, CannotInject> {
         lasted += begun.elapsed();
         left -= hooks;
     }
-    // What they leave to compaction they cost too, and it is not the next one's burden.
+    // Charge the resulting compaction to this load and not to the next.
     quiet(&tree).await?;
     let spent = our_cpu()?.saturating_sub(cpu_before);
     let rss_bytes = peak_rss_bytes()?;
@@ -240,7 +240,7 @@ async fn acks(directory: &Path, load: Acks) -> Result<Figures, CannotInject> {
     })
 }
 
-/// Has `hooks` of them acked, and delivered if they are to be.
+/// Submits `hooks` hooks and waits until they are acked and, if the load delivers, delivered.
 async fn send(
     tree: &Arc<Tree>,
     source: &'static str,
@@ -248,7 +248,7 @@ async fn send(
     hooks: u64,
 ) -> Result<(), CannotInject> {
     let taken = tree.quick.taken();
-    // What waits for a sink that hangs is not in the way of what is delivered.
+    // Use separate tenants per source, so that rows for the hanging sink do not block deliveries.
     let names: Arc<[String]> = (0..load.tenants).map(|ix| format!("{source}-{ix}")).collect();
     let next = Arc::new(AtomicU64::new(0));
     let clients: Vec<_> = (0..IN_FLIGHT)
@@ -284,7 +284,7 @@ async fn send(
     Ok(())
 }
 
-/// The most memory this process ever had.
+/// Returns this process's peak resident memory.
 fn peak_rss_bytes() -> Result<u64, CannotInject> {
     let status = std::fs::read_to_string("/proc/self/status").or_cannot("read the memory")?;
     let kib =
@@ -293,7 +293,7 @@ fn peak_rss_bytes() -> Result<u64, CannotInject> {
     kib.map(|kib| kib << 10).ok_or_else(|| CannotInject("cannot read the memory".to_owned()))
 }
 
-/// One hook after the other: the scans of the index that dispatch makes until it is delivered.
+/// Sends hooks one at a time, and times the index scans that dispatch runs for each.
 async fn scans(directory: &Path, hooks: u64) -> Result<Figures, CannotInject> {
     let roles = Roles { edge: true, dispatch: true, storage: false };
     let tree = Tree::start(directory, roles).await?;
@@ -317,7 +317,7 @@ async fn scans(directory: &Path, hooks: u64) -> Result<Figures, CannotInject> {
         let times = times.iter().flatten().filter(|time| time.is_of_claim == of_claim);
         times.map(|time| time.took.as_secs_f64() * 1e6).collect()
     };
-    // Everything from the start to the scan after the first delivery.
+    // The first entry covers everything from the start to the scan after the first delivery.
     let (first, later) = times.split_at(times.len().min(1));
     let warm_us = super::median(us(true, later));
     Ok(Figures::Scans { first_us: us(true, first), warm_us, once_us: us(false, first) })
@@ -327,7 +327,7 @@ async fn dead_letters(directory: &Path, times: u64) -> Result<Figures, CannotInj
     let roles = Roles { edge: false, dispatch: false, storage: false };
     let tree = Tree::start(directory, roles).await?;
     let (mut page_ms, mut filtered_ms, mut total) = (Vec::new(), Vec::new(), 0);
-    // None of them is one of these, so a page of them looks at as many rows as a page may.
+    // No dead letter matches this filter, so each page scans the maximum number of rows.
     let filtered = DeadFilter { class: Some(ReasonClass::Panicked), ..DeadFilter::default() };
     for _ in 0..times {
         for (filter, into) in

@@ -1,17 +1,16 @@
-//! What was measured, as text and against the bars.
+//! Formats the measurements and compares them with the thresholds.
 
 use std::fmt;
 
 use super::delivery::{self, KeptUp};
 use crate::bench::{Bar, Side, median};
 
-/// What the memory of a node may be with a large queue: its block cache and its memtables, both at their defaults, and
-/// this much for everything else.
+/// The memory budget with a large queue is the default block cache, the default memtables, and this much for the rest.
 const REST_MIB: f64 = 256.0;
 const CACHE_MIB: f64 = 64.0;
 const MEMTABLES_MIB: f64 = 256.0;
 
-/// Of one load.
+/// The cost of one load.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
     pub(super) cpu_us: f64,
@@ -19,18 +18,18 @@ pub(super) struct Cost {
     pub(super) rss_bytes: u64,
 }
 
-/// Of one start, in microseconds.
+/// The scan times of one start, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scans {
-    /// Those of claims up to the first delivery, together.
+    /// The total of the claim scans up to the first delivery.
     pub(super) first_us: f64,
-    /// One of a later claim.
+    /// The median of the later claim scans.
     pub(super) warm_us: f64,
-    /// Those that look once for what the last process left, together.
+    /// The total of the one-time scans for state left by the previous process.
     pub(super) once_us: f64,
 }
 
-/// The same load with and without what makes it dear, in turns.
+/// Alternating measurements of the same load, with and without the factor under test.
 #[derive(Clone, Debug)]
 pub(super) struct Times<T = Cost> {
     pub(super) without: Vec<T>,
@@ -44,7 +43,7 @@ impl<T> Default for Times<T> {
 }
 
 impl<T> Times<T> {
-    /// The median of the rounds' own ratios.
+    /// The median of the per-round ratios.
     fn ratio(&self, of: impl Fn(&T) -> f64) -> f64 {
         let rounds = self.with.iter().zip(&self.without);
         median(rounds.map(|(with, without)| of(with) / of(without)).collect())
@@ -99,11 +98,11 @@ impl fmt::Display for Times<Scans> {
     }
 }
 
-/// Everything that is held against a bar.
+/// All measurements that have a threshold.
 #[derive(Debug, Default)]
 pub(super) struct Measured {
     pub(super) interleaved: Times,
-    /// By past, and whether the hooks were delivered too.
+    /// Costs by prefilled state, and by whether the hooks were also delivered.
     pub(super) costs: Vec<(&'static str, bool, Times)>,
     pub(super) scans: Times<Scans>,
     pub(super) dead_page_ms: f64,
@@ -140,7 +139,7 @@ mod tests {
 
     fn times(ratio: f64, rss_mib: u64) -> Times {
         let cost = |cpu_us| Cost { cpu_us, per_second: 1.0, rss_bytes: rss_mib << 20 };
-        // One round is spoilt.
+        // One round is an outlier.
         Times {
             without: vec![cost(10.0), cost(10.0), cost(1.0)],
             with: vec![cost(10.0 * ratio), cost(10.0 * ratio), cost(100.0)],

@@ -1,4 +1,4 @@
-//! Where hooks are delivered to.
+//! The sink of the delivery benchmark.
 
 use std::cell::Cell;
 use std::io;
@@ -15,8 +15,8 @@ use crate::harness::drill::{CannotInject, OrCannot};
 /// The largest request the sink reads, head and body.
 const REQUEST_BYTES: usize = 16_384;
 
-/// An HTTP server that counts requests and answers each at once, with no more HTTP than it takes. It runs on the thread of
-/// the load: one of its own would take a core from the node for every other request.
+/// A minimal HTTP server that counts requests and responds immediately. It runs on the load generator's thread, because a
+/// separate thread would take a core from the node for every other request.
 pub(super) struct Sink {
     pub(super) port: u16,
     listener: std::net::TcpListener,
@@ -32,7 +32,7 @@ impl Sink {
         Ok(Self { port, listener, taken: Rc::default() })
     }
 
-    /// Answers until the end of the [`clients::on_this_thread`] it is called in.
+    /// Serves until the enclosing [`clients::on_this_thread`] returns.
     pub(super) fn serve(&self) -> Result<(), CannotInject> {
         let listener = self.listener.try_clone().and_then(TcpListener::from_std);
         let (listener, taken) = (listener.or_cannot("start the sink")?, Rc::clone(&self.taken));
@@ -44,7 +44,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Requests answered so far.
+    /// The number of requests served so far.
     pub(super) fn taken(&self) -> u64 {
         self.taken.get()
     }
@@ -63,7 +63,7 @@ async fn answer(mut stream: TcpStream, taken: Rc<Cell<u64>>) -> io::Result<()> {
         }
         filled += read;
         let request = buffer.get(..filled).unwrap_or_default();
-        // A client of HTTP/1.1 sends the next request after the answer.
+        // An HTTP/1.1 client sends its next request only after the response.
         if clients::answer_length(request)?.is_some_and(|length| length <= filled) {
             filled = 0;
             taken.set(taken.get() + 1);

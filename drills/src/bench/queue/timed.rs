@@ -1,4 +1,4 @@
-//! The node's engine with a clock at its scans: how long each took, and in which family.
+//! Wraps the node's storage engine to time its scans of the index column family.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use async_trait::async_trait;
 /// One scan of the index.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScanTime {
-    /// Looks for rows that are due, or for tenants with such: every claim begins with these. The others are made once
-    /// after a start.
+    /// Whether the scan searches for due rows or for tenants that have some, as every claim does first. The other scans
+    /// run once after a start.
     pub(super) is_of_claim: bool,
     pub(super) took: Duration,
 }
 
-/// How long every scan of the index took since the last look.
+/// The index scans since the last [`Self::take`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScanTimes {
     times: Arc<Mutex<Vec<ScanTime>>>,
@@ -33,7 +33,7 @@ impl ScanTimes {
         self.times.lock().unwrap_or_else(PoisonError::into_inner).push(time);
     }
 
-    /// Takes them out, oldest first.
+    /// Removes and returns the scans, oldest first.
     pub(super) fn take(&self) -> Vec<ScanTime> {
         std::mem::take(&mut *self.times.lock().unwrap_or_else(PoisonError::into_inner))
     }
