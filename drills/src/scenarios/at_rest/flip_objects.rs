@@ -50,7 +50,7 @@ struct Drill<'a> {
     bucket: Bucket,
     writer: &'a Node,
     reader: &'a Node,
-    /// How often `verify` returned each reason.
+    /// The number of times that `verify` returned each reason.
     reasons: BTreeMap<String, u64>,
 }
 

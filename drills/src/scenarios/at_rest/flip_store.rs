@@ -1,11 +1,11 @@
-//! Single flipped bits in a store at rest: every byte of every record header of the log and the manifest, and bits at
-//! random in every kind of file. Each damaged store is given to a real node, which has to refuse it with a reason, report
-//! the damage in the read that meets it, or hold every row as if nothing had happened. A store that comes up with rows
-//! missing and says nothing, and a node that neither comes up nor ends, are what must never be.
+//! Flips single bits in a store at rest: in every byte of every record header of the WAL and the manifest, and at random
+//! in every kind of file. A real node starts on each corrupt store. It must reject the store with a reason, report the
+//! corruption on the read that hits it, or serve every row unchanged. It must never start with rows silently missing, and
+//! never hang.
 //!
-//! Two stores, of 1,500 hooks nobody has delivered: one whose node was killed, one whose node was stopped. In both, some
-//! hooks are in tables and some in the log. Beside them: a store whose manifest keeps RocksDB reading for ever, and one
-//! whose log cannot be read to its end because the read never returns.
+//! Two stores of 1,500 undelivered hooks are used: one from a killed node and one from a cleanly stopped node. In both,
+//! some hooks are in SST files and some in the WAL. Two special cases are added: a manifest that RocksDB reads forever,
+//! and a WAL whose read never returns.
 
 mod case;
 mod flips;
@@ -29,19 +29,19 @@ use crate::harness::stage::on_a_runtime;
 
 const NAME: &str = "flip_store";
 
-/// Random flips, unless asked otherwise.
+/// Default number of random flips.
 const FLIPS: u64 = 200;
 
-/// Every so many headers, unless asked otherwise: `--stride 1` for all of them.
+/// Default stride between the headers that are flipped. `--stride 1` flips all of them.
 const STRIDE: u64 = 2;
 
-/// Reasons that are told of a class.
+/// Maximum number of distinct reasons that are reported.
 const REASONS_TOLD: usize = 12;
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(drill(options))
 }
@@ -65,17 +65,17 @@ async fn drill(options: &DrillOptions) -> Result<Report, CannotInject> {
     Ok(report)
 }
 
-/// What became of every damaged store.
+/// The outcomes of all corrupt stores.
 #[derive(Default)]
 struct Tally {
-    /// By what was damaged and what became of it.
+    /// Counts by kind of corruption and outcome.
     fates: BTreeMap<String, u64>,
     reasons: BTreeSet<String>,
     broken: Vec<(String, Violation)>,
     slowest_ms: u64,
 }
 
-/// Tries every damage, as many at a time as there are cores. The order of what is found follows from the plan alone.
+/// Runs every case, one per core at a time. The order of the findings depends only on the plan.
 async fn carry_out(
     plan: Vec<Damage>,
     stores: &Arc<[AtRest]>,
@@ -146,7 +146,7 @@ impl Tally {
     }
 }
 
-/// A reason as one of its kind.
+/// Replaces the numbers in a reason with `#`, so that similar reasons are grouped.
 fn without_numbers(reason: &str) -> String {
     let mut kind = String::new();
     for c in reason.chars() {

@@ -1,9 +1,9 @@
-//! The wall clock jumps under load: back an hour, ahead two hours, ahead thirty days, and back to where it was; then the
-//! node is started while the clock is wrong, and once more when it is right.
+//! Steps the wall clock under load: back an hour, ahead two hours, ahead thirty days, and back to the correct time. Then
+//! restarts the node with a wrong clock, and again with the correct one.
 //!
-//! Monotonic time goes on: that is what a clock that is set looks like. After each jump everything that is owed, from
-//! before the jump and from after it, is delivered at the pace it would have been, nothing is stranded until the clock
-//! has caught up, nothing is deleted before it was delivered, and no id or seq is given twice.
+//! Monotonic time is unaffected, as when a real clock is set. After each jump, all pending deliveries from before and
+//! after it complete at the usual rate. None is stuck until the clock catches up, no hook is deleted before delivery, and
+//! no id or seq is reused.
 
 use std::time::{Duration, Instant};
 
@@ -22,22 +22,22 @@ const CLIENTS: usize = 16;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Where the clock is put, in milliseconds from the right time.
+/// Clock offsets from the correct time, in milliseconds.
 const JUMPS_MS: [i64; 4] = [-HOUR_MS, 2 * HOUR_MS, 30 * 24 * HOUR_MS, 0];
 
-/// The clock while the node is started.
+/// Clock offset during the restart.
 const STARTED_AT_MS: i64 = -HOUR_MS;
 
-/// Load before and after a jump.
+/// Duration of the load before and after a jump.
 const LOADED: Duration = Duration::from_millis(800);
 
-/// Longest wait for what is owed to be delivered after a jump. Without one it takes a second or two.
+/// Timeout for pending deliveries after a jump. Without a jump they take a second or two.
 const DELIVERED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -75,7 +75,7 @@ fn told(shift_ms: i64) -> String {
     }
 }
 
-/// One jump in the middle of a load. Answers how long what is owed took to be delivered; nothing when it was not.
+/// Steps the clock once under load. Returns the time that the queue took to drain, or `None` if it did not.
 async fn jump(
     stage: &mut Stage,
     node: &Node,
@@ -97,7 +97,7 @@ async fn jump(
             "{place}: hooks are stranded: {DELIVERED_WITHIN:?} later the node still owes {}",
             status.get("queue").cloned().unwrap_or_default()
         ));
-        // Whatever waits for the right time gets it: the next jump starts from a drained queue, if that helps.
+        // Restore the clock to release any deliveries that wait for it, so that the next jump starts with an empty queue.
         faults.set(Word::WallShiftMs, 0)?;
         return Ok(node.drain(DELIVERED_WITHIN / 2).await?.then(|| began.elapsed()));
     }
@@ -106,7 +106,7 @@ async fn jump(
     Ok(Some(took))
 }
 
-/// Stops the node with work left, starts it with the clock in the past, and again at the right time.
+/// Stops the node with deliveries pending, starts it with the clock in the past, then restarts it at the correct time.
 async fn restart_in_the_past(
     stage: &mut Stage,
     node: Node,

@@ -1,8 +1,8 @@
-//! Every child of the supervision tree panics under load: first in turn, then in an order that follows from the seed.
+//! Injects a panic into every child of the supervision tree under load: first in order, then in a seeded random order.
 //!
-//! Each round is a process of its own on the same store: restart budgets are counted by the minute, and a tree that gives
-//! up because it was told to crash without end is right to. After every panic the tree becomes whole again, the child's
-//! restart is counted on the board and in the metrics, hooks are taken again, and no client was left waiting for ever.
+//! Each round starts a new process on the same store, because restart budgets are per minute and a supervisor is right to
+//! stop after endless crashes. After every panic the tree must recover, the restart must be counted on the status board
+//! and in the metrics, hooks must be accepted again, and no client may hang.
 
 use std::time::{Duration, Instant};
 
@@ -16,23 +16,23 @@ use crate::harness::node::asking::TreeChild;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 
-/// Rounds, unless asked otherwise: the first in turn, the others at random.
+/// Default number of rounds. The first crashes the children in order, the others in random order.
 const ROUNDS: u64 = 3;
 
 const CLIENTS: usize = 16;
 
-/// Longest wait for a child that was told to crash to run again, and everybody with it.
+/// Timeout for the crashed child and the rest of the tree to run again.
 const WHOLE_WITHIN: Duration = Duration::from_secs(30);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// The metric of restarts.
+/// Name of the restart counter.
 const RESTARTS: &str = "ankusa_instance_child_restarts_total";
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let mut stage = Stage::plain("crash_tree", options, Scratch::on_disk()?).await?;
@@ -64,7 +64,7 @@ fn shuffled(stage: &mut Stage, mut ids: Vec<String>) -> Vec<String> {
     ids
 }
 
-/// Crashes the children in this order under load. Answers how many panicked.
+/// Crashes the children in the given order under load. Returns the number of panics.
 async fn crash_all(
     stage: &mut Stage,
     node: &Node,
@@ -107,7 +107,7 @@ async fn crash_all(
     Ok(panics)
 }
 
-/// The tree, from whichever incarnation of the control socket answers.
+/// Fetches the tree, retrying while the control socket restarts.
 async fn tree(node: &Node) -> Result<Vec<TreeChild>, CannotInject> {
     let began = Instant::now();
     loop {
@@ -124,22 +124,22 @@ fn restarts_of(tree: &[TreeChild], id: &str) -> u64 {
     tree.iter().find(|child| child.id == id).map_or(0, |child| child.restarts)
 }
 
-/// Tells the child to crash, once it runs. False when it cannot be told.
+/// Sends the crash command once the child is running. Returns false if the command is never accepted.
 async fn crash(node: &Node, child: &str) -> bool {
     let began = Instant::now();
     while began.elapsed() < WHOLE_WITHIN {
         match node.crash(child).await {
             Ok(StatusCode::OK) => return true,
-            // Whoever crashes the server it asks may not hear of it.
+            // Crashing the server that handles the request may lose the response.
             Err(_) if child == "control" || child == "front" => return true,
-            // Between two incarnations of it, or of the control socket.
+            // The child or the control socket is restarting.
             Ok(_) | Err(_) => sleep(LOOK_AGAIN).await,
         }
     }
     false
 }
 
-/// Waits until everybody runs and the child was started once more.
+/// Waits until all children are running and `child` has been restarted.
 async fn is_whole_again(node: &Node, child: &str, before: u64) -> bool {
     let began = Instant::now();
     while began.elapsed() < WHOLE_WITHIN {
@@ -155,7 +155,7 @@ async fn is_whole_again(node: &Node, child: &str, before: u64) -> bool {
     false
 }
 
-/// The metrics count the restarts the board counts.
+/// Checks that the restart counts in the metrics match those on the status board.
 async fn compare_metrics(stage: &mut Stage, node: &Node, round: u64) -> Result<(), CannotInject> {
     let began = Instant::now();
     loop {

@@ -1,8 +1,8 @@
-//! Power cuts of a running node on a real ext4: its disk is cloned at an instant, and the node is started on the clone,
-//! whose journal the kernel replays.
+//! Simulates power cuts on a real ext4: clones the disk of a running node and restarts the node on the clone, whose
+//! journal the kernel replays.
 //!
-//! What was promised before the clone was begun must be on it. Whatever was answered later counts as not answered: to that
-//! disk it has not happened. The instrument is tried first, on a program that is known to be right.
+//! Every hook acked before the cloning began must be on the clone. Later responses count as not received, because they
+//! postdate that disk. The test rig is first validated with a control program that is known to be correct.
 
 use ankusa_drills_replay::Rng;
 use tokio::time::sleep;
@@ -13,21 +13,21 @@ use crate::harness::drill::{CannotInject, DrillOptions, Report};
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
 
-/// Cuts, unless asked otherwise.
+/// Default number of cuts.
 const CUTS: u64 = 8;
 
-/// Cuts of the program that tries the instrument.
+/// Number of cuts of the control program.
 const TRIALS: u64 = 5;
 
 const CLIENTS: usize = 32;
 
-/// The cut comes this long after the load began, in milliseconds.
+/// Delay from the start of the load to the cut, in milliseconds.
 const AFTER_MS: std::ops::Range<u64> = 50..800;
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::in_memory()?;
@@ -36,7 +36,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let data_dir = disk.path().join("data");
         let mut stage = Stage::new("cut_ext4", options, scratch, &data_dir, 0..1).await?;
         let mut cuts = 0;
-        // A store that lost something has nothing more to tell.
+        // Stop at the first violation: further cuts of a store that has lost data show nothing new.
         while stage.report.violations_total == 0 && stage.goes_on(cuts, CUTS) {
             cuts += 1;
             let Some(node) = stage.start(&format!("start {cuts}")).await? else { break };
@@ -61,7 +61,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// Clones the disk under the control program. Answers how many records it had acknowledged, all of which were kept.
+/// Clones the disk while the control program runs. Returns the number of acked records, all of which survived.
 fn try_out(disk: &mut Snapshots, scratch: &Scratch, seed: u64) -> Result<usize, CannotInject> {
     let mut rng = Rng::new(seed.rotate_left(17));
     let mut kept = 0;

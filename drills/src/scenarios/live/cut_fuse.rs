@@ -1,9 +1,9 @@
-//! Power cuts of a running node, on a file system that forgets what was not fsynced; restart on what is left, again and
-//! again.
+//! Repeatedly cuts the power to a running node on a FUSE file system that drops unsynced writes, and restarts the node on
+//! the surviving data.
 //!
-//! The recorded drills see what goes through libc and cut between any two operations; this one sees whatever reaches the
-//! kernel and cuts where it happens to. The instrument is tried first, on a program that is known to be right: should that
-//! lose a record, nothing here would mean anything.
+//! The recorded drills see calls through libc and cut between every two operations. This drill sees everything that
+//! reaches the kernel and cuts at random times. The test rig is first validated with a control program that is known to
+//! be correct: if that lost a record, the results would be meaningless.
 
 use ankusa_drills_replay::Rng;
 use tokio::time::sleep;
@@ -14,21 +14,21 @@ use crate::harness::drill::{CannotInject, DrillOptions, Report};
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
 
-/// Cuts, unless asked otherwise.
+/// Default number of cuts.
 const CUTS: u64 = 10;
 
-/// Cuts of the program that tries the instrument.
+/// Number of cuts of the control program.
 const TRIALS: u64 = 20;
 
 const CLIENTS: usize = 32;
 
-/// The cut comes this long after the load began, in milliseconds.
+/// Delay from the start of the load to the cut, in milliseconds.
 const AFTER_MS: std::ops::Range<u64> = 50..800;
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -37,7 +37,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let data_dir = disk.path().join("data");
         let mut stage = Stage::new("cut_fuse", options, scratch, &data_dir, 0..1).await?;
         let (mut cuts, mut forgotten, mut syncs) = (0, 0, 0);
-        // A store that lost something has nothing more to tell.
+        // Stop at the first violation: further cuts of a store that has lost data show nothing new.
         while stage.report.violations_total == 0 && stage.goes_on(cuts, CUTS) {
             cuts += 1;
             let Some(node) = stage.start(&format!("start {cuts}")).await? else { break };
@@ -64,7 +64,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// Cuts the power on the control program. Answers how many records it had acknowledged, all of which were kept.
+/// Cuts the power while the control program runs. Returns the number of acked records, all of which survived.
 fn try_out(disk: &mut Forgetful, scratch: &Scratch, seed: u64) -> Result<usize, CannotInject> {
     let mut rng = Rng::new(seed.rotate_left(17));
     let mut kept = 0;

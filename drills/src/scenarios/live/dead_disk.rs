@@ -1,8 +1,8 @@
-//! A disk whose fsyncs and writes, or all calls, answer EIO for a while, and then no more; or a node that is killed and
-//! started again meanwhile.
+//! Fails fsyncs and writes, or all disk calls, with EIO for a while. In one variant the node is also killed and
+//! restarted.
 //!
-//! While it is dead everything is refused, `/ready` says `io_error`, the series rise. Once it is healed hooks are taken
-//! again without anybody doing anything, nothing acked is lost, and nothing refused turns up.
+//! During the failure every hook is rejected, `/ready` reports `io_error` and the failure metrics rise. After the disk
+//! recovers, the node accepts hooks without intervention, no acked hook is lost, and no rejected hook appears.
 
 use std::time::{Duration, Instant};
 
@@ -18,28 +18,28 @@ use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 use crate::harness::timings::millis;
 use crate::harness::watch::{Said, Watch};
 
-/// Deaths, unless asked otherwise.
+/// Default number of disk failures.
 const DEATHS: u64 = 4;
 
 const CLIENTS: usize = 32;
 
-/// Small, so that the log a reopen reads again stays as short as what "within a second" is said of.
+/// Small, to keep the WAL that a reopen replays within the size for which the one-second recovery target applies.
 const WRITE_BUFFER_BYTES: u64 = 4 << 20;
 
-/// How long the disk stays dead once that has been noticed, in milliseconds.
+/// Time for which the disk keeps failing after the node has detected it, in milliseconds.
 const DEAD_MS: std::ops::Range<u64> = 1_000..3_000;
 
-/// Longest wait for `/ready` to say it. It should within 1 s; this is a bound on hanging.
+/// Timeout for `/ready` to report the failure. The target is 1 s; this only detects hangs.
 const TOLD_WITHIN: Duration = Duration::from_secs(20);
 
-/// What dies.
+/// The scope of the failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Death {
     /// Fsyncs and writes.
     Writing,
-    /// Everything, reads too.
+    /// All calls, including reads.
     Everything,
-    /// Everything, and the process is killed meanwhile.
+    /// All calls, and the process is killed during the failure.
     WithTheProcess,
 }
 
@@ -74,7 +74,7 @@ struct Figures {
     slowest_told: Duration,
     slowest_ready: Duration,
     slowest_resume: Duration,
-    /// The same where the node had to be started again.
+    /// Slowest recovery in the rounds that restarted the node.
     slowest_resume_by_start: Duration,
     refused_while_dead: usize,
     closed_while_dead: usize,
@@ -83,7 +83,7 @@ struct Figures {
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::in_memory()?;
@@ -121,7 +121,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// One death, and the life after it. Answers the node that lives on.
+/// Runs one failure and the recovery from it. Returns the running node.
 async fn die(
     stage: &mut Stage,
     node: Node,
@@ -192,7 +192,7 @@ fn says_io_error(said: &Said) -> bool {
     matches!(said, Said::NotReady(Some(reason)) if reason == "io_error")
 }
 
-/// Failed writes of the class, and reopens.
+/// Returns the numbers of `io_error` write failures and of reopens.
 async fn counted(node: &Node) -> Result<[f64; 2], CannotInject> {
     let series = node.series().await?;
     let sum = |name, labels: &[(&str, &str)]| series.sum(name, labels).unwrap_or(0.0);

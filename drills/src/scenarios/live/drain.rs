@@ -1,9 +1,10 @@
-//! SIGTERM under full load with slow sinks, restart on the same store, again and again; now and then a second SIGTERM.
+//! Repeatedly sends SIGTERM under full load with slow sinks and restarts on the same store. Some rounds send a second
+//! SIGTERM.
 //!
-//! A request whose head the node has read is accepted: it must be answered, however the stop has begun meanwhile. Some
-//! clients therefore hold back half of a body until after the signal. Of the others nobody can tell whether a connection
-//! was closed before or after the node read what was under way on it, so they are judged by what became of them: a hook
-//! that is delivered although nobody was told is a request that was accepted and not answered.
+//! Once the node has read a request's head, the request is accepted and must get a response even if shutdown has begun.
+//! To test this, some clients withhold half of the body until after the signal. Other clients cannot know whether the
+//! node read their request before it closed the connection, so they are checked by outcome: a hook that is delivered
+//! without an ack is a request that was accepted but got no response.
 //!
 //! Backups run throughout, so that a signal often interrupts one. After a single SIGTERM, the latest backup must have
 //! the rows of the stopped store. After a second, it must be intact.
@@ -31,7 +32,7 @@ use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
 use crate::harness::timings::millis;
 
-/// Rounds, unless asked otherwise.
+/// Default number of rounds.
 const ROUNDS: u64 = 10;
 
 const CLIENTS: usize = 32;
@@ -39,27 +40,27 @@ const CLIENTS: usize = 32;
 /// Clients that hold back half of a body until after the signal.
 const HALVES: usize = 4;
 
-/// Every so many rounds a second SIGTERM follows the first.
+/// Interval, in rounds, at which a second SIGTERM follows the first.
 const TWICE_EVERY: u64 = 5;
 
-/// How long the node waits for requests it is reading, in milliseconds: its `shutdown.drain_ms`.
+/// The node's `shutdown.drain_ms`: the time that it waits for partly read requests.
 const DRAIN_MS: u64 = 5_000;
 
 const BACKUP_INTERVAL_MS: u64 = 250;
 
-/// Longest wait for a node told to stop: its drain, an attempt that is under way, the close of the store.
+/// Timeout for a graceful stop: the drain, any attempt in progress, and closing the store.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest wait for one that was told twice.
+/// Timeout for the exit after a second SIGTERM.
 const ENDED_AT_ONCE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Milliseconds an answer of the sink takes.
+/// Response time of the sink, in milliseconds.
 const SINK_MS: std::ops::Range<u64> = 20..400;
 
-/// The signal comes this long after the load began, in milliseconds.
+/// Delay from the start of the load to the signal, in milliseconds.
 const AFTER_MS: std::ops::Range<u64> = 150..600;
 
-/// How long after the signal the held back halves follow.
+/// Delay from the signal to sending the withheld halves.
 const HELD_BACK: Duration = Duration::from_millis(60);
 
 #[derive(Default)]
@@ -69,14 +70,14 @@ struct Figures {
     slowest_stop: Duration,
     slowest_second: Duration,
     halves_answered: u64,
-    /// Requests of graceful rounds without an answer, none of which was accepted.
+    /// Requests in graceful rounds that got no response. None of them was accepted.
     closed_unread: usize,
 }
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -86,7 +87,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let setup = stage.setup.clone().with_config(&backup::on_request(&backups))?;
         stage.setup = setup.with_config(&json!({
             "shutdown": {"drain_ms": DRAIN_MS},
-            // The load leaves a backlog; it is delivered at the end, not at the pace of the slow sink.
+            // High concurrency, so that the slow sink does not prolong the final drain of the backlog.
             "dispatch": {"concurrency": 256},
             "backup": {"interval_ms": BACKUP_INTERVAL_MS},
         }))?;
@@ -157,7 +158,7 @@ async fn check_backup(stage: &Stage, target: &Target, is_forced: bool) -> Result
     }
 }
 
-/// One SIGTERM.
+/// Runs a round with one SIGTERM.
 async fn once(
     stage: &mut Stage,
     mut node: Node,
@@ -200,7 +201,8 @@ async fn once(
     Ok(())
 }
 
-/// Two SIGTERMs: the second ends it at once, by a clean stop that was faster or as a kill would.
+/// Runs a round with two SIGTERMs. The second ends the node immediately, like a kill, unless the clean stop finishes
+/// first.
 async fn twice(
     stage: &mut Stage,
     mut node: Node,
@@ -213,7 +215,7 @@ async fn twice(
     node.signal(Signal::TERM)?;
     sleep(stage.draw_ms(&(5..60))).await;
     let told = Instant::now();
-    // It may have ended already.
+    // The node may have exited already.
     let _ = node.signal(Signal::TERM);
     let status = node.ended(ENDED_AT_ONCE_WITHIN).await?;
     figures.slowest_second = figures.slowest_second.max(told.elapsed());
@@ -232,7 +234,7 @@ async fn twice(
     Ok(())
 }
 
-/// Of the requests of a graceful stop, none was accepted without an answer.
+/// Checks that every request accepted during a graceful stop got a response.
 fn judge_answers(stage: &mut Stage, numbers: std::ops::Range<u64>, figures: &mut Figures) {
     let unanswered = numbers
         .clone()
@@ -247,7 +249,7 @@ fn judge_answers(stage: &mut Stage, numbers: std::ops::Range<u64>, figures: &mut
     }
 }
 
-/// A request of which the node has the head and half of the body.
+/// A request whose head and first half of the body have been sent.
 struct Half {
     number: u64,
     stream: TcpStream,
@@ -276,9 +278,9 @@ async fn send_halves(stage: &Stage) -> Result<Vec<Half>, CannotInject> {
 }
 
 impl Half {
-    /// Sends the rest and waits for the answer, which goes to the journal.
+    /// Sends the rest of the body, waits for the response and records it in the journal.
     async fn finish(mut self, stage: &Stage) -> Option<Outcome> {
-        // A connection that was closed says so when it is read.
+        // If the connection is closed, the read below reports it.
         let _ = self.stream.write_all(&self.rest).await;
         let mut text = Vec::new();
         let read = timeout(PATIENCE, self.stream.read_to_end(&mut text)).await;
@@ -289,7 +291,7 @@ impl Half {
     }
 }
 
-/// The answer in what a connection said before it was closed.
+/// Parses the response from the bytes received before the connection closed.
 fn answer_in(text: &[u8]) -> Option<Answer> {
     let status = text.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
     let status = StatusCode::from_bytes(status).ok()?;

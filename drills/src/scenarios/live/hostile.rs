@@ -1,8 +1,8 @@
-//! Thousands of connections that hold what they can and give nothing, beside good traffic: silent ones, heads and bodies
-//! that come a byte at a time, and ones that fall silent after a first answer. Whoever is closed comes back at once.
+//! Opens thousands of hostile connections alongside legitimate traffic: silent ones, heads and bodies sent one byte at a
+//! time, and ones that go idle after the first response. Each reconnects as soon as it is closed.
 //!
-//! Nothing is timed. Every good request is accepted while the crowd is there, the node's memory stays within what so many
-//! connections may cost, each of the crowd is closed in the end, and nothing of theirs is stored.
+//! Latency is not measured. Every legitimate request must be accepted, the node's memory must stay within a
+//! per-connection budget, every hostile connection must eventually be closed, and no hostile request may be stored.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -22,39 +22,39 @@ use crate::harness::node::Node;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
 
-/// Rounds, unless asked otherwise.
+/// Default number of rounds.
 const ROUNDS: u64 = 1;
 
-/// The crowd, in four kinds.
+/// Number of hostile connections, divided among four kinds.
 const CROWD: usize = 5_000;
 
-/// The good clients.
+/// Number of legitimate clients.
 const CLIENTS: usize = 16;
 
-/// Good hooks that must be accepted while the whole crowd is there.
+/// Legitimate hooks that must be accepted while all hostile connections are open.
 const GOOD_HOOKS: usize = 300;
 
-/// Descriptors of either side beside the crowd.
+/// File descriptors that each side needs in addition to the hostile connections.
 const OTHER_FILES: usize = 2_048;
 
-/// The node's patience, in milliseconds.
+/// The node's timeouts for idle and slow connections, in milliseconds.
 const PATIENCE_MS: u64 = 3_000;
 
-/// A byte every so often.
+/// Interval between the bytes of a slow request.
 const BYTE_EVERY: Duration = Duration::from_millis(400);
 
-/// Bounds on hanging.
+/// Timeouts that only detect hangs.
 const ALL_THERE_WITHIN: Duration = Duration::from_secs(120);
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(120);
 const CLOSED_WITHIN: Duration = Duration::from_secs(120);
 
-/// What one connection of the crowd may cost the node: its buffers, its timers, its state.
+/// Memory budget per hostile connection: buffers, timers and state.
 const CONNECTION_BYTES: u64 = 64 << 10;
 
-/// What the node may grow by besides, for its own good traffic.
+/// Additional memory growth allowed for the legitimate traffic.
 const OWN_GROWTH_BYTES: u64 = 256 << 20;
 
-/// What one of the crowd does.
+/// The behaviour of a hostile connection.
 #[derive(Clone, Copy)]
 enum Kind {
     Silent,
@@ -65,7 +65,7 @@ enum Kind {
 
 const KINDS: [Kind; 4] = [Kind::Silent, Kind::Head, Kind::Body, Kind::KeptAlive];
 
-/// What the crowd has come to.
+/// Shared state of the hostile connections.
 #[derive(Default)]
 struct Crowd {
     goes_home: AtomicBool,
@@ -76,9 +76,9 @@ struct Crowd {
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
-    // The crowd is on this side of the connections too.
+    // This process also needs a file descriptor for each connection.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum });
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -111,7 +111,7 @@ fn config() -> Value {
             "idle_timeout_ms": PATIENCE_MS,
             "body_timeout_ms": PATIENCE_MS,
         },
-        // A busy machine may take its time without being refused.
+        // Generous deadlines, so that a busy machine does not cause rejections.
         "batcher": {"stall_ms": 60_000, "start_deadline_ms": 60_000},
     })
 }
@@ -166,10 +166,10 @@ async fn one(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
     Ok(())
 }
 
-/// One of the crowd: connects, holds on until it is closed, and comes back.
+/// Runs one hostile client: connects, holds the connection until it is closed, and reconnects.
 async fn member(crowd: Arc<Crowd>, address: SocketAddr, kind: Kind) {
     while !crowd.goes_home.load(Ordering::Relaxed) {
-        // Past the kernel's queue a connection is not had at once.
+        // Connecting can fail while the kernel's accept queue is full.
         let Ok(mut stream) = TcpStream::connect(address).await else {
             sleep(BYTE_EVERY).await;
             continue;
@@ -181,7 +181,7 @@ async fn member(crowd: Arc<Crowd>, address: SocketAddr, kind: Kind) {
     }
 }
 
-/// Until the other side ends it.
+/// Holds the connection until the node closes it.
 async fn hold_on(stream: &mut TcpStream, kind: Kind) {
     let begin = match kind {
         Kind::Silent | Kind::Head => String::new(),
@@ -202,14 +202,14 @@ async fn hold_on(stream: &mut TcpStream, kind: Kind) {
             return;
         }
         let wait = if drips { BYTE_EVERY } else { CLOSED_WITHIN };
-        // An answer may come, and then the end.
+        // The node may send a response before it closes the connection.
         if let Ok(Ok(0) | Err(_)) = timeout(wait, stream.read(&mut answer)).await {
             return;
         }
     }
 }
 
-/// What the node has in memory.
+/// Returns the node's resident set size.
 fn memory_bytes(node: &Node) -> Result<u64, CannotInject> {
     let path = format!("/proc/{}/status", node.pid()?.as_raw_nonzero());
     let status = std::fs::read_to_string(path).or_cannot("read what the node has in memory")?;

@@ -1,22 +1,27 @@
-//! SIGKILL at a random moment under load, restart on the same store and ports, again and again.
+//! Repeatedly sends SIGKILL at a random time under load and restarts on the same store and ports.
 //!
-//! After every kill the store is read from its files and judged as it was left: whatever was acked is delivered or there,
-//! counters are counts, rows fit. At the end the node is given the time to deliver what it owes, and is judged again:
-//! every 201 was delivered with its exact bytes, no refused hook ever was. One source is delivered in order, by the lane
-//! its clients name, and another in a lane for each of fifty tenants: that order is judged each time, too.
-//! The two others know the keys of their provider, and one of them
-//! has fifty tenants: many events are told of four times at once, and some once more a while later, over kills and restarts.
-//! Each is one hook, and whoever repeats it is told which. One request in sixteen is forged and held in the pen, and one
-//! tenant sends more than its limit lets through: what was held stays held, and what was refused is nowhere.
+//! After every kill, the store's files are checked as they were left: every acked hook is delivered or stored, the
+//! counters match the rows, and the rows are consistent. At the end the node drains its queue and is checked again: every
+//! hook that got a 201 was delivered with its exact bytes, and no rejected hook was delivered.
+//!
+//! The load also covers these features:
+//!
+//! * Ordering, verified at every check: one source uses lanes named by its clients, and another has one lane for each of
+//!   fifty tenants.
+//! * Deduplication, on two other sources, one of them with fifty tenants. Many events are sent four times concurrently,
+//!   and some again later, across kills and restarts. Each event must become one hook, whose id every duplicate receives.
+//! * Quarantine: one request in sixteen is forged, and must stay in the pen.
+//! * Rate limits: one tenant exceeds its limit, and its rejected hooks must not be stored.
 //!
 //! The node runs all three roles. Its bucket is checked with the store: every acked hook is in a catalogued segment or
 //! still has its archive obligation, and no refused or quarantined hook is in any segment.
 //!
-//! Every [`DRAIN_EVERY`] kills the node is given that time as well. What was acked, delivered and reclaimed by then is
-//! settled: it leaves the evidence, so the two hundredth kill costs no more to judge than the tenth. Nothing is forgiven:
-//! a settled hook that came up again would be one no client sent, and a settled id or seq given again is remembered.
+//! The queue is also drained every [`DRAIN_EVERY`] kills. Hooks that are acked, delivered and reclaimed by then are
+//! settled: they are removed from the evidence, so that the 200th kill costs no more to check than the 10th. This hides
+//! no violation: a settled hook that reappears counts as one that no client sent, and reuse of a settled id or seq is
+//! still detected.
 //!
-//! A SIGKILL cannot see a missing fsync: what the process wrote stays in the page cache. `cut_every_op` is for that.
+//! SIGKILL cannot detect a missing fsync, because written data stays in the page cache. `cut_every_op` covers that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,13 +45,13 @@ use crate::harness::scratch::Scratch;
 use crate::harness::stage::{on_a_runtime, start};
 use crate::harness::worker::Worker;
 
-/// Cycles, unless asked otherwise.
+/// Default number of cycles.
 const CYCLES: u64 = 20;
 
 /// Concurrent clients.
 const CLIENTS: usize = 32;
 
-/// The kill comes this long after the load began, in milliseconds.
+/// Delay from the start of the load to the kill, in milliseconds.
 const KILL_AFTER_MS: std::ops::Range<u64> = 50..800;
 
 /// Kills between two drains: a backlog builds up over them, and what is drained is settled.
@@ -58,7 +63,7 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(Drill::run(options))
 }
@@ -78,7 +83,7 @@ struct Drill {
     claimed: usize,
     slowest_ready: Duration,
     slowest_judgement: Duration,
-    /// Ids of hooks that are settled: none of them is given again.
+    /// Ids of settled hooks, which must never be reused.
     given: BTreeSet<String>,
 }
 
@@ -134,7 +139,7 @@ impl Drill {
         Ok(report)
     }
 
-    /// Starts the node. A node that does not come up on its own store is a violation, and the end of the drill.
+    /// Starts the node. Failing to start on its own store is a violation and ends the drill.
     async fn start(&mut self, place: &str) -> Result<Option<Node>, CannotInject> {
         let node = start(&self.setup, &self.journal, &mut self.report, place).await?;
         let ready_after = node.as_ref().map_or(Duration::ZERO, Node::ready_after);
@@ -157,7 +162,7 @@ impl Drill {
         Ok(())
     }
 
-    /// Judges the store as the kill left it, from its files.
+    /// Checks the store's files as the kill left them.
     fn judge_what_is_left(&mut self, place: &str) {
         match self.reader.dump(&self.setup.store()) {
             Ok(dump) => {
@@ -175,7 +180,7 @@ impl Drill {
         }
     }
 
-    /// Lets the node deliver what it owes, judges that it did, and settles it.
+    /// Waits for the queue to drain, checks the deliveries, and settles the delivered hooks.
     async fn drain_and_settle(&mut self, node: &Node, place: &str) -> Result<(), CannotInject> {
         if !node.drain(DRAINED_WITHIN).await? {
             self.report.violated_by(format!(

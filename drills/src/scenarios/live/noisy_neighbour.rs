@@ -1,10 +1,10 @@
-//! Tenants flood the node for sinks that hang; another goes on as before.
+//! Loud tenants flood the node with hooks for sinks that hang, while a quiet tenant must remain unaffected.
 //!
-//! A hook of the quiet tenant is sent every few milliseconds and timed from its request to its arrival at the sink: alone
-//! and beside a backlog of one loud tenant, then of several, then beside backlogs that grow. The last shares its fsyncs
-//! too. A node that lets the loud ones have every place keeps the quiet one waiting for an attempt timeout at a time. How
-//! much slower it got is reported; what is held against it is far above what a busy machine does by itself, and far below
-//! that.
+//! The quiet tenant sends a hook every few milliseconds, timed from the request to its arrival at the sink. The phases
+//! are: alone, with the backlog of one loud tenant, with the backlogs of several, and with growing backlogs, which also
+//! share its fsyncs. If the loud tenants could take every dispatch slot, the quiet tenant would wait for an attempt
+//! timeout each time. The slowdown is reported. Its limit is far above the noise of a busy machine and far below that
+//! timeout.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -32,64 +32,65 @@ use crate::harness::scratch::Scratch;
 use crate::harness::stage::on_a_runtime;
 use crate::harness::timings::millis;
 
-/// How long each part is, unless asked otherwise.
+/// Default duration of each phase.
 const MEASURED: Duration = Duration::from_millis(1_500);
 
-/// A node without a backlog and the one with it are timed in turns of this length: the slowest fsyncs of one minute are
-/// not those of the next.
+/// The nodes with and without a backlog are timed in alternating slices of this length, because fsync tail latency varies
+/// from minute to minute.
 const SLICE: Duration = Duration::from_millis(100);
 
-/// Between two hooks of the quiet tenant.
+/// Interval between hooks of the quiet tenant.
 const EVERY: Duration = Duration::from_millis(10);
 
-/// What the first loud tenant has waiting when the second part begins, unless asked otherwise.
+/// Default backlog of the first loud tenant at the start of the second phase.
 const BACKLOG: u64 = 10_000;
 
-/// The other loud tenants, and what each has waiting when the third part begins: they come one after the other, and each
-/// takes of dispatch what it is given.
+/// The other loud tenants, and the backlog of each at the start of the third phase. They arrive one after another, and
+/// each takes as many dispatch slots as it is allowed.
 const CROWD: [&str; 4] = ["loud-1", "loud-2", "loud-3", "loud-4"];
 const BACKLOG_EACH: u64 = 1_000;
 
-/// While dispatch claims as much of it as a loud tenant may hold, the backlog is not at rest.
+/// Time for dispatch to claim a loud tenant's full share of the backlog, after which the backlog is at rest.
 const SETTLES: Duration = Duration::from_secs(1);
 
-/// Nor while what it left to compaction takes a core: for so many rows a second more.
+/// Compaction of the backlog also occupies a core, so wait one more second per this many rows.
 const COMPACTED_A_SECOND: u64 = 25_000;
 
-/// Clients that make it.
+/// Number of clients that create the backlog.
 const FLOOD: usize = 32;
 
-/// Between two hooks of each of them while the other is timed: the flood goes on, and leaves the cores to what is drilled.
+/// Interval between hooks of each flooding client during measurement. The flood continues but leaves the CPU to the node.
 const TRICKLE: Duration = Duration::from_millis(250);
 
-/// How long an attempt waits for the sink that hangs: it is to hold its place for as long as the short form takes.
+/// Attempt timeout for the hanging sink, long enough for an attempt to hold its slot throughout the short form of the
+/// drill.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(29);
 
-/// What is violated: it is no promise of a hook, so it has a name instead of a number.
+/// Name of the violated property. Fairness is not one of the numbered per-hook guarantees.
 const FAIRNESS: &str = "fairness";
 
 /// Longest wait for the last hook of the quiet tenant.
 const ARRIVED_WITHIN: Duration = Duration::from_secs(60);
 
-/// As many times slower than alone the quiet tenant's hooks may be, the median and the 99th percentile.
+/// Maximum slowdown of the quiet tenant relative to running alone, at the median and the 99th percentile.
 const SLOWER_MAX: f64 = 10.0;
 
-/// And not before they are this slow at all: a fraction of the time for which a place can be held.
+/// Latencies below this are never a violation. It is a fraction of the time for which an attempt can hold a slot.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// What is told of a part's times, and held against it.
+/// The latency percentiles that are reported and checked for each phase.
 const PERCENTS: [usize; 2] = [50, 99];
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let began = Instant::now();
         let mut report = Report::new("noisy_neighbour", options.seed);
         let mut all = Turn::default();
-        // What a disk does changes by the minute: parts that are long are held against another disk.
+        // Repeat short phases: disk latency varies by the minute, so long phases would not be comparable.
         let turns = options.cycles.unwrap_or(1);
         for _turn in 0..turns {
             let measured = options.lasting.unwrap_or(MEASURED);
@@ -119,14 +120,14 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// What was timed on one node, or on several.
+/// Measurements from one or more nodes.
 #[derive(Default)]
 struct Turn {
     alone: Times,
     at_rest: Times,
     crowded: Times,
     growing: Times,
-    /// Of the backlogs.
+    /// Hooks accepted into the backlogs.
     accepted: u64,
     loud_attempts: usize,
 }
@@ -189,7 +190,7 @@ impl Timed {
         Ok(Self { node, port: setup.http_port(), _scratch: scratch })
     }
 
-    /// Times the quiet tenant while the other node is stopped: what a backlog takes of the machine would slow both.
+    /// Times the quiet tenant with the other node paused, since a backlog's load on the machine would slow both nodes.
     async fn slice(&self, other: &Self, quick: &Sink) -> Result<Times, CannotInject> {
         other.node.signal(Signal::STOP)?;
         self.node.signal(Signal::CONT)?;
@@ -211,11 +212,10 @@ fn source(tenant: &str, sink: &Sink) -> Value {
     })
 }
 
-/// Every time a hook of the quiet tenant took, in order of length where percentiles are told; nothing for one that did not
-/// arrive.
+/// Latencies of the quiet tenant's hooks, sorted before percentiles are computed. `None` is a hook that did not arrive.
 type Times = Vec<Option<Duration>>;
 
-/// Holds the times beside something against those alone.
+/// Compares the latencies under contention with the baseline.
 fn judge(report: &mut Report, what: &str, alone: &Times, beside: &Times) {
     for percent in PERCENTS {
         let (alone, beside) = (at(alone, percent), at(beside, percent));
@@ -241,7 +241,7 @@ fn judge(report: &mut Report, what: &str, alone: &Times, beside: &Times) {
     }
 }
 
-/// Milliseconds to a hundredth.
+/// Converts to milliseconds, rounded to two decimal places.
 fn hundredths(time: Duration) -> f64 {
     (time.as_secs_f64() * 100_000.0).round() / 100.0
 }
@@ -255,7 +255,7 @@ fn percentile(times: &Times, percent: usize) -> Option<Duration> {
     times.get(at).copied().flatten()
 }
 
-/// A server that notes when each hook arrived, and answers at once or not at all.
+/// A server that records the arrival time of each hook, and responds either immediately or never.
 struct Sink {
     port: u16,
     arrivals: Arc<Mutex<Vec<(usize, Instant)>>>,
@@ -327,7 +327,7 @@ async fn serve(stream: TcpStream, answers: bool, notes: Arc<Mutex<Vec<(usize, In
     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// Posts the hook with this number as its body, and takes nothing but a 201 for an answer.
+/// Posts a hook with `number` as its body. Any response other than 201 is an error.
 async fn post(
     connection: &mut Connection,
     source: &str,
@@ -343,7 +343,7 @@ async fn post(
     }
 }
 
-/// Has about `count` hooks of a loud tenant taken. Answers how many.
+/// Posts about `count` hooks for a loud tenant. Returns the number accepted.
 async fn flood(port: u16, loud: &'static str, count: u64) -> Result<u64, CannotInject> {
     let mut clients = JoinSet::new();
     let each = usize::try_from(count).unwrap_or(usize::MAX).div_ceil(FLOOD);

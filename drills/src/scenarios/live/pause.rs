@@ -1,7 +1,7 @@
-//! SIGSTOP at a random moment under load, SIGCONT later: to the node no time has passed, to everybody else it has.
+//! Sends SIGSTOP at a random time under load, and SIGCONT later, so that time passes for everything except the node.
 //!
-//! While it stands still its store is read from the files and judged as a crash would have left it. Afterwards it must go
-//! on by itself: hooks are taken again, the store is fine, nothing was taken for damage.
+//! During the pause, the store's files are checked as after a crash. Afterwards the node must resume without
+//! intervention: it accepts hooks, the store is healthy, and nothing is mistaken for corruption.
 
 use std::time::{Duration, Instant};
 
@@ -15,23 +15,23 @@ use crate::harness::node::Node;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
 
-/// Pauses, unless asked otherwise.
+/// Default number of pauses.
 const PAUSES: u64 = 8;
 
 const CLIENTS: usize = 32;
 
-/// The pause comes this long after hooks are taken, in milliseconds.
+/// Delay from the first acks to the pause, in milliseconds.
 const AFTER_MS: std::ops::Range<u64> = 100..600;
 
 const SHORT: Duration = Duration::from_secs(1);
 
-/// With a time to fill, pauses of these lengths too.
+/// Additional pause lengths, used when the drill is given a duration.
 const LONG: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -60,7 +60,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// One pause. Answers how long after it the first hook was taken; nothing when none was.
+/// Pauses the node once. Returns the time from resuming to the first ack, or `None` if there was none.
 async fn pause_once(
     stage: &mut Stage,
     node: &Node,

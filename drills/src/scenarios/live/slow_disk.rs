@@ -1,9 +1,10 @@
-//! Fsyncs that take 50 ms, then 500 ms, then one that does not return for a long while.
+//! Delays fsyncs by 50 ms, then by 500 ms, then stalls one fsync for a long time.
 //!
-//! Slow is no fault: hooks are taken at the disk's pace. During the stall nothing can be promised, so what comes in is
-//! refused at once or waits no longer than its deadline, nothing piles up, `/ready` says so and `/health` stays green.
-//! Afterwards everything goes on by itself. The store lies in memory, so that the delays are the drill's own. How fast it
-//! was is reported, and held against the bar beside the verdict: a shared machine is no stop-watch.
+//! A slow disk is not a fault: hooks are accepted at the disk's rate. During the stall nothing can be acked, so new
+//! requests are rejected immediately or by their deadline, no backlog accumulates, `/ready` reports the stall and
+//! `/health` stays healthy. Afterwards the node resumes without intervention. The store is in memory, so all delays come
+//! from the drill. Latency is reported and compared with a target, but does not affect the verdict, because timing on a
+//! shared machine is unreliable.
 
 use std::time::{Duration, Instant};
 
@@ -22,32 +23,32 @@ use crate::harness::watch::{Said, Watch};
 
 const CLIENTS: usize = 64;
 
-/// Clients that come when the fsync has stalled already.
+/// Clients that connect after the fsync has stalled.
 const LATE_CLIENTS: usize = 4;
 
-/// How long the stalled fsync takes, unless asked otherwise.
+/// Default duration of the stalled fsync.
 const STALL: Duration = Duration::from_secs(15);
 
-/// A request sent this long after the stall began meets a node that knows of it.
+/// Time after the start of the stall by which the node has detected it.
 const NOTICED_AFTER: Duration = Duration::from_secs(4);
 
-/// Longest wait for the answer to one of those. The node's own deadlines are 2 s; this is a bound on hanging.
+/// Timeout for requests sent after that time. The node's own deadlines are 2 s; this only detects hangs.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Groups the node may leave without their fsync: its `batcher.max_unsynced_groups`.
+/// The node's `batcher.max_unsynced_groups`: the maximum number of groups that await an fsync.
 const MAX_UNSYNCED_GROUPS: u64 = 128;
 
-/// The bar: acks of 64 clients with fsyncs of 50 ms.
+/// Target p99 ack latency with 64 clients and 50 ms fsyncs.
 const BAR_P99_MS: u64 = 150;
 
-/// Time of each load that is measured, after the change has settled.
+/// Measurement time for each delay, after the change has settled.
 const MEASURED: Duration = Duration::from_secs(5);
 const SETTLING: Duration = Duration::from_millis(1_500);
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::in_memory()?;
@@ -81,7 +82,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     })
 }
 
-/// Sets the delay and measures, once it has settled.
+/// Sets the fsync delay, waits for it to settle, and measures.
 async fn slowed(stage: &Stage, faults: &Faults, delay_ms: u64) -> Result<Span, CannotInject> {
     faults.set(Word::SyncDelayUs, delay_ms * 1_000)?;
     sleep(SETTLING).await;
@@ -104,7 +105,7 @@ fn tell(report: &mut Report, [at_rest, at_50, at_500]: [&Span; 3]) {
     report.count("bar_ack_p99_150_ms_at_50_ms", word);
 }
 
-/// One fsync that does not return for `length`.
+/// Stalls one fsync for `length`.
 async fn stall(
     stage: &mut Stage,
     node: &Node,
@@ -121,13 +122,13 @@ async fn stall(
         }
         sleep(Duration::from_millis(1)).await;
     }
-    // It has read the delay, or is about to.
+    // The fsync has read the delay, or is about to.
     sleep(Duration::from_millis(20)).await;
     faults.set(Word::SyncDelayUs, 0)?;
     let stalled = Instant::now();
     sleep(NOTICED_AFTER.min(length / 2)).await;
     let noticed = Instant::now();
-    // Those that were there may all be waiting for the stalled fsync, and ask for nothing new.
+    // The existing clients may all be blocked on the stalled fsync and send no new requests.
     let late = stage.load(LATE_CLIENTS);
     let mut most_unsynced = 0;
     while stalled.elapsed() < length.saturating_sub(Duration::from_millis(500)) {
@@ -160,7 +161,7 @@ async fn stall(
     Ok(())
 }
 
-/// What ended in the stall ended in time, and no more than the bound waits.
+/// Checks that requests completed during the stall met their deadline, and that unsynced groups stayed within the limit.
 fn judge_stall(stage: &mut Stage, during: &Span, most_unsynced: u64, length: Duration) {
     if during.acked() > 0 {
         let acked = during.acked();

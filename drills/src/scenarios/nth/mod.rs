@@ -1,12 +1,13 @@
-//! "Fail the Nth call, for every N until none fails": fsyncs, writes and reads of a node, from its first start on.
+//! Fails the Nth fsync, write or read of a node, counted from its first start, for every N until the fault no longer
+//! fires.
 //!
-//! Each trial starts a node under the recorder's faults, sends a small load, and fails one call: once, or that call and
-//! every later one for a while. Whatever it hits, the node answers every client, takes hooks again by itself once the disk
-//! works, delivers everything, and is judged. A node may refuse to boot on a disk that fails under its boot; it must boot
-//! on the next attempt. After a failed fsync, images of a power cut are judged as well, on a disk that marked the pages
-//! clean which it could not write: no later fsync brings them back.
+//! Each trial starts a node with the recorder's fault injection, sends a small load, and fails one call, or that call and
+//! every later one for a while. Whichever call fails, the node must respond to every client, accept hooks again without
+//! intervention once the disk works, deliver everything, and pass the checker. If the disk fails during boot, the node
+//! may refuse to start, but it must start on the next attempt. After a failed fsync, power-cut images are checked too.
+//! They model a disk that marks the unwritten pages clean, so that no later fsync persists them.
 //!
-//! `--cycles N` is a sample of N trials, drawn from the seed; without it every N is tried.
+//! `--cycles N` runs a seeded sample of N trials. Without it, every N is tried.
 
 mod store;
 mod trial;
@@ -29,35 +30,35 @@ use crate::harness::scratch::Scratch;
 use crate::harness::stage::on_a_runtime;
 use crate::harness::timings::millis;
 
-/// More calls than any trial makes: such a fault never comes, and what is left of it says how many there were.
+/// More calls than any trial makes. Such a fault never fires, and its remaining countdown gives the number of calls.
 const NEVER: u64 = 1 << 40;
 
-/// Bytes of a write that land in a trial that cuts one short: within a record of the log.
+/// Bytes that a short write persists. It ends inside a WAL record.
 const SHORT_BYTES: u64 = 5;
 
-/// A drill that has found so many trials violated has found enough.
+/// The drill stops after this many trials with violations.
 const VIOLATED_MOST: u64 = 5;
 
-/// A drill of this kind.
+/// The parameters of one Nth-call drill.
 #[derive(Clone, Copy, Debug)]
 struct NthDrill {
     name: &'static str,
     calls: Calls,
     errno: i32,
-    /// Some failing writes land in part.
+    /// Whether to also inject short writes.
     cuts_short: bool,
-    /// The paths whose calls are counted, one after the other.
+    /// Path filters that select the calls to count. Each is tried in turn.
     filters: &'static [&'static str],
-    /// Whether the trials start on a store with hooks in it. Else they start on an empty disk.
+    /// Whether the trials start on a store that contains hooks, instead of an empty disk.
     on_a_store: bool,
-    /// Whether images of a power cut are judged.
+    /// Whether power-cut images are checked.
     cuts_power: bool,
 }
 
-/// EIO from the Nth fsync.
+/// Fails the Nth fsync with EIO.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run_fsync_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     let drill = NthDrill {
         name: "fsync_eio_nth",
@@ -71,10 +72,10 @@ pub fn run_fsync_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     drill.run(options)
 }
 
-/// EIO from the Nth write, create, rename, link or removal.
+/// Fails the Nth write, create, rename, link or removal with EIO.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run_write_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     let drill = NthDrill {
         name: "write_eio_nth",
@@ -88,10 +89,10 @@ pub fn run_write_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     drill.run(options)
 }
 
-/// EIO from the Nth read, on a store with hooks in it.
+/// Fails the Nth read with EIO, on a store that contains hooks.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run_read_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     let drill = NthDrill {
         name: "read_eio_nth",
@@ -105,10 +106,11 @@ pub fn run_read_eio(options: &DrillOptions) -> Result<Report, CannotInject> {
     drill.run(options)
 }
 
-/// A full disk at the Nth write: of anything, of the manifest, of the options, and of what becomes `CURRENT`.
+/// Fails the Nth write with ENOSPC: to any file, the manifest, the options file, and the file that is renamed to
+/// `CURRENT`.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run_full(options: &DrillOptions) -> Result<Report, CannotInject> {
     let drill = NthDrill {
         name: "full_nth",
@@ -138,9 +140,9 @@ impl NthDrill {
         Ok(report)
     }
 
-    /// The control program meets every form of the fault, and loses nothing.
+    /// Runs the control program with every form of the fault. It must lose nothing.
     fn calibrate(&self, seed: u64) -> Result<(), CannotInject> {
-        // It reads once.
+        // The control program reads only once.
         let nth = if self.calls == Calls::Reads { 1 } else { 7 };
         for fault in self.forms(self.fault("", nth)) {
             control::calibrate_fault(seed, &fault)?;
@@ -166,7 +168,7 @@ impl NthDrill {
         };
         let mut all = Tried::default();
         for (index, filter) in self.filters.iter().enumerate() {
-            // Without a fault, to learn how many calls there are. Such a trial must pass as well.
+            // Count the calls in a trial without a fault. That trial must pass too.
             let calls = all.add(trial(self.fault(filter, NEVER)).run(report).await?);
             all.calls.insert(name_of(filter), NEVER - calls.left);
             let calls = NEVER - calls.left;
@@ -176,7 +178,7 @@ impl NthDrill {
                 }
                 continue;
             }
-            // How many there are differs a little from run to run: on, until one does not come.
+            // The number of calls varies slightly between runs, so continue until a fault does not fire.
             for nth in 1.. {
                 let mut fired = false;
                 for fault in self.forms(self.fault(filter, nth)) {
@@ -195,7 +197,7 @@ impl NthDrill {
         Fault { calls, nth, errno, sticky: false, short_bytes: 0, filter }
     }
 
-    /// A fault in every form.
+    /// Returns every form of a fault.
     fn forms(&self, fault: Fault) -> Vec<Fault> {
         let mut forms = vec![fault, Fault { sticky: true, ..fault }];
         if self.cuts_short {
@@ -204,7 +206,7 @@ impl NthDrill {
         forms
     }
 
-    /// A fault in one of its forms.
+    /// Returns a fault in a randomly chosen form.
     fn drawn(&self, filter: &'static str, nth: u64, rng: &mut Rng) -> Fault {
         let fault = self.fault(filter, nth);
         let forms = self.forms(fault);
@@ -216,13 +218,13 @@ fn name_of(filter: &'static str) -> &'static str {
     if filter.is_empty() { "any" } else { filter }
 }
 
-/// How many of `trials` fall to one of `all` filters.
+/// Returns the share of `trials` for one of `all` filters.
 fn share(trials: u64, index: usize, all: usize) -> u64 {
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     (trials + number(all - 1 - index)) / number(all)
 }
 
-/// `count` different numbers of `1..=calls`, spread over all of them.
+/// Returns `count` distinct numbers spread over `1..=calls`.
 fn sample(count: u64, calls: u64, rng: &mut Rng) -> Vec<u64> {
     let count = count.min(calls);
     let drawn = |part: u64| {
@@ -232,7 +234,7 @@ fn sample(count: u64, calls: u64, rng: &mut Rng) -> Vec<u64> {
     (0..count).map(drawn).collect()
 }
 
-/// What a drill's trials came to.
+/// Totals over a drill's trials.
 #[derive(Default)]
 struct Tried {
     trials: u64,
@@ -240,12 +242,12 @@ struct Tried {
     violated: u64,
     boots_refused: u64,
     tally: Tally,
-    /// From the heal of a fault that stayed until a hook was acked.
+    /// Longest time from clearing a sticky fault to the next ack.
     slowest_again: Duration,
     /// The trial that took longest.
     slowest: (Duration, String),
     images: Outcome,
-    /// How many calls there were to fail, by filter.
+    /// Number of calls that could be failed, by filter.
     calls: BTreeMap<&'static str, u64>,
 }
 

@@ -1,4 +1,4 @@
-//! A store with hooks in it, made once and copied for every trial that is about reading.
+//! A store that contains hooks, built once and copied for every read-fault trial.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use crate::harness::load::{Load, LoadPlan};
 use crate::harness::node::NodeSetup;
 use crate::harness::scratch::Scratch;
 
-/// Hooks in it.
+/// Number of hooks in the store.
 const HOOKS: u64 = 300;
 
 /// Concurrent clients.
@@ -24,17 +24,18 @@ const CLIENTS: usize = 16;
 /// The store of a node that was killed before it could deliver anything.
 pub(super) struct Held {
     data_dir: PathBuf,
-    /// What it was sent, with what clients were told.
+    /// The requests that the node received, with their responses.
     pub(super) requests: Vec<Request>,
 }
 
 impl Held {
-    /// Makes it in a directory below `scratch`.
+    /// Builds the store in a directory below `scratch`.
     pub(super) async fn make(seed: u64, scratch: &Scratch) -> Result<Self, CannotInject> {
         let directory = scratch.subdirectory("held")?;
         let data_dir = scratch.subdirectory("held/data")?;
         let journal = Arc::new(Journal::new());
-        // A sink that never answers: every attempt is cut off by the kill. One that refused would put the rows off.
+        // The sink never responds, so the kill interrupts every attempt. A sink that failed would delay the rows by a
+        // backoff.
         let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).or_cannot("listen as the sink")?;
         let port = silent.local_addr().or_cannot("listen as the sink")?.port();
         let sink = format!("http://127.0.0.1:{port}/hooks");
@@ -50,18 +51,18 @@ impl Held {
         Ok(Self { data_dir, requests: journal.requests(&plan) })
     }
 
-    /// The number of the first request it was not sent.
+    /// Returns the first unused request number.
     pub(super) fn end(&self) -> u64 {
         HOOKS
     }
 
-    /// Copies it to a directory that is there and empty.
+    /// Copies the store into an existing empty directory.
     pub(super) fn copy_to(&self, target: &Path) -> Result<(), CannotInject> {
         copy(&self.data_dir, target).or_cannot("copy a store")
     }
 }
 
-/// Files and directories; what a process left of its own (a socket) is not copied.
+/// Copies files and directories, and skips anything else that the process left, such as a socket.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;

@@ -24,23 +24,23 @@ use crate::harness::recorded::timeline::{Cut, Past, Timeline};
 use crate::harness::scratch::Scratch;
 use crate::harness::worker::Worker;
 
-/// Hooks sent, and by how many clients.
+/// Numbers of hooks and of clients.
 const HOOKS: u64 = 300;
 const CLIENTS: usize = 16;
 
-/// How long a fault stays that does not go by itself.
+/// Duration of a sticky fault.
 const HOLD: Duration = Duration::from_millis(300);
 
-/// Longest wait for all of the load to be answered, for a hook to be taken again, and for everything to be delivered.
+/// Timeouts for all responses to the load, for the next ack, and for all deliveries.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 const AGAIN_WITHIN: Duration = Duration::from_secs(20);
 const DRAINED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Wait between two looks at something that will come about.
+/// Polling interval.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Cuts judged after a fault, in each of these shapes: so many right after it, so many before hooks are acked again (what was
-/// refused in between must be gone durably), and so many spread over all that follows.
+/// Number of cuts checked under each of these policies in each of three ranges: right after the fault, just before acks
+/// resume (hooks rejected in between must be durably gone), and spread over the rest of the recording.
 const CUTS: usize = 8;
 const POLICIES: [Policy; 3] = [Policy::DropUnsynced, Policy::KeepAll, Policy::Torn512];
 
@@ -54,43 +54,43 @@ pub(super) struct Trial<'a> {
     pub(super) scratch: &'a Scratch,
 }
 
-/// How a trial ended.
+/// The result of a trial.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ended {
     pub(super) fired: bool,
     pub(super) violated: bool,
-    /// The node did not boot at first. What it should never do where nothing fired.
+    /// The first boot failed. This must never happen unless the fault fired.
     pub(super) boot_refused: bool,
     pub(super) tally: Tally,
     pub(super) again_after: Duration,
     pub(super) took: Duration,
     pub(super) place: String,
     pub(super) images: Outcome,
-    /// What is left of the countdown.
+    /// The fault's remaining countdown.
     pub(super) left: u64,
 }
 
-/// A trial at work.
+/// A running trial.
 struct Stage<'a> {
     trial: Trial<'a>,
     recorder: Arc<Recorder>,
     journal: Arc<Journal>,
     setup: NodeSetup,
-    /// The same node on a disk that works.
+    /// The same node setup without the fault.
     healthy: NodeSetup,
     plan: LoadPlan,
     first: u64,
     next: Arc<AtomicU64>,
     healer: Option<JoinHandle<Result<Instant, CannotInject>>>,
-    /// It stops when it is dropped.
+    /// Stops the worker on drop.
     _worker: Worker,
 }
 
-/// What must not happen, by the invariant's number and in words.
+/// A violation: the invariant's number and a description.
 type Wrong = (&'static str, String);
 
 impl Trial<'_> {
-    /// Runs it. What is violated goes to the report.
+    /// Runs the trial and adds any violations to the report.
     pub(super) async fn run(self, report: &mut Report) -> Result<Ended, CannotInject> {
         let began = Instant::now();
         let room = self.scratch.room()?;
@@ -146,7 +146,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// From the first start to the clean stop.
+    /// Runs the node from its first start to a clean stop.
     async fn play(
         &mut self,
         place: &str,
@@ -172,7 +172,7 @@ impl<'a> Stage<'a> {
         match played {
             Ok(Ok(())) => {}
             Ok(Err(wrong)) => return Ok(Err(wrong)),
-            // It does not answer: because it is gone?
+            // The request failed: check whether the node has exited.
             Err(error) => {
                 return match node.ended(Duration::ZERO).await? {
                     Some(status) => Ok(Err(died(status, &node))),
@@ -203,7 +203,7 @@ impl<'a> Stage<'a> {
         Ok(Ok(()))
     }
 
-    /// Starts the node. On a disk that fails it may refuse to boot; then it is started again once the disk works.
+    /// Starts the node. If it refuses to boot on the failing disk, starts it again once the disk works.
     async fn boot(&mut self, ended: &mut Ended) -> Result<Result<Node, Wrong>, CannotInject> {
         let down = match self.setup.start().await {
             Ok(node) => return Ok(Ok(node)),
@@ -225,7 +225,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// When the fault was healed.
+    /// Waits until the fault is cleared, and returns that time.
     async fn healed(&mut self) -> Result<Instant, CannotInject> {
         match self.healer.take() {
             Some(healer) => healer.await.or_cannot("heal the fault")?,
@@ -297,7 +297,7 @@ impl<'a> Stage<'a> {
         Ok(Err(("I12", format!("no hook was taken within {AGAIN_WITHIN:?} of the heal"))))
     }
 
-    /// The disk as a power cut after the fault could have left it.
+    /// Checks the images that a power cut after the fault could have left.
     fn judge_images(
         &self,
         place: &str,
@@ -326,7 +326,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// The cuts to judge, in order.
+/// Returns the cuts to check, in order.
 fn cuts_after(timeline: &Timeline, failed: usize) -> Vec<Cut> {
     let first = timeline.cuts().partition_point(|cut| cut.end <= failed);
     let all = timeline.cuts().get(first..).unwrap_or_default();

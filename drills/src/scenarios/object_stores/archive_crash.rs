@@ -1,8 +1,8 @@
 //! Kills and power cuts between the steps of archiving a segment, on one store and one bucket.
 //!
 //! Each round starts the node under load and lets it archive. In every second round an fsync then fails, so that some
-//! hooks are answered 503. The bucket stops the node at one of [`POINTS`], where it is killed. For a power cut, its data
-//! directory is then rebuilt from the recorder's log without what no fsync covered.
+//! hooks get a 503. The bucket stops the node at one of [`POINTS`], where it is killed. For a power cut, its data
+//! directory is then rebuilt from the recorder's log without the writes that no fsync covered.
 //!
 //! After each crash, every acked hook is in a catalogued segment or still has its archive obligation, and no refused hook
 //! is in the bucket. A segment or index that is sent again has the same key and bytes. At the end, all acked hooks are
@@ -25,8 +25,8 @@ use crate::harness::recorded::recorder::Recorder;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 
-/// Where the node crashes: at a step of the PUT of a key with this suffix. After the last, the node writes the catalogue
-/// row and clears the obligations, and the crash follows within [`AFTER_MANIFEST_MS`].
+/// The crash points, each a step of the PUT of a key with this suffix. After the last, the node writes the catalogue row
+/// and clears the obligations, and the crash follows within [`AFTER_MANIFEST_MS`].
 const POINTS: [(&str, Step); 7] = [
     (".seg", Step::Received),
     (".seg", Step::Stored),

@@ -1,10 +1,10 @@
-//! Everything that goes wrong with a bucket, in turn, between a node and a real S3 server.
+//! Injects each kind of bucket fault in turn between a node and a real S3 server.
 //!
-//! Clients send hooks all the time; beside them, objects are put and read back through the node. For each fault the bucket
-//! is broken for a while and then made well. Meanwhile hooks are taken as if nothing had happened, what a call of an object
-//! store answers is one of the errors that fault can come to, and no call outlives its deadline. Then puts succeed again
-//! within the time the breaker stays open. At the end every object that was said to be written is there, byte for byte,
-//! and every other one is whole or not there.
+//! Clients send hooks throughout, while objects are put and read back through the node. Each fault lasts for a while and
+//! is then cleared. During it, hooks must be accepted as usual, object store calls may fail only with the errors expected
+//! for that fault, and no call may exceed its deadline. Afterwards, puts must succeed again within the circuit breaker's
+//! open period. At the end, every object whose put succeeded must be stored byte for byte, and every other object must be
+//! complete or absent.
 //!
 //! The node archives to the same bucket throughout. Acks must continue during each fault, and the archive must resume
 //! after it. At the end an independent client reads the bucket: every acked hook is in exactly one intact segment.
@@ -32,20 +32,20 @@ use crate::harness::timings::millis;
 /// Clients that send hooks.
 const CLIENTS: usize = 8;
 
-/// Objects on their way at once.
+/// Number of concurrent object writers.
 const WRITERS: u64 = 4;
 
-/// How long each fault lasts.
+/// Duration of each fault.
 const BROKEN_FOR: Duration = Duration::from_millis(800);
 
-/// The node's deadline of one operation, and what its answer may take besides on a busy machine.
+/// The node's deadline for one operation, and the extra time allowed for its response on a busy machine.
 const OP_DEADLINE_MS: u64 = 3_000;
 const SLACK: Duration = Duration::from_secs(7);
 
-/// The node's breaker.
+/// Open period of the node's circuit breaker.
 const BREAKER_OPEN_MS: u64 = 500;
 
-/// Longest wait for an object to be taken again.
+/// Timeout for puts to succeed again.
 const WELL_WITHIN: Duration = Duration::from_secs(20);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -53,7 +53,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
         let scratch = Scratch::on_disk()?;
@@ -104,7 +104,7 @@ fn through(proxy: &Proxy) -> Value {
     }}})
 }
 
-/// A fault, and what calls may come to while it lasts.
+/// A fault, and the results that calls may have while it lasts.
 #[derive(Clone)]
 struct Broken {
     what: &'static str,
@@ -112,7 +112,7 @@ struct Broken {
     words: &'static [&'static str],
 }
 
-/// What a call comes to where it is made in vain.
+/// The errors of a call whose attempts all fail.
 const IN_VAIN: &[&str] = &["transport", "deadline", "breaker_open"];
 
 fn faults() -> Vec<Broken> {
@@ -139,14 +139,14 @@ fn faults() -> Vec<Broken> {
     let when = When { holds: "/drill/".to_owned(), ..When::default() };
     let rules = vec![Rule { when, fault: Fault::throttle(429, "60") }];
     faults.push(Broken { what: "429 for a minute", rules, words: &["throttled"] });
-    // One answer in two of those that are lost has landed: the next attempt meets its own object.
+    // The write lands although its response is lost, so the next attempt finds its own object.
     let when = When { method: Some(Method::PUT), times: Some(2), ..When::default() };
     let rules = vec![Rule { when, fault: Fault::LoseAnswer }];
     faults.push(Broken { what: "two answers lost", rules, words: IN_VAIN });
     faults
 }
 
-/// Every fault once.
+/// Returns every fault once, in random order.
 fn in_any_order(rng: &mut Rng) -> Vec<Broken> {
     let mut faults = faults();
     for last in (1..faults.len()).rev() {
@@ -155,7 +155,7 @@ fn in_any_order(rng: &mut Rng) -> Vec<Broken> {
     faults
 }
 
-/// What is known of an object: whether it was said to be written.
+/// The known state of an object: whether its put reported success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Known {
     Written,
@@ -167,7 +167,7 @@ struct Objects {
     seed: u64,
     next: u64,
     known: BTreeMap<u64, Known>,
-    /// Calls by what they came to, and the longest.
+    /// Call counts by result, and the longest call.
     words: BTreeMap<String, u64>,
     slowest: Duration,
     slowest_well: Duration,
@@ -194,7 +194,7 @@ impl Objects {
         }
     }
 
-    /// Breaks the bucket for a while, and waits until it is well again.
+    /// Injects a fault for a while, then waits for recovery.
     async fn while_broken(
         &mut self,
         node: &Arc<Node>,
@@ -250,7 +250,7 @@ impl Objects {
         }
     }
 
-    /// The breaker lets one request through after a while, and then all.
+    /// Waits for a put to succeed. After its open period, the circuit breaker admits one request, and then all.
     async fn is_well_again(&mut self, node: &Node, broken: &Broken, report: &mut Report) {
         let healed = Instant::now();
         while healed.elapsed() < WELL_WITHIN {
@@ -268,7 +268,7 @@ impl Objects {
         report.violated_by(format!("{what}: no object is taken {WELL_WITHIN:?} after it was over"));
     }
 
-    /// Every object is what was said of it.
+    /// Checks every object against the result of its put.
     async fn judge(&mut self, node: &Node, report: &mut Report) -> Result<(), CannotInject> {
         for (number, known) in &self.known {
             let read = get(node, self.seed, *number).await;
@@ -297,7 +297,7 @@ impl Objects {
     }
 }
 
-/// Puts objects from `first` on, each in turn with a read of one that is there.
+/// Puts objects numbered from `first`, alternating with reads of an existing object.
 async fn calls(
     node: Arc<Node>,
     seed: u64,
@@ -350,7 +350,7 @@ async fn called(
     Call { number, method, word, took, wrong_bytes }
 }
 
-/// Up to 64 KiB that follow from the number.
+/// Returns a body of up to 64 KiB, derived from the seed and the number.
 fn body(seed: u64, number: u64) -> Bytes {
     let mut rng = Rng::new(seed.rotate_left(19) ^ number);
     let length = 1 + rng.up_to((64 << 10) - 1);

@@ -1,12 +1,12 @@
-//! Crashes during recovery, several deep: an image of a crash is given to a node under the recorder, which recovers, takes
-//! a few hooks more and is killed; every operation of that is cut at and judged; one of those images is the next level's
-//! disk, and so on.
+//! Nested crashes during recovery. A node starts on a crash image under the recorder, recovers, accepts a few more hooks
+//! and is killed. That recording is cut at its operations and checked, and one of the images becomes the next level's
+//! disk.
 //!
-//! At every level an fsync may fail under the load, so the fence and the reopen are cut at too. Half of the next levels'
-//! disks are taken from before the first answer, where the node was still recovering. What was acked at any level up to
-//! its cut must be there at every later one; a node that does not come up by itself is a violation.
+//! At every level an fsync may fail under load, so the cuts also cover the fence and the reopen. Half of the next-level
+//! disks come from before the first response, while the node was still recovering. A hook acked before the cut at any
+//! level must be present at every later level, and the node must start without intervention.
 //!
-//! How a level is recorded and judged: [`crate::harness::recorded`].
+//! See [`crate::harness::recorded`] for how a level is recorded and checked.
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,10 +32,10 @@ use crate::harness::stage::runtime;
 
 const NAME: &str = "crash_loop";
 
-/// Chains of crashes, unless asked otherwise.
+/// Default number of crash chains.
 const CHAINS: u64 = 6;
 
-/// How deep a chain goes: the first level starts on an empty disk.
+/// Depth of a chain. The first level starts on an empty disk.
 const LEVELS: usize = 5;
 
 /// Hooks sent at the first level, and at each after it.
@@ -45,17 +45,17 @@ const MORE_HOOKS: u64 = 40;
 /// Concurrent clients.
 const CLIENTS: usize = 16;
 
-/// Images judged at each level, about.
+/// Approximate number of images checked at each level.
 const IMAGES: usize = 100;
 
-/// What a crash leaves: of the process, or of the machine.
+/// The states that a process crash or a power cut can leave.
 const POLICIES: [Policy; 4] =
     [Policy::DropUnsynced, Policy::KeepAll, Policy::Torn512, Policy::ZeroTail];
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     let started = Instant::now();
     control::calibrate(options.seed)?;
@@ -97,9 +97,9 @@ struct Drill {
     failed_syncs: usize,
 }
 
-/// What a level starts with.
+/// The initial state of a level.
 struct Start {
-    /// The disk, under the root of the level that left it. Nothing: an empty one.
+    /// The disk, with paths under the previous level's root. `None` is an empty disk.
     disk: Option<(Disk, Shot)>,
     past: Past,
     history: SeqHistory,
@@ -107,7 +107,7 @@ struct Start {
 }
 
 impl Drill {
-    /// One chain. It ends early where a level's node does not come up, which is told.
+    /// Runs one chain. If a level's node does not start, reports that and ends early.
     fn chain(&mut self, seed: u64, scratch: &Scratch) -> Result<(), CannotInject> {
         let mut rng = Rng::new(seed.rotate_left(29));
         let mut start = Start {
@@ -126,7 +126,7 @@ impl Drill {
         Ok(())
     }
 
-    /// Records and judges one level. Answers what the next starts with.
+    /// Records and checks one level. Returns the initial state of the next.
     fn level(
         &mut self,
         seed: u64,
@@ -216,7 +216,7 @@ impl Drill {
     }
 }
 
-/// The crash the next level starts from: half of them while the node was still coming up.
+/// Picks the crash that the next level starts from. Half of the picks fall within the node's startup.
 fn next_shot(timeline: &Timeline, rng: &mut Rng) -> Shot {
     let early = timeline.cuts().partition_point(|cut| cut.end < timeline.first_answer());
     let most = if rng.coin() { early } else { timeline.cuts().len() };
@@ -235,7 +235,7 @@ fn replayed(base: &Disk, ops: &[Op<'_>], cut: Cut) -> Result<Disk, CannotInject>
     Ok(disk)
 }
 
-/// Puts an image where the node will find it.
+/// Writes an image to the node's data directory.
 fn show(root: &Path, image: &Image<'_>) -> Result<(), CannotInject> {
     let mut mirror = Mirror::new(root).or_cannot("prepare a directory for an image")?;
     mirror.show(image).or_cannot("build an image")?;

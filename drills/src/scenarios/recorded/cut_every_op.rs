@@ -1,6 +1,6 @@
-//! A power cut at every operation on the disk: what no fsync covered is gone, kept, torn at a sector, or zeros.
+//! Simulates a power cut at every disk operation. Unsynced data is dropped, kept, torn at a sector boundary, or zeroed.
 //!
-//! How it is recorded and judged: [`crate::harness::recorded`]. Pages written back out of order are `cut_reorder`'s.
+//! See [`crate::harness::recorded`] for how the run is recorded and checked. `cut_reorder` covers out-of-order writeback.
 
 use ankusa_drills_replay::Policy;
 
@@ -17,7 +17,7 @@ const DRILL: ImageDrill = ImageDrill {
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     DRILL.run(options)
 }

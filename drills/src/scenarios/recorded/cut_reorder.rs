@@ -1,11 +1,11 @@
-//! A power cut at every operation, with the page cache written back in any order: of each file, any of the 4 KiB pages
-//! that no fsync covered may have reached the disk, whatever was written before or after it.
+//! Simulates a power cut at every operation, with out-of-order writeback: any subset of a file's unsynced 4 KiB pages may
+//! have reached the disk.
 //!
-//! So the log can be damaged in its middle with good records behind the damage, which looks like rot and is none: nothing
-//! behind it was synced. Such an image is judged up to the damage, where everything acked must be, and some of them are
-//! given to a real node, which has to come to the same verdict and boot by itself.
+//! The WAL can therefore have a corrupt region followed by valid records. That resembles bit rot, but nothing after the
+//! region was synced. Such an image is checked up to the corruption, and every acked hook must precede it. A real node is
+//! started on some of the images, and must reach the same conclusion and boot without intervention.
 //!
-//! How it is recorded and judged: [`crate::harness::recorded`].
+//! See [`crate::harness::recorded`] for how the run is recorded and checked.
 
 use ankusa_drills_replay::Policy;
 
@@ -19,7 +19,7 @@ const DRILL: ImageDrill =
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     DRILL.run(options)
 }

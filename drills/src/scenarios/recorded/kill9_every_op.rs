@@ -1,7 +1,8 @@
-//! A SIGKILL at every operation on the disk: the page cache outlives the process, so everything it wrote by then is there.
+//! Simulates SIGKILL at every disk operation. The page cache outlives the process, so all earlier writes survive.
 //!
-//! Random kills (`kill9`) almost never fall between two writes that belong together, or between a delete and the send it
-//! should have followed. Here every such moment is looked at. How it is recorded and judged: [`crate::harness::recorded`].
+//! Random kills (`kill9`) almost never fall between two related writes, or between a delete and the send that should have
+//! preceded it. This drill checks every such point. See [`crate::harness::recorded`] for how the run is recorded and
+//! checked.
 
 use ankusa_drills_replay::Policy;
 
@@ -15,7 +16,7 @@ const DRILL: ImageDrill =
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     DRILL.run(options)
 }

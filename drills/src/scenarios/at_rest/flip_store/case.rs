@@ -1,4 +1,4 @@
-//! One damaged store under a real node, and what becomes of it.
+//! Starts a real node on one corrupt store and classifies the outcome.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,31 +13,31 @@ use super::rest::{self, AtRest};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::node::{Node, NodeSetup, NotReady};
 
-/// A node that has not come up or ended by then hangs. Longer than its own deadline for an open.
+/// A node that has neither started nor exited by then counts as hung. Longer than its own deadline for opening the store.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 
-/// What a node ends with that refuses to boot.
+/// Exit status of a node that refuses to boot.
 const REFUSED: &str = "exit status: 1";
 
-/// What it ends with whose configuration is wrong, or gone: somebody has taken the drill's files away.
+/// Exit status for an invalid or missing configuration, which means that something removed the drill's files.
 const MISCONFIGURED: &str = "exit status: 78";
 
 const HANGING_MANIFEST: &[u8] = include_bytes!("../../../../fixtures/manifest-hang.tgz");
 
-/// What became of a damaged store.
+/// The outcome for a corrupt store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is not opened; the node says why.
+    /// The node does not open the store, and logs the reason.
     Refused(String),
-    /// It is opened, and a read that meets the damage is an error.
+    /// The store opens, and a read that hits the corruption fails.
     Reported,
-    /// It is opened, and every row is there.
+    /// The store opens with every row intact.
     Harmless,
-    /// The end of its log was taken for one that a power cut had torn: that is told, and no hook is missing.
+    /// The WAL tail was treated as torn by a power cut. The node reports the truncation, and no hook is missing.
     CutOff,
-    /// Rows are missing or differ, and nobody said so; or hooks are missing.
+    /// Rows are silently missing or changed, or hooks are missing.
     Lost(String),
-    /// The node ended in another way than by refusing.
+    /// The node exited other than by refusing to boot.
     Died(String),
     Hung,
 }
@@ -56,7 +56,7 @@ impl Fate {
     }
 }
 
-/// A place for one node at a time.
+/// A directory and configuration for one node at a time.
 pub(super) struct Bench {
     setup: NodeSetup,
 }
@@ -66,7 +66,7 @@ impl Bench {
         Ok(Self { setup: rest::setup(directory)? })
     }
 
-    /// Damages a copy of a store and starts a node on it.
+    /// Corrupts a copy of a store and starts a node on it.
     pub(super) async fn fate(
         &self,
         damage: &Damage,
@@ -88,7 +88,7 @@ impl Bench {
         }
     }
 
-    /// Answers what the store held before it was damaged, where a node may come up on it.
+    /// Writes the corrupt store. Returns its original contents if a node may start on it.
     fn lay_out<'a>(
         &self,
         damage: &Damage,
@@ -138,7 +138,7 @@ fn succeeds(command: &mut Command) -> Result<(), CannotInject> {
     if status.success() { Ok(()) } else { Err(CannotInject(format!("cannot {name}: {status}"))) }
 }
 
-/// The reason is the last thing a node says that refuses to boot.
+/// Classifies an exit. A node that refuses to boot logs the reason last.
 fn ended(status: &str, log: &str) -> Fate {
     let last = log.lines().last().unwrap_or_default();
     match last.split_once("cannot start: cannot open the store at ") {
@@ -150,7 +150,7 @@ fn ended(status: &str, log: &str) -> Fate {
     }
 }
 
-/// The node itself refuses what opens and does not fit.
+/// Classifies the exit of a node whose store opened but failed the node's own consistency checks.
 fn refused_by_a_check(status: &str, last: &str) -> Fate {
     match last.split_once("cannot start: ") {
         Some((_, reason)) if status == REFUSED => Fate::Refused(reason.to_owned()),
@@ -162,7 +162,7 @@ async fn compare(node: &Node, expected: Option<&Dump>) -> Result<Fate, CannotInj
     let Some(expected) = expected else {
         return Ok(Fate::Lost("it came up on a store that cannot be read".to_owned()));
     };
-    // A dump that meets damage breaks off, and says so by that.
+    // A dump that hits corruption aborts, which counts as reporting it.
     let Ok(found) = rest::dump(node).await else { return Ok(Fate::Reported) };
     let was_cut =
         !node.status().await?.pointer("/opened/cut").is_none_or(serde_json::Value::is_null);
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(differ(&whole, &whole, false), Fate::Harmless);
         let lost = differ(&dump(&[1, 3], 1), &whole, false);
         assert!(matches!(&lost, Fate::Lost(what) if what.starts_with("1 hooks are missing")));
-        // What was cut off is told; a hook it took is lost all the same.
+        // A reported truncation is acceptable, unless it removed a hook.
         assert_eq!(differ(&dump(&[1, 2, 3], 0), &whole, true), Fate::CutOff);
         assert!(matches!(differ(&dump(&[1, 2, 3], 0), &whole, false), Fate::Lost(_)));
         assert!(matches!(differ(&dump(&[1, 2], 1), &whole, true), Fate::Lost(_)));

@@ -1,4 +1,4 @@
-//! Which bits are flipped: the plan follows from the seed and the stores.
+//! Plans the bits to flip. The plan depends only on the seed and the stores.
 
 use ankusa_drills_replay::Rng;
 
@@ -7,10 +7,10 @@ use super::rest::AtRest;
 const BLOCK_BYTES: usize = 32_768;
 const HEADER_BYTES: usize = 7;
 
-/// The files that are flipped at random, by how their names begin or end.
+/// The kinds of files that get random flips, by name prefix or suffix.
 const KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "SEAL"];
 
-/// What is done to a store.
+/// A corruption of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
     Flip {
@@ -20,14 +20,14 @@ pub(super) enum Damage {
         bit: u8,
         in_a_header: bool,
     },
-    /// The store whose manifest RocksDB reads for ever.
+    /// A manifest that RocksDB reads forever.
     HangingManifest,
-    /// A pipe nobody writes to in the place of the log.
+    /// The WAL is replaced with a FIFO that has no writer.
     UnreadableLog,
 }
 
 impl Damage {
-    /// Its row in the table of fates.
+    /// Returns the name of this corruption's row in the table of outcomes.
     pub(super) fn kind(&self) -> String {
         match self {
             Self::Flip { file, in_a_header, .. } => {
@@ -40,7 +40,7 @@ impl Damage {
         }
     }
 
-    /// Where it is done, to find it again.
+    /// Describes the exact location, so that the case can be reproduced.
     pub(super) fn place(&self, stores: &[AtRest]) -> String {
         match self {
             Self::Flip { store, file, byte, bit, .. } => {
@@ -56,7 +56,7 @@ fn is_of(file: &str, kind: &str) -> bool {
     if kind.starts_with('.') { file.ends_with(kind) } else { file.starts_with(kind) }
 }
 
-/// A bit of every byte of every `stride`th header of the logs and manifests.
+/// Plans one flip in every byte of every `stride`th record header of the WALs and manifests.
 pub(super) fn headers(stores: &[AtRest], stride: usize, rng: &mut Rng) -> Vec<Damage> {
     let mut plan = Vec::new();
     for (store, at_rest) in stores.iter().enumerate() {
@@ -81,7 +81,7 @@ pub(super) fn headers(stores: &[AtRest], stride: usize, rng: &mut Rng) -> Vec<Da
     plan
 }
 
-/// `count` bits of files of every kind in turn.
+/// Plans `count` random flips, cycling through the kinds of files.
 pub(super) fn at_random(stores: &[AtRest], count: u64, rng: &mut Rng) -> Vec<Damage> {
     let mut plan = Vec::new();
     let mut kinds = KINDS.into_iter().cycle();
@@ -107,7 +107,7 @@ fn bit(rng: &mut Rng) -> u8 {
     u8::try_from(rng.below(8)).unwrap_or(0)
 }
 
-/// Where the headers of a log file begin, read as the format has it: none crosses a block of 32 KiB.
+/// Returns the offsets of the record headers in a RocksDB log file. No header crosses a 32 KiB block boundary.
 fn header_starts(bytes: &[u8]) -> Vec<usize> {
     let mut starts = Vec::new();
     let mut at = 0;
@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// A log of two records, one of which goes on in the next block behind six bytes of nothing.
+    /// Builds a log of three records, the last of which starts in the next block after six bytes of padding.
     fn log() -> Vec<u8> {
         let mut bytes = Vec::new();
         for length in [3_u16, 32_768 - 10 - 7 - 6, 5] {

@@ -1,4 +1,4 @@
-//! The stores that are damaged: made by real nodes, then left alone.
+//! Builds the stores to corrupt, by running real nodes and then killing or stopping them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,36 +16,36 @@ use crate::harness::load::{Load, LoadPlan};
 use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 
-/// Hooks that a restart has written into tables, and hooks that are in the log.
+/// Numbers of hooks that a restart has flushed to SST files, and that are only in the WAL.
 const IN_TABLES: u64 = 700;
 const IN_THE_LOG: u64 = 800;
 
-/// Many at once, that wait for each other: large groups, so few records, and no header of them goes unflipped.
+/// Many concurrent clients and a gather delay produce large groups, and so few enough records to flip every header.
 const CLIENTS: usize = 64;
 const GATHER_MS: u64 = 20;
 
-/// Longest wait until a node says in its log that the last hook is on the disk.
+/// Timeout for the node to record in its WAL that the last hook is synced.
 const NOTED_WITHIN: Duration = Duration::from_secs(20);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Written whenever somebody asks whether the node is ready.
+/// Key that every readiness probe writes.
 const READY_PROBE: &[u8] = b"m:ready_probe";
 
-/// What the log says of itself, and nobody of a hook. The note behind the last group may be lost: with nothing behind it,
-/// it cannot be told from a torn write, and holds nothing that was promised.
+/// Key of the synced mark, which is not hook data. The record after the last group may be lost: as the final record, it
+/// is indistinguishable from a torn write, and it contains nothing that was acked.
 const SYNCED_THROUGH: &[u8] = b"m:synced_through";
 
-/// A store nobody has open.
+/// A store that no process has open.
 pub(super) struct AtRest {
     pub(super) name: &'static str,
-    /// Every file, but for what RocksDB writes about itself.
+    /// All files except RocksDB's own diagnostic output.
     pub(super) files: BTreeMap<String, Vec<u8>>,
-    /// What it holds.
+    /// The rows of the store.
     pub(super) dump: Dump,
 }
 
-/// A node that takes hooks and delivers none, in a directory of its own.
+/// Configures a node that accepts hooks and delivers none, in its own directory.
 pub(super) fn setup(directory: &Path) -> Result<NodeSetup, CannotInject> {
     let data_dir = directory.join("data");
     let setup = NodeSetup::new(directory, &data_dir, "http://127.0.0.1:9/nobody")?;
@@ -56,7 +56,7 @@ pub(super) fn setup(directory: &Path) -> Result<NodeSetup, CannotInject> {
     }))
 }
 
-/// Makes the killed and the stopped store.
+/// Builds the killed and the stopped store.
 pub(super) async fn make(
     seed: u64,
     scratch: &Scratch,
@@ -77,7 +77,7 @@ pub(super) async fn make(
     let base = read_files(&setup.store())?;
 
     let node = start(&setup).await?;
-    // Numbers beyond the end were drawn and not used.
+    // The clients drew numbers past the end without using them.
     next.store(IN_TABLES, std::sync::atomic::Ordering::SeqCst);
     load(&node, IN_TABLES + IN_THE_LOG).await?;
     let dump = dump(&node).await?;
@@ -107,7 +107,7 @@ async fn start(setup: &NodeSetup) -> Result<Node, CannotInject> {
     setup.start().await.or_cannot("start a node on a sound store")
 }
 
-/// The node says behind its last group that it was synced; until then it is not at rest.
+/// Waits until the node has written the synced mark after its last group. Only then is the store at rest.
 async fn noted(node: &Node) -> Result<(), CannotInject> {
     let began = Instant::now();
     while began.elapsed() < NOTED_WITHIN {
@@ -123,7 +123,7 @@ async fn noted(node: &Node) -> Result<(), CannotInject> {
     Err(CannotInject(format!("the log says nothing of its last hook after {NOTED_WITHIN:?}")))
 }
 
-/// Every row that stands for something.
+/// Dumps all rows except the readiness probe and the synced mark.
 pub(super) async fn dump(node: &Node) -> Result<Dump, CannotInject> {
     let mut dump = node.dump().await?;
     dump.rows.retain(|row| row.key != READY_PROBE && row.key != SYNCED_THROUGH);
@@ -149,7 +149,7 @@ fn read_files(store: &Path) -> Result<BTreeMap<String, Vec<u8>>, CannotInject> {
     Ok(files)
 }
 
-/// Puts a store of these files in the place of what is there.
+/// Replaces the store directory with these files.
 pub(super) fn write_files(
     store: &Path,
     files: &BTreeMap<String, Vec<u8>>,

@@ -1,4 +1,5 @@
-//! Connections that others hold: silent ones, more than there are descriptors for, and ones that send a byte at a time.
+//! Connection exhaustion: more silent connections than the node has file descriptors, and ones that send a byte at a
+//! time.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -16,28 +17,28 @@ use crate::harness::node::Node;
 use crate::harness::stage::Stage;
 use crate::harness::timings::millis;
 
-/// The largest crowd.
+/// Maximum number of silent connections.
 const SILENT: usize = 10_000;
 
-/// The smallest that is one: well over the node's descriptors.
+/// Minimum number of silent connections, well above the node's file descriptor limit.
 const SILENT_LEAST: usize = 1_000;
 
 /// Descriptors this process keeps for everything else.
 const OWN_FILES: usize = 512;
 
-/// Those that send a byte at a time.
+/// Number of connections that send a byte at a time.
 const SLOW: usize = 100;
 
-/// A byte every so often.
+/// Interval between their bytes.
 const BYTE_EVERY: Duration = Duration::from_millis(200);
 
-/// Longest wait for a connection in one of these crowds to be closed. The node's patience is 2 s; a bound on hanging.
+/// Timeout for the node to close one of these connections. Its own timeout is 2 s; this only detects hangs.
 const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Longest wait for one connection: past the kernel's queue it is the kernel that lets it wait.
+/// Connect timeout. Once the accept queue is full, the kernel makes new connections wait.
 const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
 
-/// A crowd of silent connections. Most find no descriptor and wait in the kernel's queue, or not even there.
+/// Opens many silent connections. Most get no file descriptor and wait in the kernel's accept queue, or overflow it.
 pub(super) async fn silent(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
     let place = "a silent crowd";
     let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -54,7 +55,7 @@ pub(super) async fn silent(stage: &mut Stage, node: &Node) -> Result<(), CannotI
         let connecting = TcpStream::connect(address(stage));
         match timeout(CONNECTED_WITHIN, connecting).await {
             Ok(Ok(stream)) => crowd.push(stream),
-            // The kernel's queue is full: more of them come no nearer.
+            // The accept queue is full, so further connections would not reach the node.
             Ok(Err(_)) | Err(_) => break,
         }
     }
@@ -72,7 +73,7 @@ pub(super) async fn silent(stage: &mut Stage, node: &Node) -> Result<(), CannotI
     Ok(())
 }
 
-/// Heads and bodies that come a byte at a time: each is closed, and nobody else waits for them.
+/// Sends heads and bodies a byte at a time. Each such connection must be closed, and must not delay other clients.
 pub(super) async fn slow(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
     let place = "a slow crowd";
     let began = Instant::now();
@@ -110,7 +111,7 @@ fn address(stage: &Stage) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, stage.setup.http_port()))
 }
 
-/// Sends `begin`, then a byte at a time. Answers whether the other side ended it in time.
+/// Sends `begin`, then a byte at a time. Returns whether the node closed the connection in time.
 async fn drip(address: SocketAddr, begin: String) -> bool {
     let Ok(mut stream) = TcpStream::connect(address).await else { return true };
     let began = Instant::now();
@@ -122,7 +123,7 @@ async fn drip(address: SocketAddr, begin: String) -> bool {
         if stream.write_all(b"P").await.is_err() {
             return true;
         }
-        // An answer may come, and then the end.
+        // The node may send a response before it closes the connection.
         if let Ok(Ok(0) | Err(_)) = timeout(BYTE_EVERY, stream.read(&mut answer)).await {
             return true;
         }

@@ -1,4 +1,4 @@
-//! Address space and memory that give out. The node may die of it; what it acked is kept, and it starts again.
+//! Exhaustion of address space and memory. The node may die, but it must keep every acked hook and start again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use crate::harness::load::Load;
 use crate::harness::node::Node;
 use crate::harness::stage::Stage;
 
-/// Address space the node may still take.
+/// Additional address space that the node may allocate.
 const LEFT_BYTES: u64 = 4 << 20;
 
-/// What its control group may have, in MiB: the first of these that the kernel can shrink it to.
+/// Candidate memory limits for the node's cgroup, in MiB. The first one that the kernel can shrink it to is used.
 const GROUP_MIB: [u64; 7] = [16, 24, 32, 48, 64, 96, 128];
 
-/// Longest wait for the kernel to notice that a group has too much.
+/// Maximum wait for the kernel to OOM-kill a cgroup that is over its limit.
 const KILLED_WITHIN: Duration = Duration::from_secs(6);
 
-/// No address space: allocations and new threads fail.
+/// Limits the address space, so that allocations and thread creation fail.
 pub(super) async fn no_address_space(stage: &mut Stage) -> Result<(), CannotInject> {
     let place = "no address space";
     let Some(node) = stage.start(place).await? else { return Ok(()) };
@@ -34,7 +34,7 @@ pub(super) async fn no_address_space(stage: &mut Stage) -> Result<(), CannotInje
     wait_and_judge(stage, node, load, HELD * 2, "without_address_space", place).await
 }
 
-/// The kernel kills it for memory, where a control group can be made to want that.
+/// Provokes an OOM kill, if a cgroup with a memory limit can be created.
 pub(super) async fn no_memory(stage: &mut Stage) -> Result<(), CannotInject> {
     let place = "no memory";
     let name = format!("ankusa-drill-{}", std::process::id());
@@ -52,7 +52,7 @@ pub(super) async fn no_memory(stage: &mut Stage) -> Result<(), CannotInject> {
     wait_and_judge(stage, node, load, KILLED_WITHIN, "without_memory", place).await
 }
 
-/// Gives the node so long to die of it, reports under `name` whether it did, and judges what it left.
+/// Waits up to `within` for the node to die, reports under `name` whether it did, and checks its store.
 async fn wait_and_judge(
     stage: &mut Stage,
     mut node: Node,
@@ -105,10 +105,10 @@ impl Group {
         Ok(group)
     }
 
-    /// Takes the node in, with what it uses already, and then limits it.
+    /// Moves the node and its current memory charge into the cgroup, then sets the limit.
     fn take_in(&self, node: &Node) -> Result<(), CannotInject> {
         let write = |file: &str, text: String| fs::write(self.path.join(file), text);
-        // Groups of the first kind leave behind what is used already, unless they are told.
+        // In cgroup v1, existing memory charges move with a process only if this is set.
         let _ = write("memory.move_charge_at_immigrate", "3".to_owned());
         let pid = node.pid()?.as_raw_nonzero().to_string();
         write("cgroup.procs", pid).or_cannot("put the node into a control group")?;
@@ -122,7 +122,7 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // Empty by now: whoever was in it has been waited for. A leftover does no harm.
+        // The cgroup is empty, since its process has been reaped. Failing to remove it is harmless.
         let _ = fs::remove_dir(&self.path);
     }
 }

@@ -1,8 +1,8 @@
-//! A node that is short of what it needs: descriptors, file size, address space, memory, and connections that others hold
-//! without using them.
+//! Starves the node of resources: file descriptors, file size, address space, memory, and connections (held by idle
+//! clients).
 //!
-//! It refuses to start and says what is missing, or sheds, and takes hooks again once it has what it needs. Whatever it
-//! does, what it acked is kept. One store goes through all of it.
+//! The node must either fail to start and name the missing resource, or shed load and accept hooks again once the
+//! resource is available. In every case it keeps all acked hooks. All cases run on the same store.
 
 mod crowds;
 mod memory;
@@ -24,24 +24,25 @@ const CLIENTS: usize = 16;
 /// `queue.rocksdb.max_open_files` of the node.
 const MAX_OPEN_FILES: u64 = 128;
 
-/// Descriptors it wants beside those.
+/// File descriptors that the node requires in addition to those.
 const SPARE_FILES: u64 = 256;
 
-/// The node's patience with silent connections, with heads and with bodies, in milliseconds.
+/// The node's timeouts for idle connections, request heads and bodies, in milliseconds.
 const PATIENCE_MS: u64 = 2_000;
 
-/// Longest wait for a node that must refuse to start.
+/// Timeout for the exit of a node that must fail to start.
 const REFUSES_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long the node is left without what it needs.
+/// Duration of each shortage.
 const HELD: Duration = Duration::from_millis(1_500);
 
 /// Runs the drill.
 ///
 /// # Errors
-/// When the drill could not do what it is about.
+/// When the drill cannot be set up or cannot inject its fault.
 pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
-    // The crowd is on this side of the connections too. Where it cannot be raised, the crowd is as large as it can be.
+    // This process also needs a file descriptor per connection. If the limit cannot be raised, it opens as many as it
+    // can.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, maximum: files.maximum });
     on_a_runtime(async {
@@ -85,13 +86,13 @@ fn config() -> Value {
     })
 }
 
-/// The node, allowed this many descriptors from its first moment.
+/// Returns a setup that starts the node with a limit of `files` file descriptors.
 fn with_files(setup: &NodeSetup, files: u64) -> NodeSetup {
     let limit = format!("ulimit -n {files} && exec \"$0\" \"$@\"");
     setup.clone().through(["sh", "-c", limit.as_str()])
 }
 
-/// One descriptor too few: it must say so and not start.
+/// Checks that a node with one file descriptor too few reports that and does not start.
 async fn too_few_files(stage: &mut Stage) -> Result<(), CannotInject> {
     let files = MAX_OPEN_FILES + SPARE_FILES - 1;
     let mut node = spawn(&with_files(&stage.setup, files))?;
@@ -122,7 +123,7 @@ fn spawn(setup: &NodeSetup) -> Result<Node, CannotInject> {
     })
 }
 
-/// Every write that makes a file longer fails, with the signal that would kill whoever does not ignore it.
+/// Fails every write that extends a file. Each also raises SIGXFSZ, which kills a process that does not ignore it.
 async fn no_file_may_grow(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
     let place = "no file may grow";
     let (pid, before) = (node.pid()?, Instant::now());
@@ -139,7 +140,7 @@ async fn no_file_may_grow(stage: &mut Stage, node: &Node) -> Result<(), CannotIn
     if let Some(again) = stage.takes_hooks_again(place, freed).await {
         stage.report.count("resumed_after_no_file_grows_ms", millis(again));
     }
-    // All may have been in the groups that failed, and those are answered once the store can take them back.
+    // Count only now: all clients may have been in failed groups, which get a response once the store can roll them back.
     let refused = stage.since(limited).refused;
     stage.report.count("refused_while_no_file_grew", refused);
     if refused == 0 {
