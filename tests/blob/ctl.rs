@@ -1,5 +1,5 @@
-//! Objects over `ankusa ctl blob`: every verb and every error, on a node with a store of its own and on nodes whose store is
-//! somewhere else, or nowhere. And the probe of a boot, and `ankusa blob-check`.
+//! Tests of `ankusa ctl blob`: every verb and every error, on nodes with a local, a remote and an unreachable object
+//! store. Also tests the boot probe and `ankusa blob-check`.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -21,12 +21,12 @@ async fn taking() -> Worker {
     Worker::start(Answer::status(200)).await
 }
 
-/// A node with its own folder for a store.
+/// Starts a node whose object store is a local directory.
 async fn local(worker: &Worker) -> TestNode {
     TestNode::start(json!({"sources": demo(worker)})).await
 }
 
-/// A store of S3 at `endpoint` that is asked once and no more.
+/// Returns the configuration of an S3 store at `endpoint`, without retries.
 fn s3(endpoint: &str, more: Value) -> Value {
     let mut s3 = json!({"bucket": "bucket", "endpoint": endpoint, "access_key_id": "id",
         "secret_access_key": "secret", "retries": 0});
@@ -34,24 +34,24 @@ fn s3(endpoint: &str, more: Value) -> Value {
     json!({"type": "s3", "s3": s3})
 }
 
-/// An address that nobody listens at.
+/// Returns a loopback URL with no listener.
 fn nobody() -> String {
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     format!("http://{}", free.local_addr().unwrap())
 }
 
-/// `ctl blob` with these arguments.
+/// Runs `ctl blob` with these arguments.
 async fn blob(node: &TestNode, args: &[&str]) -> Told {
     node.ctl(&[&["blob"], args].concat()).await
 }
 
-/// The same with a standard input.
+/// Runs `ctl blob` with `input` on standard input.
 async fn blob_with(node: &TestNode, args: &[&str], input: &[u8]) -> Told {
     let path = node.path("input");
     fs::write(&path, input).unwrap();
     let mut command = node.command();
     command.args(["ctl", "--socket"]).arg(node.socket()).arg("blob").args(args);
-    // A pipe: how much comes is not known before it ends.
+    // Use a pipe, so that the length is unknown until EOF.
     let (reader, mut writer) = std::io::pipe().unwrap();
     let bytes = input.to_vec();
     std::thread::spawn(move || writer.write_all(&bytes));
@@ -73,7 +73,7 @@ fn text(path: &Path) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// The names of everything in a folder that is there.
+/// Returns the sorted entry names of an existing directory.
 fn names(folder: PathBuf) -> Vec<String> {
     let entries = fs::read_dir(folder).unwrap();
     let mut names: Vec<String> =
@@ -116,7 +116,7 @@ async fn an_object_is_put_listed_told_read_and_removed() {
     assert_eq!(got, told(0, expected, ""));
     assert_eq!(fs::read(&copy).unwrap(), b"what is kept");
 
-    // Written over, as a put does.
+    // A put overwrites.
     let other = file(&node, "source", b"another");
     assert_eq!(blob(&node, &["put", "a/one", &other, of[0], of[1]]).await.code, Some(0));
     assert_eq!(blob(&node, &["get", "a/one", "-", of[0], of[1]]).await.out, "another");
@@ -190,7 +190,7 @@ async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     let expected = json!({"error": "not_found", "message": null, "advice": advice});
     assert_eq!((said.code, said.value(), said.err.as_str()), (Some(10), expected, ""));
 
-    // A key that another one begins with is no object.
+    // A prefix of another key is not an object.
     let source = file(&node, "source", b"x");
     assert_eq!(blob(&node, &["put", "key/more", &source, "--store", "claims"]).await.code, Some(0));
     assert_eq!(blob(&node, &["stat", "key", "--store", "claims"]).await.code, Some(10));
@@ -215,7 +215,7 @@ async fn what_is_not_there_and_what_makes_no_sense_is_said_so() {
     let why = "/does/not/exist.part: No such file or directory (os error 2)\n";
     assert_eq!(said, told(1, "", why));
 
-    // Over HTTP, what the command never asks.
+    // Send requests over HTTP that the CLI never sends.
     let object = "/v1/blob/object?store=claims&key=key/more";
     for (query, field) in
         [("&length=8388609", "length"), ("&offset=-1", "offset"), ("&size=1", "size")]
@@ -333,14 +333,14 @@ async fn a_node_whose_bucket_cannot_be_reached_starts_and_takes_hooks() {
     let mut node = TestNode::start(json!({"sources": demo(&worker), "storage": storage})).await;
     node.accepted(b"a hook").await;
     node.drained().await;
-    // The boot has tried it, and says so.
+    // The boot probe has failed and logged a warning.
     let said = node.log();
     let warning = "the object store for segments, backup, claims (s3 bucket at http://127.0.0.1:";
     assert!(
         said.contains(warning) && said.contains("could not be checked: create: transport: "),
         "{said}"
     );
-    // Now and then in the background, too: until its breaker opens, each call is a failure of its own.
+    // Background requests fail too. Until the circuit breaker opens, each call returns its own transport error.
     let opened = until("its breaker opens", async || {
         let said = blob(&node, &["ls", "--store", "segments"]).await;
         assert!(said.err.starts_with("transport: ") || said.code == Some(15), "{said:?}");
@@ -379,7 +379,7 @@ const IGNORES: &str = "must not be used: create again: the store ignores If-None
 #[tokio::test]
 async fn a_node_does_not_start_on_a_bucket_that_ignores_conditions() {
     let worker = taking().await;
-    // It says yes to everything.
+    // This bucket returns 200 for every request.
     let bucket = Worker::start(Answer::status(200)).await;
     let config = json!({"sources": demo(&worker), "storage": s3(&bucket.url(""), json!({}))});
     let mut node = TestNode::new(config);
@@ -395,7 +395,7 @@ async fn a_node_does_not_start_on_a_bucket_that_ignores_conditions() {
     })
     .await;
     assert!(!node.socket().exists() && !node.path("data/default/store").exists());
-    // Told not to try it, it starts.
+    // With the probe disabled, the node starts.
     node.configure(json!({"storage": {"probe": false}}));
     node.boot().await;
     assert_eq!(node.stop().await, Some(0));
@@ -418,7 +418,7 @@ async fn a_bucket_that_is_found_to_ignore_conditions_later_ends_the_node() {
     })
     .await;
     assert!(said.ends_with(IGNORES), "{said}");
-    // It stopped as it does when it is told to.
+    // The node shut down gracefully.
     node.assert_left_sound().await;
     node.configure(json!({"storage": {"probe": false}}));
     node.boot().await;
@@ -503,7 +503,7 @@ async fn a_real_bucket_is_tried_at_a_start_and_serves_every_verb() {
     node.boot().await;
     let of = ["--store", "backup"];
 
-    // More than one part each.
+    // Both objects span several parts.
     let (first, other) = (Chance::of(1).bytes((17 << 20) + 3), Chance::of(2).bytes(17 << 20));
     let (source, second) = (file(&node, "first", &first), file(&node, "other", &other));
     let key = "node-a/a b/ä+%2F";

@@ -1,5 +1,5 @@
-//! Objects as files: the contract of every store, what crashes leave, where no key leads, what a disk refuses, and another
-//! implementation of the same layout.
+//! Tests of the local file system store: the object store contract, crash leftovers, path confinement, file system
+//! errors, and interoperability with another implementation of the same layout.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -29,10 +29,10 @@ use tempfile::TempDir;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-/// Longer than anything here takes on a busy machine; reached only by what hangs.
+/// Generous timeout for a busy machine. Only a hang reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A store in a folder of its own, below the temporary one.
+/// A store in its own temporary directory.
 struct Store {
     fs: LocalFs,
     dir: TempDir,
@@ -44,7 +44,7 @@ impl Store {
         Self { fs: at(&dir.path().join("root")), dir }
     }
 
-    /// Another one on the same folder.
+    /// Opens a second store on the same directory.
     fn another(&self) -> LocalFs {
         at(self.fs.root())
     }
@@ -53,7 +53,7 @@ impl Store {
         self.fs.root().join(key)
     }
 
-    /// A file that nobody wrote through the store.
+    /// Writes a file directly, bypassing the store.
     fn plant(&self, key: &str, bytes: &[u8]) -> PathBuf {
         let path = self.path(key);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -94,7 +94,7 @@ fn word<T: std::fmt::Debug>(done: Result<T, BlobError>) -> &'static str {
     done.unwrap_err().as_str()
 }
 
-/// Every file below a folder, whatever it is, links not followed.
+/// Lists files of any type below a directory, without following links.
 fn files(root: &Path) -> Vec<String> {
     let mut files = Vec::new();
     let mut ahead = vec![root.to_owned()];
@@ -160,7 +160,7 @@ async fn the_root_is_made_at_the_first_call_with_all_above_it() {
     assert!(!dir.path().join("data").exists());
     assert_eq!(store.list("", None).await, Ok(vec![]));
     assert!(root.is_dir());
-    // A second one finds it.
+    // A second store opens the existing root.
     assert_eq!(at(&root).list("", None).await, Ok(vec![]));
 }
 
@@ -222,7 +222,7 @@ fn a_store_without_a_root_is_none() {
     assert_eq!(open("somewhere"), None);
 }
 
-// What is left of a write that did not end.
+// Leftovers of interrupted writes.
 
 #[tokio::test]
 async fn what_a_crash_left_is_never_listed_and_swept_when_a_store_is_opened() {
@@ -241,7 +241,8 @@ async fn what_a_crash_left_is_never_listed_and_swept_when_a_store_is_opened() {
     there.retain(|name| !kept.contains(&name.as_str()));
     assert_eq!(there, ["a/held.tmp.9"]);
 
-    // Its writer has died. Closing would not release the lock while another test's forked child shares the descriptor.
+    // Simulate the writer's death. Closing would not release the lock while another test's forked child shares the
+    // descriptor.
     flock(&held, FlockOperation::Unlock).unwrap();
     // The sweep stops when its store is dropped.
     let reopened = store.another();
@@ -249,7 +250,7 @@ async fn what_a_crash_left_is_never_listed_and_swept_when_a_store_is_opened() {
     until("it is swept", || files(store.fs.root()) == kept).await;
 }
 
-/// Bytes that come when they are let.
+/// A source whose reads block until the test releases them.
 struct Held {
     bytes: u64,
     let_through: Arc<Semaphore>,
@@ -337,7 +338,7 @@ async fn a_write_that_is_late_leaves_nothing() {
 
 #[test]
 fn a_disk_that_does_not_answer_is_waited_for_until_the_deadline() {
-    // One thread waits for disks, and this one does for ever.
+    // There is one blocking thread, and the test occupies it indefinitely.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(1)
@@ -364,7 +365,7 @@ fn a_disk_that_does_not_answer_is_waited_for_until_the_deadline() {
     });
 }
 
-// Where no key leads.
+// Path confinement.
 
 #[tokio::test]
 async fn no_link_leads_out_of_the_root() {
@@ -373,7 +374,7 @@ async fn no_link_leads_out_of_the_root() {
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("secret"), b"secret").unwrap();
     store.put("a/k", b"1").await.unwrap();
-    // To a folder, to a file, to nowhere, and to what would be all right.
+    // Links to a directory, to a file, to a missing target, and to a path inside the root.
     symlink(&outside, store.path("a/folder")).unwrap();
     symlink(outside.join("secret"), store.path("a/file")).unwrap();
     symlink(outside.join("new"), store.path("a/nowhere")).unwrap();
@@ -388,7 +389,7 @@ async fn no_link_leads_out_of_the_root() {
         assert_eq!(word(store.create(name, b"secret").await), "misconfigured", "{name}");
         assert_eq!(word(store.delete(name).await), "misconfigured", "{name}");
     }
-    // None of them is there, to one who lists.
+    // Listings include none of the links.
     assert_eq!(store.list("").await, ["a/k"]);
     assert_eq!(store.list("a/folder/").await, Vec::<String>::new());
     assert_eq!(files(store.fs.root()), ["a/file", "a/folder", "a/k", "a/nowhere", "a/within"]);
@@ -447,7 +448,7 @@ async fn a_folder_is_no_object_and_an_object_no_folder() {
         assert_eq!(put("object/k").await, object);
         assert_eq!(put("object/k/deeper").await, object);
     }
-    // Also one that has become empty.
+    // The same applies to a directory that has become empty.
     store.delete("folder/k").await.unwrap();
     assert_eq!(store.put("folder", b"new").await.unwrap_err().to_string(), folder);
     assert_eq!(store.list("").await, ["object"]);
@@ -478,9 +479,9 @@ async fn an_object_too_large_to_hold_is_read_in_parts() {
     assert_eq!(store.get("large").await.map(|bytes| bytes.len() as u64), Ok(GET_MAX_BYTES));
 }
 
-// What the system refuses.
+// File system errors.
 
-/// A runtime whose threads that wait for the disk are nobody's.
+/// Runs a test on a runtime whose blocking threads drop root privileges, so that file permissions apply.
 fn as_nobody(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -524,7 +525,8 @@ fn what_may_not_be_read_or_written_is_forbidden() {
         ] {
             assert_eq!(word(refused), "forbidden");
         }
-        // Of the file system's own folder at the top nothing is ours; of any other a listing would be too short.
+        // The top-level `lost+found` is skipped. Any other unreadable directory would make the listing
+        // incomplete.
         assert_eq!(store.list("").await, ["closed/k", "open/k", "readonly/k", "unreadable/k"]);
         allow(&store.path("closed"), 0o000);
         assert_eq!(word(store.fs.list("", None).await), "forbidden");
@@ -550,7 +552,7 @@ fn a_root_that_may_not_be_made_is_forbidden() {
         let told = at(&root).list("", None).await.unwrap_err().to_string();
         let why = "Permission denied (os error 13)";
         assert_eq!(told, format!("forbidden: cannot make {}: {why}", root.display()));
-        // One that is there needs nothing to be written above it.
+        // An existing root needs no write access to its parent.
         fs::create_dir(&root).unwrap();
         allow(&root, 0o777);
         assert_eq!(at(&root).list("", None).await, Ok(vec![]));
@@ -559,7 +561,7 @@ fn a_root_that_may_not_be_made_is_forbidden() {
 
 // Another implementation of the same layout.
 
-/// What one of them did, in the words of both.
+/// The result of an operation, in a form common to both implementations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Did {
     It,
@@ -611,7 +613,7 @@ impl Oracle {
     }
 }
 
-/// Numbers that follow from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 struct Chance(u64);
 
 impl Chance {

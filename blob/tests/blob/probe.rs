@@ -1,5 +1,4 @@
-//! The probe of object stores: what it makes of a store that keeps its word, of each that does not, and of one that cannot
-//! be asked.
+//! Tests the object store probe against a correct store, each kind of misbehaving store, and an unreachable store.
 #![allow(clippy::wildcard_enum_match_arm)]
 
 use std::sync::Arc;
@@ -12,20 +11,20 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::{Duration, Instant};
 
-/// What a store says it did and did not.
+/// A way in which a store misreports its behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lie {
-    /// A create replaces what is there.
+    /// A create overwrites an existing object.
     IgnoresTheCondition,
-    /// It says that a create was refused, and replaces what is there.
+    /// A create is reported as rejected, but overwrites the object.
     ReplacesAndRefuses,
-    /// It says that something is there.
+    /// A create reports a conflict for a new key.
     ExistsAlready,
-    /// What was written is not there.
+    /// A written object is missing.
     Forgets,
     OtherBytes,
     OtherRange,
-    /// Behind the end of an object it answers the object.
+    /// A range past the end returns the object from its start.
     RangeFromTheStart,
     ListsNothing,
     ListsOtherSizes,
@@ -122,7 +121,7 @@ async fn tried(store: &dyn Blob) -> Report {
     probe(store, &key, Instant::now() + Duration::from_secs(60)).await
 }
 
-/// Every check is kept but these.
+/// Returns a report in which all checks pass except these.
 fn but(others: &[(Check, Finding)]) -> Report {
     let finding = |check: Check| {
         let other = others.iter().find(|(other, _)| *other == check);
@@ -230,7 +229,7 @@ async fn what_fails_is_named_and_is_no_lie() {
             Verdict::Unknown { check: found[0], error: forbidden.clone() }
         );
     }
-    // What cannot be created is not tried any further. The answer may have been lost: it is removed.
+    // A failed create ends the probe. The object is still deleted, because only the response may have been lost.
     for fault in [BlobFault::refuse, BlobFault::answer_lost] {
         let store = SimBlob::empty();
         let region = BlobError::WrongRegion { region: "eu-west-1".to_owned() };

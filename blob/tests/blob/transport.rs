@@ -1,5 +1,5 @@
-//! What every HTTP store shares, before real servers: attempts and waits inside one deadline, credentials, the pool, the
-//! breaker, TLS.
+//! Tests the transport that all HTTP stores share, against real servers: retries and backoff within one deadline,
+//! credentials, the connection pool, the circuit breaker and TLS.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,7 @@ use crate::support::scripted_store::{Authority, Gate, Say, ScriptedStore};
 
 /// Sun, 06 Nov 1994 08:49:37.800 GMT.
 const NOW_MS: u64 = 784_111_777_800;
-/// Longer than anything here takes on a busy machine; reached only by what hangs.
+/// Generous timeout for a busy machine. Only a hang reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct At(u64);
@@ -36,7 +36,7 @@ impl Clock for At {
     }
 }
 
-/// Draws the shortest of all waits, or the longest.
+/// Fixed entropy that selects the shortest or the longest backoff.
 struct Draws(u128);
 
 impl Entropy for Draws {
@@ -48,7 +48,7 @@ impl Entropy for Draws {
 const SHORTEST: u128 = 0;
 const LONGEST: u128 = u128::MAX;
 
-/// `retry segments`, `open`, `half_open`, `closed`.
+/// Records events as `retry segments`, `open`, `half_open` or `closed`.
 #[derive(Default)]
 struct Journal(Mutex<Vec<String>>);
 
@@ -70,7 +70,7 @@ impl Events for Journal {
     }
 }
 
-/// What the dialect has for a request that is to be signed.
+/// The state of the test dialect's credentials.
 #[derive(Clone)]
 enum Credentials {
     Fresh,
@@ -78,7 +78,7 @@ enum Credentials {
     NeverCome,
 }
 
-/// Signs with the number of times its credentials were dropped. The body of a refusal is its code.
+/// A dialect that signs with the number of times its credentials were dropped. The body of an error response is its code.
 struct Plain {
     credentials: Credentials,
     dropped: AtomicU64,
@@ -123,7 +123,7 @@ impl Dialect for Plain {
     }
 }
 
-/// No breaker, no waits, and no deadline that a busy machine could miss.
+/// Returns options with no circuit breaker, no backoff, and no deadline that a busy machine could miss.
 fn options() -> TransportOptions {
     TransportOptions {
         op_deadline_ms: 60_000,
@@ -189,7 +189,7 @@ impl Way {
         self.send(&self.ask(Method::GET, "/bucket/key")).await
     }
 
-    /// The status that was answered, or the error.
+    /// Returns the response status or the error.
     async fn status(&self) -> Result<u16, BlobError> {
         self.get().await.map(|answer| answer.status.as_u16())
     }
@@ -271,7 +271,7 @@ async fn a_store_has_words_of_its_own_for_what_passes() {
     let server = ScriptedStore::saying(script).await;
     assert_eq!((Way::to(&server, &options()).status().await, server.count()), (Ok(200), 2));
 
-    // A throttle by its word is a throttle where the status is one that passes, and nothing else is.
+    // A throttling error code counts as throttling only with a retryable status.
     let server = ScriptedStore::saying([Say::status(503).body("SlowDown")]).await;
     let way = Way::to(&server, &TransportOptions { retries: 0, ..options() });
     assert_eq!((way.status().await, server.count()), (Err(BlobError::Throttled { seconds: 1 }), 1));
@@ -345,7 +345,7 @@ async fn redirects_are_not_followed() {
     }
 }
 
-// What is sent.
+// Request contents.
 
 #[tokio::test]
 async fn a_request_says_its_length_and_is_never_chunked() {
@@ -372,7 +372,7 @@ async fn a_request_says_its_length_and_is_never_chunked() {
         assert_eq!(headers, [length, None, Some("v"), None, None], "{method}");
         assert_eq!(asked.body, sent, "{method}");
     }
-    // The first was tried twice: what is sent again is what was sent.
+    // The first request was retried, and the retry is identical.
     let (first, second) = (&server.asked()[0], &server.asked()[1]);
     assert_eq!((&first.headers, &first.body), (&second.headers, &second.body));
 }
@@ -384,7 +384,7 @@ async fn a_connection_is_used_again() {
     for _ in 0..3 {
         way.get().await.unwrap();
     }
-    // Another store of the same endpoint has the same ones.
+    // Another store on the same endpoint shares the connections.
     let other =
         new_transport(BlobScope::Backup, &way.endpoint, "other", &options(), &way.world).unwrap();
     let ask = way.ask(Method::GET, "/other/k");
@@ -392,11 +392,11 @@ async fn a_connection_is_used_again() {
     assert_eq!((server.count(), server.connections()), (4, 1));
 }
 
-// How long.
+// Timing.
 
 #[tokio::test]
 async fn retry_after_is_kept_to() {
-    // In 200 ms, by this node's clock; and in a second.
+    // A date 200 ms ahead of this node's clock, and a delay of one second.
     for (after, least_ms) in [("Sun, 06 Nov 1994 08:49:38 GMT", 200), ("1", 1_000)] {
         for status in [429, 503] {
             let asks = Say::status(status).header("retry-after", after);
@@ -457,7 +457,7 @@ async fn nothing_is_sent_past_the_deadline() {
     let ask = way.ask(Method::GET, "/k");
     assert_eq!(way.until(&ask, Instant::now()).await.unwrap_err(), BlobError::Deadline);
     assert_eq!((server.count(), server.connections()), (0, 0));
-    // The earlier of the store's own and the caller's.
+    // The earlier of the store's deadline and the caller's applies.
     let now = Instant::now();
     let (soon, late) = (now + Duration::from_secs(1), now + Duration::from_secs(3_600));
     assert_eq!(way.transport.deadline(Some(soon)), soon);
@@ -488,7 +488,7 @@ async fn an_attempt_has_the_time_of_its_size() {
     let (large, small) = (way.put(large), way.put(small));
     let both = async {
         server.has(1).await;
-        // Asked for later, and given up on: the larger one has been on its way for longer by then.
+        // The small request starts later and times out, although the large one has been in flight for longer.
         let late = way.send(&small).await;
         gate.open();
         late
@@ -497,7 +497,7 @@ async fn an_attempt_has_the_time_of_its_size() {
     assert_eq!(small.unwrap_err(), transport_error("timed out waiting for a response"));
     assert_eq!((large.unwrap().status.as_u16(), server.count()), (200, 2));
 
-    // The other way round: each has its own.
+    // Conversely, a large request has its own timeout.
     let server = ScriptedStore::saying([Say::never()]).await;
     let way =
         Way::to(&server, &TransportOptions { upload_timeout_ms: 500, retries: 1, ..options() });
@@ -642,7 +642,7 @@ async fn there_are_as_many_connections_as_size_times_count() {
     assert_eq!(server.count(), 6);
 }
 
-// The breaker, as the transport uses it.
+// The circuit breaker, as the transport uses it.
 
 fn with_breaker(breaker_failures: u32, breaker_open_ms: u64) -> TransportOptions {
     TransportOptions { breaker_failures, breaker_open_ms, retries: 0, ..options() }
@@ -688,7 +688,7 @@ async fn one_breaker_is_before_all_stores_of_a_bucket() {
     assert_eq!(server.count(), 2);
 }
 
-/// What is known of a store after a put of so many bytes whose caller had so long.
+/// Returns the circuit breaker's state after a put of `body` bytes with a caller deadline of `within_ms`.
 async fn known_after(says: Say, body: usize, within_ms: u64) -> BreakerState {
     let server = ScriptedStore::saying([says]).await;
     let way = Way::to(&server, &with_breaker(1, 3_600_000));
@@ -722,7 +722,7 @@ async fn a_store_is_silent_only_from_when_it_was_asked() {
     let ask = way.ask(Method::GET, "/k");
     let waits = async {
         server.has(1).await;
-        // All of its time but the last of it goes by before there is a connection.
+        // Most of the deadline passes while the request waits for a connection.
         let deadline = Instant::now() + Duration::from_millis(1_000);
         let opens = async {
             sleep(Duration::from_millis(900)).await;
@@ -751,7 +751,7 @@ async fn an_answer_that_the_store_is_there_opens_nothing() {
         }
         assert_eq!(way.breaker().state(), BreakerState::Closed, "{say:?}");
     }
-    // A throttle between two failures neither counts nor forgets.
+    // A throttle between two failures neither increments nor resets the failure count.
     let script = [Say::status(500), Say::status(429), Say::status(500), Say::status(200)];
     let server = ScriptedStore::saying(script).await;
     let way = Way::to(&server, &with_breaker(2, 3_600_000));
@@ -823,7 +823,7 @@ async fn small_requests_that_are_slow_open_it_and_large_ones_do_not() {
     }
 }
 
-// The breaker by itself: time stands still.
+// The circuit breaker in isolation, with time paused.
 
 const OPEN: Duration = Duration::from_secs(30);
 
@@ -845,7 +845,7 @@ fn answered_in(ms: u64) -> Ended {
 #[tokio::test(start_paused = true)]
 async fn it_opens_after_failures_in_a_row_and_stays_open_for_its_time() {
     let (breaker, journal) = breaker(3);
-    // An answer in between begins the count anew; what says nothing does not.
+    // A response resets the failure count. An inconclusive attempt does not.
     for ended in [Ended::Failed, Ended::Failed, answered_in(1), Ended::Failed] {
         end(&breaker, ended);
     }
@@ -868,7 +868,7 @@ async fn it_opens_after_failures_in_a_row_and_stays_open_for_its_time() {
     tokio::time::advance(Duration::from_millis(1)).await;
     end(&breaker, Ended::Answered { small: None });
     assert_eq!(breaker.state(), BreakerState::Closed);
-    // It begins anew: two failures are none too many.
+    // The count has been reset, so two failures do not open the breaker.
     end(&breaker, Ended::Failed);
     end(&breaker, Ended::Failed);
     assert_eq!(breaker.state(), BreakerState::Closed);
@@ -920,7 +920,7 @@ async fn it_opens_when_the_second_slowest_of_a_hundred_is_slow() {
         }
         breaker.state()
     };
-    // Fewer say nothing, and neither do those that carried much.
+    // Fewer samples do not open the breaker, and large transfers are not sampled.
     let (one, _) = breaker(5);
     assert_eq!(fill(&one, 0, 99), BreakerState::Closed);
     end(&one, Ended::Answered { small: None });
@@ -932,14 +932,14 @@ async fn it_opens_when_the_second_slowest_of_a_hundred_is_slow() {
     assert_eq!(fill(&one, 99, 1), BreakerState::Closed);
     let (one, _) = breaker(5);
     assert_eq!(fill(&one, 98, 2), BreakerState::Open);
-    // The last hundred: what was slow before them is forgotten.
+    // Only the last 100 samples count.
     let (one, _) = breaker(5);
     assert_eq!(fill(&one, 97, 1), BreakerState::Closed);
     end(&one, answered_in(0));
     end(&one, answered_in(0));
     end(&one, answered_in(5_001));
     assert_eq!(one.state(), BreakerState::Closed);
-    // A hundred that are slow open it once; when it has closed, it counts anew.
+    // 100 slow responses open the breaker once. Closing it resets the samples.
     let (one, journal) = breaker(5);
     assert_eq!(fill(&one, 0, 100), BreakerState::Open);
     tokio::time::advance(OPEN).await;
@@ -960,7 +960,7 @@ async fn without_a_number_of_failures_there_is_none() {
 
 // TLS.
 
-/// A file that holds `pem`, and the folder it is in.
+/// Writes `pem` to a file, and returns the temporary directory and the path.
 fn cacertfile(pem: &str) -> (tempfile::TempDir, Option<PathBuf>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("ca.pem");
@@ -1018,7 +1018,7 @@ fn an_authority_that_cannot_be_read_is_refused_beforehand() {
     );
 }
 
-/// What a client offers: the versions of its hello (RFC 8446, 4.2.1).
+/// Returns the TLS versions that a ClientHello offers (RFC 8446, 4.2.1).
 fn offered_versions(hello: &[u8]) -> Vec<u16> {
     let number = |at: usize| usize::from(hello[at]) << 8 | usize::from(hello[at + 1]);
     // Record and handshake headers, version, random, then the session, the suites and the compressions.
@@ -1075,7 +1075,7 @@ fn an_endpoint_has_one_pool() {
     assert!(!Arc::ptr_eq(&one, &pools.of("http://b", &options()).unwrap()));
 }
 
-/// What the second of two stores is told that are before the same bucket.
+/// Returns the error from opening a second store on the same bucket with changed options.
 fn disagreement(change: fn(&mut TransportOptions)) -> Option<String> {
     let (world, _journal) = world(SHORTEST);
     let endpoint = Url::parse("http://127.0.0.1:1").unwrap();
@@ -1109,7 +1109,7 @@ fn stores_that_share_something_must_say_the_same_of_it() {
         (|options| options.breaker_failures = 9, breaker("breaker_failures")),
         (|options| options.breaker_slow_ms = 9, breaker("breaker_slow_ms")),
         (|options| options.breaker_open_ms = 9, breaker("breaker_open_ms")),
-        // Everything else is each one's own.
+        // All other options are per store.
         (
             |options| {
                 *options = TransportOptions {

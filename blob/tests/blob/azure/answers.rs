@@ -19,7 +19,7 @@ fn spec(fake: &Fake) -> AzureSpec {
     })
 }
 
-/// A store whose service gives these answers.
+/// Returns a store whose service sends these responses.
 async fn answering(answers: Vec<Answer>) -> (Fake, Arc<dyn Blob>) {
     let fake = Fake::scripted(answers).await;
     let store = store(&spec(&fake));
@@ -93,7 +93,7 @@ async fn a_key_of_the_services_own_is_not_asked_for() {
     assert_eq!(fake.take_asked()[0].header("x-ms-encryption-scope"), None);
 }
 
-/// A second later every time somebody looks.
+/// A clock that advances by one second on every read.
 struct Later(AtomicU64);
 
 impl Clock for Later {
@@ -199,7 +199,7 @@ async fn a_create_that_is_refused_looks_at_what_is_there() {
         let (_, other) = found("thei");
         let theirs = create(vec![refused(), head.clone(), other]).await.0;
         assert_eq!(theirs, Err(BlobError::AlreadyExists), "{code}");
-        // Of another length: nobody reads it.
+        // An object of a different length is not downloaded.
         let theirs = create(vec![refused(), found("theirs").0]).await;
         assert_eq!(
             theirs,
@@ -225,7 +225,7 @@ async fn a_put_never_takes_a_refusal_for_an_object_that_is_there() {
 
 #[tokio::test]
 async fn a_whole_object_is_checked_against_its_digest_and_a_part_is_not() {
-    // Of "123".
+    // The MD5 of "123".
     let digest = "ICy5YqxZB1uWSwcVLSNLcA==";
     let get = async |answered: Answer| answering(vec![answered]).await.1.get(&key("k"), None).await;
     let whole = Ok(Bytes::from("123"));
@@ -233,7 +233,7 @@ async fn a_whole_object_is_checked_against_its_digest_and_a_part_is_not() {
     assert_eq!(get(answer(200, &[], "123")).await, whole);
     let wrong = get(answer(200, &[("content-md5", digest)], "124")).await.unwrap_err();
     assert_eq!(wrong.as_str(), "integrity");
-    // Half an object is none, though it was asked for whole.
+    // A partial response to a request for the whole object is an error.
     let half = answer(206, &[("content-range", "bytes 0-2/6")], "123");
     assert_eq!(get(half).await.unwrap_err().as_str(), "misconfigured");
 
@@ -310,7 +310,7 @@ async fn a_listing_is_whole_or_an_error() {
     };
     let one = || page(&["a/1", "a/2"], "m");
     for (second, word) in [
-        // A page that was there before, by its marker, and by what is on it.
+        // Repeated pages, detected by their marker or by their keys.
         (page(&["a/3"], "m"), "transport"),
         (page(&["a/2"], ""), "transport"),
         (page(&["b"], ""), "transport"),
@@ -357,7 +357,7 @@ async fn a_signature_is_in_every_request_as_it_was_given_and_in_no_error() {
             assert!(targets.iter().all(|target| target.ends_with(sas)), "{targets:?}");
             assert!(targets.contains(&format!("/container/k?{sas}")));
             drop(fake);
-            // Nobody there: the client has words of its own.
+            // With no server, the error text comes from the HTTP client.
             let gone = store.get(&key("k"), None).await.unwrap_err().to_string();
             assert!(!gone.contains("cret") && !gone.contains("sig="), "{gone}");
         }

@@ -1,4 +1,4 @@
-//! What breaks between the adapter and Azurite, and what becomes of each verb.
+//! Runs the fault table between the adapter and Azurite.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ async fn subject() -> (Arc<Azurite>, Subject) {
             open_in(&spec, BlobScope::Segments, &world, &Environment::default()).unwrap()
         }),
         digest: ("content-md5", "AAAAAAAAAAAAAAAAAAAAAA=="),
-        // A shared access signature has no date; a token has, and this is what the service says of it.
+        // A shared access signature has no request date. Token requests do, and this is the service's error for clock
+        // skew.
         clocks: Clocks::Provider(failed(403, "AuthenticationFailed")),
         page,
         pages_say_which: true,
@@ -76,7 +77,7 @@ async fn a_token_that_has_expired_is_fetched_anew_and_the_request_sent_once_more
     let (azurite, subject) = subject().await;
     let container = azurite.container().await;
     let origin = azurite.endpoint.strip_suffix(&format!("/{ACCOUNT}")).unwrap().to_owned();
-    // Azurite takes no token without TLS: whoever has one is let in by a signature.
+    // Azurite accepts tokens only over TLS, so this proxy substitutes a shared access signature for the token.
     let sas = azurite.spec(&container).sas_token.unwrap();
     let door = Fake::start(move |mut asked| {
         let (origin, sas) = (origin.clone(), sas.clone());

@@ -21,14 +21,14 @@ use crate::support::azure::azurite::Azurite;
 use crate::support::azure::fake::{Asked, Fake, answer, hand_on};
 use crate::support::azure::{PART_BYTES, key, noise, store, with_small_parts};
 
-/// Two parts and some more.
+/// Slightly more than two parts.
 const LARGE: usize = 2 * PART_BYTES + 5;
 
 fn md5(bytes: &[u8]) -> String {
     STANDARD.encode(Md5::digest(bytes))
 }
 
-/// The same container by way of `origin`.
+/// Returns a spec for the same container, reached through `origin`.
 fn by_way_of(origin: &str, spec: &AzureSpec) -> AzureSpec {
     AzureSpec { endpoint: Some(format!("{origin}/{ACCOUNT}")), ..spec.clone() }
 }
@@ -53,7 +53,7 @@ async fn a_listing_goes_from_page_to_page_by_the_markers_of_the_service() {
     let azurite = Azurite::shared();
     let spec = azurite.spec(&azurite.container().await);
     let upstream = origin(&azurite);
-    // Nobody asks for small pages but this.
+    // The adapter never requests small pages, so this proxy does.
     let small_pages = Fake::start(move |mut asked: Asked| {
         let upstream = upstream.clone();
         async move {
@@ -153,7 +153,7 @@ async fn the_digest_of_a_whole_object_is_kept_with_it_and_a_wrong_one_is_refused
         assert_eq!(head.headers()["content-md5"], md5(&body), "{name}");
     }
 
-    // Azurite looks at the digests that are sent with what is sent.
+    // Azurite verifies the digests of uploads.
     let sas = spec.sas_token.unwrap();
     let (right, wrong) = (md5(b"bytes"), md5(b"other"));
     let kind = ("x-ms-blob-type", "BlockBlob");
@@ -166,7 +166,7 @@ async fn the_digest_of_a_whole_object_is_kept_with_it_and_a_wrong_one_is_refused
             azurite.ask(Method::PUT, &target, &[kind, ("content-md5", digest)], "bytes").await;
         assert_eq!(put.status(), status, "{digest} {query}");
         if status == 400 {
-            // Its own word for what the service calls Md5Mismatch.
+            // Azurite's code for what the real service calls Md5Mismatch.
             assert_eq!(put.headers()["x-ms-error-code"], "InvalidOperation");
         }
     }
@@ -201,7 +201,7 @@ async fn whoever_comes_between_the_blocks_and_their_list_has_won() {
     let direct = store(&spec);
     let large = Bytes::from(noise(3, LARGE));
     let (upstream, other) = (origin(&azurite), Arc::clone(&direct));
-    // Before a list is handed on, somebody else has written the object.
+    // Another writer creates the object just before the block list is forwarded.
     let theirs = Arc::new(Mutex::new(Bytes::new()));
     let between = Arc::clone(&theirs);
     let race = Fake::start(move |asked: Asked| {
@@ -229,7 +229,7 @@ async fn whoever_comes_between_the_blocks_and_their_list_has_won() {
     *theirs.lock().unwrap() = large.clone();
     store.put_if_absent(&key("same"), large.clone().into(), None).await.unwrap();
 
-    // The blocks of a put went when the other object came: what is there is that one, whole.
+    // The competing write discarded the put's blocks. The stored object is the competitor's, intact.
     let body = Bytes::from(noise(4, LARGE));
     *theirs.lock().unwrap() = body.clone();
     let put = store.put(&key("over"), large.clone().into(), None).await;
@@ -247,7 +247,7 @@ async fn an_answer_that_is_lost_after_its_write_is_no_other_writer() {
     let upstream = origin(&azurite);
     let lost = Arc::new(AtomicUsize::new(0));
     let losses = Arc::clone(&lost);
-    // Of every write, the first answer.
+    // Drop the first response to every write.
     let seen = Arc::new(Mutex::new(std::collections::BTreeSet::new()));
     let loses = Fake::start(move |asked: Asked| {
         let upstream = upstream.clone();
@@ -273,7 +273,7 @@ async fn an_answer_that_is_lost_after_its_write_is_no_other_writer() {
         assert_eq!(other, Err(BlobError::AlreadyExists));
         store.put(&key(&format!("{name}-put")), body.into(), None).await.unwrap();
     }
-    // One object at once, and three blocks and a list; each twice, and a lost create of another.
+    // Two single-request objects, two of three blocks and a block list each, and one conflicting create.
     assert_eq!(lost.load(Ordering::SeqCst), 2 + 2 * 4 + 1);
 }
 
@@ -295,7 +295,7 @@ async fn a_signature_that_is_wrong_or_over_or_allows_less_is_forbidden_and_not_t
     let reads = container_sas(&container, "rl", FAR_OFF);
     let elsewhere = container_sas("container-x", "racwdl", FAR_OFF);
     let table = [
-        // Azurite's word for what the service calls AuthenticationFailed.
+        // Azurite's code for what the real service calls AuthenticationFailed.
         (&broken, "403 AuthorizationFailure"),
         (&over, "403 AuthorizationFailure"),
         (&elsewhere, "403 AuthorizationFailure"),
@@ -321,7 +321,7 @@ async fn a_signature_that_is_wrong_or_over_or_allows_less_is_forbidden_and_not_t
     assert_eq!(store(&spec).delete(&key("k"), None).await.unwrap_err().as_str(), "misconfigured");
 }
 
-/// Counts how many of its parts somebody still holds.
+/// A source that counts how many of its parts are still in memory.
 struct Counted {
     bytes: usize,
     held: Arc<AtomicUsize>,
@@ -361,7 +361,7 @@ impl BlobSource for Counted {
 
 #[tokio::test]
 async fn an_upload_holds_no_more_than_its_parts_at_once() {
-    // No block is answered before as many are there as may be.
+    // Respond to no block until the maximum number is in flight.
     let all_there = Arc::new(Barrier::new(PARTS_AT_ONCE));
     let fake = Fake::start(move |asked: Asked| {
         let all_there = Arc::clone(&all_there);

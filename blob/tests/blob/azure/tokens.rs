@@ -33,7 +33,7 @@ fn spec(endpoint: &str) -> AzureSpec {
     })
 }
 
-/// The machine's metadata server is this.
+/// Returns an environment that uses `metadata` as the metadata server.
 fn machine(metadata: &Fake) -> Environment {
     Environment { metadata_host: Some(metadata.origin.clone()), ..Environment::default() }
 }
@@ -71,7 +71,7 @@ async fn a_machine_proves_who_it_is_with_tokens_of_its_identity() {
     assert_eq!((asked[0].method.as_str(), asked[0].target.as_str()), ("GET", token_path));
     assert_eq!(asked[0].header("metadata"), Some("true"));
 
-    // Another client takes the same answers for tokens.
+    // An independent client accepts the same token responses.
     let theirs = MicrosoftAzureBuilder::new()
         .with_account(ACCOUNT)
         .with_endpoint(azurite.endpoint.clone())
@@ -87,7 +87,7 @@ async fn a_machine_proves_who_it_is_with_tokens_of_its_identity() {
     let read = theirs.get(&Path::from("large")).await.unwrap().bytes().await.unwrap();
     assert!(read == large);
 
-    // A token for something else, and a service whose certificate nobody vouches for.
+    // A token for another audience, and a service with an untrusted certificate.
     let foreign = Fake::start(|_| async { given(&token("https://vault.azure.net")) }).await;
     let refused = opened(&spec, &foreign).get(&key("small"), None).await.unwrap_err();
     assert_eq!(refused.as_str(), "forbidden", "{refused}");
@@ -108,7 +108,7 @@ async fn all_who_need_a_token_at_once_get_the_same() {
     assert_eq!(metadata.take_asked().len(), 1);
 }
 
-/// Stands still until it is set.
+/// A clock that changes only when it is set.
 struct At(AtomicU64);
 
 impl Clock for At {
@@ -158,7 +158,7 @@ async fn a_token_that_is_not_taken_is_dropped_and_another_tried_once() {
     assert_eq!(refused, BlobError::Forbidden(told.to_owned()));
     assert_eq!(bearers(&service), ["Bearer se-cret", "Bearer second"]);
 
-    // One that is known, and may not, is as good as any other.
+    // A valid token that lacks permission is not refreshed, since a new one would fail too.
     let service = Fake::scripted(vec![refusal(403, "AuthorizationPermissionMismatch")]).await;
     let metadata = Fake::scripted(vec![given("first")]).await;
     let refused = store(&service, &metadata).get(&key("k"), None).await.unwrap_err();

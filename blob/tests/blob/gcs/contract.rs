@@ -1,12 +1,12 @@
-//! The adapter of Google Cloud Storage: before a strict server of our own, before what emulators do right, and beside the
-//! `object_store` crate.
+//! Runs the object store contract on the GCS adapter, against our strict fake and against the parts that emulators
+//! implement correctly.
 
 use ankusa_actors::ports::contract::blob::{self as contract, BlobTrial};
 
 use crate::support::gcs::emulators::Emulator;
 use crate::support::gcs::{Fake, STEP, Surroundings, spec};
 
-/// A trial whose large objects are sent in parts, the last of them a short one.
+/// Returns a trial whose large objects are sent in parts, with a short last part.
 fn trial(endpoint: &str) -> BlobTrial {
     let store = Surroundings::new().open(&spec(endpoint));
     BlobTrial { large_bytes: 4 * STEP + 3, ..BlobTrial::of(store) }
@@ -18,14 +18,14 @@ async fn the_contract_holds_before_a_strict_server() {
     fake.state().page_max = 100;
     let trial = trial(&fake.url());
     contract::holds_for(async |_name| {
-        // As good as a bucket of its own.
+        // Equivalent to a new bucket.
         fake.state().objects.clear();
         trial.clone()
     })
     .await;
 }
 
-/// All of the contract but these, each below its name.
+/// Checks every property of the contract except those in `wrong`, each under its own name.
 #[allow(clippy::print_stdout)]
 async fn holds_but(trial: &BlobTrial, wrong: &[&str]) {
     for (name, property) in contract::BLOB_CONTRACT {
@@ -48,7 +48,7 @@ async fn the_contract_holds_before_fake_gcs_server() {
 #[tokio::test]
 async fn the_contract_holds_before_gcp_storage_emulator() {
     let emulator = Emulator::gcp_storage_emulator().await;
-    // It looks at no condition at all, so a create is a put there.
+    // This emulator ignores all preconditions, so a create acts as a put.
     let creates = [
         "an_empty_object_is_an_object",
         "every_character_of_a_key_is_kept",
@@ -57,7 +57,7 @@ async fn the_contract_holds_before_gcp_storage_emulator() {
         "of_creates_at_once_one_wins",
         "a_reader_never_mixes_versions",
     ];
-    // It answers one request at a time, and each more slowly than the one before.
+    // It handles one request at a time, and gets slower with each.
     let trial = BlobTrial { many_objects: 40, ..trial(&emulator.url()) };
     holds_but(&trial, &creates).await;
 }

@@ -1,4 +1,4 @@
-//! Writes that only happen where nothing is.
+//! Tests of conditional creates.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ async fn a_create_is_conditional_in_one_part_and_in_many() {
         assert_eq!(fake.bytes_of("k").unwrap(), noise(size));
         let least = size.min(STEP) - usize::from(size > STEP);
         assert_eq!(fake.journal(), [format!("{first} if 0"), format!("range 0-{least}")]);
-        // The other way round: without the condition it is gone.
+        // Control: without the condition, the object is overwritten.
         store.put(&key("k"), vec![7; size].into(), None).await.unwrap();
         assert_eq!(fake.bytes_of("k").unwrap(), vec![7; size]);
     }
@@ -38,7 +38,7 @@ async fn the_condition_is_the_servers_on_every_kind_of_upload() {
     for raw in Raw::uploads("k", b"first") {
         let (url, condition) = (fake.url(), "&ifGenerationMatch=0");
         fake.state().objects.clear();
-        // Where nothing is, and where something is; and where something is, without it.
+        // A conditional write to a new key, then to an existing key, then an unconditional write.
         assert_eq!(raw.with(condition).run(&url).await.status, 200, "{raw:?}");
         assert_eq!(raw.with(condition).run(&url).await.status, 412, "{raw:?}");
         assert_eq!(raw.run(&url).await.status, 200, "{raw:?}");
@@ -49,7 +49,7 @@ async fn the_condition_is_the_servers_on_every_kind_of_upload() {
 #[tokio::test]
 async fn an_answer_that_was_lost_is_not_another_writer() {
     for (size, verb) in [(1_000, "multipart"), (2 * STEP + 7, "part")] {
-        // With retries it finds its own object; without, the next call does.
+        // With retries, the call finds its own object. Without, the next call does.
         for retries in [2, 0] {
             let fake = Fake::start().await;
             let mut spec = spec(&fake.url());
@@ -93,7 +93,7 @@ async fn an_object_that_is_gone_again_is_asked_for_another_time() {
     store.put_if_absent(&key("k"), vec![1].into(), None).await.unwrap();
 }
 
-/// Bytes of which the second read finds that somebody else was quicker.
+/// A source whose second read lets a competing writer create the object first.
 struct TooSlow {
     fake: Arc<Fake>,
     other: Bytes,

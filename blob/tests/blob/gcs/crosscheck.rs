@@ -1,6 +1,6 @@
-//! The same requests to our server and to others' emulators, wherever those are right: the same answers.
+//! Sends the same requests to our fake and to third-party emulators, and compares the responses where those are correct.
 //!
-//! What each emulator gets wrong is stated here too, so that one day it is seen if it does not any more.
+//! The known defects of each emulator are asserted too, so that a fix is noticed.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use serde_json::Value;
 use crate::support::gcs::emulators::Emulator;
 use crate::support::gcs::{BUCKET, Fake, STEP, md5_base64, noise};
 
-/// A request, or two of them, as any client would send it.
+/// A raw request, or a pair of them, independent of the adapter.
 #[derive(Clone, Debug)]
 pub struct Raw {
     pub method: &'static str,
-    /// Path and query, or what follows the address of the session the first has begun.
+    /// Path and query, or the suffix of the session URL that the first request returned.
     pub target: String,
     pub headers: BTreeMap<&'static str, String>,
     pub body: Vec<u8>,
-    /// Sent to the session this one begins.
+    /// A follow-up request, sent to the session that this one starts.
     pub then: Option<Box<Self>>,
 }
 
-/// What was answered.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     pub status: u16,
@@ -38,19 +38,19 @@ impl Told {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// The object that is told of.
+    /// Returns the status and the object's metadata.
     fn object(&self) -> (u16, [Option<String>; 3]) {
         let told = self.json();
         let field = |name| told[name].as_str().map(str::to_owned);
         (self.status, ["name", "size", "md5Hash"].map(field))
     }
 
-    /// What an unfinished upload has.
+    /// Returns the status and the byte range that an unfinished upload has received.
     fn progress(&self) -> (u16, Option<&str>) {
         (self.status, self.header("range"))
     }
 
-    /// Bytes, which of them, and the digest of all.
+    /// Returns the status, the content range, the whole object's digest and the body.
     fn bytes(&self) -> (u16, Option<&str>, Option<&str>, &[u8]) {
         (self.status, self.header("content-range"), self.header("x-goog-hash"), &self.body)
     }
@@ -110,7 +110,7 @@ impl Raw {
         Self::new("PUT", "").header("content-range", format!("bytes {range}")).body(body)
     }
 
-    /// Every kind of upload of one small object.
+    /// Returns one upload of each kind for a small object.
     pub fn uploads(key: &str, body: &[u8]) -> [Self; 3] {
         let all = format!("0-{}/{}", body.len() - 1, body.len());
         let mut resumable = Self::begin(key, body.len());
@@ -118,14 +118,14 @@ impl Raw {
         [Self::media(key, body), Self::multipart(key, body, None), resumable]
     }
 
-    /// With more in the query of the first.
+    /// Appends to the query of the first request.
     #[must_use]
     pub fn with(&self, query: &str) -> Self {
         let target = format!("{}{query}", self.target);
         Self { target, ..self.clone() }
     }
 
-    /// With this MD5 in the header of the last.
+    /// Sets the MD5 header of the last request.
     #[must_use]
     pub fn with_hash(&self, md5: &str) -> Self {
         let mut raw = self.clone();
@@ -136,7 +136,7 @@ impl Raw {
         raw
     }
 
-    /// What the last of them is answered, or the first that fails.
+    /// Sends the requests. Returns the last response, or the first failure.
     pub async fn run(&self, base: &str) -> Told {
         let told = self.send(&format!("{base}{}", self.target)).await;
         match &self.then {
@@ -163,7 +163,7 @@ impl Raw {
     }
 }
 
-/// The address of the session that was begun, at `base`.
+/// Returns the URL of the started session, rebased on `base`.
 fn session(base: &str, begun: &Told) -> String {
     let location = url::Url::parse(begun.header("location").unwrap()).unwrap();
     format!("{base}{}?{}", location.path(), location.query().unwrap())
@@ -177,7 +177,7 @@ fn range(key: &str, range: &str) -> Raw {
     Raw::new("GET", object(key)).header("range", format!("bytes={range}"))
 }
 
-/// Names and sizes, page by page.
+/// Lists names and sizes, page by page.
 async fn pages(base: &str, prefix: &str, most: usize) -> Vec<Vec<(String, String)>> {
     let mut pages = Vec::new();
     let mut token = String::new();
@@ -196,12 +196,12 @@ async fn pages(base: &str, prefix: &str, most: usize) -> Vec<Vec<(String, String
     }
 }
 
-/// The answers to one request.
+/// Sends a request to both servers and returns their responses.
 async fn both(raw: &Raw, ours: &str, theirs: &str) -> (Told, Told) {
     (raw.run(ours).await, raw.run(theirs).await)
 }
 
-/// Small objects, read and listed: what every emulator knows.
+/// Compares reads and listings of small objects, which every emulator supports.
 async fn objects_are_alike(ours: &str, theirs: &str) {
     let content = b"\r\n--not the end--\r\n\0\xff";
     for raw in [Raw::media("m%2F1", content), Raw::multipart("m/2", content, None)] {
@@ -217,7 +217,7 @@ async fn objects_are_alike(ours: &str, theirs: &str) {
     ] {
         let (our, mut their) = both(&raw, ours, theirs).await;
         if their.header("x-goog-hash").is_none() {
-            // One of them says no digest with a part.
+            // One emulator omits the digest from range responses.
             assert_eq!(our.status, 206);
             let hash = our.header("x-goog-hash").unwrap().to_owned();
             their.headers.insert("x-goog-hash".to_owned(), hash);
@@ -243,7 +243,7 @@ async fn objects_are_alike(ours: &str, theirs: &str) {
     assert_eq!(both(&delete, ours, theirs).await.1.status, 404);
 }
 
-/// An upload of two parts, begun on both.
+/// Starts a resumable upload on both servers.
 async fn begun(ours: &str, theirs: &str, bytes: usize) -> (String, String) {
     let (our, their) = both(&Raw::begin("large", bytes), ours, theirs).await;
     assert_eq!((our.status, their.status), (200, 200));
@@ -270,10 +270,10 @@ async fn fake_gcs_server_and_ours_answer_alike_where_it_is_right() {
         assert_eq!(our, their);
         assert_eq!(our.len(), 5_usize.div_ceil(most));
     }
-    // From the end of an object on there is nothing.
+    // A range that starts at or past the end of the object is unsatisfiable.
     let (our, their) = both(&range("c", "1-5"), ours, theirs).await;
     assert_eq!((our.status, their.status), (416, 416));
-    // Parts, as long as nobody asks.
+    // Parts, without status queries.
     let content = noise(STEP + 3);
     let (our, their) = begun(ours, theirs, content.len()).await;
     let first = Raw::part("0-262143/262147", &content[..STEP]);
@@ -288,7 +288,7 @@ async fn fake_gcs_server_and_ours_answer_alike_where_it_is_right() {
     let cancel = Raw::new("DELETE", "").header("content-length", "0");
     assert_eq!((cancel.send(&our).await.status, cancel.send(&their).await.status), (499, 499));
 
-    // Where it is wrong: the condition of the other uploads, digests, and the question how far one came.
+    // Known defects: preconditions on the other upload types, digests, and status queries.
     for wrong in [
         Raw::media("c", b"2").with("&ifGenerationMatch=0"),
         Raw::multipart("d", b"1", Some(&md5_base64(b"2"))),
@@ -307,7 +307,7 @@ async fn gcp_storage_emulator_and_ours_answer_alike_where_it_is_right() {
     let (fake, emulator) = (Fake::start().await, Emulator::gcp_storage_emulator().await);
     let (ours, theirs) = (&fake.url(), &emulator.url());
     objects_are_alike(ours, theirs).await;
-    // Digests in metadata, to the word.
+    // Digests in metadata, including the exact error.
     let right = Raw::multipart("d", b"1", Some(&md5_base64(b"1")));
     let (our, their) = both(&right, ours, theirs).await;
     assert_eq!(our.object(), their.object());
@@ -317,7 +317,7 @@ async fn gcp_storage_emulator_and_ours_answer_alike_where_it_is_right() {
     assert_eq!(our.json()["error"]["message"], their.json()["error"]["message"]);
     let reason = |told: &Told| told.json()["error"]["errors"][0]["reason"].clone();
     assert_eq!(reason(&our), reason(&their));
-    // Parts, and how far they came.
+    // Parts and status queries.
     let content = noise(STEP + 3);
     let (our, their) = begun(ours, theirs, content.len()).await;
     for raw in [Raw::part("0-262143/262147", &content[..STEP]), Raw::part("*/262147", b"")] {
@@ -330,7 +330,7 @@ async fn gcp_storage_emulator_and_ours_answer_alike_where_it_is_right() {
     assert_eq!(mine.object(), its.object());
     assert_eq!(mine.object().1[2], Some(md5_base64(&content)));
 
-    // Where it is wrong: conditions, the digest of a header, pages, ranges beyond the end, and an upload that has nothing.
+    // Known defects: preconditions, header digests, pages, ranges past the end, and an upload that has received no bytes.
     for wrong in [
         Raw::media("d", b"2").with("&ifGenerationMatch=0"),
         Raw::multipart("d", b"2", None).with("&ifGenerationMatch=0"),

@@ -1,4 +1,4 @@
-//! Bytes that change on their way, or where they are kept.
+//! Tests of corruption in transit and in storage.
 
 use ankusa_actors::ports::BlobError;
 
@@ -21,7 +21,7 @@ async fn an_upload_that_changes_on_the_way_is_refused_by_the_store() {
     assert_eq!(fake.state().open_sessions(), 0);
     // Nothing had to be removed.
     assert_eq!(fake.journal().last().unwrap(), "cancel");
-    // The same again, unharmed.
+    // The same uploads succeed without corruption.
     store.put(&key("small"), noise(1_000).into(), None).await.unwrap();
     store.put(&key("large"), noise(2 * STEP + 1).into(), None).await.unwrap();
     assert_eq!(fake.bytes_of("large").unwrap(), noise(2 * STEP + 1));
@@ -41,10 +41,10 @@ async fn the_header_is_enough_and_so_is_the_metadata() {
         fake.state().deaf_to = vec![deaf_to];
         assert_eq!(put().await, 1, "{deaf_to}");
     }
-    // Who looks at neither takes it, and it is removed.
+    // A server that ignores both digests accepts the object, so the adapter deletes it.
     fake.state().deaf_to = vec!["header", "metadata"];
     assert_eq!(put().await, 2);
-    // Of an upload in parts there is the header alone.
+    // A resumable upload has only the header digest.
     fake.fault("part", Fault::BitFlipsOnTheWayThere);
     integrity(store.put(&key("large"), noise(STEP + 1).into(), None).await);
     let last = fake.journal().pop().unwrap();
@@ -81,7 +81,7 @@ async fn what_the_store_says_it_has_is_compared_and_removed_if_it_is_another() {
         assert_eq!(fake.bytes_of("k"), None, "what was kept is not what was sent");
         let last = fake.journal().pop().unwrap();
         assert!(last.starts_with("delete if 17000"), "{last}");
-        // So nothing is in the way of the next.
+        // No corrupt object remains to block the next create.
         store.put_if_absent(&key("k"), noise(size).into(), None).await.unwrap();
     }
 }
@@ -94,7 +94,7 @@ async fn what_is_read_whole_is_compared_with_its_digest() {
     fake.fault("get", Fault::BitFlipsOnTheWayBack);
     integrity(store.get(&key("k"), None).await);
     assert_eq!(store.get(&key("k"), None).await.unwrap(), noise(1_000));
-    // One that is made of others has no MD5, and a part is nobody's digest.
+    // A composite object has no MD5, and neither does a range.
     fake.state().objects.get_mut("k").unwrap().composite = true;
     fake.fault("get", Fault::BitFlipsOnTheWayBack);
     assert_ne!(store.get(&key("k"), None).await.unwrap(), noise(1_000));

@@ -1,5 +1,5 @@
-//! What breaks between the adapter and the server, and what becomes of each verb. The parts of an upload go this way as all
-//! requests do: wherever the server says a session is, it is at our endpoint.
+//! Runs the fault table between the adapter and the server. Upload parts also pass through the fault proxy, because the
+//! adapter sends them to its configured endpoint whatever session URL the server returns.
 
 use std::net::SocketAddr;
 
@@ -24,10 +24,10 @@ fn subject(upstream: SocketAddr) -> Subject {
             open(&spec, BlobScope::Segments, &world).unwrap()
         }),
         digest: ("x-goog-hash", "md5=AAAAAAAAAAAAAAAAAAAAAA=="),
-        // A token has no date.
+        // A token has no request date.
         clocks: Clocks::Nobody,
         page,
-        // A page without a token is the last one, whatever was asked for: nothing on it says which it is.
+        // Pages do not identify themselves, so any page without a next-page token is treated as the last.
         pages_say_which: false,
         part: "upload_id=",
         last: 3,
@@ -55,7 +55,7 @@ async fn every_fault_has_its_answer() {
 async fn uploads_come_through_before_a_strict_server() {
     let fake = Fake::start().await;
     uploads_hold_for(subject(fake.address())).await;
-    // That one's address was lost with the answer to its beginning.
+    // One session remains: its URL was lost with the response that started it.
     assert_eq!(fake.state().open_sessions(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! Listings of many pages, and pages that do not make one listing.
+//! Tests of paginated listings, including inconsistent pages.
 
 use ankusa_actors::ports::{BlobEntry, BlobError};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ async fn why(fake: &Fake) -> String {
     listed(fake).await.unwrap_err().to_string()
 }
 
-/// A bucket of nine objects, four of them a page.
+/// Returns a bucket of nine objects, with four per page.
 async fn nine() -> Fake {
     let fake = Fake::start().await;
     fake.state().page_max = 4;
@@ -39,7 +39,7 @@ async fn every_page_is_asked_for_with_the_token_of_the_one_before() {
     let expected: Vec<BlobEntry> =
         (0..9).map(|n| BlobEntry { key: format!("d/{n}"), bytes: n }).collect();
     assert_eq!(listed(&fake).await.unwrap(), expected);
-    // Base64 of the last key of each.
+    // Each page token is the Base64 of the previous page's last key.
     assert_eq!(fake.journal(), ["list", "list ZC8z", "list ZC83"]);
 }
 
@@ -83,16 +83,16 @@ async fn a_listing_that_fails_midway_is_no_shorter_one() {
 #[tokio::test]
 async fn pages_that_come_twice_or_in_another_order_are_no_listing_with_a_gap() {
     let fake = Fake::start().await;
-    // In another order, all the same they are all there.
+    // Keys out of order still form a complete listing.
     fake.fault("list", page(&["d/2", "d/1"], Some("a")));
     fake.fault("list", page(&["d/0"], None));
     let keys: Vec<String> = listed(&fake).await.unwrap().into_iter().map(|e| e.key).collect();
     assert_eq!(keys, ["d/0", "d/1", "d/2"]);
-    // The first in the place of the second: there may have been another.
+    // The first page is repeated instead of the second, so a page may be missing.
     fake.fault("list", page(&["d/0", "d/1"], Some("a")));
     fake.fault("list", page(&["d/0", "d/1"], None));
     assert_eq!(why(&fake).await, r#"transport: invalid listing: "d/0" is listed twice"#);
-    // Round and round.
+    // A cycle of page tokens.
     fake.fault("list", page(&["d/0"], Some("a")));
     fake.fault("list", page(&["d/1"], Some("b")));
     fake.fault("list", page(&["d/2"], Some("a")));

@@ -1,4 +1,4 @@
-//! The `object_store` crate at the same bucket: it reads what we write, and we read what it writes.
+//! Interoperability with the `object_store` crate on one bucket: each client reads what the other writes.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ fn both(url: &str) -> (Arc<dyn Blob>, GoogleCloudStorage) {
 const NAMES: [&str; 3] = ["plain", "d/dt=2026-11-30/ü + &x", "d/a b"];
 const SIZES: [usize; 6] = [0, 1, 1_000, STEP, STEP + 1, 3 * STEP + 5];
 
-/// The names of one object of each size and each name, and what is in it.
+/// Returns the keys and bodies of objects that cover every test size and name.
 fn objects() -> impl Iterator<Item = (String, Bytes)> {
     let of_size = |size| {
         let body = Bytes::from(noise(size));
@@ -44,7 +44,7 @@ fn objects() -> impl Iterator<Item = (String, Bytes)> {
     SIZES.into_iter().flat_map(of_size)
 }
 
-/// It reads what we write.
+/// Checks that `object_store` reads what we write.
 async fn reads_ours(ours: &Arc<dyn Blob>, theirs: &GoogleCloudStorage) {
     for (name, body) in objects() {
         ours.put(&key(&name), body.clone().into(), None).await.unwrap();
@@ -59,7 +59,7 @@ async fn reads_ours(ours: &Arc<dyn Blob>, theirs: &GoogleCloudStorage) {
 
 #[tokio::test]
 async fn it_reads_what_we_write() {
-    // The emulator takes no uploads of the API it speaks.
+    // The emulator does not accept uploads through the XML API, which `object_store` uses.
     let emulator = Emulator::fake_gcs_server().await;
     let (ours, theirs) = both(&emulator.url());
     reads_ours(&ours, &theirs).await;
@@ -115,7 +115,7 @@ async fn both_list_the_same_and_miss_the_same() {
             .await
             .unwrap();
         listed.sort();
-        // Theirs is of a folder.
+        // `object_store` treats a prefix as a directory.
         let own = ours.list(&format!("{prefix}/"), None).await.unwrap();
         let own: Vec<_> = own.into_iter().map(|entry| (entry.key, entry.bytes)).collect();
         assert_eq!(own, listed, "{prefix}");

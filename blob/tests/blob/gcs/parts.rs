@@ -1,4 +1,4 @@
-//! Uploads in parts, and what they do when parts of them get lost.
+//! Tests of resumable uploads and their recovery from lost parts.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::support::gcs::{Fake, Fault, STEP, Said, Surroundings, key, noise, spe
 
 const BYTES: usize = 2 * STEP + 100;
 
-/// What an upload of [`BYTES`] asks that goes well.
+/// The requests of a fault-free upload of [`BYTES`].
 const WELL: [&str; 4] =
     ["begin", "part 0-262143/524388", "part 262144-524287/524388", "part 524288-524387/524388"];
 
@@ -22,7 +22,7 @@ async fn uploaded(spec: &GcsSpec) -> Result<(), BlobError> {
     Surroundings::new().open(spec).put(&key("k"), noise(BYTES).into(), None).await
 }
 
-/// What was asked, of an upload that came through.
+/// Runs an upload that must succeed, and returns its requests.
 async fn asked(fake: &Fake) -> Vec<String> {
     uploaded(&spec(&fake.url())).await.unwrap();
     assert_eq!(fake.bytes_of("k").unwrap(), noise(BYTES));
@@ -48,7 +48,7 @@ async fn parts_are_sent_in_order_and_no_more_than_above_the_threshold() {
 #[tokio::test]
 async fn a_part_that_was_lost_is_asked_for_and_sent_from_where_it_stopped() {
     let fake = Fake::start().await;
-    // Nothing of it arrived.
+    // None of the part arrived.
     for part in 0..3 {
         fake.fault_after(part, "part", Fault::LostOnTheWayThere);
         let mut expected = WELL.map(str::to_owned).to_vec();
@@ -56,14 +56,14 @@ async fn a_part_that_was_lost_is_asked_for_and_sent_from_where_it_stopped() {
         expected.insert(part + 2, "ask */524388".to_owned());
         assert_eq!(asked(&fake).await, expected);
     }
-    // All of it did.
+    // All of the part arrived, but the response was lost.
     for part in 0..3 {
         fake.fault_after(part, "part", Fault::LostOnTheWayBack);
         let mut expected = WELL.map(str::to_owned).to_vec();
         expected.insert(part + 2, "ask */524388".to_owned());
         assert_eq!(asked(&fake).await, expected);
     }
-    // And so it is with one that is refused for a moment.
+    // A transient error for a part is handled the same way.
     fake.fault_after(1, "part", Fault::Says(Said::new(503, "")));
     let expected = [&WELL[..3], &["ask */524388"], &WELL[2..]].concat();
     assert_eq!(asked(&fake).await, expected);
@@ -117,7 +117,7 @@ async fn an_upload_the_store_forgot_begins_anew() {
         let fake = Fake::start().await;
         fake.fault_after(1, "part", Fault::SessionEnds(status));
         assert_eq!(asked(&fake).await, [&WELL[..3], &WELL].concat());
-        // As it is told when it asks.
+        // The same if a status query reports that the session has ended.
         fake.fault_after(2, "part", Fault::LostOnTheWayThere);
         fake.fault("ask", Fault::SessionEnds(status));
         assert_eq!(asked(&fake).await, [&WELL[..], &["ask */524388"], &WELL].concat());
@@ -186,7 +186,7 @@ async fn an_upload_with_all_its_bytes_is_finished_by_asking() {
     let fake = Fake::start().await;
     let all = Said::new(308, "").with("range", "bytes=0-524387");
     fake.fault_after(2, "part", Fault::Says(all.clone()));
-    // What it has is what it says here, so it is told again.
+    // The status query also reports all bytes without finishing, so the adapter queries again.
     fake.fault("ask", Fault::Says(all));
     let object = r#"{"size":"524388","name":"k"}"#;
     fake.fault("ask", Fault::Says(Said::new(200, object)));
@@ -195,12 +195,12 @@ async fn an_upload_with_all_its_bytes_is_finished_by_asking() {
     assert_eq!(fake.journal(), [&WELL[..], &[ask, ask]].concat());
 }
 
-/// Bytes elsewhere, and what was read of them.
+/// A source that records the ranges that are read.
 #[derive(Default)]
 struct Watched {
     reads: Mutex<Vec<Range<u64>>>,
     fails_at: Option<u64>,
-    /// This byte is not there before then.
+    /// A byte offset that cannot be read before the given time.
     waits: Option<(u64, Instant)>,
 }
 

@@ -1,4 +1,4 @@
-//! What the store says no with, and what comes of it: the error, and how often it was asked.
+//! Maps the store's error responses to the adapter's errors and attempt counts.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use ankusa_actors::ports::{Blob, BlobError};
 
 use crate::support::gcs::{Fake, Fault, STEP, Said, Surroundings, key, noise, spec};
 
-/// The verbs of the adapter, and what each asks the server first.
+/// The adapter's verbs, each with its first request to the server.
 const VERBS: [(&str, &str); 6] = [
     ("put", "multipart"),
     ("put_if_absent", "multipart"),
@@ -29,7 +29,7 @@ async fn done(store: &Arc<dyn Blob>, verb: &str) -> String {
     done.map_or_else(|error: BlobError| error.to_string(), |()| "ok".to_owned())
 }
 
-/// What comes of it if the server says this, `times` in a row; and how often it was asked.
+/// Returns the result and the number of requests when the server sends this response `times` in a row.
 async fn comes_of(said: &Said, times: usize, verb: &str, asks: &'static str) -> (String, usize) {
     let fake = Fake::start().await;
     if verb != "put_if_absent" {
@@ -46,19 +46,19 @@ async fn comes_of(said: &Said, times: usize, verb: &str, asks: &'static str) -> 
 async fn each_refusal_has_its_error_and_its_number_of_attempts() {
     let slow = |status, reason| Said::error(status, reason, "slow down");
     let cases = [
-        // What passes is tried again: twice it is no matter, three times it is.
+        // Transient errors are retried: two are tolerated, and the third fails the call.
         (Said::new(500, "<html>"), 2, "ok", 3),
         (Said::new(500, "<html>"), 3, "transport: 500", 3),
         (Said::new(408, ""), 3, "transport: 408", 3),
         (Said::error(502, "backendError", "x"), 3, "transport: 502 backendError: x", 3),
         (Said::new(504, "time"), 3, "transport: 504: time", 3),
-        // So is a throttle, under any of its names.
+        // Throttling is retried too, in any of its forms.
         (slow(429, "rateLimitExceeded"), 2, "ok", 3),
         (slow(403, "rateLimitExceeded"), 1, "ok", 2),
-        // One that asks for more time than there is is told at once.
+        // A `Retry-After` beyond the deadline fails the call immediately.
         (Said::new(429, "").with("retry-after", "1000"), 1, "throttled: not before 1000 s", 1),
         (Said::new(503, "").with("retry-after", "1000"), 1, "throttled: not before 1000 s", 1),
-        // The rest is final.
+        // All other errors are permanent.
         (Said::error(403, "forbidden", "no"), 1, "forbidden: 403 forbidden: no", 1),
         (Said::error(401, "authError", "who"), 1, "forbidden: 401 authError: who", 1),
         (
@@ -159,7 +159,7 @@ async fn what_is_no_part_that_was_asked_for_is_not_taken() {
     let part = |range: &str, body: &'static str| Said::new(206, body).with("content-range", range);
     assert_eq!(range(part("bytes 2-4/10", "abc")).await.unwrap(), "abc");
     assert_eq!(range(part("bytes 2-3/4", "ab")).await.unwrap(), "ab");
-    // Who does not know ranges sends all of it.
+    // A server without range support sends the whole object.
     assert_eq!(range(Said::new(200, "0123456789")).await.unwrap(), "234");
     assert_eq!(range(Said::new(200, "012")).await.unwrap(), "2");
     assert_eq!(range(Said::new(200, "")).await.unwrap(), "");

@@ -1,4 +1,4 @@
-//! What an operator can say, what he cannot, and what is asked of the store for it.
+//! Tests of valid and invalid configurations, and of the requests that they produce.
 
 use ankusa_actors::ports::BlobScope;
 use ankusa_blob::gcs::{GcsAuth, GcsSpec, open_at};
@@ -12,7 +12,7 @@ fn read(value: serde_json::Value) -> Result<GcsSpec, String> {
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
-/// What is wrong with it, if it can be read.
+/// Returns the validation error of a spec that parses.
 fn mistake(spec: &GcsSpec) -> String {
     let opened = open_at(spec, BlobScope::Claims, &Surroundings::new().world, "metadata.invalid");
     opened.map(drop).unwrap_err().to_string()
@@ -116,7 +116,7 @@ async fn every_put_names_the_key_it_is_encrypted_with() {
         let keys: Vec<_> = objects.values().map(|object| object.kms_key.as_deref()).collect();
         assert_eq!(keys, [expected; 4]);
     }
-    // The server is told twice, and believes only what is the same.
+    // The key name is sent in the query and in a header, and the fake rejects a mismatch.
     let other = Raw::media("k", b"1").with("&kmsKeyName=a");
     assert_eq!(other.run(&fake.url()).await.status, 400);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Who asks, and what happens when that is not believed any more.
+//! Tests of access tokens and their renewal after a rejection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::support::gcs::metadata::MetadataServer;
 use crate::support::gcs::{Fake, Fault, STEP, Said, Surroundings, key, noise, spec};
 use crate::support::host::until;
 
-/// A bucket with one object for those who have one of these.
+/// Returns a bucket with one object that requires one of these tokens.
 async fn guarded(tokens: &[&str]) -> Fake {
     let fake = Fake::start().await;
     fake.state().insert("k", "x".into(), None);
@@ -76,7 +76,7 @@ async fn a_token_that_is_refused_is_dropped_once() {
     let store = Surroundings::new().open_at(&by_metadata(&fake), &metadata.host());
     assert_eq!(get(&store).await, "ok");
     assert_eq!((fake.journal(), metadata.given()), (vec!["get".to_owned(); 2], 2));
-    // Every verb, and within an upload.
+    // Renewal works for every verb, and in the middle of an upload.
     let large = vec![1; 2 * STEP];
     for (n, old) in ["new", "newer"].iter().enumerate() {
         let metadata = MetadataServer::start(&[("stale", 9), (old, 3_600)]).await;
@@ -85,7 +85,7 @@ async fn a_token_that_is_refused_is_dropped_once() {
         store.put(&key("large"), large.clone().into(), None).await.unwrap();
         assert_eq!(metadata.given(), 2, "{n}");
     }
-    // None that is right: it is asked twice, and not for ever.
+    // With no valid token, the request is sent twice and then fails.
     allow(&fake, &[]);
     fake.journal();
     assert_eq!(get(&store).await, "forbidden: 401 authError: Invalid Credentials");
@@ -140,7 +140,7 @@ async fn a_metadata_server_that_fails_is_asked_again_and_one_that_refuses_is_not
     assert_eq!(fake.journal(), Vec::<String>::new(), "nothing is asked by nobody");
 }
 
-/// Runs itself again, in a process whose environment names another metadata server.
+/// Reruns itself in a process whose environment names another metadata server.
 #[tokio::test]
 async fn the_environment_may_name_the_metadata_server() {
     const ENDPOINT: &str = "GCS_TEST_ENDPOINT";

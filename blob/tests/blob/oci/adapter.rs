@@ -1,5 +1,5 @@
-//! The adapter of OCI Object Storage before a server that is as strict as the real one is documented to be: the
-//! contract of object stores, signatures, digests, conditions, parts, pages, refusals, and the instance as who signs.
+//! Tests the OCI adapter against a fake that enforces the documented behaviour of the real service: the object store
+//! contract, signatures, digests, conditions, parts, pages, errors, and instance principals.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,7 +48,7 @@ async fn the_contract_of_object_stores_holds() {
     assert_eq!(scene.objects.uploads(), 0);
 }
 
-/// The two published examples: what is signed, letter by letter, and that the published signature is the one of it.
+/// Checks the two published examples: the exact signing string, and that the published signature matches it.
 #[test]
 fn requests_are_signed_as_published() {
     let golden = include_str!("../../golden/oci_signatures.json");
@@ -86,7 +86,7 @@ fn requests_are_signed_as_published() {
 async fn a_key_is_pkcs1_or_pkcs8_and_signs_the_same() {
     let mut signatures = Vec::new();
     for pem in [&KEY.pkcs1, &KEY.pkcs8] {
-        // As the console hands it out: with a label after its end.
+        // The console exports keys with a label after the PEM block.
         let key = SigningKey::from_pem(&format!("{pem}OCI_API_KEY\n")).unwrap();
         assert_eq!(key.public_der().unwrap(), KEY.public);
         signatures.push(key.sign("date: now".to_owned()).await.unwrap());
@@ -114,7 +114,7 @@ async fn what_somebody_else_signs_is_forbidden() {
     assert_eq!(scene.objects.unsigned(), Vec::<&str>::new());
 }
 
-/// A request to begin an upload, signed as the store signs it.
+/// Returns a request that starts an upload, signed as the adapter signs it.
 async fn signed(scene: &Scene) -> Request {
     let path = format!("{}/n/{NAMESPACE}/b/{BUCKET}/u", scene.listening.url);
     let details = r#"{"object":"a"}"#;
@@ -195,7 +195,7 @@ async fn a_clock_more_than_five_minutes_off_is_told_apart_from_a_wrong_key() {
 async fn every_attempt_is_signed_with_the_date_of_its_own() {
     let scene = Scene::new().await;
     let store = scene.store();
-    // Longer than a date counts.
+    // Each delay exceeds the validity of a signed date.
     for later in [600_000, 1_200_000] {
         let late = Fault::Late(Arc::clone(&scene.clock), NOW_MS + later);
         scene.objects.fault(Method::PUT, "/o/", late);
@@ -222,7 +222,7 @@ async fn an_object_that_changed_on_its_way_is_no_object() {
         Err(BlobError::Integrity("checksum mismatch: the 3 bytes received are corrupt".to_owned()));
     assert_eq!(store.get(&key("a"), None).await, flipped);
     assert_eq!(store.get(&key("a"), None).await, Ok(Bytes::from_static(b"123")));
-    // Whoever reads a part of it has a checksum of it.
+    // Range reads are not verified: the caller has its own checksum for the range.
     scene.objects.fault(Method::GET, "/o/", Fault::FlipBack);
     let range = store.get_range(&key("a"), 0, 3, None).await;
     assert_eq!(range, Ok(Bytes::from_static(b"023")));
@@ -240,7 +240,7 @@ async fn the_digest_of_digests_of_an_object_in_parts_is_not_taken_for_its_own() 
     let store = scene.store_in_parts();
     store.put(&key("a"), parts(2).into(), None).await.unwrap();
     assert!(store.get(&key("a"), None).await.unwrap() == parts(2));
-    // Should there be one beside it, it is not of the whole either.
+    // A `content-md5` on a multipart object is not the digest of the whole object either.
     let other = Fault::Header("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==");
     scene.objects.fault(Method::GET, "/o/", other.clone());
     assert!(store.get(&key("a"), None).await.unwrap() == parts(2));
@@ -261,7 +261,7 @@ async fn a_second_create_is_refused_by_the_store_itself() {
     assert_eq!(conditions, [Some("*"), Some("*"), None]);
     assert_eq!(scene.objects.object("a").unwrap(), "first");
 
-    // A put has no condition, and replaces.
+    // A put is unconditional and overwrites.
     store.put(&key("a"), body("other"), None).await.unwrap();
     assert_eq!(scene.objects.seen()[0].if_none_match, None);
     assert_eq!(scene.objects.object("a").unwrap(), "other");
@@ -275,12 +275,12 @@ async fn a_create_whose_answer_was_lost_has_succeeded() {
     store.put_if_absent(&key("a"), body("mine"), None).await.unwrap();
     assert_eq!(scene.objects.asked(), ["PUT /o/a", "PUT /o/a", "GET /o/a"]);
 
-    // Had it been another's, it would not have.
+    // If the object is another writer's, the create fails.
     scene.objects.fault(Method::PUT, "/o/b", Fault::Put("b", b"hers"));
     let lost = store.put_if_absent(&key("b"), body("mine"), None).await;
     assert_eq!(lost, Err(BlobError::AlreadyExists));
 
-    // One that has gone since says nothing of whose it was.
+    // If the conflicting object has since been deleted, its writer is unknown.
     scene.objects.fault(
         Method::GET,
         "/o/b",
@@ -344,7 +344,7 @@ async fn an_upload_loses_answers_and_not_the_object() {
         assert!(scene.objects.object(name).unwrap() == whole);
         assert_eq!(scene.objects.uploads(), 0, "{name}");
     }
-    // Of a create that is not heard of, nobody knows the upload.
+    // If the response that starts an upload is lost, the upload's id is unknown.
     scene.objects.fault(Method::POST, "/u", Fault::LoseAnswer);
     store.put_if_absent(&key("begun"), whole.clone().into(), None).await.unwrap();
     assert!(scene.objects.object("begun").unwrap() == whole);
@@ -368,7 +368,7 @@ async fn an_upload_that_is_gone_and_left_nothing_is_a_failure() {
 async fn a_create_in_parts_that_loses_the_race_is_aborted() {
     let scene = Scene::new().await;
     let store = scene.store_in_parts();
-    // There before the first part is sent, and only when all of them are.
+    // The conflicting object appears before the first part, or only after the last.
     for (name, method, target) in [("a", Method::POST, "/u"), ("b", Method::POST, "/u/")] {
         scene.objects.fault(method, target, Fault::Put(name, b"hers"));
         let lost = store.put_if_absent(&key(name), parts(2).into(), None).await;
@@ -415,7 +415,7 @@ async fn a_key_of_the_customers_is_asked_for_with_every_object() {
     let with = |method: &str| (method.to_owned(), Some(vault.to_owned()));
     assert_eq!(keys(scene.objects.seen()), [with("PUT"), with("PUT")]);
     encrypted.put(&key("c"), parts(1).into(), None).await.unwrap();
-    // An upload is begun with it, and its parts follow.
+    // Only the request that starts an upload carries the key; the parts inherit it.
     let without = |method: &str| (method.to_owned(), None);
     let of_parts = [with("POST"), without("PUT"), without("PUT"), without("POST")];
     assert_eq!(keys(scene.objects.seen()), of_parts);
@@ -455,7 +455,7 @@ async fn what_is_refused_says_what_to_do() {
         scene.objects.fault(Method::GET, "/o/", Fault::Answer(status, None, said));
         assert_eq!(store.get(&key("a"), None).await, Err(expected), "{status} {code}");
     }
-    // Not in Object Storage's words: it says nothing of the object.
+    // A 404 that is not an Object Storage error does not prove that the object is missing.
     for said in ["", "<html>", "[]", "{\"code\":1}", "{\"code\":\"Obj"] {
         let nothing = Fault::Answer(404, None, said.to_owned());
         scene.objects.fault(Method::GET, "/o/", nothing.clone());
@@ -671,7 +671,7 @@ async fn an_instance_without_a_token_says_why() {
         *instance.instead.lock().unwrap() = Some((what, status, body.to_owned()));
         assert_eq!(put().await, expected, "{what} {body}");
     }
-    // The key of another certificate signs nothing here.
+    // A key that does not match the certificate is rejected.
     let another = ("identity/key.pem", 200, OTHER_KEY.pkcs8.clone());
     *instance.instead.lock().unwrap() = Some(another);
     let denied = "instance principal, x509: 401 NotAuthenticated: NotAuthenticated it is";
@@ -743,7 +743,7 @@ async fn a_session_token_signs_as_it_is_told() {
     let store = scene.store_of(&spec);
     store.put(&key("a"), body("1"), None).await.unwrap();
     assert_eq!(scene.objects.seen()[0].key_id, "ST$a.b.c");
-    // Whoever renews it is not this node: it is not tried again.
+    // The node cannot renew this credential itself, so it does not retry.
     scene.objects.distrust_all();
     assert_eq!(store.get(&key("a"), None).await.unwrap_err().as_str(), "forbidden");
     assert_eq!(scene.objects.unsigned(), ["nobody's key"]);

@@ -1,4 +1,4 @@
-//! What breaks between the adapter and the server, and what becomes of each verb.
+//! Runs the fault table between the adapter and the OCI fake.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ fn subject(scene: &Scene) -> Subject {
 }
 
 fn subject_of(scene: &Scene, spec: OciSpec) -> Subject {
-    // The proxy tells the date too, where it answers itself.
+    // Use the real time, because the proxy's own responses also carry a date.
     scene.objects.clock.set(HostClock.now_ms());
     let objects = Arc::clone(&scene.objects);
     Subject {
         upstream: scene.listening.url.strip_prefix("http://").unwrap().parse().unwrap(),
         open: Box::new(move |port, transport, world| {
-            // The server takes what is signed for it, and knows it by its names.
+            // The server checks the signed host, so it must know the proxy's address.
             objects.is_behind(format!("127.0.0.1:{port}"));
             let endpoint = Some(format!("http://127.0.0.1:{port}"));
             let spec = OciSpec { endpoint, transport, ..spec.clone() };
@@ -35,7 +35,7 @@ fn subject_of(scene: &Scene, spec: OciSpec) -> Subject {
         digest: ("content-md5", "AAAAAAAAAAAAAAAAAAAAAA=="),
         clocks: Clocks::Server,
         page,
-        // The next page begins with a name, which may have been deleted meanwhile: one that begins later may be it.
+        // The page token is an object name, which may have been deleted since, so a page that starts later can be valid.
         pages_say_which: false,
         part: "uploadPartNum=",
         last: 4,
@@ -59,7 +59,7 @@ async fn every_fault_has_its_answer() {
 async fn parts_are_sent_again_and_an_upload_that_is_refused_leaves_nothing() {
     let scene = Scene::new().await;
     uploads_hold_for(subject(&scene)).await;
-    // Of one whose beginning was not heard of nobody knows the name: a rule of the bucket ends it.
+    // One upload remains, because the response with its id was lost. A bucket lifecycle rule has to abort it.
     assert_eq!(scene.objects.uploads(), 1);
 }
 

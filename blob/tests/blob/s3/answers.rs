@@ -1,4 +1,4 @@
-//! What is made of answers, among them such as no server here gives.
+//! Tests of response handling, including responses that none of the real test servers send.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -53,14 +53,14 @@ async fn a_create_whose_answer_was_lost_is_this_one_and_not_anothers() {
     let server = seaweedfs();
     let direct = server.spec("lost-answers").await;
     let relay = Relay::before(server.port, |heard| {
-        // The server has it, and nobody hears of it.
+        // The server stores the object, but the response is lost.
         if heard.n == 0 { Act::Lose } else { Act::Forward }
     })
     .await;
     let ours = store(&spec(relay.port, "lost-answers"));
     assert_eq!(ours.put_if_absent(&key("k"), body(b"mine"), None).await, Ok(()));
     assert_eq!(relay.told(), ["PUT /lost-answers/k", "PUT /lost-answers/k", "GET /lost-answers/k"]);
-    // The same length, and another's.
+    // A different object of the same length.
     assert_eq!(
         ours.put_if_absent(&key("k"), body(b"thei"), None).await,
         Err(BlobError::AlreadyExists)
@@ -74,7 +74,7 @@ async fn a_refusal_that_was_lost_with_what_was_sent_is_found_out() {
         (Some(b'x'), 65_537, 5, Ok(())),
         (Some(b'y'), 65_537, 5, Err("already_exists")),
         (None, 65_537, 4, Err("transport")),
-        // So few that an answer would have been heard.
+        // With a body this small, a rejection would have been received, so the adapter does not check the object.
         (Some(b'x'), 65_536, 3, Err("transport")),
     ] {
         let relay = Relay::alone(move |heard| match (heard.method.as_str(), there) {
@@ -112,7 +112,7 @@ async fn what_passes_is_tried_again_and_what_is_an_answer_is_not() {
         assert_eq!(put.map_err(|error| error.as_str()), expected, "{status} {code}");
         assert_eq!(relay.told(), vec!["PUT /bkt/k"; attempts], "{status} {code}");
     }
-    // And what passes, passes.
+    // A transient conflict is retried.
     let relay = Relay::alone(|heard| {
         if heard.n == 0 { Act::error(409, "ConditionalRequestConflict") } else { Act::ok("") }
     })
@@ -124,7 +124,7 @@ async fn what_passes_is_tried_again_and_what_is_an_answer_is_not() {
     assert_eq!(relay.heard().len(), 2);
 }
 
-/// Ten minutes pass from one look to the next.
+/// A clock that advances by ten minutes on every read.
 #[derive(Default)]
 struct Leaping(AtomicU64);
 
@@ -173,7 +173,7 @@ async fn what_came_is_held_against_its_digest() {
     for (digest, expected) in [
         (Some(right.to_owned()), Ok(Bytes::from_static(b"hello"))),
         (None, Ok(Bytes::from_static(b"hello"))),
-        // Of an object in parts.
+        // The ETag of a multipart object.
         (Some(format!("{wrong}-2")), Ok(Bytes::from_static(b"hello"))),
         (
             Some(wrong),
@@ -296,7 +296,7 @@ async fn a_listing_that_fails_midway_is_an_error_and_no_shorter_list() {
         assert_eq!(listed.map_err(|error| error.to_string()), Err(why.to_owned()));
         assert_eq!(relay.heard().len(), asked, "{why}");
     }
-    // Cut by whoever carries it, with its length said and without.
+    // A response truncated in transit, with and without a content length.
     let relay = Relay::alone(move |_| Act::Bytes(short.clone().into_bytes())).await;
     assert_eq!(
         store(&spec(relay.port, "bkt")).list("", None).await.unwrap_err().as_str(),

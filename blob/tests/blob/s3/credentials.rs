@@ -1,4 +1,4 @@
-//! Keys that are fetched: from STS, from an instance; and such as run out.
+//! Tests of credentials fetched from STS and from instance metadata, and of their expiry.
 
 use std::io::Write;
 
@@ -10,13 +10,13 @@ use super::{Arc, body, key, world};
 use crate::support::relay::{Act, Heard, Relay};
 use crate::support::s3_servers::{moto, raw, spec};
 
-/// Before a store at this port, with no keys but what the environment leads to.
+/// Returns a store for this port that gets its credentials only from the environment.
 fn store(port: u16, environment: &[(&str, &str)]) -> Arc<dyn Blob> {
     let spec = S3Spec { access_key_id: None, secret_access_key: None, ..spec(port, "keys") };
     open_in(&spec, BlobScope::Segments, &world(), &Environment::of(environment)).unwrap()
 }
 
-/// Whose keys a request was signed with.
+/// Returns the access key id that signed a request.
 fn signer(heard: &Heard) -> &str {
     let authorization = &heard.headers["authorization"];
     let after = authorization.split_once("Credential=").unwrap().1;
@@ -28,7 +28,7 @@ async fn a_web_identity_takes_on_its_role_with_the_token_of_now() {
     let server = moto();
     raw(server.port, "PUT", "/keys", &[], b"").await;
     let sts = Relay::before(server.port, |_| Act::Forward).await;
-    // Every other request finds its keys expired.
+    // The second request is rejected because its credentials have expired.
     let bucket = Relay::before(server.port, |heard| {
         if heard.n == 1 { Act::error(400, "ExpiredToken") } else { Act::Forward }
     })
@@ -100,7 +100,7 @@ async fn an_instance_gives_the_keys_of_its_role() {
     }
 }
 
-/// An instance whose keys have the number of the fetch in them.
+/// Starts an instance metadata server whose keys contain the number of the fetch.
 async fn instance() -> Relay {
     Relay::alone(|heard| match heard.target.as_str() {
         "/latest/api/token" => Act::ok("t"),

@@ -1,4 +1,4 @@
-//! What breaks between the adapter and a real server, and what becomes of each verb.
+//! Runs the fault table between the adapter and real S3 servers.
 
 use ankusa_actors::ports::BlobScope;
 use ankusa_blob::s3::credentials::Environment;

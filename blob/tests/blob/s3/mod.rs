@@ -1,4 +1,4 @@
-//! The S3 adapter before real servers, and before one that says what no server says when asked to.
+//! Tests of the S3 adapter against real servers, and against a scripted one for responses that those cannot produce.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ fn body(bytes: &'static [u8]) -> BlobBody {
     bytes.into()
 }
 
-/// More than is sent at once.
+/// Returns a body above the multipart threshold.
 fn large() -> Vec<u8> {
     let mut state = 1_u32;
     let mut next = || {

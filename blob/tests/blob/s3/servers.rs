@@ -1,4 +1,4 @@
-//! Two real servers, one in Go and one in Rust, that check signatures and digests; and a client of others beside ours.
+//! Tests against two real servers (Go and Rust) that verify signatures and digests, and with a third-party client.
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ use object_store::{ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
 use super::{body, key, large, store, world};
 use crate::support::s3_servers::{Server, raw, s3s, seaweedfs};
 
-/// SeaweedFS takes it for a slash.
+/// SeaweedFS treats a backslash as a slash.
 const NOT_KEPT_BY_SEAWEEDFS: &[&str] = &["back\\slash"];
 
-/// s3s-fs says that it encodes keys in listings, and does not: what looks encoded is taken for it.
+/// s3s-fs declares the keys in its listings URL-encoded but does not encode them, so these keys are decoded wrongly.
 const NOT_KEPT_BY_S3S: &[&str] = &["plus+plus", "a%2Fb", "%2e%2e", "%20"];
 
-/// What s3s-fs does not hold, whose objects are files.
+/// Contract properties that s3s-fs violates, because it stores objects as files.
 const NOT_HELD_BY_S3S: [&str; 3] = [
-    // A folder is an object that cannot be read.
+    // A directory appears as an unreadable object.
     "what_keys_begin_with_is_no_object",
-    // It replaces an object and its digest one after the other.
+    // An object and its digest are not replaced atomically.
     "a_reader_sees_one_whole_object",
     // A second file is named after the whole key.
     "the_longest_key_is_kept",
@@ -41,7 +41,7 @@ async fn seaweedfs_keeps_the_contract() {
 #[tokio::test(flavor = "multi_thread")]
 async fn s3s_keeps_what_it_can_of_the_contract() {
     let whole = BlobTrial::of(store(&s3s().spec("contract.of.dots").await));
-    // It looks first and writes later.
+    // s3s-fs checks the condition and writes in separate steps.
     let trial = BlobTrial { keys_not_kept: NOT_KEPT_BY_S3S, creates_are_atomic: false, ..whole };
     let held: Vec<_> =
         BLOB_CONTRACT.iter().filter(|(name, _)| !NOT_HELD_BY_S3S.contains(name)).collect();
@@ -76,7 +76,7 @@ async fn a_wrong_secret_is_forbidden_by_both() {
     a_wrong_secret_is_forbidden(s3s()).await;
 }
 
-/// That a digest which goes with an object is looked at: else ours would say nothing.
+/// Checks that the server verifies upload digests. Otherwise sending ours would prove nothing.
 async fn a_wrong_digest_is_refused(server: &Server) {
     let port = server.port;
     server.spec("digests").await;
@@ -98,7 +98,7 @@ async fn a_wrong_digest_is_refused_by_both() {
     a_wrong_digest_is_refused(s3s()).await;
 }
 
-/// A store that took no notice of the condition would have two owners of one object.
+/// Checks that the server enforces the condition. Otherwise two writers could both create one object.
 async fn a_second_create_is_refused(server: &Server) {
     let port = server.port;
     let spec = server.spec("creates").await;
@@ -114,7 +114,7 @@ async fn a_second_create_is_refused(server: &Server) {
     );
     assert_eq!(ours.put_if_absent(&key("k"), body(b"first"), None).await, Ok(()));
     assert_eq!(ours.get(&key("k"), None).await.unwrap(), &b"first"[..]);
-    // Large, and not in parts: the answer comes before the server has all of it.
+    // A large single-part body: the response arrives before the server has read all of it.
     let big = vec![b'x'; 8 << 20];
     assert_eq!(
         ours.put_if_absent(&key("k"), big.into(), None).await,
@@ -189,7 +189,7 @@ async fn what_is_to_be_encrypted_is_kept_so() {
     assert_eq!(head.headers.get("x-amz-server-side-encryption"), None);
 }
 
-/// Another's client of the same bucket.
+/// Returns a third-party client for the same bucket.
 fn theirs(spec: &S3Spec) -> impl ObjectStore + use<> {
     AmazonS3Builder::new()
         .with_bucket_name(&spec.bucket)
@@ -222,7 +222,7 @@ async fn two_clients_agree(server: &Server) {
             bytes.slice(1..3)
         );
     }
-    // Both in parts.
+    // Multipart uploads in both directions.
     ours.put_if_absent(&key("ours/large"), large.clone().into(), None).await.unwrap();
     let read = theirs.get(&Path::from("ours/large")).await.unwrap().bytes().await.unwrap();
     assert!(read == large);

@@ -1,4 +1,4 @@
-//! Objects in parts: how they are sent, ended and undone.
+//! Tests of multipart uploads: sending parts, completing and aborting.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,10 +22,10 @@ const BEGIN: &str = "POST /bkt/k?uploads";
 const PART: &str = "PUT /bkt/k?partNumber&uploadId";
 const END: &str = "POST /bkt/k?uploadId";
 const UNDO: &str = "DELETE /bkt/k?uploadId";
-/// Whether it is there after all.
+/// The request that checks whether the object was stored despite an error.
 const LOOK: &str = "GET /bkt/k";
 
-/// A store that takes all there is, and says `end` to the end of an upload.
+/// Accepts every request, and responds to the completion of an upload with `end`.
 fn takes(heard: &Heard, end: impl Fn() -> Act) -> Act {
     let query = heard.target.split_once('?').map_or("", |(_, query)| query);
     match (heard.method.as_str(), query) {
@@ -136,7 +136,7 @@ async fn an_end_that_began_with_200_is_what_it_turned_out_to_be() {
     let tried = [BEGIN, PART, PART, END, END, END, UNDO, LOOK];
     for (end, if_absent, asked, expected) in [
         (error("InternalError"), false, &tried[..], Err("transport")),
-        // It stopped in the middle.
+        // Truncated responses.
         ("  \n".to_owned(), false, &tried, Err("transport")),
         ("<CompleteMultipartUploadResult><ETag>".to_owned(), false, &tried, Err("transport")),
         (error("InvalidPart"), false, &undone, Err("misconfigured")),
@@ -150,7 +150,7 @@ async fn an_end_that_began_with_200_is_what_it_turned_out_to_be() {
         assert_eq!(put.map_err(|error| error.as_str()), expected, "{told}");
         assert_eq!(relay.told(), asked, "{told}");
     }
-    // The second time it works.
+    // The second attempt succeeds.
     let ends = AtomicUsize::new(0);
     let failed = error("SlowDown");
     let relay = Relay::alone(move |heard| {
@@ -202,7 +202,7 @@ async fn an_upload_that_fails_is_undone() {
         })
         .await;
         assert_eq!(put(&relay, false).await.unwrap_err().as_str(), expected, "{wrong}");
-        // Whether a second part was on its way when the first was refused is chance.
+        // The second part may or may not have been in flight when the first was rejected.
         let mut told = relay.told();
         if wrong == PART && told.len() == 3 {
             told.insert(1, PART.to_owned());
@@ -229,7 +229,7 @@ async fn a_part_without_a_tag_and_a_begin_without_an_id_are_errors() {
     }
 }
 
-/// Counts what is read of it, and holds it against the parts that have been taken.
+/// A source that counts its reads and compares them with the number of parts accepted.
 struct Counted {
     reads: AtomicUsize,
     taken: Arc<AtomicUsize>,
@@ -263,7 +263,7 @@ async fn no_more_parts_are_in_memory_than_may_be_on_their_way() {
         let (counter, gate) = (Arc::clone(&counter), Arc::clone(&gate));
         async move {
             if is_part {
-                // None is taken before as many are there as may be.
+                // Accept no part until the maximum number is in flight.
                 if counter.load(Ordering::SeqCst) == 0 {
                     let all = u32::try_from(PARTS_AT_ONCE).unwrap();
                     drop(gate.acquire_many(all).await.unwrap());
@@ -287,7 +287,7 @@ async fn no_more_parts_are_in_memory_than_may_be_on_their_way() {
     assert_eq!(source.most.load(Ordering::SeqCst), PARTS_AT_ONCE);
 }
 
-/// The ids of what was begun and is not ended, as the server tells.
+/// Returns the number of unfinished uploads that the server lists.
 async fn unfinished(port: u16, bucket: &str) -> usize {
     let listed = raw(port, "GET", &format!("/{bucket}?uploads="), &[], b"").await;
     assert_eq!(listed.status, 200, "{}", listed.body);
@@ -313,7 +313,7 @@ async fn a_lost_race_leaves_no_parts_behind() {
     assert_eq!(unfinished(server.port, "races").await, 1);
 }
 
-/// SeaweedFS knows that it is over, s3s-fs denies access to it.
+/// On the retry, SeaweedFS reports that the upload has ended, and s3s-fs denies access to it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_whose_end_was_answered_to_nobody_is_whole() {
     for (server, if_absent) in

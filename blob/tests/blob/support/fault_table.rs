@@ -1,5 +1,5 @@
-//! What becomes of each verb of a store when one thing between it and its bucket is broken: one table for every adapter,
-//! of the fault and the verb to the error, the attempts and the time within which it is told.
+//! A fault table shared by all adapters. Each row maps a fault between the store and its bucket, and a verb, to the
+//! expected error, number of attempts and time limit.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,47 +29,47 @@ pub use pages::Page;
 pub struct Subject {
     /// The server, which has the bucket.
     pub upstream: SocketAddr,
-    /// The store, as if its server were at this port of this host.
+    /// Opens the store with this local port as its endpoint.
     pub open: Box<dyn Fn(u16, TransportOptions, World) -> Arc<dyn Blob> + Send + Sync>,
-    /// The header of the digest that a whole read is held against, and another object's digest.
+    /// The header of the digest that validates a full read, and another object's digest.
     pub digest: (&'static str, &'static str),
-    /// What becomes of whoever's clock is twenty minutes off.
+    /// The behaviour when the client's clock is off by twenty minutes.
     pub clocks: Clocks,
-    /// A page of a listing, as the server writes it.
+    /// Renders a listing page in the server's format.
     pub page: fn(&Page<'_>) -> String,
-    /// Whether pages say which they are, so that one is not taken for another.
+    /// Whether pages identify themselves, so that a wrong page can be detected.
     pub pages_say_which: bool,
-    /// What the address of every part of an upload has in it.
+    /// A substring of the URL of every upload part.
     pub part: &'static str,
-    /// The last request of an upload of three parts, from 0 on.
+    /// Zero-based index of the last request of a three-part upload.
     pub last: u64,
-    /// Whether an upload asks how far it came, and sends no part again that has arrived.
+    /// Whether an upload queries its progress instead of resending a part that has arrived.
     pub asks_how_far: bool,
 }
 
-/// Who looks at the date of a request.
+/// The party that validates the date of a request.
 pub enum Clocks {
-    /// The server, and it refuses.
+    /// The test server, which rejects a skewed date.
     Server,
-    /// The provider, which says this; the server behind does not look.
+    /// Only the real provider, which returns this error. The test server does not check.
     Provider(Fault),
-    /// Nobody: what proves who asks has no date.
+    /// None: the credentials carry no date.
     Nobody,
 }
 
-/// What a call comes to: `ok`, or the word of its error.
+/// The result of a call: `ok`, or its error code.
 type Word = &'static str;
 
 struct Row {
     what: &'static str,
     rules: Vec<Rule>,
     verbs: &'static [BlobVerb],
-    /// With the time within which the call has ended, however it does: `op_deadline_ms`.
+    /// Transport options, whose `op_deadline_ms` bounds the call whatever its result.
     options: TransportOptions,
-    /// What the caller allows, if that is less.
+    /// The caller's deadline, if it is shorter.
     caller_ms: Option<u64>,
     word: Word,
-    /// Requests of the verb's first kind: attempts.
+    /// Expected number of attempts, counted as requests with the method of the first.
     sent: usize,
 }
 
@@ -80,10 +80,10 @@ const ALL: &[BlobVerb] = &BlobVerb::ALL;
 
 const BODY: &[u8] = b"the bytes of an object, neither few nor many";
 
-/// Every row ends within this, on every server and machine; those that are about time say less.
+/// Default deadline, sufficient on every server and machine. Rows that test timing set a shorter one.
 const WITHIN_MS: u64 = 120_000;
 
-/// How much later than a bound a busy machine notices that it has passed.
+/// Extra time that a busy machine may need to detect an expired deadline.
 const NOTICED: Duration = Duration::from_secs(30);
 
 fn options() -> TransportOptions {
@@ -157,7 +157,7 @@ fn rows((digest, of_another): (&str, &str)) -> Vec<Row> {
     rows
 }
 
-/// Holds every row against the subject.
+/// Checks every row against the subject.
 pub async fn holds_for(subject: Subject) {
     let bench = Bench::new(subject).await;
     head_returns_a_version(&BlobTrial::of(Arc::clone(&bench.sound))).await;
@@ -203,7 +203,7 @@ async fn a_status_alone_says_nothing_about_an_object(bench: &Bench) {
     }
 }
 
-/// An object in parts: a part that is lost is sent again, and one that is refused leaves nothing behind.
+/// Checks multipart uploads: a lost part is resent, and a rejected part leaves nothing behind.
 pub async fn uploads_hold_for(subject: Subject) {
     let bench = Bench::new(subject).await;
     assert_eq!(parts::wrong(&bench).await, Vec::<String>::new());
@@ -211,14 +211,14 @@ pub async fn uploads_hold_for(subject: Subject) {
     parts::a_failed_upload_does_not_open_the_breaker(&bench).await;
 }
 
-/// An object in parts whose put is dropped in the middle: no upload is left behind, of which `left` counts those there are.
+/// Checks that cancelling a multipart put leaves no upload behind. `left` counts the unfinished uploads.
 pub async fn dropped_uploads_are_taken_back_by(subject: Subject, left: impl AsyncFn() -> usize) {
     let bench = Bench::new(subject).await;
     parts::dropped(&bench, &left).await;
     parts::an_abort_passes_an_open_breaker(&bench, &left).await;
 }
 
-/// Of a store whose credentials can be had anew: `expired` is how its provider says that they must be.
+/// Checks that a store renews its credentials when the provider responds with `expired`.
 pub async fn credentials_are_renewed_for(subject: Subject, expired: Fault) {
     let bench = Bench::new(subject).await;
     let mut wrong = Vec::new();
@@ -236,7 +236,7 @@ pub async fn credentials_are_renewed_for(subject: Subject, expired: Fault) {
 struct Bench {
     subject: Subject,
     proxy: Proxy,
-    /// Past the proxy.
+    /// A store that bypasses the proxy.
     sound: Arc<dyn Blob>,
     next: AtomicU64,
 }
@@ -248,7 +248,7 @@ impl Bench {
         Self { subject, proxy, sound, next: AtomicU64::new(0) }
     }
 
-    /// Holds a row, for each of its verbs, by a store of its own.
+    /// Checks a row for each of its verbs, each with a new store.
     async fn hold(&self, row: &Row, world: &World, wrong: &mut Vec<String>) {
         for verb in row.verbs {
             let store = self.store(row.options.clone(), world.clone());
@@ -271,7 +271,7 @@ impl Bench {
         }
     }
 
-    /// The word of a call, if it keeps to the time it has.
+    /// Returns the result of a call, provided that it ends within its deadline.
     async fn ended(&self, row: &Row, call: impl Future<Output = Result<(), BlobError>>) -> Word {
         let within = row.caller_ms.unwrap_or(row.options.op_deadline_ms);
         match timeout(Duration::from_millis(within) + NOTICED, call).await {
@@ -289,7 +289,7 @@ impl Bench {
         BlobKey::new(format!("faults/{n}/object")).unwrap()
     }
 
-    /// A call that succeeds where nothing is broken.
+    /// Prepares a call that succeeds without a fault.
     async fn prepare(&self, verb: BlobVerb) -> Call {
         let key = self.key();
         match verb {
@@ -335,7 +335,7 @@ impl Call {
         }
     }
 
-    /// What is said to be done is, and a half is nowhere.
+    /// Checks that a reported success took effect, and that no partial object exists.
     async fn left_nothing_wrong(&self, sound: &dyn Blob, word: Word) {
         let there = sound.get(&self.key, None).await;
         let whole = Ok(Bytes::from_static(BODY));
@@ -350,13 +350,13 @@ impl Call {
     }
 }
 
-/// Requests like the first one.
+/// Counts the requests that have the same method as the first.
 fn attempts(seen: &[Seen]) -> usize {
     let first: Option<&Method> = seen.first().map(|seen| &seen.method);
     seen.iter().filter(|seen| Some(&seen.method) == first).count()
 }
 
-/// Nothing is waited for between attempts.
+/// Entropy that makes every backoff zero.
 struct NoChance;
 
 impl Entropy for NoChance {

@@ -1,5 +1,5 @@
-//! What stands between a client and a server, or in a server's place: it hears every request, and answers, forwards or
-//! loses it as a test says.
+//! A test proxy, which can also replace the server. It records every request, and responds to it, forwards it or drops
+//! the response according to the test's rule.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// A request as it was sent.
 #[derive(Clone, Debug)]
 pub struct Heard {
-    /// Of all requests, from 0 on.
+    /// Zero-based index among all requests.
     pub n: usize,
     pub method: String,
     /// Path and query.
@@ -21,15 +21,15 @@ pub struct Heard {
     pub body: Vec<u8>,
 }
 
-/// What becomes of it.
+/// The action for a request.
 pub enum Act {
-    /// The server's answer.
+    /// Forward the request and return the server's response.
     Forward,
-    /// The server does it; nobody hears of that.
+    /// Forward the request and drop the response.
     Lose,
-    /// No server is asked.
+    /// Respond without contacting a server.
     Answer(u16, Vec<(&'static str, String)>, String),
-    /// These bytes and an end.
+    /// Send these bytes and close the connection.
     Bytes(Vec<u8>),
 }
 
@@ -42,7 +42,7 @@ impl Act {
         Self::Answer(status, Vec::new(), String::new())
     }
 
-    /// An error as S3 writes it.
+    /// Returns an error response in S3's format.
     pub fn error(status: u16, code: &str) -> Self {
         Self::Answer(
             status,
@@ -59,7 +59,7 @@ pub struct Relay {
 
 type Rule = dyn AsyncRule;
 
-/// `async Fn(&Heard) -> Act`, as an object.
+/// `async Fn(&Heard) -> Act` as a trait object.
 pub trait AsyncRule: Send + Sync {
     fn act(&self, heard: &Heard) -> std::pin::Pin<Box<dyn Future<Output = Act> + Send>>;
 }
@@ -75,17 +75,17 @@ where
 }
 
 impl Relay {
-    /// In a server's place.
+    /// Starts a relay with no server behind it.
     pub async fn alone(rule: impl Fn(&Heard) -> Act + Send + Sync + 'static) -> Self {
         Self::start(None, Arc::new(move |heard: &Heard| std::future::ready(rule(heard)))).await
     }
 
-    /// In a server's place, taking its time.
+    /// Starts a relay with an async rule and no server behind it.
     pub async fn alone_in_time(rule: impl AsyncRule + 'static) -> Self {
         Self::start(None, Arc::new(rule)).await
     }
 
-    /// Before the server at a port of this machine.
+    /// Starts a relay in front of the server at a local port.
     pub async fn before(port: u16, rule: impl Fn(&Heard) -> Act + Send + Sync + 'static) -> Self {
         Self::start(
             Some((port, None)),
@@ -94,7 +94,7 @@ impl Relay {
         .await
     }
 
-    /// Before one that is to believe it is called by another name.
+    /// Starts a relay that forwards requests with `host` as their `Host` header.
     pub async fn before_as(port: u16, host: &'static str) -> Self {
         Self::start(
             Some((port, Some(host))),
@@ -120,12 +120,12 @@ impl Relay {
         self.heard.lock().unwrap().clone()
     }
 
-    /// Forgets the requests so far.
+    /// Clears the recorded requests.
     pub fn forget(&self) {
         self.heard.lock().unwrap().clear();
     }
 
-    /// What was asked, as `GET /path`, without the queries' values.
+    /// Returns the requests as `GET /path`, without query values.
     pub fn told(&self) -> Vec<String> {
         let told = |heard: &Heard| {
             let (path, query) = heard.target.split_once('?').unwrap_or((&heard.target, ""));
@@ -138,7 +138,7 @@ impl Relay {
     }
 }
 
-/// One request, then the connection is closed.
+/// Serves one request, then closes the connection.
 async fn serve(
     mut client: TcpStream,
     server: Option<(u16, Option<&'static str>)>,
@@ -202,7 +202,7 @@ async fn forwarded(heard: &Heard, (port, host): (u16, Option<&str>)) -> Vec<u8> 
     head.push_str("\r\n");
     let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     server.write_all(head.as_bytes()).await.unwrap();
-    // It may have answered, and gone, before it had everything.
+    // The server may respond and close before it has read the whole body.
     let _ = server.write_all(&heard.body).await;
     let mut answer = Vec::new();
     let _ = server.read_to_end(&mut answer).await;

@@ -1,4 +1,4 @@
-//! Real servers that speak S3, started once by a test program and ended with it, each with a folder of its own.
+//! Real S3 servers, each with its own directory. They start once per test binary and exit with it.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -20,14 +20,14 @@ pub const ACCESS_KEY_ID: &str = "AKIDEXAMPLE";
 pub const SECRET_ACCESS_KEY: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
 pub const REGION: &str = "us-east-1";
 
-/// Longer than any of them takes to start on a busy machine.
+/// Startup timeout, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 pub struct Server {
     pub port: u16,
-    // Its standard input is what keeps the server running: the system closes it, however the tests end.
+    // The server runs while this child's standard input is open. The OS closes it however the tests end.
     _child: Child,
 }
 
@@ -49,7 +49,7 @@ pub fn seaweedfs() -> &'static Server {
             "-ip=127.0.0.1".to_owned(),
             "-ip.bind=127.0.0.1".to_owned(),
             "-master.telemetry=false".to_owned(),
-            // Files are as large as they need to be: the space of eight gigabytes is not asked for beforehand.
+            // Do not preallocate 8 GB for volume files.
             "-master.volumePreallocate=false".to_owned(),
             "-master.volumeSizeLimitMB=64".to_owned(),
             "-volume.max=1000".to_owned(),
@@ -77,7 +77,7 @@ pub fn seaweedfs() -> &'static Server {
     })
 }
 
-/// s3s-fs, objects of which are files.
+/// s3s-fs, which stores objects as files.
 pub fn s3s() -> &'static Server {
     static SERVER: OnceLock<Server> = OnceLock::new();
     SERVER.get_or_init(|| {
@@ -96,7 +96,7 @@ pub fn s3s() -> &'static Server {
     })
 }
 
-/// moto, which looks at no signature: for STS and an instance's metadata.
+/// moto, which verifies no signatures. Used for STS and instance metadata.
 pub fn moto() -> &'static Server {
     static SERVER: OnceLock<Server> = OnceLock::new();
     SERVER.get_or_init(|| {
@@ -108,7 +108,7 @@ pub fn moto() -> &'static Server {
 }
 
 impl Server {
-    /// A store of this server, in a bucket that is made if there is none.
+    /// Returns a spec for a bucket on this server, creating the bucket if needed.
     pub async fn spec(&self, bucket: &str) -> S3Spec {
         let made = raw(self.port, "PUT", &format!("/{bucket}"), &[], b"").await;
         assert!(matches!(made.status, 200 | 409), "{}", made.body);
@@ -116,7 +116,7 @@ impl Server {
     }
 }
 
-/// A store at a port of this machine, with the keys all servers here know.
+/// Returns a spec for a local port, with the credentials that all these servers accept.
 pub fn spec(port: u16, bucket: &str) -> S3Spec {
     S3Spec {
         bucket: bucket.to_owned(),
@@ -133,14 +133,14 @@ pub fn spec(port: u16, bucket: &str) -> S3Spec {
     }
 }
 
-/// An answer to a request that no adapter made.
+/// The response to a request sent without an adapter.
 pub struct Raw {
     pub status: u16,
     pub headers: http::HeaderMap,
     pub body: String,
 }
 
-/// Asks as anybody could: signed right, for these headers and this body.
+/// Sends a correctly signed request with these headers and this body, without an adapter.
 pub async fn raw(
     port: u16,
     method: &str,
@@ -186,7 +186,7 @@ fn free_ports<const N: usize>() -> [u16; N] {
     listeners.map(|listener| listener.local_addr().unwrap().port())
 }
 
-/// Where `scripts/s3-servers.sh` puts what it installs.
+/// Returns the path at which `scripts/s3-servers.sh` installs a program.
 fn installed(program: &str) -> PathBuf {
     let folder =
         |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -198,7 +198,7 @@ fn installed(program: &str) -> PathBuf {
     path
 }
 
-/// Waits at the other end of the pipe for the tests to end, however they do, then ends the server.
+/// Starts the server, waits for EOF on the pipe from the tests, however they end, and then kills the server.
 const KEEPER: &str = r#"trap '' INT; dir=$1; shift; "$@" >"$dir/log" 2>&1 </dev/null & cat >/dev/null; kill -9 $!; wait; rm -rf "$dir""#;
 
 fn started(program: &str, args: &[String], env: &[(&str, &str)], dir: &Path, port: u16) -> Server {
@@ -224,7 +224,7 @@ fn started(program: &str, args: &[String], env: &[(&str, &str)], dir: &Path, por
     Server { port, _child: child }
 }
 
-/// Whether it answers HTTP with anything but that it is not ready.
+/// Returns whether the server sends an HTTP response other than "not ready".
 fn answers(port: u16) -> bool {
     use std::io::{Read, Write};
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else { return false };

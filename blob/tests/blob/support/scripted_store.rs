@@ -1,5 +1,5 @@
-//! A server that answers as it is told, in plain HTTP/1.1 or over TLS, and shows every request as it was on the wire: for
-//! what no emulator of a store can be made to do.
+//! A scripted HTTP/1.1 server, with optional TLS, that records every request as sent on the wire. It produces behaviour
+//! that no object store emulator can.
 // Shared by several test programs, each of which uses a part of it.
 
 use std::collections::VecDeque;
@@ -19,18 +19,18 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// Longer than anything here takes on a busy machine; reached only by what hangs.
+/// Generous timeout for a busy machine. Only a hang reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A request as it arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// 1 for the first connection that was taken.
+    /// Number of the connection in accept order, starting at 1.
     pub connection: usize,
     pub method: String,
-    /// Path and query, as they were written.
+    /// Path and query, verbatim.
     pub target: String,
-    /// In the order of the wire, their names in small letters.
+    /// Headers in wire order, with lower-case names.
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
 }
@@ -51,15 +51,15 @@ impl Asked {
 enum How {
     Whole,
     Chunked,
-    /// So many bytes of the body come, and then the end of the connection.
+    /// Send this many bytes of the body, then close the connection.
     BreaksOff(usize),
-    /// So many bytes of the body come, and then nothing.
+    /// Send this many bytes of the body, then stall.
     Stalls(usize),
     Never,
     Closes,
 }
 
-/// What is answered.
+/// A scripted response.
 #[derive(Clone, Debug)]
 pub struct Say {
     status: u16,
@@ -86,37 +86,37 @@ impl Say {
         Self { body: body.into(), ..self }
     }
 
-    /// Without a length, in chunks.
+    /// Uses chunked encoding instead of a content length.
     pub fn chunked(self) -> Self {
         Self { how: How::Chunked, ..self }
     }
 
-    /// After so many bytes of its body the connection ends.
+    /// Closes the connection after `bytes` bytes of the body.
     pub fn breaks_off(self, bytes: usize) -> Self {
         Self { how: How::BreaksOff(bytes), ..self }
     }
 
-    /// After so many bytes of its body nothing more comes.
+    /// Stalls after `bytes` bytes of the body.
     pub fn stalls(self, bytes: usize) -> Self {
         Self { how: How::Stalls(bytes), ..self }
     }
 
-    /// The request is read and never answered.
+    /// Reads the request and never responds.
     pub fn never() -> Self {
         Self { how: How::Never, ..Self::status(500) }
     }
 
-    /// The request is read, and the connection ends.
+    /// Reads the request and closes the connection.
     pub fn closes() -> Self {
         Self { how: How::Closes, ..Self::status(500) }
     }
 
-    /// The store takes its time.
+    /// Delays the response.
     pub fn after(self, after: Duration) -> Self {
         Self { after, ..self }
     }
 
-    /// Not before the gate is opened. Of an answer that stalls, the rest comes then.
+    /// Withholds the response until the gate opens. For a stalling response, only the remainder waits.
     pub fn once(self, gate: &Gate) -> Self {
         Self { gate: Some(gate.clone()), ..self }
     }
@@ -130,7 +130,7 @@ impl Say {
     }
 }
 
-/// Holds answers back until it is opened.
+/// Blocks responses until it is opened.
 #[derive(Clone, Debug)]
 pub struct Gate(watch::Sender<bool>);
 
@@ -152,7 +152,7 @@ struct Memory {
     asked: Vec<Asked>,
 }
 
-/// The server. Gone when dropped, with all its connections.
+/// The server. Dropping it closes all its connections.
 pub struct ScriptedStore {
     pub address: SocketAddr,
     scheme: &'static str,
@@ -161,12 +161,12 @@ pub struct ScriptedStore {
 }
 
 impl ScriptedStore {
-    /// One that looks at a request before it answers.
+    /// Starts a server that computes each response from the request.
     pub async fn deciding(decide: impl Fn(&Asked) -> Say + Send + Sync + 'static) -> Self {
         Self::start(None, Arc::new(decide)).await
     }
 
-    /// One that gives these answers, one after the other, and then the last of them for ever.
+    /// Starts a server that sends these responses in order, and then repeats the last.
     pub async fn saying(script: impl IntoIterator<Item = Say>) -> Self {
         let script = Mutex::new(script.into_iter().collect::<VecDeque<_>>());
         Self::deciding(move |_asked| {
@@ -176,7 +176,7 @@ impl ScriptedStore {
         .await
     }
 
-    /// The same over TLS, to whoever trusts the certificate.
+    /// Starts a TLS server with this certificate.
     pub async fn tls(
         pair: &CertificatePair,
         decide: impl Fn(&Asked) -> Say + Send + Sync + 'static,
@@ -202,22 +202,22 @@ impl ScriptedStore {
         Self { address, scheme, memory, accepting }
     }
 
-    /// Scheme, `localhost` and port: what a certificate of [`Authority`] is for.
+    /// Returns the URL with host `localhost`, the name that [`Authority`] certifies.
     pub fn endpoint(&self) -> String {
         format!("{}://localhost:{}", self.scheme, self.address.port())
     }
 
-    /// Every request so far, answered or not.
+    /// Returns all requests so far, including those without a response.
     pub fn asked(&self) -> Vec<Asked> {
         self.memory.lock().unwrap().asked.clone()
     }
 
-    /// How many requests there were.
+    /// Returns the number of requests so far.
     pub fn count(&self) -> usize {
         self.memory.lock().unwrap().asked.len()
     }
 
-    /// Waits until so many have arrived.
+    /// Waits until `count` requests have arrived.
     pub async fn has(&self, count: usize) {
         let since = Instant::now();
         while self.count() < count {
@@ -243,7 +243,7 @@ async fn accept(
     memory: Arc<Mutex<Memory>>,
     decide: Decide,
 ) {
-    // Those that are over are taken out as others come; the rest ends with this task.
+    // Finished connections are reaped as new ones arrive. The rest end with this task.
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -267,7 +267,7 @@ async fn accept(
     }
 }
 
-/// Until either side ends it.
+/// Serves a connection until either side closes it.
 async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     connection: usize,
@@ -287,7 +287,7 @@ async fn serve(
     }
 }
 
-/// `None` when the other side has ended the connection.
+/// Reads a request. Returns `None` if the client has closed the connection.
 async fn read_request(
     stream: &mut (impl AsyncRead + Unpin),
     buffer: &mut Vec<u8>,
@@ -322,7 +322,7 @@ async fn read_request(
     Some(asked)
 }
 
-/// Everything up to and with `end`.
+/// Reads up to and including `end`.
 async fn through(
     stream: &mut (impl AsyncRead + Unpin),
     buffer: &mut Vec<u8>,
@@ -353,7 +353,7 @@ async fn more(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> Op
     (read > 0).then_some(())
 }
 
-/// `None` when the connection is over.
+/// Sends a response. Returns `None` if the connection has ended.
 async fn answer(stream: &mut (impl AsyncWrite + Unpin), say: &Say) -> Option<()> {
     let sent = match say.how {
         How::Whole | How::Chunked => say.body.len(),
@@ -395,9 +395,9 @@ async fn answer(stream: &mut (impl AsyncWrite + Unpin), say: &Say) -> Option<()>
     }
 }
 
-/// Signs certificates.
+/// A test certificate authority.
 pub struct Authority {
-    /// Its own certificate.
+    /// The authority's own certificate.
     pub pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -418,7 +418,7 @@ impl Authority {
         Self { pem, issuer: Issuer::new(params, key) }
     }
 
-    /// For `localhost`.
+    /// Issues a certificate for `localhost`.
     pub fn sign(&self) -> CertificatePair {
         let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         let key = KeyPair::generate().unwrap();

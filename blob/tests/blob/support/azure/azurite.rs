@@ -1,4 +1,4 @@
-//! Azurite, started by whoever needs it first and stopped by whoever needs it last.
+//! Azurite, started by the first test that needs it and stopped by the last.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -15,25 +15,25 @@ use tempfile::TempDir;
 use super::access::{ACCOUNT, FAR_OFF, account_sas, container_sas, token};
 use super::with_small_parts;
 
-/// What installs it, and which version.
+/// The install script, which specifies the version.
 const SCRIPT: &str = include_str!("../../../../../scripts/azurite.sh");
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
 static SHARED: Mutex<Weak<Azurite>> = Mutex::new(Weak::new());
 
-/// A server of our own, with everything in memory.
+/// An Azurite process with in-memory storage.
 pub struct Azurite {
     server: Child,
     /// The account's URL.
     pub endpoint: String,
-    /// What it says, and its certificates.
+    /// Directory of its log and certificates.
     pub folder: TempDir,
     containers: AtomicU64,
 }
 
 impl Azurite {
-    /// One that speaks plain HTTP.
+    /// Returns the shared plain HTTP instance.
     pub fn shared() -> Arc<Self> {
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(azurite) = shared.upgrade() {
@@ -44,7 +44,7 @@ impl Azurite {
         azurite
     }
 
-    /// One that speaks TLS, and takes tokens. Its authority is `authority.pem` in its folder.
+    /// Starts a TLS instance that accepts tokens. Its CA certificate is `authority.pem` in its directory.
     pub fn with_tokens() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut authority = CertificateParams::default();
@@ -94,7 +94,7 @@ impl Azurite {
         }
     }
 
-    /// A new, empty container.
+    /// Creates an empty container.
     pub async fn container(&self) -> String {
         let number = self.containers.fetch_add(1, Ordering::SeqCst);
         let container = format!("container-{number}");
@@ -104,7 +104,7 @@ impl Azurite {
         container
     }
 
-    /// A section for a container, with a signature that may do all that is needed.
+    /// Returns a spec for a container, with a signature that grants all required permissions.
     pub fn spec(&self, container: &str) -> AzureSpec {
         with_small_parts(AzureSpec {
             container: container.to_owned(),
@@ -115,7 +115,7 @@ impl Azurite {
         })
     }
 
-    /// A request as it is, below the account.
+    /// Sends a raw request to a path below the account.
     pub async fn ask(
         &self,
         method: Method,
@@ -134,7 +134,7 @@ impl Azurite {
         request.body(body).send().await.unwrap()
     }
 
-    /// The authorities of its certificate, in PEM; none of one without TLS.
+    /// Returns the CA certificates in PEM. Empty without TLS.
     pub fn authority(&self) -> Vec<u8> {
         std::fs::read(self.folder.path().join("authority.pem")).unwrap_or_default()
     }

@@ -1,5 +1,4 @@
-//! A service that answers whatever a test says, hands on to a real one, or says nothing at all; and remembers what it
-//! was asked.
+//! A fake service that records requests, and sends scripted responses, forwards to a real service, or does not respond.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -15,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// What came.
+/// A received request.
 #[derive(Clone, Debug)]
 pub struct Asked {
     pub method: http::Method,
@@ -30,7 +29,7 @@ impl Asked {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
 
-    /// The value of a field of the query, as it stands there.
+    /// Returns the undecoded value of a query parameter.
     pub fn field(&self, name: &str) -> Option<&str> {
         let (_, query) = self.target.split_once('?')?;
         let mut fields = query.split('&').filter_map(|field| field.split_once('='));
@@ -38,7 +37,7 @@ impl Asked {
     }
 }
 
-/// What goes back; `None` for the end of the connection.
+/// A response, or `None` to close the connection.
 pub type Answer = Option<Response<Full<Bytes>>>;
 
 pub fn answer(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Answer {
@@ -49,7 +48,7 @@ pub fn answer(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> 
     Some(answer.body(Full::new(body.into())).unwrap())
 }
 
-/// As the service refuses.
+/// Returns an error response in the service's format.
 pub fn refusal(status: u16, code: &str) -> Answer {
     let body = format!(
         "\u{feff}<?xml version=\"1.0\" encoding=\"utf-8\"?><Error><Code>{code}</Code>\
@@ -58,7 +57,7 @@ pub fn refusal(status: u16, code: &str) -> Answer {
     answer(status, &[("x-ms-error-code", code), ("content-type", "application/xml")], body)
 }
 
-/// What the real service at `origin` answers.
+/// Forwards a request to the real service at `origin` and returns its response.
 pub async fn hand_on(origin: &str, asked: &Asked) -> Answer {
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
     let request = client.request(asked.method.clone(), format!("{origin}{}", asked.target));
@@ -74,9 +73,9 @@ pub async fn hand_on(origin: &str, asked: &Asked) -> Answer {
     Some(answer.body(Full::new(came.bytes().await.unwrap())).unwrap())
 }
 
-/// Listens until it is dropped.
+/// The fake server, which listens until it is dropped.
 pub struct Fake {
-    /// Without a path.
+    /// The URL, without a path.
     pub origin: String,
     asked: Arc<Mutex<Vec<Asked>>>,
     accepting: JoinHandle<()>,
@@ -106,7 +105,7 @@ impl Fake {
         Self { origin, asked, accepting }
     }
 
-    /// One answer after the other; the last one for ever.
+    /// Starts a server that sends these responses in order, and then repeats the last.
     pub async fn scripted(answers: Vec<Answer>) -> Self {
         let next = Arc::new(Mutex::new(0));
         Self::start(move |_| {
@@ -118,7 +117,7 @@ impl Fake {
         .await
     }
 
-    /// Everything since the last time this was asked.
+    /// Returns the requests received since the last call.
     pub fn take_asked(&self) -> Vec<Asked> {
         std::mem::take(&mut *self.asked.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -130,7 +129,7 @@ impl Drop for Fake {
     }
 }
 
-/// The connection ends without an answer.
+/// An error that closes the connection without a response.
 #[derive(Debug)]
 struct Silence;
 

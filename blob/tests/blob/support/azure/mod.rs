@@ -13,7 +13,7 @@ use ankusa_actors::ports::{Blob, BlobKey, BlobScope, Clock, Entropy};
 use ankusa_blob::azure::{AzureSpec, Environment, open_in};
 use ankusa_blob::transport::World;
 
-/// Numbers that are never the same twice, and so small that no wait before another attempt is one.
+/// Entropy that never repeats, with values small enough to make every backoff negligible.
 #[derive(Default)]
 pub struct Counter(AtomicU64);
 
@@ -23,7 +23,7 @@ impl Entropy for Counter {
     }
 }
 
-/// A node's, on this machine's clock.
+/// Returns a `World` that uses the host's clock.
 pub fn world() -> World {
     world_at(Arc::new(HostClock))
 }
@@ -38,15 +38,15 @@ pub fn world_at(clock: Arc<dyn Clock>) -> World {
     }
 }
 
-/// The store of a section, in a world and an environment of its own.
+/// Opens the store of a spec with a new `World` and an empty environment.
 pub fn store(spec: &AzureSpec) -> Arc<dyn Blob> {
     open_in(spec, BlobScope::Segments, &world(), &Environment::default()).unwrap()
 }
 
-/// What a part is here, in bytes: a debug build takes its time over each.
+/// Part size in bytes. Small, because a debug build is slow.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// Cuts objects into such parts.
+/// Configures a spec to use parts of [`PART_BYTES`].
 pub fn with_small_parts(mut spec: AzureSpec) -> AzureSpec {
     spec.transport.multipart_threshold_bytes = PART_BYTES as u64;
     spec.transport.multipart_part_bytes = PART_BYTES as u64;
@@ -57,7 +57,7 @@ pub fn key(key: &str) -> BlobKey {
     BlobKey::new(key).unwrap()
 }
 
-/// So many bytes, other ones for another seed.
+/// Returns pseudo-random bytes derived from `seed`.
 pub fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut noise = Vec::with_capacity(bytes + 8);

@@ -1,5 +1,4 @@
-//! What takes more than one call, or another clock: a store that is slow, one that is silent, and a host whose clock is
-//! wrong.
+//! Faults that need several calls or another clock: a slow store, an unresponsive store, and clock skew.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +11,13 @@ use ankusa_drills_proxy::{Fault, Rule, When};
 
 use super::{ALL, Bench, Clocks, Row, options, row, word, world, world_at};
 
-/// Calls a p99 is of.
+/// Number of calls over which the p99 is computed.
 const WINDOW: usize = 100;
 
-/// What is slow here, in milliseconds: slower than any answer that is not held up.
+/// Latency of a slow response, in milliseconds. It exceeds that of any response without an injected delay.
 const SLOW_MS: u64 = 3_000;
 
-/// What is not as it should be.
+/// Runs the checks and returns their failures.
 pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     let mut wrong = slow(bench).await;
     wrong.extend(silent(bench).await);
@@ -26,7 +25,7 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     wrong
 }
 
-/// Two slow answers of a hundred are the p99, and one is not.
+/// Checks that two slow responses in 100 raise the p99 and open the circuit breaker, and that one does not.
 async fn slow(bench: &Bench) -> Vec<String> {
     let mut wrong = Vec::new();
     for (late, expected, sent) in [(1, "ok", 1), (2, "breaker_open", 0)] {
@@ -59,7 +58,7 @@ async fn slow(bench: &Bench) -> Vec<String> {
     wrong
 }
 
-/// A store that never answers is a failing one, however little time its callers have.
+/// Checks that an unresponsive store counts as failing, however short its callers' deadlines are.
 async fn silent(bench: &Bench) -> Vec<String> {
     let mut wrong = Vec::new();
     for verb in ALL {
@@ -107,7 +106,7 @@ async fn skewed(bench: &Bench) -> Vec<String> {
     wrong
 }
 
-/// The error says how far off the clock is, which is what somebody will set it by.
+/// Checks that the error reports the size of the skew, which an operator needs to correct the clock.
 async fn by_how_much(bench: &Bench, row: &Row, world: &World, off_s: i64) -> Option<String> {
     if row.word != "clock_skew" {
         return None;
@@ -117,7 +116,7 @@ async fn by_how_much(bench: &Bench, row: &Row, world: &World, off_s: i64) -> Opt
     bench.proxy.break_by(row.rules.clone());
     let told = call.on(&*store, None).await;
     bench.proxy.heal();
-    // A minute or two may have gone by on the servers' side, and a server of these tests has a clock that stands.
+    // Allow for a minute or two of elapsed time, and for a fake server whose clock is stopped.
     let is_right = |ahead_s: i64| (off_s - 120..off_s + 300).contains(&ahead_s);
     match told {
         Err(BlobError::ClockSkew { ahead_s }) if is_right(ahead_s) => None,
@@ -125,7 +124,7 @@ async fn by_how_much(bench: &Bench, row: &Row, world: &World, off_s: i64) -> Opt
     }
 }
 
-/// The `nth` of the requests that have this in their address, from 0 on.
+/// Returns a rule for the `nth` request (zero-based) whose URL contains `holds`.
 pub(super) fn nth(fault: Fault, holds: &str, nth: u64) -> Rule {
     let when = When { holds: holds.to_owned(), after: nth, times: Some(1), ..When::default() };
     Rule { when, fault }

@@ -1,4 +1,4 @@
-//! A listing of three pages, of which some come twice, in another order, in half or not at all.
+//! Faults in a three-page listing: repeated, reordered, truncated and missing pages.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use ankusa_drills_proxy::{Fault, Rule};
 
 use super::{Bench, Word, options, word, world};
 
-/// What stands on a page.
+/// The contents of a page.
 pub struct Page<'a> {
     pub keys: &'a [String],
-    /// What it was asked for with, as its server repeats it, where it does.
+    /// The token that requested this page, for servers that echo it.
     pub this: Option<&'a str>,
-    /// What asks for the page after this one; `None` for the last.
+    /// The token of the next page, or `None` on the last.
     pub next: Option<&'a str>,
 }
 
@@ -21,10 +21,10 @@ impl Page<'_> {
     pub const BYTES: u64 = 7;
 }
 
-/// One answer of a script.
+/// One scripted response.
 enum Says {
     Page(usize),
-    /// The first half of one, which is all there is by its length.
+    /// The first half of a page, with a content length that matches the half.
     Half(usize),
     Broken(Fault),
 }
@@ -33,10 +33,10 @@ struct Listing {
     what: &'static str,
     script: Vec<Says>,
     word: Word,
-    /// Requests there are at most.
+    /// Maximum number of requests.
     sent: usize,
     op_deadline_ms: u64,
-    /// Can be told only where pages say which they are.
+    /// Whether the fault is detectable only if pages identify themselves.
     needs_names: bool,
 }
 
@@ -92,7 +92,7 @@ fn rows() -> Vec<Listing> {
     ]
 }
 
-/// What is not as a row says.
+/// Runs the rows and returns their failures.
 pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     let mut wrong = Vec::new();
     let both_ways =
@@ -117,7 +117,7 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
             .iter()
             .map(|key| BlobEntry { key: key.clone(), bytes: super::Page::BYTES })
             .collect();
-        // Whatever breaks: all of it, or an error.
+        // Under any fault, the result is the complete listing or an error.
         let is_whole = listed.as_ref().is_ok_and(|found| *found == all) || listed.is_err();
         let done: Result<(), BlobError> = listed.map(drop);
         if word(&done) != row.word || sent > row.sent || !is_whole {
@@ -140,7 +140,7 @@ async fn by_pages(store: Arc<dyn Blob>, prefix: &str) -> Result<Vec<BlobEntry>, 
     Ok(entries)
 }
 
-/// Two keys on each but the last. A page is asked for with the key it begins with.
+/// Renders pages of two keys, except for the last. A page's token is its first key.
 fn pages(bench: &Bench, keys: &[String]) -> Vec<String> {
     let cut: Vec<&[String]> = keys.chunks(2).collect();
     let begins = |at: usize| cut.get(at).map(|keys| keys[0].as_str());

@@ -1,4 +1,4 @@
-//! An object in three parts, of which one breaks; or what comes before them, or after.
+//! Faults in a three-part upload: in a part, or in the requests before or after the parts.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use super::{Bench, NOTICED, Word, options, word, world};
 
 const PART_BYTES: u64 = 5 << 20;
 
-/// Of an object of two parts of that size and a smaller one.
+/// Two full parts and a smaller one.
 const PARTS: usize = 3;
 
 struct Upload {
     what: &'static str,
     rules: Vec<Rule>,
     word: Word,
-    /// Requests that carry a part; `None` where that depends on which came first.
+    /// Expected number of part requests, or `None` if it depends on their order.
     sent: Option<usize>,
-    /// The time it has ended within.
+    /// Deadline of the upload.
     op_deadline_ms: u64,
 }
 
@@ -54,7 +54,7 @@ fn rows(part: &str, asks_how_far: bool) -> Vec<Upload> {
             None,
         ),
     ];
-    // What begins an upload and what ends it, wherever that is.
+    // Fault each request by position, to cover those that start and complete the upload in any protocol.
     for nth_of_all in 0..5 {
         for fault in [Fault::Reset, Fault::status(503), Fault::LoseAnswer] {
             rows.push(row("one of its requests", vec![nth(fault, "", nth_of_all)], "ok", None));
@@ -79,7 +79,7 @@ fn body() -> BlobBody {
     BlobBody::from(whole())
 }
 
-/// What is not as a row says.
+/// Runs the rows and returns their failures.
 pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
     let (whole, body) = (whole(), body());
     let mut wrong = Vec::new();
@@ -91,7 +91,7 @@ pub(super) async fn wrong(bench: &Bench) -> Vec<String> {
         let creates_in_parts = probed == Ok(MultipartConditions::Enforced);
         drop(bench.proxy.take_seen());
         bench.proxy.break_by(row.rules.clone());
-        // Of both that end in the same requests, by turns.
+        // Alternate between create and put where both use the same multipart requests.
         let put = async {
             if n % 2 == 0 && creates_in_parts {
                 store.put_if_absent(&key, body.clone(), None).await
@@ -159,16 +159,16 @@ pub(super) async fn an_abort_passes_an_open_breaker(bench: &Bench, left: impl As
     assert_eq!(left().await, before);
 }
 
-/// Requests that carried a part.
+/// Counts the requests that carried a part.
 fn sent(seen: &[Seen], part: &str) -> usize {
     seen.iter().filter(|seen| seen.bytes > 0 && seen.target.contains(part)).count()
 }
 
-/// A put that is dropped in the middle, wherever that is, leaves no upload behind. `left` counts those there are.
+/// Checks that cancelling a put at any stage leaves no upload behind. `left` counts the unfinished uploads.
 pub(super) async fn dropped(bench: &Bench, left: impl AsyncFn() -> usize) {
     let part = bench.subject.part;
     let before = left().await;
-    // The beginning, which is heard late; a part; and what comes last.
+    // Cancel during the delayed first request, during a part, and during the last request.
     for (what, held, at, of_all) in [
         ("its beginning", Fault::Late(Duration::from_millis(500)), nth_of("", 0), 1_u64),
         ("a part", Fault::Blackhole, nth_of(part, 1), 3),
@@ -191,7 +191,7 @@ pub(super) async fn dropped(bench: &Bench, left: impl AsyncFn() -> usize) {
         }
         put.abort();
         assert!(put.await.unwrap_err().is_cancelled(), "{what}");
-        // Who takes it back waits for nobody.
+        // The abort runs in the background.
         until(what, async || {
             seen.extend(bench.proxy.take_seen());
             seen.iter().any(|seen| seen.method == Method::DELETE) && left().await == before
@@ -206,7 +206,7 @@ fn nth_of(holds: &str, nth: u64) -> When {
     super::over_time::nth(Fault::Reset, holds, nth).when
 }
 
-/// Looks again and again, for longer than anything here takes.
+/// Polls until the condition holds, with a generous timeout.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let looked = async {
         while !is_so().await {

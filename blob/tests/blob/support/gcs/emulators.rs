@@ -1,4 +1,4 @@
-//! Emulators of others, started for one test on a port of their own and stopped with it.
+//! Third-party emulators, each started on its own port for the duration of one test.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{BUCKET, PATIENCE};
 
-/// A server that ends when it is dropped.
+/// An emulator process, stopped on drop.
 pub struct Emulator {
     port: u16,
     child: Child,
@@ -25,15 +25,15 @@ impl Drop for Emulator {
 }
 
 impl Emulator {
-    /// fake-gcs-server: it knows `ifGenerationMatch` on multipart uploads and pages; it looks at no digest, and takes the
-    /// question how far an upload came for its end.
+    /// Starts fake-gcs-server. It supports pagination and `ifGenerationMatch` on multipart uploads. It verifies no
+    /// digests, and treats an upload status query as the end of the upload.
     pub async fn fake_gcs_server() -> Self {
         let emulator = Self::spawn("fake-gcs-server", |command, port, _folder| {
             let url = format!("http://127.0.0.1:{port}");
             command
                 .args(["-scheme", "http", "-backend", "memory", "-log-level", "error"])
                 .args(["-host", "127.0.0.1", "-port", &port.to_string()])
-                // Of both hosts it is known by, one for each API.
+                // It needs two host settings, one for each API.
                 .args(["-external-url", &url, "-public-host", &format!("127.0.0.1:{port}")]);
         });
         emulator.until_it_answers("/storage/v1/b?project=p").await;
@@ -45,7 +45,7 @@ impl Emulator {
         emulator
     }
 
-    /// gcp-storage-emulator: it looks at digests and knows how far uploads came; it knows no preconditions and no pages.
+    /// Starts gcp-storage-emulator. It verifies digests and supports status queries, but not preconditions or pagination.
     pub async fn gcp_storage_emulator() -> Self {
         let emulator = Self::spawn("gcp-storage-emulator", |command, port, folder| {
             command.args(["--data-dir", folder, "start", "--host", "127.0.0.1", "--port"]).args([
@@ -94,7 +94,7 @@ impl Emulator {
     }
 }
 
-/// Where `scripts/gcs-servers.sh` puts it.
+/// Returns the path at which `scripts/gcs-servers.sh` installs a program.
 fn program(name: &str) -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let cache = variable("ANKUSA_CACHE").map(PathBuf::from).unwrap_or_else(|| {

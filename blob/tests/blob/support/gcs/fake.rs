@@ -1,5 +1,5 @@
-//! A strict server of the JSON API. It refuses what it does not know, checks every precondition and every digest on every
-//! kind of upload, and does what it is told to do wrong.
+//! A strict fake of the JSON API. It rejects unknown requests, checks every precondition and digest on every kind of
+//! upload, and injects faults on demand.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,19 +26,19 @@ pub struct Fake {
     serving: JoinHandle<()>,
 }
 
-/// A bucket, and how it behaves.
+/// The contents and behaviour of the bucket.
 pub struct State {
     pub objects: BTreeMap<String, Object>,
     pub sessions: BTreeMap<String, Session>,
-    /// How many objects and sessions there ever were.
+    /// Total number of objects and sessions ever created.
     pub born: u64,
-    /// The most objects of a page.
+    /// Maximum number of objects per page.
     pub page_max: usize,
-    /// Who may ask; `None` for everybody.
+    /// Accepted tokens, or `None` to accept any request.
     pub tokens: Option<BTreeSet<String>>,
-    /// The forms of a digest it does not know: `header`, `metadata`.
+    /// The forms of digest to ignore: `header`, `metadata`.
     pub deaf_to: Vec<&'static str>,
-    /// To be done wrong, each once: with a request of its verb, after so many others of it.
+    /// Pending faults. Each fires once, on a request of its verb, after skipping the given number of them.
     faults: VecDeque<(&'static str, usize, Fault)>,
     journal: Vec<String>,
 }
@@ -74,17 +74,17 @@ impl Fake {
         self.state.lock().unwrap()
     }
 
-    /// With the next request of this verb for which there is none yet.
+    /// Injects a fault into the next request of this verb that has none yet.
     pub fn fault(&self, verb: &'static str, fault: Fault) {
         self.fault_after(0, verb, fault);
     }
 
-    /// The same after so many that go well.
+    /// Injects a fault after `others` successful requests of this verb.
     pub fn fault_after(&self, others: usize, verb: &'static str, fault: Fault) {
         self.state().faults.push_back((verb, others, fault));
     }
 
-    /// What was asked since this was last asked: verbs, and what tells one from the other.
+    /// Returns the requests since the last call, each as its verb and distinguishing details.
     pub fn journal(&self) -> Vec<String> {
         std::mem::take(&mut self.state().journal)
     }
@@ -113,7 +113,7 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
     }
 }
 
-/// An error ends the connection without a word.
+/// Handles a request. An error closes the connection without a response.
 async fn answer(
     request: Request<Incoming>,
     state: Arc<Mutex<State>>,
@@ -137,7 +137,7 @@ fn pair((name, value): (&str, &str)) -> (String, String) {
     (decoded(name), decoded(value))
 }
 
-/// Percent-encoded text, and nothing else that could mean something: a `+` is one.
+/// Decodes percent-encoding only. A `+` stays a `+`.
 fn decoded(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
@@ -168,7 +168,7 @@ impl State {
                 return Ok(Said::new(*status, ""));
             }
             Some(Fault::BitFlipsOnTheWayThere) => {
-                // The last byte of what is uploaded: behind it there may be the end of a multipart body.
+                // Flip the last byte of the payload, which a closing multipart boundary may follow.
                 let before_end = asked.body.windows(4).rposition(|four| four == b"\r\n--");
                 let at = before_end.unwrap_or(asked.body.len()) - 1;
                 asked.body = flipped(&asked.body, at);
@@ -251,7 +251,7 @@ impl State {
     }
 }
 
-/// Those that are known: a misspelled precondition is no precondition.
+/// The known query parameters. Others are rejected, since a misspelled precondition would otherwise be ignored.
 const PARAMETERS: [&str; 12] = [
     "uploadType",
     "upload_id",

@@ -1,4 +1,4 @@
-//! The metadata server of a machine, which gives out tokens.
+//! A fake metadata server that issues tokens.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -22,10 +22,10 @@ pub struct MetadataServer {
 }
 
 struct State {
-    /// The tokens it gives, one after the other and the last for ever, with the seconds each has left.
+    /// The tokens to issue in order, with their remaining lifetimes in seconds. The last one repeats.
     tokens: Vec<(String, u64)>,
     given: usize,
-    /// Said instead, each once.
+    /// Responses to send instead of a token, each once.
     instead: Vec<Said>,
 }
 
@@ -51,12 +51,12 @@ impl MetadataServer {
         Self { address, state, serving }
     }
 
-    /// A host and a port.
+    /// Returns `host:port`.
     pub fn host(&self) -> String {
         self.address.to_string()
     }
 
-    /// How many tokens it has given.
+    /// Returns the number of tokens issued.
     pub fn given(&self) -> usize {
         self.state.lock().unwrap().given
     }

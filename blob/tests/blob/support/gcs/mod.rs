@@ -26,13 +26,13 @@ pub use request::{Fault, Said};
 
 pub const BUCKET: &str = "bucket";
 
-/// The least the store takes in a part that is not the last.
+/// Minimum size of every part but the last.
 pub const STEP: usize = 256 << 10;
 
-/// When the tests take place.
+/// The fixed wall-clock time of the tests.
 pub const NOW_MS: u64 = 1_796_000_000_000;
 
-/// Numbers that differ and waits that are none.
+/// Entropy that never repeats and makes every backoff negligible.
 #[derive(Default)]
 pub struct Hasty(std::sync::atomic::AtomicU64);
 
@@ -47,7 +47,7 @@ impl Entropy for Hasty {
     }
 }
 
-/// What adapters live in, of which a test sees the date and the events.
+/// An adapter's `World`, with its clock and events exposed to the test.
 pub struct Surroundings {
     pub world: World,
     pub clock: Arc<SimClock>,
@@ -77,13 +77,13 @@ impl Surroundings {
     }
 }
 
-/// A bucket at `endpoint`, with parts as small as they can be and nobody asked who he is.
+/// Returns a spec for a bucket at `endpoint`, with the minimum part size and no authentication.
 pub fn spec(endpoint: &str) -> GcsSpec {
     GcsSpec {
         bucket: BUCKET.to_owned(),
         endpoint: endpoint.to_owned(),
         auth: GcsAuth::None,
-        // A busy machine is not a store that is slow.
+        // Do not mistake a busy machine for a slow store.
         transport: TransportOptions {
             timeout_ms: 60_000,
             breaker_failures: 0,
@@ -103,7 +103,7 @@ pub fn md5_base64(bytes: &[u8]) -> String {
     STANDARD.encode(Md5::digest(bytes))
 }
 
-/// `count` bytes that do not repeat anywhere near.
+/// Returns `count` pseudo-random bytes with a long period.
 pub fn noise(count: usize) -> Vec<u8> {
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
     let next = || {
@@ -115,5 +115,5 @@ pub fn noise(count: usize) -> Vec<u8> {
     std::iter::repeat_with(next).take(count).collect()
 }
 
-/// Longer than anything here takes on a busy machine.
+/// Generous timeout for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! What can be asked of objects that are there.
+//! The fake's operations on existing objects.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ pub struct Object {
     pub bytes: Bytes,
     pub generation: u64,
     pub kms_key: Option<String>,
-    /// Made of others: it has no MD5.
+    /// Whether this is a composite object, which has no MD5.
     pub composite: bool,
 }
 
@@ -48,7 +48,7 @@ fn crc32c_base64(bytes: &[u8]) -> String {
     STANDARD.encode(crc32c::crc32c(bytes).to_be_bytes())
 }
 
-/// Only what was asked for, by a list of names.
+/// Keeps only the fields that `fields` names.
 pub fn masked(told: Value, fields: Option<&str>) -> Value {
     let Some(fields) = fields else { return told };
     let Value::Object(told) = told else { return told };
@@ -61,7 +61,7 @@ impl State {
         let as_media = asked.parameter("alt") == Some("media");
         let Some(object) = self.objects.get(name) else {
             let message = format!("No such object: {}/{name}", super::BUCKET);
-            // Downloads are told in a sentence, all else in JSON.
+            // Downloads report errors as plain text, and all other requests as JSON.
             return if as_media {
                 Said::new(404, message).with("content-type", "text/html; charset=UTF-8")
             } else {

@@ -1,4 +1,4 @@
-//! What reached the server, what it says, and what it is told to do wrong.
+//! The fake's requests, responses and injectable faults.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::Full;
 use serde_json::json;
 
-/// One request, whole.
+/// A complete request.
 pub struct Asked {
     pub method: Method,
-    /// Its segments, decoded.
+    /// Decoded path segments.
     pub path: Vec<String>,
     pub query: BTreeMap<String, String>,
-    /// As it was sent.
+    /// Path and query, verbatim.
     pub target: String,
     pub headers: HeaderMap,
     pub body: Bytes,
@@ -28,13 +28,13 @@ impl Asked {
         self.query.get(name).map(String::as_str)
     }
 
-    /// The MD5 the header names, if it names one.
+    /// Returns the MD5 in `x-goog-hash`, if any.
     pub fn hash_header(&self) -> Option<&str> {
         let mut digests = self.header("x-goog-hash")?.split(',');
         digests.find_map(|digest| digest.trim().strip_prefix("md5="))
     }
 
-    /// The word of what is asked.
+    /// Returns the name of the requested operation.
     pub fn verb(&self) -> &'static str {
         let is_upload = self.path.first().is_some_and(|first| first == "upload");
         let is_object = self.path.len() == 6 && !is_upload;
@@ -58,7 +58,7 @@ impl Asked {
     }
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
     pub status: u16,
@@ -98,23 +98,23 @@ impl Said {
     }
 }
 
-/// What is done wrong with one request.
+/// A fault in one request.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// This is said, and nothing done.
+    /// Send this response without executing the request.
     Says(Said),
-    /// Nothing is done, and the connection ends.
+    /// Close the connection without executing the request.
     LostOnTheWayThere,
-    /// It is done, and the connection ends.
+    /// Execute the request, then close the connection without a response.
     LostOnTheWayBack,
-    /// Of a part, so many bytes arrive before the connection ends.
+    /// Receive this many bytes of a part, then close the connection.
     ArrivesUpTo(usize),
-    /// A bit of what is uploaded changes before the store looks at it.
+    /// Flip a bit of the upload before the store verifies it.
     BitFlipsOnTheWayThere,
-    /// The store takes what is right and keeps something else.
+    /// Verify the upload, then store corrupt bytes.
     BitFlipsWithin,
-    /// A bit of the body that is answered changes.
+    /// Flip a bit of the response body.
     BitFlipsOnTheWayBack,
-    /// The session has ended, as all do in the end, and this status says so.
+    /// Expire the session and respond with this status.
     SessionEnds(u16),
 }

@@ -8,13 +8,13 @@ use super::objects::{Object, condition_not_met, masked};
 use super::request::{Asked, Said};
 use super::{STEP, md5_base64};
 
-/// An upload in parts.
+/// A resumable upload.
 pub struct Session {
     name: String,
     /// Its `ifGenerationMatch`.
     condition: Option<String>,
     kms_key: Option<String>,
-    /// Of the metadata it began with.
+    /// The MD5 from the metadata of the initial request.
     md5: Option<String>,
     size: usize,
     data: Vec<u8>,
@@ -22,7 +22,7 @@ pub struct Session {
     cancelled: bool,
 }
 
-/// `multipart/related`: what stands in the parts.
+/// Parses a `multipart/related` body into metadata and content.
 fn parts(asked: &Asked) -> Option<(Value, Bytes)> {
     let kind = asked.header("content-type")?;
     let boundary = kind.strip_prefix("multipart/related; boundary=")?;
@@ -102,7 +102,7 @@ impl State {
         }
     }
 
-    /// Whether the generation of what is there is this one. Of nothing it is 0.
+    /// Returns whether the object's generation matches `condition`. A missing object has generation 0.
     pub fn holds(&self, condition: Option<&str>, name: &str) -> bool {
         let generation = self.objects.get(name).map_or(0, |object| object.generation);
         condition.is_none_or(|condition| condition == generation.to_string())
@@ -148,7 +148,7 @@ impl State {
         self.sessions.insert(id.clone(), session);
         let fields = asked.parameter("fields");
         let fields = fields.map(|fields| format!("&fields={fields}")).unwrap_or_default();
-        // The address it is known by to others, not to us.
+        // Return the public URL, which differs from the endpoint that the adapter uses.
         let location = format!(
             "https://storage.googleapis.com/upload/storage/v1/b/{}/o?uploadType=resumable\
              {fields}&upload_id={}",
@@ -195,7 +195,7 @@ impl State {
         Said::json(&masked(told, asked.parameter("fields")))
     }
 
-    /// Some of a part arrives; the store keeps whole steps of it.
+    /// Receives a truncated part, and keeps only whole multiples of the minimum part size.
     pub fn part_that_breaks(&mut self, asked: &Asked, bytes: usize) {
         let id = asked.parameter("upload_id").unwrap();
         let session = self.sessions.get_mut(id).unwrap();
@@ -213,14 +213,14 @@ impl State {
         Said::new(499, "")
     }
 
-    /// Sessions that could still make an object.
+    /// Counts the sessions that could still create an object.
     pub fn open_sessions(&self) -> usize {
         self.sessions.values().filter(|one| !one.cancelled && one.finished.is_none()).count()
     }
 }
 
 impl Session {
-    /// Takes a part that follows, or looks at a question.
+    /// Accepts the next part, or validates a status query.
     fn take(&mut self, asked: &Asked) -> Result<(), Said> {
         let range = asked.header("content-range").and_then(|range| range.strip_prefix("bytes "));
         let Some((range, size)) = range.and_then(|range| range.split_once('/')) else {

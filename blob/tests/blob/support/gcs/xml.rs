@@ -1,4 +1,4 @@
-//! As much of the other API, over the same objects, as the `object_store` crate asks for.
+//! The subset of the XML API that the `object_store` crate uses, over the same objects.
 
 use http::Method;
 
@@ -20,7 +20,7 @@ fn escaped(text: &str) -> String {
 
 impl State {
     pub fn xml(&mut self, asked: &Asked) -> Said {
-        // Here a key is as many segments as it has slashes, or one.
+        // The slashes of a key may be literal or encoded, so it spans one or more path segments.
         let name = asked.path[1..].join("/");
         if name.is_empty() {
             return self.xml_list(asked);

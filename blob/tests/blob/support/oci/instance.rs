@@ -1,4 +1,4 @@
-//! A compute instance: its metadata server, and the endpoint that gives it session tokens.
+//! A fake compute instance: its metadata server, and the endpoint that issues its session tokens.
 
 use std::io::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use super::objects::Objects;
 use super::verify::{Verifier, header};
 use super::{Answers, Listening, Scene, TENANCY, dated, field, refused};
 
-/// How long a token counts, in seconds.
+/// Lifetime of a token, in seconds.
 pub const TOKEN_S: u64 = 1_200;
 
 pub struct Instance {
@@ -27,15 +27,15 @@ pub struct Instance {
     objects: Arc<Objects>,
     leaf: Certified,
     intermediate: Certified,
-    /// Tokens given out.
+    /// Number of tokens issued.
     pub exchanges: AtomicU64,
-    /// Requests for one that were refused, and why.
+    /// The reason for each rejected token request.
     pub refused: Mutex<Vec<&'static str>>,
-    /// Whether tokens are worth anything to Object Storage.
+    /// Whether Object Storage accepts the issued tokens.
     pub tokens_count: Mutex<bool>,
-    /// Answered instead of something of the metadata.
+    /// A response that overrides one metadata path.
     pub instead: Mutex<Option<(&'static str, u16, String)>>,
-    /// Answered instead of a token.
+    /// A response to send instead of a token.
     pub no_token: Mutex<Option<(u16, String)>>,
 }
 
@@ -51,7 +51,7 @@ impl Certified {
         let mut params = CertificateParams::default();
         let name = &mut params.distinguished_name;
         name.push(DnType::CommonName, "ocid1.instance.oc1.phx.aaaainstance");
-        // One attribute under two names: a name of this library has each of them once.
+        // rcgen allows each `DnType` only once per name, so specify the same attribute in two ways.
         let kinds = [DnType::OrganizationalUnitName, DnType::CustomDnType(vec![2, 5, 4, 11])];
         for (kind, unit) in kinds.into_iter().zip(units) {
             name.push(kind, *unit);
@@ -61,7 +61,7 @@ impl Certified {
     }
 }
 
-/// The instance, and the spec of a store of `scene` that signs as it does.
+/// Starts an instance. Also returns the spec of a store in `scene` that signs as its instance principal.
 pub async fn instance(scene: &Scene) -> (Arc<Instance>, Listening, OciSpec) {
     let kept = Mutex::new(None);
     let objects = Arc::clone(&scene.objects);
@@ -149,7 +149,7 @@ impl Instance {
         said(200, &json!({ "token": token }).to_string())
     }
 
-    /// Signed by the key of the certificate that is shown, which is the instance's.
+    /// Checks that the request presents the instance's certificate and is signed with its key.
     fn check(&self, request: &Request<Bytes>) -> Result<(), &'static str> {
         let verifier = Verifier {
             clock: &*self.objects.clock,

@@ -39,10 +39,10 @@ pub const TENANCY: &str = "ocid1.tenancy.oc1..aaaatenancy";
 pub const USER: &str = "ocid1.user.oc1..aaaauser";
 pub const FINGERPRINT: &str = "20:3b:97:13:55:1c:5b:0d:d3:37:d8:50:4e:c5:3a:34";
 
-/// When everything here happens, unless a clock is set: 2026-11-30T00:00:00Z.
+/// The default time of the tests: 2026-11-30T00:00:00Z.
 pub const NOW_MS: u64 = 1_795_996_800_000;
 
-/// A clock that is set.
+/// A clock that changes only when it is set.
 pub struct SetClock(AtomicU64);
 
 impl SetClock {
@@ -61,7 +61,7 @@ impl Clock for SetClock {
     }
 }
 
-/// Never waits before another attempt.
+/// Entropy that makes every backoff zero.
 pub struct NoChance;
 
 impl Entropy for NoChance {
@@ -70,7 +70,7 @@ impl Entropy for NoChance {
     }
 }
 
-/// Counts the attempts that were made again.
+/// Counts retries.
 #[derive(Default)]
 pub struct Retries(AtomicU64);
 
@@ -88,7 +88,7 @@ impl Events for Retries {
     }
 }
 
-/// A key pair as its owner has it.
+/// A key pair, with the private key in PEM.
 pub struct TestKey {
     pub public: Vec<u8>,
     pub pkcs8: String,
@@ -100,13 +100,13 @@ impl TestKey {
         let pair = KeyPair::generate(KeySize::Rsa2048).unwrap();
         let pkcs8: Pkcs8V1Der<'_> = pair.as_der().unwrap();
         let public: PublicKeyX509Der<'_> = pair.public_key().as_der().unwrap();
-        // Within the other there is the one, after a version, an algorithm and two headers.
+        // The PKCS#8 document contains the PKCS#1 key after a version, an algorithm and two headers.
         let pkcs1 = pem("RSA PRIVATE KEY", &pkcs8.as_ref()[26..]);
         Self { public: public.as_ref().to_vec(), pkcs8: pem("PRIVATE KEY", pkcs8.as_ref()), pkcs1 }
     }
 }
 
-/// The user's, and somebody else's: made once, for it takes a while.
+/// The user's key and an unrelated one. Generated once, because that is slow.
 pub static KEY: LazyLock<TestKey> = LazyLock::new(TestKey::new);
 pub static OTHER_KEY: LazyLock<TestKey> = LazyLock::new(TestKey::new);
 
@@ -117,7 +117,7 @@ pub fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
-/// What answers requests. `Err`: the connection is closed unanswered.
+/// A request handler. `Err` closes the connection without a response.
 pub trait Answers: Send + Sync + 'static {
     fn answer(
         self: Arc<Self>,
@@ -125,7 +125,7 @@ pub trait Answers: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Response<Full<Bytes>>, Error>> + Send;
 }
 
-/// One that listens on a free port until it is dropped.
+/// A server that listens on a free port until it is dropped.
 pub struct Listening {
     pub url: String,
     task: JoinHandle<()>,
@@ -150,7 +150,7 @@ impl Listening {
                     let service = service_fn(|request| serve(Arc::clone(&answers), request));
                     let io = TokioIo::new(stream);
                     let served = hyper::server::conn::http1::Builder::new();
-                    // Closed by the client, or on purpose.
+                    // The client or an injected fault may close the connection.
                     let _ = served.serve_connection(io, service).await;
                 });
             }
@@ -170,7 +170,7 @@ pub async fn serve<A: Answers>(
     answers.answer(Request::from_parts(parts, body.to_bytes())).await
 }
 
-/// `{code, message}`, where the message is the code in other words.
+/// Returns a `{code, message}` error whose message is derived from the code.
 pub fn refused(status: StatusCode, code: &str) -> Response<Full<Bytes>> {
     let said = json!({ "code": code, "message": format!("{code} it is") });
     let mut response = Response::new(Full::new(Bytes::from(said.to_string())));
@@ -185,7 +185,7 @@ pub fn dated(mut response: Response<Full<Bytes>>, clock: &dyn Clock) -> Response
     response
 }
 
-/// Object Storage with one bucket, and a store that talks to it.
+/// A fake Object Storage with one bucket, and a store that uses it.
 pub struct Scene {
     pub objects: Arc<Objects>,
     pub listening: Listening,
@@ -216,7 +216,7 @@ impl Scene {
         Self { objects, listening, clock, retries, world }
     }
 
-    /// With the user's key.
+    /// Returns a spec that signs with the user's key.
     pub fn spec(&self) -> OciSpec {
         OciSpec {
             namespace: NAMESPACE.to_owned(),
@@ -226,7 +226,7 @@ impl Scene {
             user_ocid: Some(USER.to_owned()),
             key_fingerprint: Some(FINGERPRINT.to_owned()),
             private_key: Some(KEY.pkcs8.clone()),
-            // A test breaks what it breaks on purpose.
+            // Disable the circuit breaker, since the tests inject failures deliberately.
             transport: TransportOptions { breaker_failures: 0, ..TransportOptions::default() },
             ..OciSpec::default()
         }
@@ -236,7 +236,7 @@ impl Scene {
         self.store_of(&self.spec())
     }
 
-    /// One whose objects beyond 256 KiB are cut into parts of that size.
+    /// Returns a store that splits objects over 256 KiB into parts of that size.
     pub fn store_in_parts(&self) -> Arc<dyn Blob> {
         self.store_of(&self.spec_in_parts())
     }
@@ -255,7 +255,7 @@ impl Scene {
 
 pub const PART_BYTES: usize = 256 << 10;
 
-/// So many parts, no two alike, and a byte.
+/// Returns `count` distinct parts plus one byte.
 pub fn parts(count: usize) -> Bytes {
     let mut bytes = Vec::new();
     for part in 0..count {

@@ -20,26 +20,26 @@ use super::{Answers, BUCKET, NAMESPACE, SetClock, dated, field, refused};
 
 type Answer = Response<Full<Bytes>>;
 
-/// What goes wrong with one request.
+/// A fault in one request.
 #[derive(Clone)]
 pub enum Fault {
-    /// It is done, and nobody is told.
+    /// Execute the request and drop the response.
     LoseAnswer,
-    /// It is not done, and answered with this status, header and body.
+    /// Respond with this status, header and body without executing the request.
     Answer(u16, Option<(&'static str, &'static str)>, String),
-    /// A bit of its body flips on the way there.
+    /// Flip a bit of the request body.
     FlipThere,
-    /// A bit of the answer's body flips on the way back.
+    /// Flip a bit of the response body.
     FlipBack,
-    /// This object is there before it is looked at.
+    /// Create this object before handling the request.
     Put(&'static str, &'static [u8]),
-    /// The answer has this header instead.
+    /// Override this response header.
     Header(&'static str, &'static str),
-    /// It is not done, and by the time that is told it is so late, here and by this clock.
+    /// Set the server's clock and the given clock to this time, and respond with 503 without executing the request.
     Late(Arc<SetClock>, u64),
 }
 
-/// What was asked: the method, the target after the bucket, and headers that a test asks about.
+/// A recorded request: the method, the target after the bucket, and the headers that tests check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub method: String,
@@ -58,7 +58,7 @@ struct Object {
 #[derive(Default)]
 struct Upload {
     object: String,
-    /// By number: etag and bytes.
+    /// The ETag and bytes of each part, by part number.
     parts: BTreeMap<u64, (String, Bytes)>,
 }
 
@@ -77,7 +77,7 @@ pub struct Objects {
     hosts: Mutex<Vec<String>>,
     pub clock: Arc<SetClock>,
     kept: Mutex<Kept>,
-    /// Parts that are being sent wait for each other here.
+    /// A barrier at which concurrent part uploads wait.
     pub meeting: Mutex<Option<Arc<Barrier>>>,
     parts_now: AtomicUsize,
     pub parts_at_once: AtomicUsize,
@@ -95,7 +95,7 @@ impl Objects {
         }
     }
 
-    /// What requests can be sent to as well: something that is in front of it.
+    /// Also accepts requests addressed to `host`, a proxy in front of this server.
     pub fn is_behind(&self, host: String) {
         self.hosts.lock().unwrap().push(host);
     }
@@ -108,22 +108,22 @@ impl Objects {
         self.kept.lock().unwrap().keys.clear();
     }
 
-    /// The next request of this method whose target after the bucket begins so goes wrong, once.
+    /// Injects a fault into the next request with this method whose target after the bucket starts with `target`.
     pub fn fault(&self, method: Method, target: &'static str, fault: Fault) {
         self.kept.lock().unwrap().faults.push((method, target, fault));
     }
 
-    /// What was asked since it was asked last.
+    /// Returns the requests since the last call.
     pub fn seen(&self) -> Vec<Seen> {
         std::mem::take(&mut self.kept.lock().unwrap().seen)
     }
 
-    /// `PUT /o/a`, of all that was asked since.
+    /// Returns the requests since the last call, formatted like `PUT /o/a`.
     pub fn asked(&self) -> Vec<String> {
         self.seen().into_iter().map(|seen| format!("{} {}", seen.method, seen.target)).collect()
     }
 
-    /// Why requests were refused whose signature did not count.
+    /// Returns the reason for each rejected signature.
     pub fn unsigned(&self) -> Vec<&'static str> {
         std::mem::take(&mut self.kept.lock().unwrap().refused)
     }
@@ -305,7 +305,7 @@ impl Objects {
         if request.method() == Method::HEAD {
             answer.headers_mut().insert("content-length", length.into());
         }
-        // Of the whole object, whatever range of it is sent.
+        // The digest covers the whole object, even in a range response.
         let (header, digest) = if object.in_parts {
             ("opc-multipart-md5", format!("{}-2", md5(&object.body)))
         } else {
@@ -444,7 +444,7 @@ fn after_the_bucket(target: &str) -> &str {
     slash.and_then(|(at, _)| target.get(at..)).unwrap_or_default()
 }
 
-/// Whoever writes says what: a digest is demanded here.
+/// Rejects a write whose digest is missing or wrong.
 fn wrong_digest(request: &Request<Bytes>) -> Option<Answer> {
     let right = md5(request.body());
     match header(request, "content-md5") {
@@ -454,7 +454,7 @@ fn wrong_digest(request: &Request<Bytes>) -> Option<Answer> {
     }
 }
 
-/// The name in one segment of a path. What should have been encoded is none.
+/// Decodes a name from one path segment. Returns `None` if a character that must be encoded is not.
 fn decoded(segment: &str) -> Option<String> {
     let mut bytes = Vec::new();
     let mut rest = segment.bytes();

@@ -10,21 +10,22 @@ use bytes::Bytes;
 use http::{Method, Request};
 use sha2::{Digest, Sha256};
 
-/// How far a date may be from the server's.
+/// Maximum difference between a request's date and the server's clock.
 const APART_MAX_MS: u64 = 300_000;
 
-/// Who is asked, and by what rules.
+/// The server's identity and its verification rules.
 pub struct Verifier<'a> {
     pub clock: &'a dyn Clock,
-    /// `127.0.0.1:1234`.
+    /// The expected `Host` header, such as `127.0.0.1:1234`.
     pub host: &'a str,
-    /// Names that must be signed in any request.
+    /// Headers that every request must sign.
     pub generic: &'a [&'a str],
-    /// Whether the digest of a body must be there and signed, or only what is sent of it.
+    /// Whether the body's digest must be present and signed. Otherwise only the body headers that are sent must be
+    /// signed.
     pub body_is_signed: bool,
 }
 
-/// The parameters of an `authorization`, each once.
+/// Parses the parameters of an `authorization` header, each of which may appear only once.
 pub fn parameters(authorization: &str) -> Option<BTreeMap<&str, &str>> {
     let mut rest = authorization.strip_prefix("Signature ")?;
     let mut parameters = BTreeMap::new();
@@ -42,7 +43,7 @@ pub fn parameters(authorization: &str) -> Option<BTreeMap<&str, &str>> {
 }
 
 impl Verifier<'_> {
-    /// The key id that signed the request, or why nobody did.
+    /// Returns the id of the key that signed the request, or the reason that verification failed.
     pub fn verify<'r>(
         &self,
         request: &'r Request<Bytes>,

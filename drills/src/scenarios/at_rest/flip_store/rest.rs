@@ -39,7 +39,7 @@ const SYNCED_THROUGH: &[u8] = b"m:synced_through";
 /// A store that no process has open.
 pub(super) struct AtRest {
     pub(super) name: &'static str,
-    /// All files except RocksDB's own diagnostic output.
+    /// All files except RocksDB's `LOCK` and info logs.
     pub(super) files: BTreeMap<String, Vec<u8>>,
     /// The rows of the store.
     pub(super) dump: Dump,
