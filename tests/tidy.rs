@@ -14,6 +14,8 @@ use source::{Failure, Source};
 
 #[path = "tidy/actors.rs"]
 mod actors;
+#[path = "tidy/cycles.rs"]
+mod cycles;
 #[path = "tidy/docs.rs"]
 mod docs;
 #[path = "tidy/imports.rs"]
@@ -31,13 +33,15 @@ mod words;
 
 type Rule = fn(&[Source]) -> Vec<Failure>;
 
-const RULES: [Rule; 14] = [
+const RULES: [Rule; 16] = [
     imports::model_is_pure,
     imports::rooms_of_actors_keep_to_their_imports,
     imports::supervision_uses_ractor_and_tokio_alone,
     imports::adapters_know_no_other_adapter_and_no_actor,
     imports::front_and_node_use_processes_through_handles,
     imports::drills_see_the_node_from_outside,
+    cycles::queue_does_not_import_dispatch,
+    cycles::dispatch_has_no_import_cycle,
     sizes::files_are_short,
     sizes::functions_fit_a_screen,
     actors::actor_files_say_who_they_are,

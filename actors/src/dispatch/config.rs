@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::page::Percents;
+use super::shares::Percents;
 use crate::model::retry::{RETRY_AFTER_MAX_MS, RetryPolicy};
 
 /// The default limit of stalled attempts, per slot. Each costs a connection and a hook in memory.
-const STALLED_A_SLOT: usize = 8;
+const STALLED_PER_SLOT: usize = 8;
 
 /// Section `dispatch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ impl Default for DispatchConfig {
 impl DispatchConfig {
     /// The limit of stalled attempts, which run in addition to `concurrency`.
     pub(super) fn stalled(&self) -> usize {
-        self.max_stalled.unwrap_or_else(|| self.concurrency.saturating_mul(STALLED_A_SLOT)).max(1)
+        self.max_stalled.unwrap_or_else(|| self.concurrency.saturating_mul(STALLED_PER_SLOT)).max(1)
     }
 
     /// The longest delay that backoff, `Retry-After` or a circuit breaker can give a row, in milliseconds.

@@ -101,7 +101,7 @@ impl DispatchHandle {
     /// # Errors
     /// The chunk may have been removed. Repeating the step removes whatever remains of it.
     pub async fn purge(&self, step: PurgeStep) -> Result<PurgeChunk, DispatchError> {
-        self.ask(|reply| DispatchMsg::Purge(step, reply)).await
+        self.call(|reply| DispatchMsg::Purge(step, reply)).await
     }
 
     /// Makes a chunk of a source's rows due now, and returns the start of the next chunk.
@@ -109,7 +109,7 @@ impl DispatchHandle {
     /// # Errors
     /// The rows may have been made due.
     pub async fn pull(&self, step: PullStep) -> Result<Option<Vec<u8>>, DispatchError> {
-        self.ask(|reply| DispatchMsg::Pull(step, reply)).await
+        self.call(|reply| DispatchMsg::Pull(step, reply)).await
     }
 
     /// Makes a chunk of dead letters pending again. [`ReplayChunk`] contains the cursor of the next chunk.
@@ -117,7 +117,7 @@ impl DispatchHandle {
     /// # Errors
     /// The rows may have been made pending.
     pub async fn replay(&self, step: ReplayStep) -> Result<ReplayChunk, DispatchError> {
-        self.ask(|reply| DispatchMsg::Replay(step, reply)).await
+        self.call(|reply| DispatchMsg::Replay(step, reply)).await
     }
 
     /// Deletes dead letters, without an fsync, and returns what was deleted.
@@ -125,10 +125,10 @@ impl DispatchHandle {
     /// # Errors
     /// They may have been deleted. Repeating the step is safe.
     pub(crate) async fn evict(&self, step: EvictStep) -> Result<DlqSize, DispatchError> {
-        self.ask(|reply| DispatchMsg::Evict(step, reply)).await
+        self.call(|reply| DispatchMsg::Evict(step, reply)).await
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn call<T: Send + 'static>(
         &self,
         message: impl FnOnce(RpcReplyPort<Result<T, KvError>>) -> DispatchMsg,
     ) -> Result<T, DispatchError> {

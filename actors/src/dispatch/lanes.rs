@@ -9,13 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::attempts::Job;
 use super::canary;
-use super::due::Due;
-use super::held::Held;
-use super::lane_reads::{are_marked, first_member, heads_of, real};
-use super::load::{Claiming, load};
-use super::outcomes::Settled;
+use super::claim::load::{Claiming, load};
+use super::rows::due::Due;
+use super::rows::inflight::InflightRows;
+use super::rows::job::Job;
+use super::rows::lane_index::{are_marked, first_member, heads_of, non_sentinel_keys};
+use super::rows::outcome::Settled;
 use crate::model::cf::Cf;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DueKey, DueKind, DueValue, LaneKey, LaneMarkerKey, LaneMemberKey};
@@ -30,8 +30,8 @@ const PAGE: usize = 256;
 /// Members read at a time by the sweep of all lanes.
 const CHUNK: usize = 512;
 
-/// The most lanes whose floors are remembered.
-const MAX_FLOORS: usize = 16_384;
+/// The most lanes whose watermarks are remembered.
+const MAX_WATERMARKS: usize = 16_384;
 
 /// The next member of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,36 +44,36 @@ enum Next {
 
 /// The result of processing a page of markers.
 #[derive(Debug, Default)]
-pub(super) struct Promoted {
+pub(crate) struct Promoted {
     /// Tenants that now have a due row.
-    pub(super) tenants: BTreeSet<TenantOrd>,
+    pub(crate) tenants: BTreeSet<TenantOrd>,
     /// There are more markers.
-    pub(super) more: bool,
+    pub(crate) more: bool,
 }
 
 /// The successors of the heads that end in a batch.
 #[derive(Default)]
-pub(super) struct HandedOver {
+pub(crate) struct HandedOver {
     /// Successors claimed in the same batch.
-    pub(super) jobs: Vec<Job>,
+    pub(crate) jobs: Vec<Job>,
     /// Tenants that now have a due row.
-    pub(super) tenants: BTreeSet<TenantOrd>,
+    pub(crate) tenants: BTreeSet<TenantOrd>,
 }
 
 /// The inputs for promoting successors.
-pub(super) struct Handover<'a> {
-    pub(super) claiming: Claiming<'a>,
-    pub(super) mark: Seq,
+pub(crate) struct Handover<'a> {
+    pub(crate) claiming: Claiming<'a>,
+    pub(crate) mark: Seq,
     /// `dispatch.max_inflight_bytes`.
-    pub(super) max_bytes: usize,
+    pub(crate) max_bytes: usize,
     /// Whether a successor may be claimed and attempted immediately.
-    pub(super) claims: bool,
+    pub(crate) claims: bool,
 }
 
 /// The in-memory state of lanes. All of it is safe to lose.
-pub(super) struct Lanes {
+pub(crate) struct Lanes {
     /// For each lane, the seq below which it has only tombstones and no members. New hooks join at the end.
-    floors: BTreeMap<LaneKey, Seq>,
+    watermarks: BTreeMap<LaneKey, Seq>,
     /// Lanes to check.
     waiting: BTreeSet<LaneKey>,
     /// Lanes whose first member was not synced at the last check.
@@ -87,9 +87,9 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            floors: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
             waiting: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             walk: None,
@@ -99,7 +99,7 @@ impl Lanes {
     }
 
     /// Resets the state, and starts a sweep of all lanes.
-    pub(super) fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         *self = Self { sweep: Some(LaneMemberKey::all().start), ..Self::new() };
         self.begin_walk();
     }
@@ -110,25 +110,25 @@ impl Lanes {
     }
 
     /// Queues lanes that may have members and no head.
-    pub(super) fn look_at(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
+    pub(crate) fn queue_check(&mut self, lanes: impl IntoIterator<Item = LaneKey>) {
         self.waiting.extend(lanes);
     }
 
-    /// Records that replayed rows have rejoined these lanes, possibly below their floors.
-    pub(super) fn rejoined(&mut self, lanes: Vec<LaneKey>) {
+    /// Records that replayed rows have rejoined these lanes, possibly below their watermarks.
+    pub(crate) fn rejoined(&mut self, lanes: Vec<LaneKey>) {
         for lane in &lanes {
-            self.floors.remove(lane);
+            self.watermarks.remove(lane);
         }
-        self.look_at(lanes);
+        self.queue_check(lanes);
     }
 
     /// Whether there are lanes to check.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.walk.is_some() || !self.waiting.is_empty()
     }
 
     /// Queues the lanes that hooks have joined, and the unsynced lanes, which may be synced by now.
-    pub(super) fn joined(&mut self, joined: Joined) {
+    pub(crate) fn joined(&mut self, joined: Joined) {
         self.waiting.extend(joined.lanes);
         self.waiting.append(&mut self.unsynced);
         if joined.lost {
@@ -136,17 +136,17 @@ impl Lanes {
         }
     }
 
-    pub(super) const fn is_sweeping(&self) -> bool {
+    pub(crate) const fn is_sweeping(&self) -> bool {
         self.sweep.is_some()
     }
 
     /// Restores the markers of lanes that have members and no head, and returns whether it found any. A crash between
     /// removing a marker and rechecking its lane could otherwise leave the lane undiscoverable.
-    pub(super) async fn sweep(&mut self, writer: &mut RowWriter) -> Result<bool, KvError> {
+    pub(crate) async fn sweep(&mut self, writer: &mut RowWriter) -> Result<bool, KvError> {
         let Some(start) = self.sweep.clone() else { return Ok(false) };
         let range = start..LaneMemberKey::all().end;
         let page = writer.store().scan(scan(Cf::Index, range, CHUNK)).await?;
-        let members = real(&page.pairs).filter_map(LaneMemberKey::decode);
+        let members = non_sentinel_keys(&page.pairs).filter_map(LaneMemberKey::decode);
         let mut lanes: Vec<LaneKey> = members.map(LaneMemberKey::of).collect();
         lanes.dedup();
         let heads = heads_of(writer.store(), &lanes).await?;
@@ -172,7 +172,7 @@ impl Lanes {
     }
 
     /// Makes the first members of idle lanes due, a page at a time.
-    pub(super) async fn promote(
+    pub(crate) async fn promote(
         &mut self,
         writer: &mut RowWriter,
         now_ms: u64,
@@ -197,7 +197,7 @@ impl Lanes {
         let Some(start) = self.walk.clone() else { return Ok(()) };
         let range = start..LaneMarkerKey::all().end;
         let page = store.scan(scan(Cf::Index, range, PAGE)).await?;
-        let markers = real(&page.pairs).filter_map(LaneMarkerKey::decode);
+        let markers = non_sentinel_keys(&page.pairs).filter_map(LaneMarkerKey::decode);
         self.waiting.extend(markers.map(LaneMarkerKey::of));
         self.walk = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
         Ok(())
@@ -218,7 +218,7 @@ impl Lanes {
         // remove that of a hook that joins concurrently.
         for ((lane, head), _) in lanes.iter().zip(heads).zip(marked).filter(|(_, marked)| *marked) {
             let was = match head {
-                Some(_) if canary::skips_heads() => LaneWas::Busy,
+                Some(_) if canary::LANE_SKIPS_HEAD => LaneWas::Busy,
                 Some(_) => {
                     // The lane is checked again when its head ends.
                     ops.unmark_lane(*lane);
@@ -265,11 +265,11 @@ impl Lanes {
     }
 
     /// Promotes the successors of the heads that end in the batch `ops`, within that batch.
-    pub(super) async fn hand_over(
+    pub(crate) async fn hand_over(
         &mut self,
         store: &StoreHandle,
         ending: &[&Settled],
-        held: &Held,
+        inflight: &InflightRows,
         handover: &Handover<'_>,
         ops: &mut Ops,
     ) -> Result<HandedOver, KvError> {
@@ -292,7 +292,7 @@ impl Lanes {
         }
         let now_ms = handover.claiming.now_ms;
         let dues = next.iter().map(|(member, _)| due(*member, now_ms)).collect();
-        let mut bytes = held.total().bytes;
+        let mut bytes = inflight.total().bytes;
         for ((member, size), loaded) in next.into_iter().zip(load(store, dues).await?) {
             // The successor replaces the ending head in the byte budget.
             let with = bytes.saturating_sub(in_bytes(size)).saturating_add(in_bytes(member.size));
@@ -311,21 +311,21 @@ impl Lanes {
         Ok(handed)
     }
 
-    /// Returns the next member of a lane, scanning from the lane's floor.
+    /// Returns the next member of a lane, scanning from the lane's watermark.
     async fn next(
         &mut self,
         store: &StoreHandle,
         lane: LaneKey,
         mark: Seq,
     ) -> Result<Next, KvError> {
-        let floor = self.floors.get(&lane).copied().unwrap_or(Seq(0));
-        let first = first_member(store, lane, floor).await?;
+        let watermark = self.watermarks.get(&lane).copied().unwrap_or(Seq(0));
+        let first = first_member(store, lane, watermark).await?;
         // Any future member has a seq above the synced mark.
-        let floor = first.map_or(mark.plus(1), |member| member.key.seq);
-        if self.floors.len() >= MAX_FLOORS {
-            self.floors.clear();
+        let watermark = first.map_or(mark.plus(1), |member| member.key.seq);
+        if self.watermarks.len() >= MAX_WATERMARKS {
+            self.watermarks.clear();
         }
-        self.floors.insert(lane, floor);
+        self.watermarks.insert(lane, watermark);
         Ok(match first {
             Some(member) if member.key.seq <= mark => Next::Member(member),
             Some(_) => Next::Unsynced,
@@ -342,7 +342,7 @@ impl Lanes {
     ) -> Result<Next, KvError> {
         match self.next(store, lane, mark).await? {
             Next::Nothing => {
-                self.floors.remove(&lane);
+                self.watermarks.remove(&lane);
                 self.next(store, lane, mark).await
             }
             next @ (Next::Member(_) | Next::Unsynced) => Ok(next),

@@ -3,19 +3,22 @@
 //! A *row* is one delivery: one hook bound for one sink. It is *due* once the time of its first attempt or next retry has
 //! come. Each row goes through three steps:
 //!
-//! * **Claim** (`claim`, `load`): one batch moves a *page* of due rows, split fairly among tenants, to the claimed index.
+//! * **Claim** (`claim`): one batch moves a *page* of due rows, split fairly among tenants, to the claimed index.
 //!   Only rows at or below the synced mark are claimed. A claimed row is *in flight* until its outcome is written, and is
 //!   due again after a crash, so delivery is at least once.
-//! * **Attempt** (`attempts`, `queues`): a task sends the hook to the sink while it holds one of `concurrency` *slots*. A
+//! * **Attempt** (`attempt`): a task sends the hook to the sink while it holds one of `concurrency` *slots*. A
 //!   slow attempt is *stalled*: it releases its slot and keeps running.
-//! * **Settle** (`outcomes`, `flush`): the result becomes an *outcome*, and outcomes are written in batches. A delivered
+//! * **Settle** (`settle`): the result becomes an *outcome*, and outcomes are written in batches. A delivered
 //!   row is deleted; a failed one is scheduled for a retry or dead-lettered. If the sink's circuit breaker is open, the row
 //!   is *parked*: rescheduled without using an attempt.
 //!
 //! Claims find rows through *active markers*, index keys that record that a tenant may have rows due in a given second. A
-//! *floor* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.
+//! *watermark* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.
 //!
-//! Attempts run in their own tasks ([`attempts`]) and never wait for the store. The actor itself reads and writes the
+//! `rows` has the types that all three steps use, `lanes` orders the rows that share an ordering key, `operator` serves
+//! requests such as purge and replay, and `state` is the actor's loop.
+//!
+//! Attempts run in their own tasks and never wait for the store. The actor itself reads and writes the
 //! store, one step at a time, so its writes cannot overtake each other. It keeps each outcome until the store has it, so a
 //! failed write does not repeat the attempt.
 //!
@@ -24,51 +27,34 @@
 //! * **Supervised by:** `services`, one_for_one; drained for up to the attempt timeout. It runs on dedicated workers if the
 //!   host has them ([`Cpu::dispatch_workers`]).
 
-mod attempts;
-mod backlogs;
-mod breaker;
+mod attempt;
+mod backpressure;
 mod canary;
 mod claim;
 mod commits;
 mod config;
-pub mod dlq;
-mod due;
-mod evict;
-mod floors;
-mod flush;
 mod handle;
-mod held;
-mod lane_reads;
 mod lanes;
-mod left;
-mod load;
-mod markers;
-mod outcomes;
-mod page;
-mod pressure;
-mod pull;
-mod purge;
-mod purge_cursor;
-mod queues;
-mod recover;
-mod replay;
+mod operator;
+mod rows;
+mod settle;
+mod shares;
 mod state;
-mod targets;
-mod weights;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
+pub use backpressure::Linger;
 pub use config::{DispatchConfig, RetryConfig, ShareConfig};
-pub use evict::{DlqSize, EvictRule, EvictStep};
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
-pub use pressure::Linger;
-pub use pull::{PullStep, Waiting, waiting_of};
-pub use purge::{PurgeChunk, PurgeStep, Purged};
-pub use purge_cursor::{NoCursor, PurgeCursor, Purgeable};
-pub use replay::{ReplayChunk, ReplayCursor, ReplayStep};
+pub use operator::dlq;
+pub use operator::evict::{DlqSize, EvictRule, EvictStep};
+pub use operator::expedite::{PullStep, Waiting, waiting_of};
+pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
+pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};
+pub use operator::replay::{ReplayChunk, ReplayCursor, ReplayStep};
 pub use state::{DispatchState, TENANTS_SHOWN};
 
 use crate::model::value_version::ValueVersion;
@@ -160,7 +146,7 @@ impl Actor for Dispatch {
                 state.turn().await;
             }
             DispatchMsg::Pull(step, reply) => {
-                let _ = reply.send(state.pull(&step).await);
+                let _ = reply.send(state.expedite(&step).await);
                 state.turn().await;
             }
             DispatchMsg::Replay(step, reply) => {

@@ -8,6 +8,8 @@
 //! * **Talks to:** the Writer (`commit`) and the store (dedupe keys). Reads the state of the store and of Dispatch.
 //! * **Supervised by:** `front`, one_for_one: it keeps rejecting hooks while the core is down.
 
+mod args;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
+pub use self::args::BatcherArgs;
 use super::admission::{Admission, Permit};
 use super::config::BatcherConfig;
 use super::inbox::Inbox;
@@ -25,7 +28,6 @@ use super::ledger::Ledger;
 use super::recent_keys::KeyClaim;
 use super::reply::{Refusal, Reply, Waiting, reply};
 use super::writer_handle::{CommitEntry, WriterHandle};
-use crate::dispatch::DispatchHandle;
 use crate::model::cf::Cf;
 use crate::model::delivery::PendingRow;
 use crate::model::envelope::Envelope;
@@ -157,15 +159,6 @@ impl BatcherHandle {
     }
 }
 
-#[derive(Clone)]
-pub struct BatcherArgs {
-    pub config: BatcherConfig,
-    pub version: ValueVersion,
-    pub handle: BatcherHandle,
-    pub dispatch: DispatchHandle,
-    pub writer: WriterHandle,
-}
-
 /// No state is kept between flushes.
 pub struct BatcherState {
     args: BatcherArgs,
@@ -214,15 +207,15 @@ impl Actor for Batcher {
 impl BatcherState {
     /// Hands batches to the Writer until the inbox is empty.
     async fn flush(&self) {
-        let BatcherArgs { config, version, handle, dispatch, writer } = &self.args;
+        let BatcherArgs { config, version, handle, writer, .. } = &self.args;
         // Let runnable connections go first: their hooks enlarge this batch. If there are none, the yield costs nothing.
         yield_now().await;
         handle.bell.answered();
         let now = Instant::now();
         let until = now + Duration::from_millis(config.max_delay_ms);
-        let beat = dispatch.snapshot().linger.map_or(now, |linger| linger.until(now));
-        if beat > now && handle.inbox.len() < config.max_batch {
-            sleep_until(beat).await;
+        let linger = self.args.linger_until(now);
+        if linger > now && handle.inbox.len() < config.max_batch {
+            sleep_until(linger).await;
         }
         while handle.inbox.len() < config.max_batch && Instant::now() < until {
             sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{ClaimContext, ClaimReport, Claims, claim_rows, share};
-use crate::dispatch::due::Due;
-use crate::dispatch::held::{Amount, Held};
+use crate::dispatch::rows::due::Due;
+use crate::dispatch::rows::inflight::{Amount, InflightRows};
 use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{DueKey, DueValue};
@@ -16,14 +16,14 @@ use crate::store::RowWriter;
 const SCAN_WITHIN_MS: u64 = 1_000;
 
 impl Claims {
-    /// Claims all of these rows if a scan would have, and otherwise none. Markers and floors are updated by the later scan
+    /// Claims all of these rows if a scan would have, and otherwise none. Markers and watermarks are updated by the later scan
     /// that the report schedules.
-    pub(in crate::dispatch) async fn claim_arrived(
+    pub(crate) async fn claim_arrived(
         &mut self,
         keys: &[DueKey],
         context: &ClaimContext<'_>,
         writer: &mut RowWriter,
-        held: &mut Held,
+        inflight: &mut InflightRows,
     ) -> Result<Option<ClaimReport>, KvError> {
         // A walk in progress may not have reached older rows of the same tenants yet.
         if keys.is_empty() || self.markers.is_walking() {
@@ -35,12 +35,13 @@ impl Claims {
             Some(Due { key: *key, value: DueValue::decode(&value?)? })
         };
         let dues: Option<Vec<Due>> = keys.iter().zip(values).map(due).collect();
-        let Some(dues) = dues.filter(|dues| may_all_be_claimed(dues, context, held)) else {
+        let Some(dues) = dues.filter(|dues| may_all_be_claimed(dues, context, inflight)) else {
             return Ok(None);
         };
-        self.weights.learn(writer.store())?;
+        self.weights.resolve(writer.store())?;
         let mut report = ClaimReport::default();
-        let claimed = claim_rows(context, &self.weights, writer, held, dues, &mut report).await?;
+        let claimed =
+            claim_rows(context, &self.weights, writer, inflight, dues, &mut report).await?;
         self.stamp_ms = self.stamp_ms.max(claimed.stamp_ms);
         let scan_ms = context.now_ms.saturating_add(SCAN_WITHIN_MS);
         report.next_ms = Some(claimed.parked_until_ms.into_iter().fold(scan_ms, u64::min));
@@ -49,12 +50,12 @@ impl Claims {
 }
 
 /// Whether all rows are due, and fit into one page and into their tenants' windows.
-fn may_all_be_claimed(dues: &[Due], context: &ClaimContext<'_>, held: &Held) -> bool {
+fn may_all_be_claimed(dues: &[Due], context: &ClaimContext<'_>, inflight: &InflightRows) -> bool {
     let (mut taken, mut by_tenant) = (Amount::default(), BTreeMap::<TenantOrd, Amount>::new());
     dues.len() <= context.config.batch
         && dues.iter().all(|Due { key, value }| {
             let mine = by_tenant.entry(key.tenant).or_default();
-            let share = share(context.config, held, taken, (key.tenant, *mine), 1);
+            let share = share(context.config, inflight, taken, (key.tenant, *mine), 1);
             mine.add(value.size);
             taken.add(value.size);
             key.at_ms <= context.now_ms && !share.is_nothing()

@@ -1,16 +1,12 @@
 //! Handles changes to sources that have unfinished rows.
 
 use super::DispatchState;
-use crate::dispatch::PullStep;
-use crate::dispatch::load::Claiming;
-use crate::dispatch::pull::pull;
-use crate::ports::KvError;
-use crate::store::not_settled;
+use crate::dispatch::claim::load::Claiming;
 
 impl DispatchState {
     /// Adopts the current sources. Queued rows of a changed sink are bound to its new definition; attempts in progress
     /// finish with the old one.
-    pub(super) fn follow_sources(&mut self) {
+    pub(super) fn adopt_sources(&mut self) {
         if !self.targets.follow(self.args.sources.now(), self.clock.now_ms()) {
             return;
         }
@@ -34,23 +30,6 @@ impl DispatchState {
             }
         }
         self.outcomes.extend(settled);
-        self.look = true;
-    }
-
-    /// Makes a chunk of a source's rows due now.
-    pub(in crate::dispatch) async fn pull(
-        &mut self,
-        step: &PullStep,
-    ) -> Result<Option<Vec<u8>>, KvError> {
-        if !self.settle().await? {
-            return Err(not_settled());
-        }
-        let now_ms = self.clock.now_ms();
-        let (next, moved) = pull(&mut self.writer, step, now_ms).await?;
-        if moved {
-            self.claims.put(step.tenant, now_ms);
-            self.look = true;
-        }
-        Ok(next)
+        self.scan_requested = true;
     }
 }

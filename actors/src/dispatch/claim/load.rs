@@ -1,0 +1,286 @@
+//! Turns a due key into a job, or into the reason that its row cannot be attempted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::dispatch::attempt::runner::Attempts;
+use crate::dispatch::canary;
+use crate::dispatch::rows::due::Due;
+use crate::dispatch::rows::job::Job;
+use crate::dispatch::rows::lane_index::lane_of_head;
+use crate::dispatch::rows::outcome::{
+    BREAKER_OPEN, Change, DeadLetter, OutcomeRules, Settled, truncate_reason,
+};
+use crate::dispatch::rows::targets::{Target, Targets, Unbound};
+use crate::model::cf::Cf;
+use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
+use crate::model::envelope::{Envelope, EnvelopeError};
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{ClaimedKey, ClearedKey, HookKey, LaneKey};
+use crate::model::ops::{Claimed, Ops};
+use crate::ports::KvError;
+use crate::store::StoreHandle;
+
+/// The metrics label for a row without a sink.
+const NO_SINK: &str = "none";
+
+/// The delay before a row whose source cannot be read is due again.
+const WAIT_MS: u64 = 30_000;
+
+/// A due key with its row and hook.
+pub(crate) struct Loaded {
+    due: Due,
+    row: StoredRow,
+    /// The lane that this row heads, if any.
+    lane: Option<LaneKey>,
+    /// Shared by the rows of one hook.
+    hook: Option<Result<Arc<Envelope>, EnvelopeError>>,
+}
+
+/// A delivery row as read from the store.
+enum StoredRow {
+    Missing,
+    Read(DeliveryRow),
+    Unreadable(Vec<u8>, DeliveryRowError),
+}
+
+impl StoredRow {
+    fn of(row: Option<Vec<u8>>) -> Self {
+        let Some(row) = row else { return Self::Missing };
+        match DeliveryRow::decode(&row) {
+            Ok(read) => Self::Read(read),
+            Err(error) => Self::Unreadable(row, error),
+        }
+    }
+
+    /// The row's lane, if the row is due as a lane head.
+    async fn lane(&self, store: &StoreHandle, due: &Due) -> Result<Option<LaneKey>, KvError> {
+        let (key, is_head) = (due.key, due.value.kind.is_lane_head());
+        match self {
+            Self::Read(DeliveryRow { lane: Some(lane), .. }) if is_head => {
+                Ok(Some(LaneKey { tenant: key.tenant, lane: *lane }))
+            }
+            Self::Missing | Self::Unreadable(..) | Self::Read(_) if is_head => {
+                let row = ClaimedKey { tenant: key.tenant, seq: key.seq, sink: key.sink };
+                lane_of_head(store, row).await
+            }
+            Self::Missing | Self::Unreadable(..) | Self::Read(_) => Ok(None),
+        }
+    }
+}
+
+/// Reads the rows and their hooks. All are synced, so anything missing is missing permanently.
+pub(crate) async fn load(store: &StoreHandle, dues: Vec<Due>) -> Result<Vec<Loaded>, KvError> {
+    let mut hooks: BTreeMap<Seq, Option<Result<Arc<Envelope>, EnvelopeError>>> =
+        dues.iter().map(|due| (due.key.seq, None)).collect();
+    let rows = dues.iter().map(|due| due.key.row().encode().to_vec()).collect();
+    let hook_keys = hooks.keys().map(|seq| HookKey(*seq).encode().to_vec()).collect();
+    let (rows, values) =
+        tokio::join!(store.multi_get(Cf::Deliveries, rows), store.multi_get(Cf::Hooks, hook_keys));
+    let values = match values {
+        Err(_) if canary::MISS_ON_ERROR => vec![None; hooks.len()],
+        values => values?,
+    };
+    for (hook, value) in hooks.values_mut().zip(values) {
+        *hook = value.map(|value| Envelope::decode_shared(&Bytes::from(value)).map(Arc::new));
+    }
+    let mut loaded = Vec::with_capacity(dues.len());
+    for (due, row) in dues.into_iter().zip(rows?) {
+        let (row, hook) = (StoredRow::of(row), hooks.get(&due.key.seq).cloned().flatten());
+        let lane = row.lane(store, &due).await?;
+        loaded.push(Loaded { due, row, lane, hook });
+    }
+    Ok(loaded)
+}
+
+/// The results of a claim, valid once its batch is written.
+#[derive(Default)]
+pub(crate) struct Claimable {
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) dead: Vec<DeadLetter>,
+    /// Lane heads that cannot be attempted. They stay claimed, and their outcomes are written with their successors.
+    pub(crate) settled: Vec<Settled>,
+    /// The new due times of the rows that were parked immediately.
+    pub(crate) parked_until_ms: Vec<u64>,
+    pub(crate) parked: BTreeMap<TenantOrd, Parked>,
+    /// Markers of rows whose hook is missing.
+    pub(crate) cleared: Vec<ClearedKey>,
+    /// The latest of the Writer's timestamps among the rows, in Unix milliseconds.
+    pub(crate) stamp_ms: u64,
+}
+
+/// A tenant's rows that were parked by an open circuit breaker: their number, and the hook and target of the first.
+pub(crate) struct Parked {
+    pub(crate) rows: usize,
+    pub(crate) hook: Arc<Envelope>,
+    pub(crate) target: Arc<Target>,
+}
+
+/// A row that cannot be bound to a sink.
+struct NoTarget {
+    row: DeliveryRow,
+    envelope: Arc<Envelope>,
+    why: Unbound,
+}
+
+/// Decides what happens to each due row, and adds the changes to the batch.
+pub(crate) struct Claiming<'a> {
+    pub(crate) targets: &'a Targets,
+    pub(crate) rules: &'a OutcomeRules,
+    pub(crate) attempts: &'a Attempts,
+    pub(crate) now_ms: u64,
+}
+
+/// Whether the row's due time is still the Writer's commit timestamp.
+fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
+    row.at_ms == due_ms && row.attempts == 0 && row.error.is_none() && row.replay.is_none()
+}
+
+impl Claiming<'_> {
+    pub(crate) fn claim(&self, loaded: Loaded, ops: &mut Ops, into: &mut Claimable) {
+        let Loaded { due, row, lane, hook } = loaded;
+        if matches!(row, StoredRow::Missing) && lane.is_none() {
+            ops.drop_due(&due.key, due.value);
+            return;
+        }
+        let claimed = ops.claim(&due.key, due.value);
+        let is_head = lane.is_some();
+        let job = match (row, hook) {
+            (StoredRow::Missing, _) => Err(Change::NoRow),
+            (_, None) => Err(Change::NoHook),
+            (StoredRow::Read(row), Some(Ok(envelope))) => {
+                if is_as_committed(&row, due.key.at_ms) {
+                    into.stamp_ms = into.stamp_ms.max(row.at_ms);
+                }
+                self.bind(claimed, lane, row, envelope)
+                    .map_err(|no_target| self.unbound(*no_target, is_head))
+            }
+            (StoredRow::Read(row), Some(Err(error))) => {
+                Err(Change::Dead(self.unreadable_hook(row, &error)))
+            }
+            (StoredRow::Unreadable(row, error), Some(hook)) => {
+                Err(Change::Dead(self.unreadable_row(row, hook.ok(), &error)))
+            }
+        };
+        match job {
+            Ok(job) => match self.attempts.parked_until(&job.target) {
+                None => into.jobs.push(job),
+                Some(until_ms) => self.park(job, until_ms, ops, into),
+            },
+            Err(change @ Change::Park { .. }) => {
+                let settled = Settled { claimed, lane, change };
+                settled.write(ops);
+                into.parked_until_ms.extend(settled.due_ms());
+            }
+            Err(change) if lane.is_some() => into.settled.push(Settled { claimed, lane, change }),
+            Err(change) => {
+                let settled = Settled { claimed, lane, change };
+                into.cleared.extend(settled.write(ops));
+                if let Change::Dead(dead) = settled.change {
+                    into.dead.push(dead);
+                }
+            }
+        }
+    }
+
+    /// Returns the job for a row that can be attempted immediately. The caller writes the claim.
+    pub(crate) fn ready(&self, loaded: Loaded) -> Option<Job> {
+        let Loaded { due, row, lane, hook } = loaded;
+        let (StoredRow::Read(row), Some(Ok(envelope))) = (row, hook) else { return None };
+        let (key, size) = (due.key, due.value.size);
+        let claimed = Claimed { tenant: key.tenant, seq: key.seq, sink: key.sink, size };
+        let job = self.bind(claimed, lane, row, envelope).ok()?;
+        self.attempts.parked_until(&job.target).is_none().then_some(job)
+    }
+
+    fn bind(
+        &self,
+        claimed: Claimed,
+        lane: Option<LaneKey>,
+        row: DeliveryRow,
+        envelope: Arc<Envelope>,
+    ) -> Result<Job, Box<NoTarget>> {
+        match self.targets.bind(&envelope.source_id, claimed.sink, row.module.as_deref()) {
+            Ok(target) => {
+                let target = Arc::clone(target);
+                Ok(Job { claimed, ticket: 0, lane, row, envelope, target })
+            }
+            Err(why) => Err(Box::new(NoTarget { row, envelope, why })),
+        }
+    }
+
+    /// The change for a row without a target: park it or dead-letter it.
+    fn unbound(&self, no_target: NoTarget, is_head: bool) -> Change {
+        let NoTarget { row, envelope, why } = no_target;
+        match why {
+            Unbound::Waits(why) => {
+                let until_ms = self.now_ms.saturating_add(WAIT_MS);
+                self.rules.park(row, is_head, until_ms, why)
+            }
+            Unbound::Gone(reason) => {
+                let (source_id, hook_id) = (envelope.source_id.clone(), envelope.id.to_string());
+                Change::Dead(self.dead(row, source_id, hook_id, reason))
+            }
+        }
+    }
+
+    /// Binds a queued job again, after its source has changed.
+    ///
+    /// # Errors
+    /// The row's outcome, if it no longer has a sink.
+    pub(crate) fn rebind(&self, job: Job) -> Result<Job, Box<Settled>> {
+        let Job { claimed, ticket, lane, row, envelope, target: _ } = job;
+        match self.bind(claimed, lane, row, envelope) {
+            Ok(job) => Ok(Job { ticket, ..job }),
+            Err(no_target) => {
+                let change = self.unbound(*no_target, lane.is_some());
+                Err(Box::new(Settled { claimed, lane, change }))
+            }
+        }
+    }
+
+    fn park(&self, job: Job, until_ms: u64, ops: &mut Ops, into: &mut Claimable) {
+        let Job { claimed, lane, row, envelope, target, ticket: _ } = job;
+        let first = Parked { rows: 0, hook: envelope, target };
+        into.parked.entry(claimed.tenant).or_insert(first).rows += 1;
+        let change = self.rules.park(row, lane.is_some(), until_ms, BREAKER_OPEN);
+        let settled = Settled { claimed, lane, change };
+        settled.write(ops);
+        into.parked_until_ms.extend(settled.due_ms());
+    }
+
+    fn unreadable_hook(&self, row: DeliveryRow, error: &EnvelopeError) -> DeadLetter {
+        let source_id = row.source_id.clone().unwrap_or_default();
+        self.dead(row, source_id, String::new(), format!("{}: {error}", error.as_str()))
+    }
+
+    fn dead(
+        &self,
+        row: DeliveryRow,
+        source_id: String,
+        hook_id: String,
+        reason: String,
+    ) -> DeadLetter {
+        let (at_ms, reason) = (self.now_ms, truncate_reason(reason));
+        let error = Some(reason.clone());
+        let row = DeliveryRow { state: RowState::Dead, at_ms, error, ..row };
+        let row = row.encode(self.rules.version);
+        DeadLetter { row, at_ms, source_id, hook_id, sink: NO_SINK, reason }
+    }
+
+    /// Keeps the row's bytes unchanged, for a release that can decode them. Listings derive the reason from them again.
+    fn unreadable_row(
+        &self,
+        row: Vec<u8>,
+        hook: Option<Arc<Envelope>>,
+        error: &DeliveryRowError,
+    ) -> DeadLetter {
+        let (source_id, hook_id) = hook.map_or_else(Default::default, |envelope| {
+            (envelope.source_id.clone(), envelope.id.to_string())
+        });
+        let reason = format!("{}: {error}", error.as_str());
+        DeadLetter { row, at_ms: self.now_ms, source_id, hook_id, sink: NO_SINK, reason }
+    }
+}

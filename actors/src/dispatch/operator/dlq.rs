@@ -1,0 +1,370 @@
+//! Lists dead letters for operators. Read-only: it runs in the caller's task, without the Dispatch actor.
+//!
+//! A page is read newest first from the node's or a tenant's dead-letter index, and its cursor is the last row examined.
+//! Newer dead letters sort before the cursor and deletions do not shift it, so a client that follows the cursors sees every
+//! remaining row exactly once. A page examines a bounded number of rows, so with a selective filter it can be short or
+//! empty and still have a next cursor.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fmt;
+use std::mem::take;
+use std::ops::Range;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use crate::model::cf::Cf;
+use crate::model::counters;
+use crate::model::counters::Field;
+use crate::model::delivery::DeliveryRow;
+use crate::model::envelope::Envelope;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{
+    CounterKey, DeadByTenantKey, DeadKey, DeadValue, HookKey, TenantKey, TenantNameKey, is_sentinel,
+};
+use crate::model::reason::ReasonClass;
+use crate::ports::{Direction, KvError, Moment, Pair, Scan};
+use crate::store::{StoreHandle, after, scan};
+
+/// Dead rows read at a time.
+const CHUNK: usize = 512;
+
+/// The most dead rows examined for one page.
+const MAX_SCANNED: usize = 8_192;
+
+/// Entries whose hooks are in memory at a time.
+const CHUNK_ENTRIES: usize = 16;
+
+/// Selects the dead letters that match all of the given fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadFilter {
+    pub source_id: Option<String>,
+    pub tenant_id: Option<String>,
+    /// Dead-lettered at or after this time, in Unix milliseconds.
+    pub since_ms: Option<u64>,
+    /// Dead-lettered at or before this time, in Unix milliseconds.
+    pub until_ms: Option<u64>,
+    pub class: Option<ReasonClass>,
+}
+
+/// The row after which the next page starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadCursor(DeadKey);
+
+impl fmt::Display for DeadCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let DeadKey { at_ms, seq, sink } = self.0;
+        write!(f, "{at_ms}.{}.{sink}", seq.0)
+    }
+}
+
+/// The text is not a valid dead-letter cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a valid dead-letter cursor")]
+pub struct NoDeadCursor;
+
+impl FromStr for DeadCursor {
+    type Err = NoDeadCursor;
+
+    fn from_str(text: &str) -> Result<Self, NoDeadCursor> {
+        let mut parts = text.split('.');
+        let mut number = || parts.next()?.parse::<u64>().ok();
+        let cursor = (|| {
+            let (at_ms, seq, sink) = (number()?, Seq(number()?), number()?);
+            Some(Self(DeadKey { at_ms, seq, sink: u16::try_from(sink).ok()? }))
+        })();
+        // Accept only the canonical form.
+        cursor.filter(|cursor| cursor.to_string() == text).ok_or(NoDeadCursor)
+    }
+}
+
+/// A page of dead letters, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadLetters {
+    /// The number of dead letters on the node, or of the filter's tenant. Other filter fields do not affect it.
+    pub total: u64,
+    pub entries: Vec<DeadEntry>,
+    /// The cursor of the next page; `None` on the last page.
+    pub next: Option<DeadCursor>,
+}
+
+/// One dead letter, without its body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadEntry {
+    /// Empty if the hook cannot be read.
+    pub id: String,
+    /// Empty if neither the hook nor the row provides it.
+    pub source_id: String,
+    pub tenant_id: String,
+    pub seq: Seq,
+    /// Unix milliseconds; `None` if the hook cannot be read.
+    pub received_at_ms: Option<u64>,
+    /// Unix milliseconds.
+    pub dead_lettered_at_ms: u64,
+    /// The size of the body in bytes, or of the stored hook if it cannot be decoded.
+    pub size: u64,
+    pub content_type: Option<Bytes>,
+    /// The error that caused the dead-lettering.
+    pub reason: String,
+}
+
+/// Up to `limit` of the dead letters that match the filter, after `after`. The total and the entries come from one snapshot.
+///
+/// # Errors
+/// The store cannot be read.
+pub async fn dead(
+    store: &StoreHandle,
+    filter: &DeadFilter,
+    after: Option<DeadCursor>,
+    limit: usize,
+) -> Result<DeadLetters, KvError> {
+    let filter = filter.clone();
+    store.read_snapshot(move |store| list(store, &filter, after, limit)).await
+}
+
+fn list(
+    store: &dyn Moment,
+    filter: &DeadFilter,
+    after: Option<DeadCursor>,
+    limit: usize,
+) -> Result<DeadLetters, KvError> {
+    let Some(search) = Search::new(store, filter, Direction::Reverse)? else {
+        return Ok(DeadLetters::default());
+    };
+    let key = CounterKey { tenant: search.tenant.unwrap_or(TenantOrd::NODE), field: Field::Dead };
+    let total = store.get(Cf::Counters, &key.encode())?;
+    let total = total.and_then(|total| counters::read(&total)).unwrap_or(0);
+    let (found, next) = search.page(after, limit)?;
+    let mut entries = Vec::with_capacity(found.len());
+    for chunk in found.chunks(CHUNK_ENTRIES) {
+        entries.extend(read(store, chunk)?);
+    }
+    Ok(DeadLetters { total: u64::try_from(total).unwrap_or(0), entries, next })
+}
+
+/// One page of the index, read without a snapshot, and the cursor of the next.
+pub(crate) async fn find(
+    store: &StoreHandle,
+    filter: &DeadFilter,
+    direction: Direction,
+    after: Option<DeadCursor>,
+    limit: usize,
+) -> Result<(Vec<Found>, Option<DeadCursor>), KvError> {
+    let filter = filter.clone();
+    let page = move |store: &dyn Moment| match Search::new(store, &filter, direction)? {
+        Some(search) => search.page(after, limit),
+        None => Ok((Vec::new(), None)),
+    };
+    store.read_live(page).await
+}
+
+/// The index entry of a dead letter.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) key: DeadKey,
+    source_id: String,
+    /// Empty if the hook could not be read.
+    pub(crate) hook_id: String,
+    pub(crate) tenant: Option<TenantOrd>,
+}
+
+impl Found {
+    /// The cursor that resumes after this row.
+    pub(crate) const fn cursor(&self) -> DeadCursor {
+        DeadCursor(self.key)
+    }
+
+    /// An entry whose value is missing or undecodable still counts as a dead letter.
+    fn new(key: DeadKey, value: Option<&[u8]>, tenant: Option<TenantOrd>) -> Self {
+        let value = value.and_then(DeadValue::decode);
+        let text = |text: Option<&str>| text.unwrap_or_default().to_owned();
+        Self {
+            key,
+            source_id: text(value.map(|value| value.source_id)),
+            hook_id: text(value.map(|value| value.hook_id)),
+            tenant: tenant.or_else(|| value.and_then(|value| value.tenant)),
+        }
+    }
+}
+
+/// A scan of the dead letters that match a filter.
+struct Search<'a> {
+    store: &'a dyn Moment,
+    filter: &'a DeadFilter,
+    /// The tenant whose index is read; `None` for the node's index.
+    tenant: Option<TenantOrd>,
+    /// Forward is oldest first.
+    direction: Direction,
+}
+
+impl<'a> Search<'a> {
+    /// Returns `None` for a tenant without an ordinal, which has never had a hook.
+    fn new(
+        store: &'a dyn Moment,
+        filter: &'a DeadFilter,
+        direction: Direction,
+    ) -> Result<Option<Self>, KvError> {
+        let of = |tenant| Self { store, filter, tenant, direction };
+        let Some(id) = &filter.tenant_id else { return Ok(Some(of(None))) };
+        let stored = store.get(Cf::Tenants, &TenantNameKey(id).encode())?;
+        Ok(stored.as_deref().and_then(TenantNameKey::read_value).map(|tenant| of(Some(tenant))))
+    }
+
+    /// Returns up to `limit` rows, and a cursor if rows remain after the last one examined.
+    fn page(
+        &self,
+        mut after: Option<DeadCursor>,
+        limit: usize,
+    ) -> Result<(Vec<Found>, Option<DeadCursor>), KvError> {
+        let (mut found, mut scanned) = (Vec::new(), 0);
+        if limit == 0 {
+            return Ok((found, after));
+        }
+        let mut range = self.range(after);
+        while scanned < MAX_SCANNED {
+            let want = if self.is_selective() { CHUNK } else { CHUNK.min(limit - found.len()) };
+            let scan = Scan { direction: self.direction, ..scan(Cf::Index, range.clone(), want) };
+            let page = self.store.scan(scan)?;
+            scanned += page.pairs.len();
+            let rows = self.decode(&page.pairs)?;
+            let matches = self.matches(&rows)?;
+            let mut left = rows.len();
+            for (row, taken) in rows.into_iter().zip(matches) {
+                if found.len() == limit {
+                    break;
+                }
+                (left, after) = (left - 1, Some(DeadCursor(row.key)));
+                found.extend(taken.then_some(row));
+            }
+            match page.pairs.last() {
+                _ if left > 0 => break,
+                Some((last, _)) if page.more => self.pass(&mut range, last),
+                Some(_) | None => return Ok((found, None)),
+            }
+            if found.len() == limit {
+                break;
+            }
+        }
+        Ok((found, after))
+    }
+
+    /// Whether the filter can reject rows within the key range.
+    fn is_selective(&self) -> bool {
+        self.filter.source_id.is_some() || self.filter.class.is_some()
+    }
+
+    /// The key range of the rows after `after` that are within the filter's time range.
+    fn range(&self, after: Option<DeadCursor>) -> Range<Vec<u8>> {
+        let from_ms = self.filter.since_ms.unwrap_or(0);
+        let until_ms = self.filter.until_ms.unwrap_or(u64::MAX);
+        let mut range = match self.tenant {
+            None => DeadKey::died_between(from_ms, until_ms),
+            Some(tenant) => DeadByTenantKey::died_between(tenant, from_ms, until_ms),
+        };
+        if let Some(DeadCursor(key)) = after {
+            let behind = match self.tenant {
+                None => key.encode().to_vec(),
+                Some(tenant) => key.by_tenant(tenant).encode().to_vec(),
+            };
+            self.pass(&mut range, &behind);
+        }
+        range
+    }
+
+    /// Narrows `range` to the keys that follow `key` in scan order.
+    fn pass(&self, range: &mut Range<Vec<u8>>, key: &[u8]) {
+        match self.direction {
+            Direction::Forward => range.start = after(key).max(take(&mut range.start)),
+            Direction::Reverse => range.end = key.to_vec().min(take(&mut range.end)),
+        }
+    }
+
+    /// A tenant's index has only keys, so the values are read from the node's index.
+    fn decode(&self, pairs: &[Pair]) -> Result<Vec<Found>, KvError> {
+        let Some(tenant) = self.tenant else {
+            let real = pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
+            let found = real.filter_map(|(key, value)| {
+                Some(Found::new(DeadKey::decode(key)?, Some(value), None))
+            });
+            return Ok(found.collect());
+        };
+        let keys: Vec<DeadKey> = pairs
+            .iter()
+            .filter_map(|(key, _)| DeadByTenantKey::decode(key).map(DeadByTenantKey::dead))
+            .collect();
+        let encoded: Vec<_> = keys.iter().map(|key| key.encode().to_vec()).collect();
+        let values = self.store.multi_get(Cf::Index, &encoded)?;
+        let found = keys.into_iter().zip(values);
+        Ok(found.map(|(key, value)| Found::new(key, value.as_deref(), Some(tenant))).collect())
+    }
+
+    fn matches(&self, rows: &[Found]) -> Result<Vec<bool>, KvError> {
+        let DeadFilter { source_id, class, tenant_id: _, since_ms: _, until_ms: _ } = self.filter;
+        let of_source =
+            |row: &Found| source_id.as_ref().is_none_or(|source_id| *source_id == row.source_id);
+        let mut matches: Vec<bool> = rows.iter().map(of_source).collect();
+        let Some(class) = class else { return Ok(matches) };
+        let candidates = rows.iter().zip(&matches).filter(|(_, matches)| **matches);
+        let keys: Vec<_> = candidates.map(|(row, _)| row.key.row().encode().to_vec()).collect();
+        let mut stored = self.store.multi_get(Cf::Deliveries, &keys)?.into_iter();
+        for matches in matches.iter_mut().filter(|matches| **matches) {
+            let row = stored.next().flatten();
+            *matches = ReasonClass::of(&reason(row)) == *class;
+        }
+        Ok(matches)
+    }
+}
+
+fn read(store: &dyn Moment, found: &[Found]) -> Result<Vec<DeadEntry>, KvError> {
+    let rows: Vec<_> = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+    let hooks: Vec<_> = found.iter().map(|dead| HookKey(dead.key.seq).encode().to_vec()).collect();
+    let (rows, hooks) =
+        (store.multi_get(Cf::Deliveries, &rows), store.multi_get(Cf::Hooks, &hooks));
+    let mut names = BTreeMap::new();
+    for tenant in found.iter().filter_map(|dead| dead.tenant) {
+        if let Entry::Vacant(name) = names.entry(tenant) {
+            name.insert(store.get(Cf::Tenants, &TenantKey(tenant).encode())?);
+        }
+    }
+    let mut entries = Vec::with_capacity(found.len());
+    for ((dead, row), hook) in found.iter().zip(rows?).zip(hooks?) {
+        let name = dead.tenant.and_then(|tenant| names.get(&tenant)).cloned().flatten();
+        entries.push(entry(dead, row, hook, name));
+    }
+    Ok(entries)
+}
+
+fn entry(
+    dead: &Found,
+    row: Option<Vec<u8>>,
+    hook: Option<Vec<u8>>,
+    tenant: Option<Vec<u8>>,
+) -> DeadEntry {
+    let stored_size = hook.as_ref().map_or(0, Vec::len);
+    let envelope = hook.and_then(|hook| Envelope::decode_shared(&Bytes::from(hook)).ok());
+    let tenant = tenant.map(|tenant| String::from_utf8_lossy(&tenant).into_owned());
+    let size = envelope.as_ref().map_or(stored_size, |envelope| envelope.body.len());
+    DeadEntry {
+        id: dead.hook_id.clone(),
+        source_id: dead.source_id.clone(),
+        tenant_id: match &envelope {
+            Some(envelope) => envelope.tenant().to_owned(),
+            None => tenant.unwrap_or_default(),
+        },
+        seq: dead.key.seq,
+        received_at_ms: envelope.as_ref().map(|envelope| envelope.received_at_ms),
+        dead_lettered_at_ms: dead.key.at_ms,
+        size: u64::try_from(size).unwrap_or(u64::MAX),
+        content_type: envelope.and_then(|envelope| envelope.content_type),
+        reason: reason(row),
+    }
+}
+
+fn reason(row: Option<Vec<u8>>) -> String {
+    match row.map(|row| DeliveryRow::decode(&row)) {
+        Some(Ok(row)) => row.error.unwrap_or_default(),
+        Some(Err(error)) => format!("{}: {error}", error.as_str()),
+        None => "its row is missing".to_owned(),
+    }
+}

@@ -1,0 +1,335 @@
+//! Purges a tenant's rows on an operator's request, one chunk at a time, interleaved with other work.
+//!
+//! The purge runs in Dispatch, because Dispatch is the only actor that moves rows: between a scan and the batch that
+//! deletes its results, no row can be claimed, settled or dead-lettered. A claim is dropped from memory before its row is
+//! deleted, so the result of an attempt in progress is discarded. The sink may still receive the hook.
+//!
+//! A row that waits in an ordering lane counts as pending. Deleting a head advances its lane, without waiting for an
+//! attempt of that head to end.
+//!
+//! Dispatch keeps no state for a purge. A purge scans the chosen states in rounds, and each chunk returns the cursor of the
+//! next; without a cursor it restarts and deletes what remains. It deletes only rows of hooks committed before it began, so
+//! it terminates under any ingest load.
+//!
+//! Between chunks, a row can move to a state that the round has already scanned. A round that deleted anything is therefore
+//! followed by another, over the rows that dispatch wrote since the purge began, unless the round was a single chunk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::purge_cursor::{PurgeCursor, Purgeable, ranges};
+use crate::dispatch::attempt::runner::Attempts;
+use crate::dispatch::lanes::Lanes;
+use crate::dispatch::rows::inflight::InflightRows;
+use crate::dispatch::rows::lane_index::{heads_of, lane_of_head};
+use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{
+    ClaimedKey, ClearedKey, DeadByTenantKey, DeliveryKey, DueKey, DueValue, HookKey, LaneKey,
+    SizeValue,
+};
+use crate::model::ops::{Claimed, Member, Ops};
+use crate::ports::KvError;
+use crate::queue::reclaim::Owed;
+use crate::store::{RowWriter, StoreHandle, after, scan};
+
+/// Rows removed in one batch.
+pub(crate) const CHUNK: usize = 500;
+
+/// The most pages read for one chunk; rows of newer hooks may have to be skipped.
+const MAX_SCANS: usize = 8;
+
+/// A request for one chunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeStep {
+    pub tenant: TenantOrd,
+    pub states: BTreeSet<Purgeable>,
+    /// The cursor that the previous chunk returned; `None` starts a purge.
+    pub cursor: Option<PurgeCursor>,
+}
+
+/// Rows removed, by the state they were in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Purged {
+    pub pending: u64,
+    pub inflight: u64,
+    pub dead: u64,
+}
+
+/// The result of one chunk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PurgeChunk {
+    pub purged: Purged,
+    /// `None` once the purge is complete.
+    pub next: Option<PurgeCursor>,
+}
+
+impl Purged {
+    pub const fn of(&self, state: Purgeable) -> u64 {
+        match state {
+            Purgeable::Pending => self.pending,
+            Purgeable::Inflight => self.inflight,
+            Purgeable::Dead => self.dead,
+        }
+    }
+
+    pub const fn total(&self) -> u64 {
+        self.pending + self.inflight + self.dead
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.pending += other.pending;
+        self.inflight += other.inflight;
+        self.dead += other.dead;
+    }
+}
+
+/// The parts of dispatch that a purge works on. Every outcome must have been written first.
+pub(crate) struct Purging<'a> {
+    pub(crate) writer: &'a mut RowWriter,
+    pub(crate) inflight: &'a mut InflightRows,
+    pub(crate) attempts: &'a Attempts,
+    pub(crate) lanes: &'a mut Lanes,
+    /// The synced mark. Rows above it are not purged, because a fence may still roll them back.
+    pub(crate) mark: Seq,
+    pub(crate) now_ms: u64,
+}
+
+impl Purging<'_> {
+    /// Removes one chunk.
+    ///
+    /// # Errors
+    /// The batch may have been applied. Claims that were dropped from memory but are still stored become due again when
+    /// dispatch resynchronizes with the store.
+    pub(crate) async fn step(&mut self, step: &PurgeStep) -> Result<PurgeChunk, KvError> {
+        let Some(first) = step.states.first().copied() else { return Ok(PurgeChunk::default()) };
+        let began = PurgeCursor::begin(step.tenant, first, self.mark, self.now_ms);
+        let mut cursor = step.cursor.clone().unwrap_or(began);
+        cursor.through = cursor.through.min(self.mark);
+        // The clock may have been set back across a restart. Rows rescheduled since then must not be skipped.
+        cursor.began_ms = cursor.began_ms.min(self.now_ms);
+        let is_single_chunk = cursor.is_at_start_of(step.tenant, first);
+        let (chosen, left) = choose(self.writer.store(), step, &cursor).await?;
+        let purged = self.remove(step.tenant, chosen).await?;
+        let removed = cursor.removed || purged.total() > 0;
+        let next = match left {
+            Some((state, from)) => Some(PurgeCursor { removed, state, from, ..cursor }),
+            None if is_single_chunk || !removed => None,
+            None => Some(cursor.next_round(step.tenant, first)),
+        };
+        Ok(PurgeChunk { purged, next })
+    }
+
+    async fn remove(&mut self, tenant: TenantOrd, chosen: Chosen) -> Result<Purged, KvError> {
+        if chosen.len() == 0 {
+            return Ok(Purged::default());
+        }
+        let seqs: BTreeSet<Seq> = chosen.rows().map(|row| row.seq).collect();
+        let store = self.writer.store();
+        let rows = Rows::read(store, &chosen).await?;
+        let owed = Owed::look(store, &seqs).await?;
+        let mut ops = Ops::with_capacity(CHUNK * 6, CHUNK * 160);
+        let markers = chosen.remove(tenant, &rows, &mut ops);
+        owed.clear(&chosen.rows().collect(), markers, &mut ops);
+        // Drop the claims before the write, so that no result of theirs is settled from here on.
+        let keys: BTreeSet<ClaimedKey> = chosen.claimed.iter().map(Claimed::key).collect();
+        self.attempts.forget(&keys);
+        chosen.claimed.iter().for_each(|claimed| self.inflight.remove(claimed));
+        self.writer.apply(ops.finish()).await?;
+        owed.recheck(self.writer).await;
+        self.lanes.queue_check(rows.lanes);
+        Ok(chosen.counts())
+    }
+}
+
+/// The index entries of the rows to remove.
+#[derive(Debug, Default)]
+struct Chosen {
+    due: Vec<(DueKey, DueValue)>,
+    members: Vec<Member>,
+    claimed: Vec<Claimed>,
+    dead: Vec<DeadByTenantKey>,
+}
+
+impl Chosen {
+    fn len(&self) -> usize {
+        self.due.len() + self.members.len() + self.claimed.len() + self.dead.len()
+    }
+
+    fn rows(&self) -> impl Iterator<Item = DeliveryKey> {
+        let due = self.due.iter().map(|(key, _)| key.row());
+        let claimed = self.claimed.iter().map(Claimed::row);
+        let members = self.members.iter().map(|member| member.key.row());
+        due.chain(members).chain(claimed).chain(self.dead.iter().map(|key| key.dead().row()))
+    }
+
+    fn counts(&self) -> Purged {
+        let count = |rows: usize| u64::try_from(rows).unwrap_or(u64::MAX);
+        Purged {
+            pending: count(self.due.len() + self.members.len()),
+            inflight: count(self.claimed.len()),
+            dead: count(self.dead.len()),
+        }
+    }
+
+    /// Adds the row unless its hook is newer than the purge. An undecodable entry is left in place, for a full check of the
+    /// store to find.
+    fn take(&mut self, state: Purgeable, key: &[u8], value: &[u8], through: Seq) {
+        match state {
+            Purgeable::Pending => {
+                let row = DueKey::decode(key).zip(DueValue::decode(value));
+                self.due.extend(row.filter(|(key, _)| key.seq <= through));
+                let member = Member::decode(key, value);
+                self.members.extend(member.filter(|member| member.key.seq <= through));
+            }
+            Purgeable::Inflight => {
+                let row = ClaimedKey::decode(key).zip(SizeValue::decode(value));
+                let row = row.filter(|(key, _)| key.seq <= through);
+                self.claimed.extend(row.map(|(key, size)| Claimed::new(key, size)));
+            }
+            Purgeable::Dead => {
+                let row = DeadByTenantKey::decode(key).filter(|key| key.seq <= through);
+                self.dead.extend(row);
+            }
+        }
+    }
+
+    /// Adds the deletions to `ops`. If a row is missing, only its index key is deleted.
+    fn remove(&self, tenant: TenantOrd, rows: &Rows, ops: &mut Ops) -> Vec<ClearedKey> {
+        let mut markers = Vec::with_capacity(self.len());
+        for (key, value) in &self.due {
+            if rows.sizes.contains_key(&key.row()) {
+                markers.push(ops.purge_due(key, *value));
+            } else {
+                ops.drop_due(key, *value);
+            }
+        }
+        for member in &self.members {
+            if rows.sizes.contains_key(&member.key.row()) {
+                markers.push(ops.drop_member(*member));
+            } else {
+                ops.drop_member_key(*member);
+            }
+        }
+        for claimed in &self.claimed {
+            if rows.sizes.contains_key(&claimed.row()) {
+                markers.push(ops.purge_claimed(claimed));
+            } else {
+                ops.drop_claim(claimed);
+            }
+        }
+        for key in &self.dead {
+            match rows.sizes.get(&key.dead().row()) {
+                Some(size) => markers.push(ops.purge_dead(&key.dead(), tenant, *size)),
+                None => ops.drop_dead(&key.dead(), tenant),
+            }
+        }
+        for lane in &rows.lanes {
+            ops.end_lane(*lane);
+            ops.mark_lane(*lane);
+        }
+        markers
+    }
+}
+
+/// The chosen rows that exist in the store.
+struct Rows {
+    /// The size of each row's hook.
+    sizes: BTreeMap<DeliveryKey, u32>,
+    /// Lanes whose heads are among them.
+    lanes: Vec<LaneKey>,
+}
+
+impl Rows {
+    async fn read(store: &StoreHandle, chosen: &Chosen) -> Result<Self, KvError> {
+        let keys: Vec<DeliveryKey> = chosen.rows().collect();
+        let encoded = keys.iter().map(|key| key.encode().to_vec()).collect();
+        let (mut sizes, mut lanes) = (BTreeMap::new(), BTreeMap::new());
+        for (key, row) in keys.into_iter().zip(store.multi_get(Cf::Deliveries, encoded).await?) {
+            let Some(row) = row else { continue };
+            let size = match DeliveryRow::decode(&row) {
+                Ok(row) => {
+                    lanes.insert(key, row.lane);
+                    row.size
+                }
+                Err(_unreadable) => hook_size(store, key.seq)?,
+            };
+            sizes.insert(key, size);
+        }
+        Ok(Self { sizes, lanes: lanes_of(store, chosen, &lanes).await? })
+    }
+}
+
+/// The stored size of a hook, for a row that cannot be decoded.
+pub(crate) fn hook_size(store: &StoreHandle, seq: Seq) -> Result<u32, KvError> {
+    let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+    Ok(hook.map_or(0, |hook| u32::try_from(hook.len()).unwrap_or(u32::MAX)))
+}
+
+/// The lanes whose heads are chosen. `stored_lanes` contains the lane field of each decodable row.
+async fn lanes_of(
+    store: &StoreHandle,
+    chosen: &Chosen,
+    stored_lanes: &BTreeMap<DeliveryKey, Option<u128>>,
+) -> Result<Vec<LaneKey>, KvError> {
+    let due = chosen.due.iter().filter(|(_, value)| value.kind.is_lane_head());
+    let due = due.map(|(key, _)| ClaimedKey { tenant: key.tenant, seq: key.seq, sink: key.sink });
+    let mut heads = Vec::new();
+    for row in due.chain(chosen.claimed.iter().map(Claimed::key)) {
+        let lane = match stored_lanes.get(&row.row()) {
+            Some(lane) => lane.map(|lane| LaneKey { tenant: row.tenant, lane }),
+            None => lane_of_head(store, row).await?,
+        };
+        heads.extend(lane.map(|lane| (lane, row.row())));
+    }
+    let lanes: Vec<LaneKey> = heads.iter().map(|(lane, _)| *lane).collect();
+    let named = heads_of(store, &lanes).await?;
+    let both = heads.into_iter().zip(named);
+    Ok(both.filter(|((_, row), named)| *named == Some(*row)).map(|((lane, _), _)| lane).collect())
+}
+
+/// The remainder of the range that contains `from`, and the start of the next range.
+fn range_from(
+    tenant: TenantOrd,
+    state: Purgeable,
+    from: &[u8],
+) -> (Range<Vec<u8>>, Option<Vec<u8>>) {
+    let mut ranges = ranges(tenant, state);
+    // The first byte of a key identifies its range.
+    let at = ranges.iter().position(|range| range.start.first() == from.first()).unwrap_or(0);
+    let mut left = ranges.drain(at..);
+    let range = left.next().unwrap_or_default();
+    let start = range.start.max(from.to_vec());
+    (start..range.end, left.next().map(|next| next.start))
+}
+
+/// Returns up to a chunk of rows and the position to resume at, which is `None` at the end of the last state.
+async fn choose(
+    store: &StoreHandle,
+    step: &PurgeStep,
+    cursor: &PurgeCursor,
+) -> Result<(Chosen, Option<(Purgeable, Vec<u8>)>), KvError> {
+    let mut chosen = Chosen::default();
+    let (mut state, mut from) = (cursor.state, cursor.from.clone());
+    for _ in 0..MAX_SCANS {
+        let (range, next_range) = range_from(step.tenant, state, &from);
+        from.clone_from(&range.start);
+        let page = store.scan(scan(Cf::Index, range, CHUNK)).await?;
+        for (key, value) in &page.pairs {
+            if chosen.len() >= CHUNK {
+                return Ok((chosen, Some((state, from))));
+            }
+            chosen.take(state, key, value, cursor.through);
+            from = after(key);
+        }
+        if let Some(next) = next_range.filter(|_| !page.more) {
+            from = next;
+        } else if !page.more {
+            let next = step.states.iter().find(|next| **next > state).copied();
+            let Some(next) = next else { return Ok((chosen, None)) };
+            (state, from) = (next, cursor.start_of(step.tenant, next));
+        }
+    }
+    Ok((chosen, Some((state, from))))
+}

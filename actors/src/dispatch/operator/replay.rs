@@ -1,0 +1,156 @@
+//! Makes dead letters pending again on an operator's request, one chunk at a time, interleaved with other work.
+//!
+//! Like a purge, a replay runs in Dispatch, because Dispatch is the only actor that moves rows. It works oldest first, so
+//! the rows of a lane rejoin it in the order in which they left. A replayed row precedes every newer waiting member, and
+//! never runs concurrently with the head.
+//!
+//! Dispatch keeps no state for a replay: each chunk returns the cursor of the next. A replay covers only the rows that were
+//! dead when it began, each once, so it terminates even if they are dead-lettered again.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, find};
+use crate::model::cf::Cf;
+use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::envelope::Envelope;
+use crate::model::ids::{HookId, TenantOrd};
+use crate::model::keys::HookKey;
+use crate::model::ops::Ops;
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Direction, KvError};
+use crate::store::StoreHandle;
+
+/// Rows revived in one batch.
+const CHUNK: usize = 500;
+
+/// A request for one chunk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplayStep {
+    pub filter: DeadFilter,
+    /// The cursor that the previous chunk returned; `None` starts a replay.
+    pub cursor: Option<ReplayCursor>,
+}
+
+/// The id and position of a replay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplayCursor {
+    id: HookId,
+    /// The time of the newest dead letter when the replay began, in Unix milliseconds.
+    until_ms: u64,
+    after: DeadCursor,
+}
+
+impl fmt::Display for ReplayCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.id, self.until_ms, self.after)
+    }
+}
+
+impl FromStr for ReplayCursor {
+    type Err = NoDeadCursor;
+
+    fn from_str(text: &str) -> Result<Self, NoDeadCursor> {
+        let (id, rest) = text.split_once('.').ok_or(NoDeadCursor)?;
+        let (until_ms, after) = rest.split_once('.').ok_or(NoDeadCursor)?;
+        Ok(Self {
+            id: HookId::parse(id).ok_or(NoDeadCursor)?,
+            until_ms: until_ms.parse().map_err(|_| NoDeadCursor)?,
+            after: after.parse()?,
+        })
+    }
+}
+
+/// The result of one chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplayChunk {
+    /// The replay's id, a UUIDv7 that its deliveries carry.
+    pub id: HookId,
+    /// Rows that are pending again.
+    pub moved: u64,
+    /// Rows that are missing, or stay dead because they or their hooks cannot be read.
+    pub skipped: u64,
+    /// `None` after the last chunk.
+    pub next: Option<ReplayCursor>,
+}
+
+/// A chunk that is not written yet.
+pub(crate) struct Revived {
+    pub(crate) chunk: ReplayChunk,
+    pub(crate) ops: Ops,
+    /// The tenants of the revived rows.
+    pub(crate) tenants: BTreeSet<TenantOrd>,
+}
+
+/// The inputs of a chunk.
+pub(crate) struct Replaying<'a> {
+    pub(crate) store: &'a StoreHandle,
+    pub(crate) version: ValueVersion,
+    pub(crate) now_ms: u64,
+    /// The id to use if this chunk starts a replay.
+    pub(crate) new_id: HookId,
+}
+
+impl Replaying<'_> {
+    pub(crate) async fn step(&self, step: &ReplayStep) -> Result<Revived, KvError> {
+        let (id, until_ms, after) = match step.cursor {
+            Some(ReplayCursor { id, until_ms, after }) => (id, until_ms, Some(after)),
+            None => (self.new_id, self.newest_ms().await?, None),
+        };
+        let until_ms = until_ms.min(step.filter.until_ms.unwrap_or(u64::MAX));
+        let filter = DeadFilter { until_ms: Some(until_ms), ..step.filter.clone() };
+        let (found, next) = find(self.store, &filter, Direction::Forward, after, CHUNK).await?;
+        let next = next.map(|after| ReplayCursor { id, until_ms, after });
+        let chunk = ReplayChunk { id, moved: 0, skipped: 0, next };
+        let mut revived = Revived { chunk, ops: Ops::default(), tenants: BTreeSet::new() };
+        let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+        for (dead, row) in found.iter().zip(self.store.multi_get(Cf::Deliveries, keys).await?) {
+            self.revive(dead, row.as_deref(), &mut revived).await?;
+        }
+        Ok(revived)
+    }
+
+    /// The time of the newest dead letter. The current time would be wrong if the clock has been set back since.
+    async fn newest_ms(&self) -> Result<u64, KvError> {
+        let (newest, _) =
+            find(self.store, &DeadFilter::default(), Direction::Reverse, None, 1).await?;
+        Ok(newest.first().map_or(0, |dead| dead.key.at_ms))
+    }
+
+    async fn revive(
+        &self,
+        dead: &Found,
+        row: Option<&[u8]>,
+        into: &mut Revived,
+    ) -> Result<(), KvError> {
+        let replay = Some(into.chunk.id.to_string());
+        match (dead.tenant, row.map(DeliveryRow::decode)) {
+            // This replay already revived the row, and it was dead-lettered again ahead of the cursor.
+            (_, Some(Ok(row))) if row.replay == replay => {}
+            (Some(tenant), Some(Ok(row))) if self.has_a_readable_hook(dead).await? => {
+                let (state, at_ms) = (RowState::Pending, self.now_ms);
+                let row = DeliveryRow { state, attempts: 0, at_ms, error: None, replay, ..row };
+                into.ops.revive(&dead.key, tenant, &row, self.version);
+                into.tenants.insert(tenant);
+                into.chunk.moved += 1;
+            }
+            (Some(tenant), None) => {
+                into.ops.drop_dead(&dead.key, tenant);
+                into.chunk.skipped += 1;
+            }
+            (_, _) => into.chunk.skipped += 1,
+        }
+        Ok(())
+    }
+
+    /// Reads the hook only if it was unreadable at dead-lettering, which may have been under another release.
+    async fn has_a_readable_hook(&self, dead: &Found) -> Result<bool, KvError> {
+        if !dead.hook_id.is_empty() {
+            return Ok(true);
+        }
+        let key = HookKey(dead.key.seq).encode().to_vec();
+        let hook = self.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten();
+        Ok(hook.is_some_and(|hook| Envelope::decode(&hook).is_ok()))
+    }
+}

@@ -1,0 +1,174 @@
+//! Scans the due rows of one tenant.
+
+use crate::model::cf::Cf;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{DueKey, DueValue};
+use crate::ports::KvError;
+use crate::store::{StoreHandle, after, scan};
+
+/// The most scans in one turn of a tenant. More than one is needed only to skip rows that are not synced yet.
+const MAX_SCANS: usize = 8;
+
+/// The minimum number of rows per scan; a tenant's share can be a single row.
+const MIN_ROWS: usize = 16;
+
+/// A due row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Due {
+    pub(crate) key: DueKey,
+    pub(crate) value: DueValue,
+}
+
+impl Due {
+    /// The size of the row's hook.
+    fn bytes(&self) -> usize {
+        usize::try_from(self.value.size).unwrap_or(usize::MAX)
+    }
+}
+
+/// The upper bounds of a scan.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Until {
+    /// Rows due later are not claimed.
+    pub(crate) now_ms: u64,
+    /// The synced mark. Nothing above it may be visible outside the node, so rows of later hooks are skipped.
+    pub(crate) mark: Seq,
+}
+
+/// The allowance of a tenant for one turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    pub(crate) rows: usize,
+    /// Hook bytes. The row that reaches this limit is the last one taken.
+    pub(crate) bytes: usize,
+}
+
+impl Share {
+    pub(crate) fn is_nothing(self) -> bool {
+        self.rows == 0 || self.bytes == 0
+    }
+}
+
+/// The scan state of one tenant during one claim.
+#[derive(Debug)]
+pub(crate) struct TenantScan {
+    pub(crate) tenant: TenantOrd,
+    /// The key at which the next turn starts.
+    start: Vec<u8>,
+    from_ms: u64,
+    /// The previous scan left no row due before this time.
+    reached_ms: u64,
+    /// The tenant has had a turn.
+    scanned: bool,
+    pub(crate) taken: Vec<Due>,
+    /// The total size of the hooks in `taken`.
+    pub(crate) taken_bytes: usize,
+    /// The due time of the first row that was skipped as unsynced.
+    unsynced_ms: Option<u64>,
+    /// The due time of the first row beyond the tenant's share.
+    beyond_ms: Option<u64>,
+    /// The due time of the next future row, if it is within the current second.
+    pub(crate) next_ms: Option<u64>,
+}
+
+impl TenantScan {
+    /// Starts at rows due at `from_ms`. The previous scan left no row due before `reached_ms`.
+    pub(crate) fn new(tenant: TenantOrd, from_ms: u64, reached_ms: u64) -> Self {
+        Self {
+            tenant,
+            start: DueKey::due_between(tenant, from_ms, from_ms).start,
+            from_ms,
+            reached_ms,
+            scanned: false,
+            taken: Vec::new(),
+            taken_bytes: 0,
+            unsynced_ms: None,
+            beyond_ms: None,
+            next_ms: None,
+        }
+    }
+
+    /// Skips the tenant's turn, and assumes that it has more rows due.
+    pub(crate) fn skip_turn(&mut self) {
+        self.beyond_ms.get_or_insert(self.reached_ms);
+    }
+
+    /// Takes due rows up to `share`, oldest first, and returns their number.
+    pub(crate) async fn take(
+        &mut self,
+        store: &StoreHandle,
+        until: Until,
+        share: Share,
+    ) -> Result<usize, KvError> {
+        // Scan to the end of this second, to learn when the next row is due.
+        let end_ms = (until.now_ms / 1_000).saturating_mul(1_000).saturating_add(999);
+        let end = DueKey::due_between(self.tenant, end_ms, end_ms).end;
+        let (mut rows, mut bytes) = (0_usize, 0_usize);
+        (self.scanned, self.beyond_ms) = (true, None);
+        for _ in 0..MAX_SCANS {
+            let want = share.rows.saturating_add(1).max(MIN_ROWS);
+            let page = store.scan(scan(Cf::Index, self.start.clone()..end.clone(), want)).await?;
+            for (key, value) in &page.pairs {
+                // An undecodable key is left in place, for a full check of the store to find.
+                let Some(due) = due(key, value) else { continue };
+                if due.key.at_ms > until.now_ms {
+                    self.next_ms = Some(due.key.at_ms);
+                    return Ok(rows);
+                }
+                if due.key.seq > until.mark {
+                    self.unsynced_ms.get_or_insert(due.key.at_ms);
+                } else if rows >= share.rows || bytes >= share.bytes {
+                    self.beyond_ms = Some(due.key.at_ms);
+                    return Ok(rows);
+                } else {
+                    rows += 1;
+                    bytes = bytes.saturating_add(due.bytes());
+                    self.taken_bytes = self.taken_bytes.saturating_add(due.bytes());
+                    self.taken.push(due);
+                }
+                self.start = after(key);
+            }
+            if !page.more {
+                return Ok(rows);
+            }
+        }
+        self.beyond_ms = self.unsynced_ms;
+        Ok(rows)
+    }
+
+    /// Whether the tenant has more rows due than its share.
+    pub(crate) fn has_more(&self) -> bool {
+        self.beyond_ms.is_some()
+    }
+
+    /// The due time of the first row that is due but was not taken.
+    pub(crate) fn left_ms(&self) -> Option<u64> {
+        self.unsynced_ms.into_iter().chain(self.beyond_ms).min()
+    }
+
+    /// The due time at which the next claim must start: no earlier row is left. The scan has seen every commit up to
+    /// `applied_ms`.
+    pub(crate) fn reached_ms(&self, applied_ms: u64) -> u64 {
+        let last_ms = self.taken.last().map_or(self.reached_ms, |due| due.key.at_ms);
+        self.left_ms().unwrap_or(last_ms.max(applied_ms))
+    }
+
+    /// Whether the tenant has had a turn, so that the scan's results are current.
+    pub(crate) fn has_scanned(&self) -> bool {
+        self.scanned
+    }
+
+    /// Whether the scan left none of the rows that it saw up to the end of `second`.
+    pub(crate) fn emptied(&self, second: u64) -> bool {
+        self.left_ms().is_none_or(|left_ms| left_ms / 1_000 > second)
+    }
+
+    /// Whether the scan started at or before the beginning of `second`.
+    pub(crate) fn covers(&self, second: u64) -> bool {
+        self.scanned && self.from_ms <= second.saturating_mul(1_000)
+    }
+}
+
+fn due(key: &[u8], value: &[u8]) -> Option<Due> {
+    Some(Due { key: DueKey::decode(key)?, value: DueValue::decode(value)? })
+}

@@ -1,0 +1,189 @@
+//! Accounts for in-flight rows (claimed and not finished), to bound the memory that dispatch uses. No I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use crate::dispatch::shares::is_recent;
+use crate::model::ids::TenantOrd;
+use crate::model::keys::ClaimedKey;
+use crate::model::ops::Claimed;
+
+/// Rows, and the bytes of their hooks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Amount {
+    pub(crate) rows: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Amount {
+    pub(crate) fn add(&mut self, size: u32) {
+        self.rows += 1;
+        self.bytes = self.bytes.saturating_add(bytes(size));
+    }
+
+    fn take(&mut self, size: u32) {
+        self.rows = self.rows.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(bytes(size));
+    }
+}
+
+fn bytes(size: u32) -> usize {
+    usize::try_from(size).unwrap_or(usize::MAX)
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    size: u32,
+    ticket: u64,
+}
+
+/// The in-flight rows of a tenant. Kept briefly after its last row finishes.
+#[derive(Debug, Default)]
+struct OfTenant {
+    amount: Amount,
+    /// The time at which the tenant last finished a row.
+    finished_at: Option<Instant>,
+}
+
+/// Every row from its claim to the write of its outcome.
+#[derive(Debug, Default)]
+pub(crate) struct InflightRows {
+    rows: BTreeMap<ClaimedKey, Claim>,
+    tickets: u64,
+    total: Amount,
+    by_tenant: BTreeMap<TenantOrd, OfTenant>,
+}
+
+impl InflightRows {
+    /// Returns a ticket that identifies this claim: a row can be removed while its attempt runs, and then claimed again.
+    pub(crate) fn insert(&mut self, claimed: &Claimed) -> u64 {
+        self.tickets += 1;
+        let claim = Claim { size: claimed.size, ticket: self.tickets };
+        if self.rows.insert(claimed.key(), claim).is_none() {
+            self.total.add(claimed.size);
+            self.by_tenant.entry(claimed.tenant).or_default().amount.add(claimed.size);
+        }
+        self.tickets
+    }
+
+    /// Whether `ticket` is the row's current claim. The result of any other claim must be discarded.
+    pub(crate) fn is_current_claim(&self, key: &ClaimedKey, ticket: u64) -> bool {
+        self.rows.get(key).is_some_and(|claim| claim.ticket == ticket)
+    }
+
+    pub(crate) fn remove(&mut self, claimed: &Claimed) {
+        let Some(Claim { size, ticket: _ }) = self.rows.remove(&claimed.key()) else { return };
+        self.total.take(size);
+        if let Some(of_tenant) = self.by_tenant.get_mut(&claimed.tenant) {
+            of_tenant.amount.take(size);
+        }
+    }
+
+    /// Records that one of a tenant's rows was attempted and its outcome written.
+    pub(crate) fn finished(&mut self, tenant: TenantOrd, now: Instant) {
+        if let Some(of_tenant) = self.by_tenant.get_mut(&tenant) {
+            of_tenant.finished_at = Some(now);
+        }
+    }
+
+    /// Whether a tenant has made progress recently. A tenant whose sinks all hang has not.
+    pub(crate) fn is_progressing(&self, tenant: TenantOrd, now: Instant) -> bool {
+        let of_tenant = self.by_tenant.get(&tenant);
+        is_recent(of_tenant.and_then(|of_tenant| of_tenant.finished_at), now)
+    }
+
+    /// Drops the tenants that have no rows in flight and have finished none recently.
+    pub(crate) fn drop_idle_tenants(&mut self, now: Instant) {
+        self.by_tenant.retain(|_, of_tenant| {
+            of_tenant.amount.rows > 0 || is_recent(of_tenant.finished_at, now)
+        });
+    }
+
+    pub(crate) fn contains(&self, key: &ClaimedKey) -> bool {
+        self.rows.contains_key(key)
+    }
+
+    pub(crate) fn total(&self) -> Amount {
+        self.total
+    }
+
+    /// Up to `count` tenants with the most rows in flight, and their row counts.
+    pub(crate) fn busiest_tenants(&self, count: usize) -> Vec<(TenantOrd, usize)> {
+        let by_tenant = self.by_tenant.iter().map(|(tenant, of)| (*tenant, of.amount.rows));
+        let mut busiest: Vec<_> = by_tenant.filter(|(_, rows)| *rows > 0).collect();
+        busiest.sort_unstable_by_key(|(tenant, rows)| (Reverse(*rows), *tenant));
+        busiest.truncate(count);
+        busiest
+    }
+
+    pub(crate) fn of_tenant(&self, tenant: TenantOrd) -> Amount {
+        self.by_tenant.get(&tenant).map(|of_tenant| of_tenant.amount).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dispatch::shares::PROGRESS_WINDOW;
+    use crate::model::ids::Seq;
+
+    #[test]
+    fn rows_are_counted_in_total_and_by_tenant() {
+        let row =
+            |tenant, seq, size| Claimed { tenant: TenantOrd(tenant), seq: Seq(seq), sink: 0, size };
+        let mut inflight = InflightRows::default();
+        for claimed in [row(1, 1, 10), row(2, 2, 20), row(1, 3, 30), row(1, 3, 30)] {
+            inflight.insert(&claimed);
+        }
+        assert_eq!(inflight.total(), Amount { rows: 3, bytes: 60 });
+        assert_eq!(inflight.of_tenant(TenantOrd(1)), Amount { rows: 2, bytes: 40 });
+        assert_eq!(inflight.busiest_tenants(9), [(TenantOrd(1), 2), (TenantOrd(2), 1)]);
+        assert_eq!(inflight.busiest_tenants(1), [(TenantOrd(1), 2)]);
+        inflight.remove(&row(1, 1, 10));
+        inflight.remove(&row(1, 1, 10));
+        inflight.remove(&row(2, 2, 20));
+        assert_eq!(inflight.total(), Amount { rows: 1, bytes: 30 });
+        assert_eq!(inflight.of_tenant(TenantOrd(2)), Amount::default());
+        assert!(
+            inflight.contains(&row(1, 3, 30).key()) && !inflight.contains(&row(1, 1, 10).key())
+        );
+    }
+
+    #[test]
+    fn a_tenant_counts_as_progressing_briefly_after_its_last_row() {
+        let claimed = Claimed { tenant: TenantOrd(1), seq: Seq(1), sink: 0, size: 10 };
+        let (tenant, now) = (claimed.tenant, Instant::now());
+        let mut inflight = InflightRows::default();
+        inflight.insert(&claimed);
+        assert!(!inflight.is_progressing(tenant, now));
+        inflight.finished(tenant, now);
+        inflight.remove(&claimed);
+        inflight.drop_idle_tenants(now);
+        assert!(inflight.is_progressing(tenant, now) && inflight.busiest_tenants(9).is_empty());
+        assert_eq!(inflight.by_tenant.len(), 1);
+        let later = now + PROGRESS_WINDOW;
+        assert!(!inflight.is_progressing(tenant, later));
+        inflight.drop_idle_tenants(later);
+        assert!(inflight.by_tenant.is_empty());
+        inflight.insert(&claimed);
+        inflight.drop_idle_tenants(later);
+        assert_eq!(inflight.of_tenant(tenant).rows, 1);
+    }
+
+    #[test]
+    fn only_the_latest_claim_of_a_row_is_current() {
+        let claimed = Claimed { tenant: TenantOrd(1), seq: Seq(1), sink: 0, size: 10 };
+        let mut inflight = InflightRows::default();
+        let first = inflight.insert(&claimed);
+        assert!(inflight.is_current_claim(&claimed.key(), first));
+        inflight.remove(&claimed);
+        assert!(!inflight.is_current_claim(&claimed.key(), first));
+        let second = inflight.insert(&claimed);
+        assert!(
+            inflight.is_current_claim(&claimed.key(), second)
+                && !inflight.is_current_claim(&claimed.key(), first)
+        );
+    }
+}

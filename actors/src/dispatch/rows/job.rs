@@ -1,0 +1,55 @@
+//! The unit of work that passes from claim to attempt to settle.
+
+use std::sync::Arc;
+
+use super::targets::Target;
+use crate::model::delivery::DeliveryRow;
+use crate::model::envelope::Envelope;
+use crate::model::keys::LaneKey;
+use crate::model::ops::Claimed;
+use crate::ports::{Delivery, Outcome};
+
+/// A claimed row, ready to be attempted.
+pub(crate) struct Job {
+    pub(crate) claimed: Claimed,
+    /// The lane that this row heads, if any.
+    pub(crate) lane: Option<LaneKey>,
+    /// Identifies the claim; see [`super::inflight::InflightRows::insert`].
+    pub(crate) ticket: u64,
+    pub(crate) row: DeliveryRow,
+    pub(crate) envelope: Arc<Envelope>,
+    pub(crate) target: Arc<Target>,
+}
+
+impl Job {
+    pub(crate) fn delivery(&self) -> Delivery {
+        Delivery {
+            envelope: Arc::clone(&self.envelope),
+            attempt: self.row.attempts.saturating_add(1),
+            replay_id: self.row.replay.clone(),
+            forwarded: self.target.source.forwarded_headers(&self.envelope),
+        }
+    }
+}
+
+/// The result of a job.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum AttemptResult {
+    Returned(Outcome),
+    TimedOut,
+    Panicked,
+    /// Not attempted: the sink's circuit breaker is open until this time, in Unix milliseconds.
+    Parked {
+        until_ms: u64,
+    },
+}
+
+/// A job with its result.
+pub(crate) struct FinishedAttempt {
+    pub(crate) job: Job,
+    pub(crate) end: AttemptResult,
+    /// The end time, in Unix milliseconds.
+    pub(crate) at_ms: u64,
+    /// The duration of the attempt, in milliseconds.
+    pub(crate) took_ms: u64,
+}

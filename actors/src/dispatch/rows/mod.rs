@@ -1,0 +1,8 @@
+//! Types and store reads that claim, attempt and settle all use.
+
+pub(super) mod due;
+pub(super) mod inflight;
+pub(super) mod job;
+pub(super) mod lane_index;
+pub(super) mod outcome;
+pub(super) mod targets;

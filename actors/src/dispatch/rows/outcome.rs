@@ -1,0 +1,212 @@
+//! Decides the outcome of an attempted row. `settle` writes the outcomes in batches.
+
+use tracing::warn;
+
+use super::job::{AttemptResult, FinishedAttempt, Job};
+use crate::model::delivery::{DeliveryRow, RowState};
+use crate::model::keys::{ClearedKey, DueKind, LaneKey};
+use crate::model::ops::{Claimed, Ops};
+use crate::model::retry::{Next, RetryPolicy};
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Event, Events, Outcome};
+
+/// Fixed, because operators filter logs by it.
+const LOG_TARGET: &str = "ankusa_actors::dispatch::outcomes";
+
+/// Outcomes per batch. Writing a batch costs little more than writing one row.
+pub(crate) const BATCH: usize = 256;
+
+/// The most characters kept of a sink's error, because the row is rewritten at every attempt.
+const MAX_REASON_CHARS: usize = 1_000;
+
+/// The reason stored for a row that is parked by an open circuit breaker.
+pub(crate) const BREAKER_OPEN: &str = "breaker open";
+
+/// The settings that determine outcomes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OutcomeRules {
+    pub(crate) retry: RetryPolicy,
+    pub(crate) attempt_timeout_ms: u64,
+    pub(crate) version: ValueVersion,
+}
+
+/// A claimed row and its outcome.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Settled {
+    pub(crate) claimed: Claimed,
+    /// The lane that this row heads, if any.
+    pub(crate) lane: Option<LaneKey>,
+    pub(crate) change: Change,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Delivered,
+    /// Due again after a failed attempt.
+    Retry {
+        row: Vec<u8>,
+        at_ms: u64,
+        kind: DueKind,
+    },
+    /// Due again, without using an attempt.
+    Park {
+        row: Vec<u8>,
+        at_ms: u64,
+        kind: DueKind,
+    },
+    Dead(DeadLetter),
+    /// There is no hook to deliver.
+    NoHook,
+    /// There is no row.
+    NoRow,
+}
+
+/// A row that moves to the dead-letter queue.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DeadLetter {
+    /// The encoded row to write.
+    pub(crate) row: Vec<u8>,
+    pub(crate) at_ms: u64,
+    /// Empty if the hook cannot be read.
+    pub(crate) source_id: String,
+    /// Empty if the hook cannot be read.
+    pub(crate) hook_id: String,
+    /// The sink's label in metrics.
+    pub(crate) sink: &'static str,
+    pub(crate) reason: String,
+}
+
+impl OutcomeRules {
+    /// Turns the result of an attempt into an outcome. `unit` is a random number for jitter, uniform in `[0, 1)`.
+    pub(crate) fn settle(&self, done: FinishedAttempt, unit: f64) -> Settled {
+        let FinishedAttempt { job, end, at_ms, took_ms: _ } = done;
+        let attempt = job.row.attempts.saturating_add(1);
+        let (claimed, lane) = (job.claimed, job.lane);
+        let (next, reason) = match end {
+            AttemptResult::Returned(Outcome::Ok) => {
+                return Settled { claimed, lane, change: Change::Delivered };
+            }
+            AttemptResult::Parked { until_ms } => {
+                let change = self.park(job.row, lane.is_some(), until_ms, BREAKER_OPEN);
+                return Settled { claimed, lane, change };
+            }
+            AttemptResult::Returned(Outcome::Permanent(reason)) => (Next::GiveUp, reason),
+            AttemptResult::Returned(Outcome::RetryAfter { ms, reason }) => {
+                (self.retry.after_asked(attempt, unit, ms), reason)
+            }
+            AttemptResult::Returned(Outcome::Retry(reason)) => {
+                (self.retry.after(attempt, unit), reason)
+            }
+            AttemptResult::TimedOut => {
+                let reason = format!("attempt timed out after {} ms", self.attempt_timeout_ms);
+                (self.retry.after(attempt, unit), reason)
+            }
+            AttemptResult::Panicked => {
+                (self.retry.after(attempt, unit), "the sink panicked".to_owned())
+            }
+        };
+        let reason = truncate_reason(reason);
+        let change = match next {
+            Next::RetryIn(wait_ms) => {
+                let at_ms = at_ms.saturating_add(wait_ms);
+                let error = Some(reason);
+                let row = DeliveryRow { attempts: attempt, at_ms, error, ..job.row };
+                let kind = DueKind::put_back(lane.is_some(), attempt);
+                Change::Retry { row: row.encode(self.version), at_ms, kind }
+            }
+            Next::GiveUp => Change::Dead(self.dead_letter(job, attempt, at_ms, reason)),
+        };
+        Settled { claimed, lane, change }
+    }
+
+    /// Reschedules a row for `until_ms` without using an attempt. Keeps its last error, if it has one.
+    pub(crate) fn park(
+        &self,
+        row: DeliveryRow,
+        is_head: bool,
+        until_ms: u64,
+        why: &'static str,
+    ) -> Change {
+        let kind = DueKind::put_back(is_head, row.attempts);
+        let error = row.error.or_else(|| Some(why.to_owned()));
+        let row = DeliveryRow { at_ms: until_ms, error, ..row };
+        Change::Park { row: row.encode(self.version), at_ms: until_ms, kind }
+    }
+
+    fn dead_letter(&self, job: Job, attempts: u32, at_ms: u64, reason: String) -> DeadLetter {
+        let Job { claimed: _, lane: _, ticket: _, row, envelope, target } = job;
+        let error = Some(reason.clone());
+        let row = DeliveryRow { state: RowState::Dead, attempts, at_ms, error, ..row };
+        DeadLetter {
+            row: row.encode(self.version),
+            at_ms,
+            source_id: envelope.source_id.clone(),
+            hook_id: envelope.id.to_string(),
+            sink: target.sink.kind(),
+            reason,
+        }
+    }
+}
+
+/// Truncates a reason to `MAX_REASON_CHARS`.
+pub(crate) fn truncate_reason(mut reason: String) -> String {
+    if let Some((end, _)) = reason.char_indices().nth(MAX_REASON_CHARS) {
+        reason.truncate(end);
+    }
+    reason
+}
+
+impl Settled {
+    /// Adds the outcome to a batch. If that deletes the row, returns its cleared marker, so that the caller can check the
+    /// hook's remaining obligations.
+    pub(crate) fn write(&self, ops: &mut Ops) -> Option<ClearedKey> {
+        let claimed = &self.claimed;
+        match &self.change {
+            Change::Delivered => return Some(ops.delivered(claimed)),
+            Change::NoHook => return Some(ops.drop_row(claimed)),
+            Change::Retry { row, at_ms, kind } | Change::Park { row, at_ms, kind } => {
+                ops.park(claimed, row, *at_ms, *kind);
+            }
+            Change::Dead(dead) => dead.write(claimed, ops),
+            Change::NoRow => ops.drop_claim(claimed),
+        }
+        None
+    }
+
+    /// Whether the outcome is final for the row, so that its lane advances.
+    pub(crate) const fn ends_the_row(&self) -> bool {
+        match self.change {
+            Change::Delivered | Change::Dead(_) | Change::NoHook | Change::NoRow => true,
+            Change::Retry { .. } | Change::Park { .. } => false,
+        }
+    }
+
+    /// Whether the outcome counts as a finished attempt, successful or not.
+    pub(crate) const fn was_attempted(&self) -> bool {
+        match self.change {
+            Change::Delivered | Change::Retry { .. } | Change::Dead(_) => true,
+            Change::Park { .. } | Change::NoHook | Change::NoRow => false,
+        }
+    }
+
+    /// The row's next due time, if it has one.
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        match self.change {
+            Change::Retry { at_ms, .. } | Change::Park { at_ms, .. } => Some(at_ms),
+            Change::Delivered | Change::Dead(_) | Change::NoHook | Change::NoRow => None,
+        }
+    }
+}
+
+impl DeadLetter {
+    fn write(&self, claimed: &Claimed, ops: &mut Ops) {
+        ops.dead(claimed, &self.row, self.at_ms, &self.source_id, &self.hook_id);
+    }
+
+    /// Logs and counts the dead letter. Call it after the write.
+    pub(crate) fn report(&self, instance: &str, events: &dyn Events) {
+        let Self { source_id, hook_id, sink, reason, row: _, at_ms: _ } = self;
+        warn!(target: LOG_TARGET, %instance, source = %source_id, hook = %hook_id, sink, %reason, "delivery is now a dead letter; moved to the dead-letter queue");
+        events.emit(&Event::DeadLettered { source_id, sink });
+    }
+}

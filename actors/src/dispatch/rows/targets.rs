@@ -1,0 +1,281 @@
+//! Binds a row to the sink that it is delivered to. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::model::ids::DEFAULT_TENANT;
+use crate::ports::Sink;
+use crate::sources::{Found, Source, SourceSet};
+
+/// One sink of one source. Each target has its own queue, concurrency limit and circuit breaker.
+pub(crate) struct Target {
+    pub(crate) key: usize,
+    pub(crate) source: Arc<Source>,
+    pub(crate) sink: Arc<dyn Sink>,
+    /// The sink is disabled.
+    is_off: bool,
+}
+
+/// The targets of all sources.
+#[derive(Default)]
+pub(crate) struct Targets {
+    set: Arc<SourceSet>,
+    by_source: BTreeMap<String, Vec<Arc<Target>>>,
+    /// The targets of enabled sources, by owner. Disabled sinks are included, because they also get rows.
+    by_tenant: BTreeMap<String, Vec<Arc<Target>>>,
+    /// For each owner, the time at which one of its sources was last changed or deleted, in Unix milliseconds.
+    changed_ms: BTreeMap<String, u64>,
+    next_key: usize,
+}
+
+/// The reason that a row cannot be bound to a sink.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Unbound {
+    /// The sink or its source is missing or disabled. The text becomes the dead-letter reason.
+    Gone(String),
+    /// The sink may exist, but its source cannot be read now.
+    Waits(&'static str),
+}
+
+impl Targets {
+    pub(crate) fn new(set: Arc<SourceSet>) -> Self {
+        let mut targets = Self::default();
+        targets.follow(set, 0);
+        targets
+    }
+
+    /// Adopts the current sources, and returns false if nothing changed. An unchanged source keeps its targets, and so its
+    /// circuit breakers. A changed source gets new targets, so earlier failures no longer count.
+    pub(crate) fn follow(&mut self, set: Arc<SourceSet>, now_ms: u64) -> bool {
+        if Arc::ptr_eq(&set, &self.set) {
+            return false;
+        }
+        let mut before = std::mem::take(&mut self.by_source);
+        self.by_tenant.clear();
+        for source in set.sources.iter() {
+            let kept = before.remove(&source.id).filter(|targets| {
+                targets.iter().all(|target| Arc::ptr_eq(&target.source, source))
+                    && targets.len() == source.sinks.len()
+            });
+            let targets = kept.unwrap_or_else(|| self.targets_of(source));
+            let on = targets.iter().filter(|_| !source.switches.is_off);
+            self.by_tenant.entry(source.tenant.clone()).or_default().extend(on.cloned());
+            self.by_source.insert(source.id.clone(), targets);
+        }
+        for old in self.set.sources.iter() {
+            if !matches!(set.find(&old.id), Found::Source(new) if Arc::ptr_eq(old, new)) {
+                self.changed_ms.insert(old.tenant.clone(), now_ms);
+            }
+        }
+        self.set = set;
+        true
+    }
+
+    fn targets_of(&mut self, source: &Arc<Source>) -> Vec<Arc<Target>> {
+        let first = self.next_key;
+        self.next_key += source.sinks.len();
+        let target = |(at, sink): (usize, &Arc<dyn Sink>)| {
+            Arc::new(Target {
+                key: first + at,
+                source: Arc::clone(source),
+                sink: Arc::clone(sink),
+                is_off: source.switches.sinks_off.contains(&at),
+            })
+        };
+        source.sinks.iter().enumerate().map(target).collect()
+    }
+
+    /// Every sink that a row due at or after `from_ms` can target, for the sources of these owners; may contain duplicates.
+    /// Returns `None` if such a row may target a sink that no longer exists.
+    pub(crate) fn of_owners<'a>(
+        &'a self,
+        owners: impl Iterator<Item = &'a str> + Clone,
+        from_ms: u64,
+    ) -> Option<impl Iterator<Item = &'a Target>> {
+        let mut changes = owners.clone().filter_map(|owner| self.changed_ms.get(owner));
+        let targets = owners.filter_map(|owner| self.by_tenant.get(owner)).flatten();
+        changes.all(|changed_ms| *changed_ms < from_ms).then(|| targets.map(Arc::as_ref))
+    }
+
+    /// The keys of all targets.
+    pub(crate) fn keys(&self) -> BTreeSet<usize> {
+        self.by_source.values().flatten().map(|target| target.key).collect()
+    }
+
+    /// Finds a row's sink by the index and module stored when its hook was acked. If that index now has another module,
+    /// falls back to the only sink with the stored module.
+    ///
+    /// # Errors
+    /// The reason that there is no such sink.
+    pub(crate) fn bind(
+        &self,
+        source_id: &str,
+        sink: u16,
+        module: Option<&str>,
+    ) -> Result<&Arc<Target>, Unbound> {
+        let Some(targets) = self.by_source.get(source_id) else {
+            return Err(match self.set.find(source_id) {
+                Found::Unreadable => Unbound::Waits("the source cannot be read"),
+                Found::Source(_) | Found::Unknown => {
+                    Unbound::Gone(format!("source gone: no source {source_id:?} is configured"))
+                }
+            });
+        };
+        let target = at(targets, source_id, sink, module).map_err(Unbound::Gone)?;
+        if target.source.switches.is_off {
+            Err(Unbound::Gone(format!("source disabled: {source_id:?} has enabled: false")))
+        } else if target.is_off {
+            let reason = format!("sink disabled: its sink of {source_id:?} has enabled: false");
+            Err(Unbound::Gone(reason))
+        } else {
+            Ok(target)
+        }
+    }
+}
+
+/// The owners of the sources from which a tenant can have hooks, given that it has one from `source`: the tenant itself,
+/// the owner of `source`, and with `url_tenants` the owner of the shared sources.
+pub(crate) fn owners<'a>(
+    tenant: &'a str,
+    source: &'a Source,
+    url_tenants: bool,
+) -> impl Iterator<Item = &'a str> + Clone {
+    [tenant, &source.tenant].into_iter().chain(url_tenants.then_some(DEFAULT_TENANT))
+}
+
+fn at<'a>(
+    targets: &'a [Arc<Target>],
+    source_id: &str,
+    sink: u16,
+    module: Option<&str>,
+) -> Result<&'a Arc<Target>, String> {
+    let Some(module) = module else {
+        return Err(format!("sink gone: sink {sink} was stored without a module"));
+    };
+    if let Some(target) = targets.get(usize::from(sink)).filter(|at| at.is(module)) {
+        return Ok(target);
+    }
+    let mut same = targets.iter().filter(|target| target.is(module));
+    match (same.next(), same.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err(format!("sink gone: source {source_id:?} has no {module}")),
+        (Some(_), Some(_)) => Err(format!(
+            "sink gone: source {source_id:?} has several {module} and none of them is sink {sink}"
+        )),
+    }
+}
+
+impl Target {
+    fn is(&self, module: &str) -> bool {
+        self.sink.module() == module
+    }
+}
+
+#[cfg(all(test, feature = "sim"))]
+mod tests {
+    use super::*;
+    use crate::model::forward::ForwardPolicy;
+    use crate::model::rate_limit::Limits;
+    use crate::model::source::OnVerifyFailure;
+    use crate::model::stored_source::SourceName;
+    use crate::model::verify::Verifier;
+    use crate::ports::sim::SimSink;
+    use crate::sources::{Answers, LaneRules, Sources, Switches};
+
+    fn set(sources: impl IntoIterator<Item = Arc<Source>>) -> Arc<SourceSet> {
+        let none = BTreeMap::new();
+        Arc::new(SourceSet::new(&sources.into_iter().collect(), BTreeMap::new(), none))
+    }
+
+    fn source(id: &str, modules: &[&'static str]) -> Arc<Source> {
+        let sink_of =
+            |module: &&'static str| -> Arc<dyn Sink> { Arc::new(SimSink::new(module, "sim")) };
+        let sinks: Vec<_> = modules.iter().map(sink_of).collect();
+        Arc::new(Source {
+            id: id.to_owned(),
+            tenant: "default".to_owned(),
+            verifier: Verifier::None,
+            passed: Verifier::None.passed(),
+            answers: Answers::default(),
+            on_verify_failure: OnVerifyFailure::Reject,
+            modules: Source::modules_of(&sinks),
+            sinks,
+            lanes: LaneRules::default(),
+            dedupe: None,
+            forward: ForwardPolicy::All,
+            stored_headers: Default::default(),
+            trust_url_tenant: false,
+            rate_limit: Limits::default(),
+            switches: Switches::default(),
+        })
+    }
+
+    fn gone(reason: &str) -> Unbound {
+        Unbound::Gone(reason.to_owned())
+    }
+
+    fn bound(modules: &[&'static str], sink: u16, module: Option<&str>) -> Result<usize, Unbound> {
+        let targets = Targets::new(set([source("s", modules)]));
+        targets.bind("s", sink, module).map(|target| target.key)
+    }
+
+    #[test]
+    fn a_row_keeps_its_place_or_finds_the_only_sink_of_its_module() {
+        assert_eq!(bound(&["A", "B"], 0, Some("A")), Ok(0));
+        assert_eq!(bound(&["A", "B"], 1, Some("B")), Ok(1));
+        assert_eq!(bound(&["A", "A"], 1, Some("A")), Ok(1));
+        assert_eq!(bound(&["B", "A"], 0, Some("A")), Ok(1), "reordered");
+        assert_eq!(bound(&["A"], 3, Some("A")), Ok(0), "moved up");
+    }
+
+    #[test]
+    fn a_row_without_a_sink_gets_a_reason() {
+        let why =
+            |modules: &[&'static str], sink, module| bound(modules, sink, module).unwrap_err();
+        assert_eq!(why(&["B"], 0, Some("A")), gone(r#"sink gone: source "s" has no A"#));
+        assert_eq!(
+            why(&["B", "A", "A"], 0, Some("A")),
+            gone(r#"sink gone: source "s" has several A and none of them is sink 0"#)
+        );
+        assert_eq!(
+            why(&["B"], 0xffff, None),
+            gone("sink gone: sink 65535 was stored without a module")
+        );
+        let targets = Targets::new(Arc::default());
+        assert_eq!(
+            targets.bind("s", 0, Some("A")).map(|target| target.key),
+            Err(gone(r#"source gone: no source "s" is configured"#))
+        );
+    }
+
+    #[test]
+    fn a_row_of_a_source_that_cannot_be_read_waits() {
+        let waits = Err(Unbound::Waits("the source cannot be read"));
+        let configured = Sources::from_iter([source("s", &["A"])]);
+        let loading = Targets::new(Arc::new(SourceSet::loading(&configured)));
+        assert_eq!(loading.bind("acme.s", 0, Some("A")).map(|target| target.key), waits);
+        assert_eq!(loading.bind("s", 0, Some("A")).map(|target| target.key), Ok(0));
+        let no_source = gone(r#"source gone: no source "other" is configured"#);
+        assert_eq!(loading.bind("other", 0, Some("A")).map(|at| at.key), Err(no_source));
+        let name = SourceName::new("acme", "s").unwrap();
+        let unreadable = BTreeMap::from([(name, "why".to_owned())]);
+        let read = SourceSet::new(&configured, BTreeMap::new(), unreadable);
+        let read = Targets::new(Arc::new(read));
+        assert_eq!(read.bind("acme.s", 0, Some("A")).map(|target| target.key), waits);
+        let no_source = gone(r#"source gone: no source "acme.t" is configured"#);
+        assert_eq!(read.bind("acme.t", 0, Some("A")).map(|at| at.key), Err(no_source));
+    }
+
+    #[test]
+    fn only_what_was_changed_gets_new_keys() {
+        let (kept, changed) = (source("kept", &["A"]), source("changed", &["A", "B"]));
+        let first = set([Arc::clone(&kept), changed]);
+        let mut targets = Targets::new(Arc::clone(&first));
+        let key = |targets: &Targets, id: &str| targets.bind(id, 0, Some("A")).unwrap().key;
+        assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (0, 2));
+        assert!(!targets.follow(first, 0));
+        assert!(targets.follow(set([kept, source("changed", &["A"]), source("new", &["A"])]), 0));
+        assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (3, 2));
+        assert_eq!(targets.keys(), BTreeSet::from([2, 3, 4]));
+    }
+}

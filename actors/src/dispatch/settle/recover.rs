@@ -1,0 +1,209 @@
+//! Repairs the state that a previous incarnation of the actor, or a failed write, may have left in the store.
+
+use crate::dispatch::rows::inflight::InflightRows;
+use crate::dispatch::rows::lane_index::{heads_of, lane_of_head};
+use crate::model::cf::Cf;
+use crate::model::counters;
+use crate::model::counters::Field;
+use crate::model::delivery::{DeliveryRow, DeliveryRowError};
+use crate::model::ids::TenantOrd;
+use crate::model::keys::{
+    ActiveKey, ClaimedKey, CounterKey, DueKey, DueKind, DueValue, LaneKey, SizeValue, TenantKey,
+    is_sentinel,
+};
+use crate::model::ops::{Claimed, Ops};
+use crate::ports::KvError;
+use crate::store::{RowWriter, StoreHandle, after, scan};
+
+/// Rows or tenants examined in one batch.
+const CHUNK: usize = 512;
+
+/// Makes the row of every orphaned claim (one that is not in `inflight`) due now. A claim without a row is dropped; a row
+/// without a hook is detected at its next claim. The changes are durable on return. Returns the number of orphans.
+pub(crate) async fn recover_claims(
+    writer: &mut RowWriter,
+    inflight: &InflightRows,
+    now_ms: u64,
+) -> Result<usize, KvError> {
+    let mut range = ClaimedKey::all();
+    let mut recovered = 0;
+    loop {
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let orphans: Vec<Claimed> = page
+            .pairs
+            .iter()
+            .filter_map(|(key, value)| {
+                Some(Claimed::new(ClaimedKey::decode(key)?, SizeValue::decode(value)?))
+            })
+            .filter(|claimed| !inflight.contains(&claimed.key()))
+            .collect();
+        recovered += recover_chunk(writer, &orphans, now_ms).await?;
+        match page.pairs.last() {
+            Some((last, _)) if page.more => range.start = after(last),
+            Some(_) | None => break,
+        }
+    }
+    if recovered > 0 {
+        writer.store().sync().await?;
+    }
+    Ok(recovered)
+}
+
+async fn recover_chunk(
+    writer: &mut RowWriter,
+    orphans: &[Claimed],
+    now_ms: u64,
+) -> Result<usize, KvError> {
+    if orphans.is_empty() {
+        return Ok(0);
+    }
+    let keys = orphans.iter().map(|claimed| claimed.row().encode().to_vec()).collect();
+    let rows = writer.store().multi_get(Cf::Deliveries, keys).await?;
+    let rows: Vec<_> = rows.into_iter().map(|row| Some(DeliveryRow::decode(&row?))).collect();
+    let heads = heads_among(writer.store(), orphans, &rows).await?;
+    let mut ops = Ops::default();
+    for ((claimed, row), lane) in orphans.iter().zip(rows).zip(heads) {
+        match (row, lane) {
+            (Some(row), lane) => {
+                // An undecodable row is dead-lettered, with the reason, at its next claim.
+                let attempts = row.map_or(0, |row| row.attempts);
+                ops.recover(claimed, now_ms, DueKind::recovered(lane.is_some(), attempts));
+            }
+            (None, lane) => {
+                ops.drop_claim(claimed);
+                if let Some(lane) = lane {
+                    ops.end_lane(lane);
+                    ops.mark_lane(lane);
+                }
+            }
+        }
+    }
+    writer.apply(ops.finish()).await?;
+    Ok(orphans.len())
+}
+
+/// The lane of each row that is the head of one.
+async fn heads_among(
+    store: &StoreHandle,
+    claims: &[Claimed],
+    rows: &[Option<Result<DeliveryRow, DeliveryRowError>>],
+) -> Result<Vec<Option<LaneKey>>, KvError> {
+    let mut lanes = Vec::with_capacity(claims.len());
+    for (claimed, row) in claims.iter().zip(rows) {
+        lanes.push(match row {
+            Some(Ok(row)) => row.lane.map(|lane| LaneKey { tenant: claimed.tenant, lane }),
+            Some(Err(_)) | None => lane_of_head(store, claimed.key()).await?,
+        });
+    }
+    let named: Vec<LaneKey> = lanes.iter().flatten().copied().collect();
+    let mut heads = heads_of(store, &named).await?.into_iter();
+    for (lane, claimed) in lanes.iter_mut().zip(claims) {
+        *lane = lane.filter(|_| heads.next().flatten() == Some(claimed.row()));
+    }
+    Ok(lanes)
+}
+
+/// Makes every row that is due after `horizon_ms` due now, and returns their number. No delay is that long, so the clock
+/// has been set back since the row was written, and the row would otherwise wait for the clock to catch up.
+pub(crate) async fn reset_future_rows(
+    writer: &mut RowWriter,
+    now_ms: u64,
+    horizon_ms: u64,
+) -> Result<usize, KvError> {
+    let mut range = ActiveKey::after(horizon_ms / 1_000);
+    let mut pulled = 0;
+    loop {
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        for marker in page.pairs.iter().filter_map(|(key, _)| ActiveKey::decode(key)) {
+            pulled += reset_second(writer, marker, now_ms).await?;
+        }
+        match page.pairs.last() {
+            Some((last, _)) if page.more => range.start = after(last),
+            Some(_) | None => return Ok(pulled),
+        }
+    }
+}
+
+/// Moves the rows of one marker, then removes the marker. Only dispatch writes future due times, so no commit can race.
+async fn reset_second(
+    writer: &mut RowWriter,
+    marker: ActiveKey,
+    now_ms: u64,
+) -> Result<usize, KvError> {
+    let from_ms = marker.second.saturating_mul(1_000);
+    let mut range = DueKey::due_between(marker.tenant, from_ms, from_ms.saturating_add(999));
+    let mut pulled = 0;
+    loop {
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), CHUNK)).await?;
+        let mut ops = Ops::default();
+        for (key, value) in &page.pairs {
+            if let (Some(key), Some(value)) = (DueKey::decode(key), DueValue::decode(value)) {
+                ops.move_due(&key, value, now_ms);
+                pulled += 1;
+            }
+        }
+        let next = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
+        if next.is_none() {
+            ops.unmark_active(marker);
+        }
+        writer.apply(ops.finish()).await?;
+        match next {
+            Some(next) => range.start = next,
+            None => return Ok(pulled),
+        }
+    }
+}
+
+/// Restores the marker of each tenant's first due row if it is missing, and calls `found` with that row before the write.
+///
+/// Dispatch removes a marker and then checks whether a concurrent commit added a row. A crash between the two steps would
+/// leave that row undiscoverable.
+pub(crate) async fn restore_markers(
+    writer: &mut RowWriter,
+    mut found: impl FnMut(DueKey),
+) -> Result<(), KvError> {
+    let mut range = TenantKey::all();
+    loop {
+        let page = writer.store().scan(scan(Cf::Tenants, range.clone(), CHUNK)).await?;
+        let tenants: Vec<TenantOrd> = page
+            .pairs
+            .iter()
+            .filter(|(key, value)| !is_sentinel(Cf::Tenants, key, value))
+            .filter_map(|(key, _)| TenantKey::decode(key))
+            .map(|TenantKey(tenant)| tenant)
+            .collect();
+        let mut ops = Ops::default();
+        for tenant in with_rows(writer.store(), &tenants).await? {
+            if let Some(due) = unmarked(writer.store(), tenant).await? {
+                found(due);
+                ops.mark_active(due.active());
+            }
+        }
+        writer.apply(ops.finish()).await?;
+        match page.pairs.last() {
+            Some((last, _)) if page.more => range.start = after(last),
+            Some(_) | None => return Ok(()),
+        }
+    }
+}
+
+/// A tenant's first due row, if it has no marker.
+async fn unmarked(store: &StoreHandle, tenant: TenantOrd) -> Result<Option<DueKey>, KvError> {
+    let first = store.scan(scan(Cf::Index, DueKey::of_tenant(tenant), 2)).await?;
+    let mut keys = first.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
+    let Some(due) = keys.next().and_then(|(key, _)| DueKey::decode(key)) else { return Ok(None) };
+    Ok(store.get(Cf::Index, &due.active().encode())?.is_none().then_some(due))
+}
+
+/// The tenants whose counters show a waiting row or cannot be decoded.
+async fn with_rows(store: &StoreHandle, tenants: &[TenantOrd]) -> Result<Vec<TenantOrd>, KvError> {
+    let mut waiting = vec![false; tenants.len()];
+    for field in [Field::Pending, Field::Scheduled] {
+        let key = |tenant: &TenantOrd| CounterKey { tenant: *tenant, field }.encode().to_vec();
+        let counts = store.multi_get(Cf::Counters, tenants.iter().map(key).collect()).await?;
+        for (waits, count) in waiting.iter_mut().zip(counts) {
+            *waits |= count.is_some_and(|count| counters::read(&count) != Some(0));
+        }
+    }
+    Ok(tenants.iter().zip(waiting).filter(|(_, waits)| *waits).map(|(tenant, _)| *tenant).collect())
+}

@@ -1,0 +1,97 @@
+//! The timer that starts the next turn, the snapshot published after each turn, and the drain at shutdown.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::DispatchState;
+use crate::dispatch::{DispatchMsg, DispatchSnapshot};
+use crate::ports::KvError;
+
+/// Fixed, because operators filter logs by it.
+const LOG_TARGET: &str = "ankusa_actors::dispatch::state::stop";
+
+/// The part of the shutdown time reserved for the last write: this much, or a tenth if that is less.
+const LAST_WRITE: Duration = Duration::from_secs(1);
+
+/// The interval at which outcomes are written during shutdown.
+const DRAIN_STEP: Duration = Duration::from_millis(10);
+
+impl DispatchState {
+    pub(super) fn set_timer(&mut self) {
+        let now = Instant::now();
+        let mut at = self.next_housekeeping;
+        if let Some(deadline) = self.outcomes.deadline() {
+            at = at.min(deadline);
+        }
+        if self.has_capacity() {
+            let wait_ms = self.next_scan_ms.saturating_sub(self.clock.now_ms());
+            at = at.min(now + Duration::from_millis(wait_ms.min(1_000)));
+            at = if self.woken || self.scan_requested { at.min(self.scan_after) } else { at };
+        }
+        self.set_timer_at(at);
+    }
+
+    pub(super) fn set_timer_at(&mut self, at: Instant) {
+        if let Some((set, timer)) = &self.timer {
+            if *set <= at {
+                return;
+            }
+            timer.abort();
+        }
+        let wait = at.saturating_duration_since(Instant::now());
+        let timer = self.myself.send_after(wait, || DispatchMsg::Timer);
+        self.timer = Some((at, timer.abort_handle()));
+    }
+
+    pub(super) fn publish_snapshot(&self) {
+        let (counts, inflight) = (self.attempts.counts(), self.inflight.total());
+        let snapshot = DispatchSnapshot {
+            running: counts.running,
+            claimed: inflight.rows,
+            claimed_bytes: u64::try_from(inflight.bytes).unwrap_or(u64::MAX),
+            runnable: counts.runnable,
+            breakers_open: counts.breakers_open,
+            resting: self.claims.resting(),
+            oldest_due_at_ms: self.oldest_due_at_ms,
+            linger: self.pressure.linger(),
+        };
+        self.args.handle.snapshot.send_if_modified(|shown| {
+            let is_new = *shown != snapshot;
+            *shown = snapshot;
+            is_new
+        });
+    }
+
+    /// Waits for running attempts, for about the attempt timeout, and writes their outcomes. Rows that are still claimed
+    /// afterwards are due again at the next start.
+    pub(in crate::dispatch) async fn drain(&mut self) {
+        self.attempts.stop();
+        self.stopping = true;
+        let limit = Duration::from_millis(self.args.config.attempt_timeout_ms);
+        let deadline = Instant::now() + (limit - LAST_WRITE.min(limit / 10));
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let ended = self.attempts.ended(DRAIN_STEP.min(left)).await;
+            let flushed = self.flush_while_stopping().await;
+            let rows = self.attempts.done() + self.outcomes.unwritten();
+            if (ended && rows == 0) || left.is_zero() {
+                if rows > 0 {
+                    warn!(target: LOG_TARGET, rows, error = ?flushed.err(), "delivery outcomes were not written; these deliveries will be attempted again");
+                }
+                return;
+            }
+            if ended {
+                sleep(DRAIN_STEP).await;
+            }
+        }
+    }
+
+    async fn flush_while_stopping(&mut self) -> Result<(), KvError> {
+        if self.attempts.done() + self.outcomes.unwritten() == 0 || !self.resync().await? {
+            return Ok(());
+        }
+        self.flush().await
+    }
+}

@@ -1,0 +1,322 @@
+//! The state of the Dispatch actor, and one turn of its work.
+
+mod claiming;
+mod lifecycle;
+mod operator;
+mod resync;
+mod sources;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::ActorRef;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::attempt::breaker::BreakerPolicy;
+use super::attempt::runner::{Attempts, AttemptsArgs};
+use super::attempt::scheduler::{Limits, Scheduler};
+use super::backpressure::{Pressure, Reading};
+use super::canary;
+use super::claim::Claims;
+use super::claim::load::Claiming;
+use super::claim::unclaimed::Unclaimed;
+use super::commits::Commits;
+use super::lanes::{Handover, Lanes};
+use super::rows::inflight::InflightRows;
+use super::rows::job::AttemptResult;
+use super::rows::outcome::{Change, DeadLetter, OutcomeRules, Settled};
+use super::rows::targets::Targets;
+use super::settle::buffer::OutcomeBuffer;
+use super::shares::Percents;
+use super::{DispatchArgs, DispatchMsg};
+use crate::model::ids::TenantOrd;
+use crate::model::retry::RetryPolicy;
+use crate::ports::{Clock, KvError, Outcome};
+use crate::queue::reclaim::Sweep;
+use crate::store::RowWriter;
+
+/// The interval between checks for what no message reports: clock changes, a reopened store, leftover markers.
+const HOUSEKEEPING: Duration = Duration::from_secs(1);
+
+/// Every nth housekeeping sweeps the markers of cleared obligations.
+const SWEEP_EVERY: u64 = 60;
+
+/// Pages claimed, or chunks swept, before the actor returns to its mailbox.
+const STEPS_PER_TURN: usize = 8;
+
+/// The most tenants that a gauge reports. Tenants are unbounded, and each is a time series.
+pub const TENANTS_SHOWN: usize = 32;
+
+/// The result of a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TurnResult {
+    Done,
+    /// More work is ready immediately.
+    MoreWork,
+    /// The store has to be reopened first.
+    StoreNotReady,
+}
+
+pub struct DispatchState {
+    args: DispatchArgs,
+    myself: ActorRef<DispatchMsg>,
+    clock: Arc<dyn Clock>,
+    targets: Targets,
+    rules: OutcomeRules,
+    attempts: Attempts,
+    writer: RowWriter,
+    inflight: InflightRows,
+    outcomes: OutcomeBuffer,
+    commits: Commits,
+    claims: Claims,
+    lanes: Lanes,
+    sweep: Sweep,
+    pressure: Pressure,
+    /// No new attempt starts.
+    stopping: bool,
+    /// Whether the claims of the previous incarnation have been recovered.
+    started: bool,
+    /// Whether the markers that it may have lost have been restored.
+    restored: bool,
+    /// Hooks may have been synced.
+    woken: bool,
+    /// There may be other rows to claim.
+    scan_requested: bool,
+    /// The last claim filled its page, and more rows are due.
+    page_was_full: bool,
+    /// The due rows that the last claim did not take.
+    unclaimed: Unclaimed,
+    /// Earlier wake-ups are deferred until this time, unless dispatch is otherwise idle.
+    scan_after: Instant,
+    /// The latest time for the next claim, in Unix milliseconds.
+    next_scan_ms: u64,
+    oldest_due_at_ms: Option<u64>,
+    next_housekeeping: Instant,
+    housekeepings: u64,
+    timer: Option<(Instant, AbortHandle)>,
+    /// The last turn failed with a store error, and that was logged.
+    store_error_logged: bool,
+}
+
+impl DispatchState {
+    pub(super) fn new(args: DispatchArgs, myself: ActorRef<DispatchMsg>) -> Self {
+        let config = &args.config;
+        let clock = Arc::clone(&args.clock);
+        let limits = Limits {
+            total: config.concurrency.max(1),
+            per_key: config.sink_concurrency.unwrap_or(config.concurrency).max(1),
+            stalled: config.stalled(),
+            percents: if canary::NO_SHARES {
+                Percents { share: 100, start: 100 }
+            } else {
+                config.tenants.percents()
+            },
+        };
+        let attempts = Attempts::new(AttemptsArgs {
+            scheduler: Scheduler::new(limits, BreakerPolicy::new(config)),
+            attempt_timeout: Duration::from_millis(config.attempt_timeout_ms),
+            clock: Arc::clone(&clock),
+            events: Arc::clone(&args.events),
+            owner: myself.clone(),
+        });
+        let claims = Claims::new(config, args.url_tenants);
+        let retry = RetryPolicy::from(config.retry);
+        let attempt_timeout_ms = config.attempt_timeout_ms;
+        Self {
+            myself,
+            targets: Targets::new(args.sources.now()),
+            rules: OutcomeRules { retry, attempt_timeout_ms, version: args.version },
+            attempts,
+            writer: RowWriter::new(args.store.clone()),
+            inflight: InflightRows::default(),
+            outcomes: OutcomeBuffer::default(),
+            commits: Commits::new(args.handle.synced.subscribe(), args.mark.get()),
+            claims,
+            lanes: Lanes::new(),
+            sweep: Sweep::of_dispatch(),
+            pressure: Pressure::new(args.max_linger, reading(&args)),
+            stopping: false,
+            started: false,
+            restored: false,
+            woken: false,
+            scan_requested: true,
+            page_was_full: false,
+            unclaimed: Unclaimed::Nothing,
+            scan_after: Instant::now(),
+            next_scan_ms: 0,
+            oldest_due_at_ms: None,
+            next_housekeeping: Instant::now() + HOUSEKEEPING,
+            housekeepings: 0,
+            timer: None,
+            store_error_logged: false,
+            clock,
+            args,
+        }
+    }
+
+    pub(super) async fn woken(&mut self) {
+        self.args.handle.bell.answered();
+        self.woken = true;
+        self.turn().await;
+    }
+
+    pub(super) async fn timer_fired(&mut self) {
+        self.timer = None;
+        self.turn().await;
+    }
+
+    /// Does the pending work, and sets the timer for the next turn.
+    pub(super) async fn turn(&mut self) {
+        self.commits.receive();
+        self.run_housekeeping();
+        self.adopt_sources();
+        let worked = self.work().await;
+        if let Err(error) = &worked
+            && !self.store_error_logged
+        {
+            warn!(%error, "dispatch cannot use the store; paused until the store recovers");
+        }
+        self.store_error_logged = worked.is_err();
+        self.attempts.set_has_backlog(self.page_was_full || self.unclaimed.exists());
+        self.attempts.fill();
+        self.publish_snapshot();
+        match worked {
+            Ok(TurnResult::Done) => self.set_timer(),
+            // Let other messages in before continuing.
+            Ok(TurnResult::MoreWork) => self.set_timer_at(Instant::now()),
+            Ok(TurnResult::StoreNotReady) | Err(_) => self.set_timer_at(self.next_housekeeping),
+        }
+    }
+
+    fn run_housekeeping(&mut self) {
+        let now = Instant::now();
+        if now < self.next_housekeeping {
+            return;
+        }
+        self.next_housekeeping = now + HOUSEKEEPING;
+        self.housekeepings += 1;
+        self.scan_requested |= self.commits.check(self.args.mark.get());
+        self.inflight.drop_idle_tenants(now);
+        self.args.handle.tenants.send_replace(self.inflight.busiest_tenants(TENANTS_SHOWN).into());
+        if self.housekeepings.is_multiple_of(SWEEP_EVERY) && !self.sweep.is_under_way() {
+            self.sweep.begin();
+        }
+    }
+
+    async fn work(&mut self) -> Result<TurnResult, KvError> {
+        if !self.resync().await? {
+            return Ok(TurnResult::StoreNotReady);
+        }
+        self.restore_markers().await?;
+        for _ in 0..STEPS_PER_TURN {
+            self.flush_due().await?;
+            if !self.wants_to_claim() {
+                break;
+            }
+            self.claim().await?;
+            self.attempts.fill();
+        }
+        // One chunk per turn: an archived backlog has a marker for each of its hooks.
+        self.sweep.step(&mut self.writer).await?;
+        for _ in 0..STEPS_PER_TURN {
+            self.scan_requested |= self.lanes.sweep(&mut self.writer).await?;
+        }
+        let sweeps = self.sweep.is_under_way() || self.lanes.is_sweeping();
+        let is_done = !self.wants_to_claim() && !sweeps && !self.outcomes.is_urgent();
+        Ok(if is_done { TurnResult::Done } else { TurnResult::MoreWork })
+    }
+
+    /// Writes outcomes once there are enough of them, or one has waited long enough.
+    async fn flush_due(&mut self) -> Result<(), KvError> {
+        let is_due = self.outcomes.is_due(self.attempts.done(), Instant::now());
+        let is_due = is_due || self.attempts.is_urgent();
+        if is_due || self.attempts.is_idle_with_backlog() { self.flush().await } else { Ok(()) }
+    }
+
+    /// Writes all outcomes.
+    async fn flush(&mut self) -> Result<(), KvError> {
+        let (rules, entropy, inflight) = (&self.rules, &self.args.entropy, &self.inflight);
+        let mut done = self.attempts.take();
+        // Discard the results of rows that were purged during their attempt.
+        done.retain(|done| inflight.is_current_claim(&done.job.claimed.key(), done.job.ticket));
+        // Sort the keys: the store inserts a key fastest next to the previous one.
+        done.sort_by_cached_key(|done| done.job.claimed.row());
+        for done in done.iter().filter(|done| done.end == AttemptResult::Returned(Outcome::Ok)) {
+            let begun_ms = done.at_ms.saturating_sub(done.took_ms);
+            self.pressure.delivered(begun_ms.saturating_sub(done.job.row.at_ms));
+        }
+        self.pressure.adjust(reading(&self.args));
+        let done = done.into_iter();
+        self.outcomes.extend(done.map(|done| rules.settle(done, entropy.unit())));
+        loop {
+            let now_ms = self.clock.now_ms();
+            let mark = self.args.mark.get();
+            self.adopt_sources();
+            let handover = Handover {
+                claiming: Claiming {
+                    targets: &self.targets,
+                    rules: &self.rules,
+                    attempts: &self.attempts,
+                    now_ms,
+                },
+                mark,
+                max_bytes: self.args.config.max_inflight_bytes,
+                claims: !self.stopping,
+            };
+            let (writer, inflight) = (&mut self.writer, &mut self.inflight);
+            let sole_rows = &self.commits.sole_rows;
+            let (written, next) = self
+                .outcomes
+                .write(writer, inflight, &mut self.lanes, &handover, sole_rows)
+                .await?;
+            for job in next.jobs {
+                let weight = self.claims.weight(job.claimed.tenant);
+                self.attempts.push(job, weight);
+            }
+            self.promoted(next.tenants, now_ms);
+            self.written(written);
+            if self.outcomes.unwritten() == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    fn written(&mut self, written: Vec<Settled>) {
+        // The finished rows may have freed capacity for rows that the last claim left.
+        self.scan_requested |=
+            written.iter().any(|settled| self.unclaimed.waits_for(settled.claimed.tenant));
+        for settled in &written {
+            if let Some(due_ms) = settled.due_ms() {
+                self.claims.record_due(settled.claimed.tenant, due_ms);
+                self.next_scan_ms = self.next_scan_ms.min(due_ms);
+            }
+            match &settled.change {
+                Change::Dead(dead) => self.report(dead),
+                Change::Delivered
+                | Change::Retry { .. }
+                | Change::Park { .. }
+                | Change::NoHook
+                | Change::NoRow => {}
+            }
+        }
+    }
+
+    /// Records that these tenants have new rows due now.
+    fn promoted(&mut self, tenants: BTreeSet<TenantOrd>, now_ms: u64) {
+        for tenant in tenants {
+            self.claims.record_due(tenant, now_ms);
+            self.next_scan_ms = self.next_scan_ms.min(now_ms);
+        }
+    }
+
+    fn report(&self, dead: &DeadLetter) {
+        dead.report(&self.args.instance, self.args.events.as_ref());
+    }
+}
+
+fn reading(args: &DispatchArgs) -> Reading {
+    Reading { at: Instant::now(), busy: args.cpu.busy(), mark: args.mark.get() }
+}

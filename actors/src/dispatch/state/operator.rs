@@ -1,0 +1,102 @@
+//! Runs operator requests (evict, purge, replay, expedite) between the other turns of dispatch.
+
+use super::DispatchState;
+use crate::dispatch::operator::evict::evict;
+use crate::dispatch::operator::expedite::expedite;
+use crate::dispatch::operator::purge::Purging;
+use crate::dispatch::operator::replay::{Replaying, Revived};
+use crate::dispatch::{
+    DlqSize, EvictStep, PullStep, PurgeChunk, PurgeStep, Purgeable, ReplayChunk, ReplayStep,
+};
+use crate::model::ids::HookId;
+use crate::ports::{Event, KvError};
+use crate::store::not_settled;
+
+impl DispatchState {
+    /// Deletes dead letters whose hooks are archived.
+    pub(in crate::dispatch) async fn evict(
+        &mut self,
+        step: &EvictStep,
+    ) -> Result<DlqSize, KvError> {
+        if !self.resync().await? {
+            return Err(not_settled());
+        }
+        evict(&mut self.writer, step, self.args.events.as_ref()).await
+    }
+
+    /// Removes a chunk of a tenant's rows.
+    pub(in crate::dispatch) async fn purge(
+        &mut self,
+        step: &PurgeStep,
+    ) -> Result<PurgeChunk, KvError> {
+        if !self.resync().await? {
+            return Err(not_settled());
+        }
+        // Write all outcomes first, so that every remaining claimed row is either queued or being attempted.
+        self.flush().await?;
+        let mut purging = Purging {
+            writer: &mut self.writer,
+            inflight: &mut self.inflight,
+            attempts: &self.attempts,
+            lanes: &mut self.lanes,
+            mark: self.args.mark.get(),
+            now_ms: self.clock.now_ms(),
+        };
+        let chunk = purging.step(step).await?;
+        // The purge may have freed capacity, or left a lane to advance.
+        self.scan_requested |= self.unclaimed.exists() || self.lanes.has_more();
+        if chunk.next.is_none() {
+            // A purged backlog must no longer be reported as the oldest due row.
+            self.claims.end_all_rests();
+            self.scan_requested |= self.oldest_due_at_ms.is_some();
+        }
+        for state in Purgeable::ALL {
+            let rows = chunk.purged.of(state);
+            if rows > 0 {
+                self.args.events.emit(&Event::Purged { state: state.as_str(), rows });
+            }
+        }
+        Ok(chunk)
+    }
+
+    /// Makes a chunk of dead letters pending again.
+    pub(in crate::dispatch) async fn replay(
+        &mut self,
+        step: &ReplayStep,
+    ) -> Result<ReplayChunk, KvError> {
+        if !self.resync().await? {
+            return Err(not_settled());
+        }
+        let now_ms = self.clock.now_ms();
+        let replaying = Replaying {
+            store: self.writer.store(),
+            version: self.args.version,
+            now_ms,
+            new_id: HookId::v7(now_ms, self.args.entropy.bits()),
+        };
+        let Revived { chunk, ops, tenants } = replaying.step(step).await?;
+        // Record this before the write: a write that fails may still have been applied.
+        self.lanes.rejoined(ops.marked_lanes());
+        self.promoted(tenants, now_ms);
+        self.writer.apply(ops.finish()).await?;
+        self.args.events.emit(&Event::Replayed { rows: chunk.moved });
+        Ok(chunk)
+    }
+
+    /// Makes a chunk of a source's rows due now.
+    pub(in crate::dispatch) async fn expedite(
+        &mut self,
+        step: &PullStep,
+    ) -> Result<Option<Vec<u8>>, KvError> {
+        if !self.resync().await? {
+            return Err(not_settled());
+        }
+        let now_ms = self.clock.now_ms();
+        let (next, moved) = expedite(&mut self.writer, step, now_ms).await?;
+        if moved {
+            self.claims.record_due(step.tenant, now_ms);
+            self.scan_requested = true;
+        }
+        Ok(next)
+    }
+}

@@ -1,0 +1,66 @@
+//! Resynchronizes the in-memory state with the store.
+
+use tracing::{info, warn};
+
+use super::DispatchState;
+use crate::dispatch::settle::recover::{recover_claims, reset_future_rows, restore_markers};
+use crate::ports::KvError;
+
+/// Fixed, because operators filter logs by it.
+const LOG_TARGET: &str = "ankusa_actors::dispatch::state::settling";
+
+impl DispatchState {
+    /// Reconciles memory with the store when they may disagree: at startup, and after a failed write. Returns false while
+    /// that is not yet possible.
+    pub(super) async fn resync(&mut self) -> Result<bool, KvError> {
+        if self.writer.is_settled() {
+            return Ok(true);
+        }
+        if !self.writer.can_settle() {
+            return Ok(false);
+        }
+        let written = self.outcomes.forget_written(self.writer.store(), &mut self.inflight).await?;
+        self.written(written);
+        let now_ms = self.clock.now_ms();
+        let recovered = recover_claims(&mut self.writer, &self.inflight, now_ms).await?;
+        if recovered > 0 {
+            info!(target: LOG_TARGET, recovered, "released orphaned claims; their deliveries are due again");
+        }
+        if !self.started {
+            self.reset_future_rows(now_ms).await?;
+            self.started = true;
+        }
+        self.writer.settled();
+        self.lanes.begin();
+        self.sweep.begin();
+        self.scan_requested = true;
+        Ok(true)
+    }
+
+    /// Runs once, at the first housekeeping. It scans without watermarks, so at startup, before compaction has dropped the
+    /// previous process's tombstones, every delivery would wait for it to step over them.
+    pub(super) async fn restore_markers(&mut self) -> Result<(), KvError> {
+        if self.restored || self.housekeepings == 0 {
+            return Ok(());
+        }
+        let (claims, scan_requested) = (&mut self.claims, &mut self.scan_requested);
+        restore_markers(&mut self.writer, |due| {
+            claims.record_due(due.tenant, due.at_ms);
+            *scan_requested = true;
+        })
+        .await?;
+        // `reset_future_rows` finds rows through their markers, so its first run missed these.
+        self.reset_future_rows(self.clock.now_ms()).await?;
+        self.restored = true;
+        Ok(())
+    }
+
+    async fn reset_future_rows(&mut self, now_ms: u64) -> Result<(), KvError> {
+        let horizon_ms = now_ms.saturating_add(self.args.config.longest_wait_ms());
+        let pulled = reset_future_rows(&mut self.writer, now_ms, horizon_ms).await?;
+        if pulled > 0 {
+            warn!(target: LOG_TARGET, pulled, "the clock moved backwards; deliveries scheduled too far ahead are due now");
+        }
+        Ok(())
+    }
+}
