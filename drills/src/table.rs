@@ -16,7 +16,7 @@ use crate::scenarios::recorded::{crash_loop, cut_every_op, cut_reorder, kill9_ev
 pub const DRILLS: &[Drill] = &[
     Drill {
         name: "kill9",
-        what: "SIGKILL at a random moment under load, restart, again: every 201 is archived and delivered, in order where that was asked for, once however often it was sent, no refused hook ever is",
+        what: "repeated SIGKILL and restart at random moments under load: every acked hook is archived and delivered, ordered sinks keep their order, duplicates yield one hook, and no rejected hook appears",
         cycles_are: "kills",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(3), budget_s: 15 }),
@@ -26,8 +26,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "cut_every_op",
-        what: "a power cut at every operation on the disk, unsynced bytes dropped, kept, torn or zeroed: every image opens and keeps every promise",
-        cycles_are: "images, about",
+        what: "a power cut at every disk operation, with unsynced bytes dropped, kept, torn or zeroed: every image opens and satisfies all invariants",
+        cycles_are: "images (approximately)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(1_000), budget_s: 50 }),
         canaries: &[
@@ -41,8 +41,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "cut_reorder",
-        what: "a power cut at every operation, unsynced pages on the disk in any order: nothing acked is lost and no operator is needed",
-        cycles_are: "images, about",
+        what: "a power cut at every disk operation, with unsynced pages persisted in any order: no acked hook is lost, and recovery needs no operator",
+        cycles_are: "images (approximately)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(600), budget_s: 35 }),
         canaries: &[],
@@ -51,8 +51,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "kill9_every_op",
-        what: "what a SIGKILL at each operation on the disk leaves: every image keeps every promise",
-        cycles_are: "images, about",
+        what: "a simulated SIGKILL at every disk operation: every image satisfies all invariants",
+        cycles_are: "images (approximately)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(800), budget_s: 35 }),
         canaries: &[
@@ -65,7 +65,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "crash_loop",
-        what: "a crash during recovery, and again during the next, five deep: every image of each keeps every promise, every node comes up",
+        what: "a crash during each recovery, five levels deep: every image satisfies all invariants, and every node starts",
         cycles_are: "chains of crashes",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(2), budget_s: 35 }),
@@ -75,8 +75,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "fsync_eio_nth",
-        what: "EIO from the Nth fsync of a node's life, once or for a while: refused hooks stay refused, also after a power cut; it takes hooks again by itself",
-        cycles_are: "trials, of every N and form without it",
+        what: "EIO from the node's Nth fsync, once or for a period: rejected hooks never appear, even after a power cut, and the node resumes accepting hooks unaided",
+        cycles_are: "trials sampled (default: every N and every kind of fault)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(5), budget_s: 25 }),
         canaries: &[
@@ -90,8 +90,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "write_eio_nth",
-        what: "EIO from the Nth write, create or rename, whole or in part: as fsync_eio_nth",
-        cycles_are: "trials, of every N and form without it",
+        what: "EIO from the Nth write, create or rename, including partial writes: same checks as fsync_eio_nth",
+        cycles_are: "trials sampled (default: every N and every kind of fault)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(5), budget_s: 20 }),
         canaries: &["canary-ignore-error"],
@@ -100,8 +100,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "read_eio_nth",
-        what: "EIO from the Nth read, on a store with hooks in it: never taken for an absence",
-        cycles_are: "trials, of every N and form without it",
+        what: "EIO from the Nth read of a store that contains hooks: a read error is never treated as a missing row",
+        cycles_are: "trials sampled (default: every N and every kind of fault)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(6), budget_s: 20 }),
         canaries: &["canary-miss-on-error"],
@@ -110,8 +110,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "full_nth",
-        what: "a full disk at the Nth write: of anything, of the log, of MANIFEST, OPTIONS or CURRENT",
-        cycles_are: "trials, of every N and form without it",
+        what: "a full disk at the Nth write to any file, or to the WAL, MANIFEST, OPTIONS or CURRENT",
+        cycles_are: "trials sampled (default: every N and every kind of fault)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(6), budget_s: 40 }),
         canaries: &[],
@@ -120,7 +120,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "crash_tree",
-        what: "every child of the supervision tree panics under load: every caller is answered or closed, nothing acked is lost",
+        what: "each child of the supervision tree panics under load: every client gets a response or a closed connection, and no acked hook is lost",
         cycles_are: "panics",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 15 }),
@@ -130,7 +130,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "drain",
-        what: "SIGTERM under full load with slow sinks: no accepted request stays unanswered, exit 0, nothing acked is lost, the final backup equals the stopped store",
+        what: "SIGTERM under full load with slow sinks: every accepted request gets a response, the node exits 0, no acked hook is lost, and the final backup equals the stopped store",
         cycles_are: "stops",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 25 }),
@@ -140,7 +140,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "pause",
-        what: "SIGSTOP and SIGCONT at random moments under load: nothing acked is lost, no false alarm",
+        what: "SIGSTOP and SIGCONT at random moments under load: no acked hook is lost, and no false alarm is raised",
         cycles_are: "pauses",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 20 }),
@@ -150,7 +150,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "slow_disk",
-        what: "fsyncs of 50 and 500 ms, and one that stalls: taken at the disk's pace, refused in the stall, no pile-up",
+        what: "fsyncs of 50 and 500 ms, and one that stalls: hooks are accepted at the disk's pace and rejected during the stall, and requests do not pile up",
         cycles_are: "rounds",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 40 }),
@@ -160,7 +160,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "dead_disk",
-        what: "EIO on every write for a while: refused meanwhile, taken again by itself, nothing lost, no ghosts",
+        what: "EIO on every write for a period: hooks are rejected meanwhile, the node recovers unaided, no acked hook is lost, and no rejected hook appears",
         cycles_are: "faults",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 25 }),
@@ -180,7 +180,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "flip_store",
-        what: "a flipped bit in every record header of log and manifest, and bits at random: refused, reported or harmless, never a row less",
+        what: "bit flips in every WAL and MANIFEST record header and at random offsets: each prevents the start, is reported or is harmless, and no row is silently lost",
         cycles_are: "random flips",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form { cycles: Some(100), ..Form::stride(9) }, budget_s: 40 }),
@@ -190,7 +190,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "bucket_faults",
-        what: "a bucket refuses, throttles, resets, stays silent, cuts, drips, corrupts and loses its answers, in turn: acks continue, each object is complete or absent, no call exceeds its deadline, and the archive catches up",
+        what: "a bucket in turn rejects, throttles, resets and hangs, and truncates, slows, corrupts and drops responses: acks continue, each object is complete or absent, no call exceeds its deadline, and the archive catches up",
         cycles_are: "rounds of all faults",
         needs: Needs::S3Server,
         ci: Some(Ci { form: Form::cycles(1), budget_s: 40 }),
@@ -200,7 +200,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "archive_crash",
-        what: "a kill or a power cut before and after each write of a segment, index, manifest and catalogue row: no acked hook is lost, no refused hook is archived, retries write the same bytes",
+        what: "a kill or a power cut before and after each write of a segment, index, manifest and catalogue row: no acked hook is lost, no rejected hook is archived, retries write the same bytes",
         cycles_are: "crashes",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(7), budget_s: 25 }),
@@ -230,7 +230,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "backup_restore",
-        what: "the host is lost at a random moment under load, every second time with the primary backups: the replacement has the latest backup and every archived hook, no refused hook, and reuses no archived seq",
+        what: "the host is lost at a random moment under load, every second time with the primary backups: the replacement has the latest backup and every archived hook, no rejected hook, and reuses no archived seq",
         cycles_are: "lost hosts",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(2), budget_s: 25 }),
@@ -251,7 +251,7 @@ pub const DRILLS: &[Drill] = &[
     Drill {
         name: "restore_crash",
         what: "a power cut at every operation of a restore and its reconcile: the next boot restarts or completes it, and never serves an empty or partial store",
-        cycles_are: "images that a node boots on, all without it",
+        cycles_are: "images that a node boots on (default: all)",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form { cycles: Some(20), ..Form::stride(3) }, budget_s: 30 }),
         canaries: &["canary-current-first"],
@@ -270,7 +270,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "clock",
-        what: "the wall clock jumps back an hour, ahead two, ahead 30 days under load: no hook is stranded or lost",
+        what: "the wall clock jumps back one hour, forward two hours and forward 30 days under load: no hook is stranded or lost",
         cycles_are: "rounds",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 15 }),
@@ -280,8 +280,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "hostile",
-        what: "five thousand connections that are silent, dribble heads or bodies, or fall silent: each is closed, nothing of theirs is stored, all good traffic is accepted, memory is bounded",
-        cycles_are: "crowds",
+        what: "5,000 connections that send nothing, trickle headers or bodies, or stall: each is closed, none of their data is stored, all valid traffic is accepted, and memory is bounded",
+        cycles_are: "waves of connections",
         needs: Needs::Nothing,
         ci: None,
         canaries: &[],
@@ -290,7 +290,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "starve",
-        what: "too few descriptors, files that may not grow, no memory, idle and slow crowds: refuses or sheds, keeps what it acked",
+        what: "exhausted file descriptors, file size and memory, and floods of idle and slow connections: the node fails to start or sheds load, and loses no acked hook",
         cycles_are: "rounds",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 30 }),
@@ -300,8 +300,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "noisy_neighbour",
-        what: "tenants flood for sinks that hang: another's hooks arrive about as fast as without them",
-        cycles_are: "turns, each on a node of its own",
+        what: "tenants flood the node with hooks for sinks that hang: another tenant's hooks are delivered about as fast as without the flood",
+        cycles_are: "rounds, each on a new node",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 15 }),
         canaries: &["canary-no-shares"],
@@ -310,7 +310,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "cut_fuse",
-        what: "live power cuts under load, on a file system that forgets what was not fsynced: nothing acked is lost, no operator is needed",
+        what: "live power cuts under load, on a FUSE file system that drops unsynced data: no acked hook is lost, and recovery needs no operator",
         cycles_are: "cuts",
         needs: Needs::Fuse,
         ci: Some(Ci { form: Form::DEFAULT, budget_s: 20 }),
@@ -320,7 +320,7 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "cut_ext4",
-        what: "live power cuts under load on a real ext4, whose journal is replayed: nothing acked is lost, no operator is needed",
+        what: "live power cuts under load on real ext4, with journal replay: no acked hook is lost, and recovery needs no operator",
         cycles_are: "cuts",
         // Also needs mkfs.xfs, which few machines have, so it runs on demand only.
         needs: Needs::RootAndLoop,

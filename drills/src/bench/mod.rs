@@ -36,37 +36,37 @@ pub struct Bench {
 pub const BENCHES: [Bench; 7] = [
     Bench {
         name: "archive",
-        what: "draining a backlog to the local disk against cp and fsync, its memory, and fetching a hook by id from a large catalogue and a large store",
+        what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
         run: queue::archive::run,
     },
     Bench {
         name: "backup",
-        what: "acks during backups against none, the upload of an idle store, and the time and memory of a restore against cp and fsync",
+        what: "ack rate with and without a running backup, the upload size of an idle store, and the time and memory of a restore compared with cp and fsync",
         run: backup::run,
     },
     Bench {
         name: "blob",
-        what: "objects on a disk against cp and fsync, and on a real S3 server against the object_store crate; memory of a large upload",
+        what: "the local object store compared with cp and fsync, the S3 adapter compared with the object_store crate on a real server, and the memory use of a large upload",
         run: blob::run,
     },
     Bench {
         name: "dedupe",
-        what: "look-up and durable commit of fresh dedupe keys over a hundred million others, with and without filters, small and large caches, against an empty store",
+        what: "lookup and durable commit of new dedupe keys among 100 million others, with and without Bloom filters and with small and large caches, compared with an empty store",
         run: dedupe::run,
     },
     Bench {
         name: "delivery",
-        what: "the last part of `queue` alone: whether deliveries over HTTP keep up with 60 % of the peak of acks",
+        what: "the last part of `queue` only: whether HTTP delivery keeps up with 60% of the peak ack rate",
         run: queue::run_delivery,
     },
     Bench {
         name: "ingest",
-        what: "acked hooks against bare HTTP, a bare store and a bare fsync: CPU a hook, rate, latency, fsyncs",
+        what: "acking hooks compared with bare HTTP, a bare store and a bare fsync: CPU per hook, throughput, latency and fsyncs",
         run: ingest::run,
     },
     Bench {
         name: "queue",
-        what: "hooks on a store with millions of rows against an empty one: CPU a hook, scans, dead letters, memory",
+        what: "a store with millions of rows compared with an empty one: CPU per hook, scan times, dead-letter listing and memory",
         run: queue::run,
     },
 ];
