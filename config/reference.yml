@@ -395,6 +395,17 @@ egress:
   allow_private: false
   # Non-public networks in which sinks are allowed: CIDR blocks or single addresses, as in [10.1.0.0/16].
   allow: []
+  # An HTTP proxy for deliveries: http[s]://[user:password@]host:port. The rules above still apply to the worker's address.
+  # null or "" connects directly; HTTPS_PROXY applies only if you write "${HTTPS_PROXY}" here.
+  proxy: null
+  # Comma-separated domains, addresses and networks that bypass the proxy, in the syntax of NO_PROXY.
+  no_proxy: null
+  # Whether the proxy resolves host names. If false, the node resolves and checks them, and the proxy sees only addresses.
+  # If true, the node cannot check what a name resolves to, so the proxy must block private addresses.
+  proxy_dns: false
+  # An absolute directory with the files that API-managed sources may name in a sink's tls. Any such source can use any
+  # file below it. null rejects tls files in API-managed sources.
+  api_tls_dir: null
 
 shutdown:
   # Time that requests in progress get to finish after SIGTERM, in milliseconds, >= 0. A short time cuts off providers,
@@ -438,6 +449,9 @@ sources:
     sinks:
       # http: a request to a worker. log: a log line, for testing.
       - type: http
+        # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. Deliveries bind to it, so named sinks can be reordered and
+        # removed safely. Default: none; deliveries bind to the position in this list.
+        name: worker
         # https://, or http:// with egress.allow_http. Required.
         url: https://worker.example/hooks
         # post, put, patch.
@@ -465,6 +479,13 @@ sources:
         # Hooks without the value share one lane. A failing hook blocks only its own lane. The lane is assigned when the
         # hook is accepted, so a change here does not affect pending deliveries.
         ordered: false
+        # PEM files for an https:// URL. Renewed files are used for new connections within 10 seconds. Default: none.
+        tls:
+          # The certificate authorities to trust instead of the system's.
+          ca_file: null
+          # A client certificate, followed by its intermediates, and its unencrypted key. Set both or neither.
+          cert_file: null
+          key_file: null
   stripe:
     verify:
       type: stripe
@@ -474,7 +495,7 @@ sources:
       # for this long.
       tolerance_seconds: 300
     # Forward only these of the provider's headers to sinks. Default: all except credentials and hop-by-hop headers, which
-    # are never forwarded.
+    # are never forwarded. content-encoding is always forwarded.
     forward_headers: [stripe-version]
     # Each list given here replaces the list of that name in http.store_headers for this source.
     store_headers:

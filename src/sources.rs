@@ -1,5 +1,7 @@
 //! Validates source specifications and builds sources from them. The configuration and the API share these rules.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ankusa_actors::edge::Routing;
@@ -8,9 +10,10 @@ use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::forward::ForwardPolicy;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::rate_limit::{LimitError, Limits};
+use ankusa_actors::model::sink_spec::{SinkSpec, SinkSpecError};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoreHeadersError, StoredHeaders};
-use ankusa_actors::ports::Clock;
+use ankusa_actors::ports::{Clock, Events, Sink};
 use ankusa_actors::sources::{BuildSource, LaneRules, Source, Switches};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -18,7 +21,7 @@ use tracing::warn;
 
 use crate::config::key::{child, element};
 use crate::config::{Config, ConfigError, ConfigErrors, REDACTED, shaped_source};
-use crate::sinks::{self, Outbound};
+use crate::sinks::{self, Outbound, ProxyOptions};
 
 /// The rule for source, tenant and instance names, as shown in errors.
 pub(crate) const NAME: &str = "1 to 64 of A-Z a-z 0-9 _ -";
@@ -27,8 +30,17 @@ pub(crate) const NAME: &str = "1 to 64 of A-Z a-z 0-9 _ -";
 pub(crate) struct SourceRules {
     routing: Routing,
     outbound: Outbound,
+    api_tls_dir: Option<PathBuf>,
     max_body_bytes: u64,
     store_headers: StoreHeadersConfig,
+}
+
+/// The place where a source is defined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Config,
+    /// Its author may have no access to the host, and so must not be able to read the host's files.
+    Api,
 }
 
 impl SourceRules {
@@ -39,10 +51,44 @@ impl SourceRules {
             let key = element("egress.allow", error.index);
             ConfigError::at(key, format!("{:?} {}", error.entry, error.problem))
         })?;
-        let outbound = Outbound::new(egress, Arc::clone(clock));
+        let mut outbound = Outbound::new(egress, Arc::clone(clock));
+        if let Some(proxy) = config.egress.proxy.as_ref().filter(|proxy| !proxy.0.is_empty()) {
+            let invalid = |text: String| ConfigError::at("egress.proxy", text);
+            let options = ProxyOptions {
+                url: proxy.url().map_err(|text| invalid(text.to_owned()))?,
+                no_proxy: config.egress.no_proxy.clone().unwrap_or_default(),
+                resolves_names: config.egress.proxy_dns,
+            };
+            outbound = outbound.with_proxy(&options).map_err(invalid)?;
+        }
+        let api_tls_dir = config.egress.api_tls_dir.clone();
+        if let Some(directory) = api_tls_dir.as_ref().filter(|directory| !directory.is_absolute()) {
+            let got = format!("{directory:?}");
+            return Err(ConfigError::must("egress.api_tls_dir", "an absolute path", got));
+        }
         let max_body_bytes = config.http.max_body_bytes as u64;
         let store_headers = config.http.store_headers.clone();
-        Ok(Self { routing: config.http.routing, outbound, max_body_bytes, store_headers })
+        Ok(Self {
+            routing: config.http.routing,
+            outbound,
+            api_tls_dir,
+            max_body_bytes,
+            store_headers,
+        })
+    }
+
+    /// Makes the sinks that are built from now on report to `events`.
+    pub(crate) fn with_events(self, events: Arc<dyn Events>) -> Self {
+        Self { outbound: self.outbound.with_events(events), ..self }
+    }
+
+    fn sink(&self, spec: &SinkSpec, origin: Origin) -> Result<Arc<dyn Sink>, SinkSpecError> {
+        if let (SinkSpec::Http(http), Origin::Api) = (spec, origin)
+            && let Some(tls) = &http.tls
+        {
+            tls.check_confined(self.api_tls_dir.as_deref())?;
+        }
+        sinks::build(spec, &self.outbound)
     }
 
     /// Collects every error in a well-formed source. `key` is its path in the configuration, or empty for the API.
@@ -51,10 +97,11 @@ impl SourceRules {
         if let Some(limit) = source.rate_limit {
             check_limit(child(key, "rate_limit"), limit.limits(self.max_body_bytes), errors);
         }
-        let list = child(key, "sinks");
+        let (list, origin) =
+            (child(key, "sinks"), if key.is_empty() { Origin::Api } else { Origin::Config });
         // Build every sink as the node will, then drop it, so that any error is reported now.
         for (at, sink) in source.sinks.iter().enumerate() {
-            if let Err(error) = sinks::build(sink, &self.outbound) {
+            if let Err(error) = self.sink(sink, origin) {
                 let key = format!("{}.{}", element(&list, at), error.key);
                 errors.push(ConfigError::at(key, error.problem));
             }
@@ -91,7 +138,7 @@ impl SourceRules {
 
 impl BuildSource for SourceRules {
     fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String> {
-        if anyone_names_a_tenant(self.routing, spec) {
+        if has_unverified_url_tenant(self.routing, spec) {
             warn!(
                 source = %id,
                 "a stored source has no verification and trusts the tenant in its URL: set trust_url_tenant: true, or configure verify"
@@ -102,9 +149,10 @@ impl BuildSource for SourceRules {
         let dedupe = dedupe.map_err(|error| format!("dedupe.{error}"))?;
         let rate_limit = spec.rate_limit.unwrap_or_default().limits(self.max_body_bytes);
         let rate_limit = rate_limit.map_err(|error| format!("rate_limit.{error}"))?;
+        // Only the id of an API-managed source is not a name: it contains a dot.
+        let origin = if is_name(id) { Origin::Config } else { Origin::Api };
         let sinks = spec.sinks.iter().enumerate().map(|(at, sink)| {
-            let told = |error| format!("{}.{error}", element("sinks", at));
-            sinks::build(sink, &self.outbound).map_err(told)
+            self.sink(sink, origin).map_err(|error| format!("{}.{error}", element("sinks", at)))
         });
         let sinks = sinks.collect::<Result<Vec<_>, String>>()?;
         let stored_headers = StoredHeaders::new(&self.store_headers, spec, &verifier);
@@ -125,7 +173,7 @@ impl BuildSource for SourceRules {
             dedupe,
             modules: Source::modules_of(&sinks),
             sinks,
-            lanes: LaneRules::new(spec.sinks.iter().map(|sink| sink.ordered().cloned())),
+            lanes: LaneRules::of(&spec.sinks),
             forward: ForwardPolicy::new(spec.forward_headers.as_deref()),
             stored_headers,
             trust_url_tenant: spec.trust_url_tenant,
@@ -173,13 +221,26 @@ pub(crate) fn check_spec(
     if let Some(lists) = &source.store_headers {
         errors.extend(store_headers_errors(key, lists.errors(source)));
     }
-    if anyone_names_a_tenant(routing, source) {
+    if has_unverified_url_tenant(routing, source) {
         let text = "must be true: with http.routing tenant_path, anyone who knows the URL of this source puts hooks \
                     into any tenant, because it verifies nothing and its tenant is default";
         errors.push(ConfigError::at(child(key, "trust_url_tenant"), text));
     }
     if source.sinks.is_empty() {
         errors.push(ConfigError::at(child(key, "sinks"), "must hold at least one sink"));
+    }
+    let mut names = BTreeSet::new();
+    for (at, sink) in source.sinks.iter().enumerate() {
+        let key = child(&element(&child(key, "sinks"), at), "name");
+        match sink.name() {
+            Some(name) if !is_name(name) => {
+                errors.push(ConfigError::must(key, NAME, format!("{name:?}")));
+            }
+            Some(name) if !names.insert(name) => {
+                errors.push(ConfigError::at(key, format!("{name:?} is the name of two sinks")));
+            }
+            Some(_) | None => {}
+        }
     }
 }
 
@@ -193,7 +254,7 @@ pub(crate) fn store_headers_errors(key: &str, errors: Vec<StoreHeadersError>) ->
 }
 
 /// Whether anyone who knows the source's URL can put hooks into any tenant, without `trust_url_tenant` being set.
-fn anyone_names_a_tenant(routing: Routing, source: &SourceSpec) -> bool {
+fn has_unverified_url_tenant(routing: Routing, source: &SourceSpec) -> bool {
     let tenants_come_from_urls = routing == Routing::TenantPath;
     let by_anyone = source.is_shared() && source.verifies_nothing();
     tenants_come_from_urls && by_anyone && !source.trust_url_tenant

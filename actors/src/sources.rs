@@ -36,7 +36,7 @@ pub struct Source {
     pub on_verify_failure: OnVerifyFailure,
     /// The responses to the provider that are specific to this source.
     pub answers: Answers,
-    /// In config order: a delivery row identifies its sink by this index and by its module.
+    /// In config order: a delivery row identifies its sink by its module, and by its name or this index.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The modules of `sinks`, in the same order: see [`Source::modules_of`].
     pub modules: Arc<[&'static str]>,
@@ -85,6 +85,14 @@ impl Source {
         let mut headers = forward::headers(envelope, &self.forward);
         headers.retain(|(name, _)| !self.stored_headers.withholds(name));
         headers
+    }
+
+    /// Returns the name of each sink, in sink order. Empty if no sink is named.
+    pub fn sink_names(&self) -> Vec<Option<String>> {
+        if self.sinks.iter().all(|sink| sink.name().is_none()) {
+            return Vec::new();
+        }
+        self.sinks.iter().map(|sink| sink.name().map(str::to_owned)).collect()
     }
 
     /// Returns the value of `modules` for these sinks.

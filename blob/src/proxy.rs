@@ -9,12 +9,23 @@ use url::Url;
 use super::options::TransportOptions;
 use super::spec_error::BlobSpecError;
 
+const VALID_FORM: &str = "must be http://host:port or https://host:port, with an optional percent-encoded \
+                          user:password@ before the host";
+
 /// The URL of an HTTP proxy. `Display` and `Debug` hide its user name and password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProxyUrl(pub String);
 
 impl ProxyUrl {
+    /// Parses the URL.
+    ///
+    /// # Errors
+    /// A description of the valid form. It does not repeat the URL.
+    pub fn url(&self) -> Result<Url, &'static str> {
+        self.parsed().ok_or(VALID_FORM)
+    }
+
     /// A password with an unescaped `/`, `?` or `#` can parse as a path, query or fragment, so those are rejected.
     fn parsed(&self) -> Option<Url> {
         Url::parse(self.0.trim()).ok().filter(|url| {
@@ -65,10 +76,7 @@ pub(crate) fn route(
     options: &TransportOptions,
 ) -> Result<ClientBuilder, BlobSpecError> {
     let Some(url) = options.active_proxy() else { return Ok(client.no_proxy()) };
-    let proxy = url.parsed().and_then(|url| Proxy::all(url).ok()).ok_or_else(|| {
-        let text = "must be http://host:port or https://host:port, with an optional percent-encoded \
-                    user:password@ before the host";
-        BlobSpecError::new("proxy", text)
-    })?;
+    let proxy = url.parsed().and_then(|url| Proxy::all(url).ok());
+    let proxy = proxy.ok_or_else(|| BlobSpecError::new("proxy", VALID_FORM))?;
     Ok(client.proxy(proxy.no_proxy(options.no_proxy.as_deref().and_then(NoProxy::from_string))))
 }

@@ -4,18 +4,27 @@ use std::process::ExitCode;
 
 use super::{ConfigFile, complain, print};
 use crate::config::{Config, Environment, Role, WalType};
+use crate::node::sink_history;
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     match file.load() {
         Ok(config) => {
             let of_stores = config.store_warnings(&Environment::of_the_process());
-            for warning in config.warnings().into_iter().chain(of_stores) {
+            for warning in warnings(&config).into_iter().chain(of_stores) {
                 complain(format_args!("warning: {warning}"));
             }
             print(&format!("config OK: {}\n", summary(&config)))
         }
         Err(code) => code,
     }
+}
+
+/// Returns the warnings that `start` also logs before it opens anything.
+pub(super) fn warnings(config: &Config) -> Vec<String> {
+    let mut warnings = config.warnings();
+    warnings.extend(config.proxy_warning(&Environment::of_the_process()));
+    warnings.extend(sink_history::warnings(config));
+    warnings
 }
 
 /// Formats the summary, for example `roles=edge,dispatch sources=demo,stripe wal=disk`.

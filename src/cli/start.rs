@@ -11,7 +11,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
-    for warning in config.warnings() {
+    for warning in super::check_config::warnings(&config) {
         tracing::warn!("{warning}");
     }
     node::start(config)

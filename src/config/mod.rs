@@ -8,6 +8,7 @@
 mod archive;
 mod backup;
 mod check;
+mod egress;
 mod environment;
 mod error;
 mod interpolate;
@@ -36,7 +37,6 @@ use serde::{Deserialize, Serialize};
 
 use ankusa_actors::dispatch::DispatchConfig;
 use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
-use ankusa_actors::model::egress::EgressConfig;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::VerifyType;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
@@ -44,6 +44,7 @@ use ankusa_actors::store::StoreConfig;
 
 pub use archive::{ArchiveRetention, IntakeConfig};
 pub use backup::{BackupConfig, SigningKeyConfig};
+pub use egress::EgressSection;
 pub use environment::Environment;
 pub use error::{ConfigError, ConfigErrors};
 pub use listeners::{
@@ -94,7 +95,7 @@ pub struct Config {
     pub rate_limits: RateLimitsConfig,
     pub quarantine: QuarantineConfig,
     pub dispatch: DispatchConfig,
-    pub egress: EgressConfig,
+    pub egress: EgressSection,
     pub shutdown: ShutdownConfig,
     pub source_store: SourceStoreConfig,
     pub routes: RoutesConfig,

@@ -24,6 +24,7 @@ const SHOWN: &[&str] = &[
     "json",
     "max_response_bytes",
     "method",
+    "name",
     "on_verify_failure",
     "ordered",
     "padding",
@@ -47,6 +48,7 @@ const SHOWN: &[&str] = &[
     "timestamp_header",
     "timestamp_json",
     "timestamp_pair",
+    "tls",
     "token_header",
     "tolerance_seconds",
     "trust_url_tenant",
@@ -85,6 +87,9 @@ pub fn redacted(config: &Config) -> Value {
         for source in sources.values_mut() {
             redact_source(source);
         }
+    }
+    if let (Some(shown), Some(proxy)) = (json.pointer_mut("/egress/proxy"), &config.egress.proxy) {
+        *shown = proxy.to_string().into();
     }
     let claims = json.pointer_mut("/claim_check/stores").and_then(Value::as_array_mut);
     claims.into_iter().flatten().for_each(redact_store);

@@ -220,6 +220,10 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("egress.allow_http", Kind::Flag),
     ("egress.allow_private", Kind::Flag),
     ("egress.allow[]", Kind::Text),
+    ("egress.proxy", Kind::SecretOrNull),
+    ("egress.no_proxy", Kind::TextOrNull),
+    ("egress.proxy_dns", Kind::Flag),
+    ("egress.api_tls_dir", Kind::TextOrNull),
     ("shutdown.drain_ms", MS_OR_ZERO),
     ("source_store.type", Kind::Word(&["static", "persistent"])),
     ("source_store.max_sources", over_zero(100_000)),
@@ -279,6 +283,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("sources.*.trust_url_tenant", Kind::Flag),
     ("sources.*.rate_limit", Kind::Limit),
     ("sources.*.sinks[].type", Kind::Word(&["http", "log"])),
+    ("sources.*.sinks[].name", Kind::Text),
     ("sources.*.sinks[].url", Kind::Secret),
     ("sources.*.sinks[].enabled", Kind::Flag),
     ("sources.*.sinks[].method", Kind::Word(&["post", "put", "patch"])),
@@ -288,6 +293,9 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("sources.*.sinks[].allow_unsigned", Kind::Flag),
     ("sources.*.sinks[].max_response_bytes", Kind::Whole { min: 0, max: MAX_RESPONSE_BYTES as u64 }),
     ("sources.*.sinks[].ordered", Kind::Ordered),
+    ("sources.*.sinks[].tls.ca_file", Kind::TextOrNull),
+    ("sources.*.sinks[].tls.cert_file", Kind::TextOrNull),
+    ("sources.*.sinks[].tls.key_file", Kind::TextOrNull),
 ];
 
 /// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.

@@ -16,7 +16,7 @@ use crate::blob::gcs::{self, GcsSpec};
 use crate::blob::oci;
 use crate::blob::s3::{self, S3Spec};
 
-const PROXY_VARIABLES: [&str; 6] =
+pub(super) const PROXY_VARIABLES: [&str; 6] =
     ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"];
 
 /// Fills in the unset keys of every store in a tree whose unselected blocks have been dropped.

@@ -21,7 +21,7 @@ use super::listeners::{Certificates, FrontParts};
 use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
-use super::stores;
+use super::{sink_history, stores};
 use crate::config::{CompactionStyle, Config, Role, SourceStoreType};
 use crate::front::starting::{self, Phase};
 use crate::host::{HostClock, HostCpu, HostEntropy};
@@ -44,7 +44,7 @@ pub(super) async fn start(
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
     let metrics = Arc::new(Metrics::new(config));
-    let rules = Arc::new(SourceRules::new(config, &clock)?);
+    let rules = Arc::new(SourceRules::new(config, &clock)?.with_events(Arc::clone(&metrics) as _));
     let sources = sources(config, &rules)?;
     let certificates = Certificates::open(config, &metrics)?;
     // Make the directory durable before anything is created in it, including the control socket. If a power cut loses the
@@ -97,6 +97,7 @@ pub(super) async fn start(
     let front: MakeFront = Arc::new(move |handles| parts.children(handles));
     let node = Node::start_with(ports, settings, options, sources, front).await?;
     unless_started.forget();
+    sink_history::record(config);
     if booted == Booted::PrimaryIsCorrupt {
         node.handles().backup.upload_again(TargetName::Primary);
     }

@@ -7,6 +7,7 @@ mod memory;
 mod probing;
 pub(crate) mod restore;
 mod runtimes;
+pub(crate) mod sink_history;
 mod sockets;
 pub(crate) mod stores;
 

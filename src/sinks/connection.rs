@@ -4,16 +4,22 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::Full;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
 
-use super::connector::Stream;
+use super::stream::{Progress, Stream, TrackedStream};
+
+/// A request body up to this size fits in the worker's receive window, so none of it can still wait in the node's socket
+/// when the response arrives. In bytes.
+const SMALL_BODY_BYTES: u64 = 32 << 10;
 
 /// The request of a delivery.
 pub(super) type Outgoing = Request<Full<Bytes>>;
@@ -22,15 +28,29 @@ pub(super) type Outgoing = Request<Full<Bytes>>;
 pub(super) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: Driver,
+    progress: Arc<Progress>,
+    has_large_body: bool,
 }
 
 impl Connection {
     pub(super) async fn over(stream: Stream) -> hyper::Result<Self> {
-        let (sender, driver) = http1::handshake(stream).await?;
-        Ok(Self { sender, driver: Driver(Some(Box::new(driver))) })
+        let progress = Arc::<Progress>::default();
+        let stream = TokioIo::new(TrackedStream::new(stream, Arc::clone(&progress)));
+        // Only the status matters, so a malformed response header must not fail a delivery.
+        let (sender, driver) = http1::Builder::new()
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
+            .handshake(stream)
+            .await?;
+        Ok(Self { sender, driver: Driver(Some(Box::new(driver))), progress, has_large_body: false })
     }
 
-    /// Sends a request and waits for the response head.
+    pub(super) fn progress(&self) -> &Arc<Progress> {
+        &self.progress
+    }
+
+    /// Sends a request and waits for the response head, which can arrive before the request is completely written.
     ///
     /// # Errors
     /// The error contains the request if none of it was sent.
@@ -38,18 +58,52 @@ impl Connection {
         &mut self,
         request: Outgoing,
     ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Outgoing>>> {
+        self.progress.reset();
+        self.has_large_body = request.body().size_hint().lower() > SMALL_BODY_BYTES;
         self.driver.until(self.sender.try_send_request(request))
     }
 
-    /// Runs `read`, which reads the response body. Returns whether the connection can be reused.
-    pub(super) async fn finish(&mut self, read: impl Future<Output = ()>) -> bool {
-        self.driver.until(read).await;
-        self.driver.until(self.sender.ready()).await.is_ok()
+    /// Reads the response body, up to `max_bytes`, and writes the rest of the request. Returns the connection if it can be
+    /// reused.
+    pub(super) async fn finish(mut self, body: Incoming, max_bytes: usize) -> Option<Self> {
+        let is_complete = self.driver.until(read_body(body, max_bytes)).await;
+        if !is_complete && self.has_large_body {
+            self.progress.discard_response();
+            // Without its sender, the client writes what it has buffered and shuts the stream down.
+            drop(self.sender);
+            self.driver.until_closed_or(|| false).await;
+            return None;
+        }
+        let progress = &self.progress;
+        self.driver.until_closed_or(|| progress.is_written()).await;
+        let is_reusable =
+            progress.is_written() && self.driver.until(self.sender.ready()).await.is_ok();
+        is_reusable.then_some(self)
     }
 }
 
+/// Returns whether the body ended within `max_bytes`. Dropping an unfinished body closes the connection.
+async fn read_body(mut body: Incoming, max_bytes: usize) -> bool {
+    if usize::try_from(body.size_hint().lower()).is_ok_and(|announced| announced > max_bytes) {
+        return false;
+    }
+    let mut read_bytes = 0_usize;
+    while read_bytes < max_bytes {
+        match body.frame().await {
+            Some(Ok(frame)) => {
+                read_bytes = read_bytes.saturating_add(frame.data_ref().map_or(0, Bytes::len));
+            }
+            Some(Err(_)) => return false,
+            None => return true,
+        }
+    }
+    body.is_end_stream()
+}
+
+type Client = http1::Connection<TokioIo<TrackedStream>, Full<Bytes>>;
+
 /// The future that reads and writes the socket; `None` once the socket is closed.
-struct Driver(Option<Box<http1::Connection<Stream, Full<Bytes>>>>);
+struct Driver(Option<Box<Client>>);
 
 impl Driver {
     async fn until<T>(&mut self, awaited: impl Future<Output = T>) -> T {
@@ -62,6 +116,16 @@ impl Driver {
             awaited.as_mut().poll(context)
         })
         .await
+    }
+
+    async fn until_closed_or(&mut self, is_done: impl Fn() -> bool) {
+        poll_fn(|context| {
+            if !is_done() {
+                self.drive(context);
+            }
+            if is_done() || self.0.is_none() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     fn drive(&mut self, context: &mut Context<'_>) {

@@ -81,6 +81,15 @@ pub(super) struct GuardedResolver {
     pub(super) lookup: Arc<dyn Lookup>,
 }
 
+impl GuardedResolver {
+    /// Returns the permitted addresses of `host`, at least one.
+    pub(super) async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+        let found = self.lookup.lookup(host).await;
+        let found = found.map_err(|error| ResolveError::Failed { host: host.into(), error })?;
+        permitted(&self.egress, host, &found)
+    }
+}
+
 impl Service<Name> for GuardedResolver {
     type Response = vec::IntoIter<SocketAddr>;
     type Error = ResolveError;
@@ -91,12 +100,9 @@ impl Service<Name> for GuardedResolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let Self { egress, lookup } = self.clone();
+        let resolver = self.clone();
         Box::pin(async move {
-            let host = name.as_str();
-            let found = lookup.lookup(host).await;
-            let found = found.map_err(|error| ResolveError::Failed { host: host.into(), error })?;
-            let permitted = permitted(&egress, host, &found)?;
+            let permitted = resolver.resolve(name.as_str()).await?;
             // Port 0 means the port of the URL.
             let addresses = permitted.into_iter().map(|address| SocketAddr::new(address, 0));
             Ok(addresses.collect::<Vec<_>>().into_iter())

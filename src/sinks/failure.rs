@@ -7,6 +7,7 @@ use std::iter::successors;
 use tokio::time::error::Elapsed;
 
 use super::egress::ResolveError;
+use super::proxy::ProxyError;
 
 /// Describes why a request to `authority` (`host:port`) got no response.
 pub(super) fn reason(error: &(dyn Error + 'static), authority: &str, tls: bool) -> String {
@@ -16,13 +17,13 @@ pub(super) fn reason(error: &(dyn Error + 'static), authority: &str, tls: bool) 
         if cause.is::<Elapsed>() {
             return format!("connection to {authority} timed out");
         }
-        if let Some(error) = cause.downcast_ref::<ResolveError>() {
-            return error.to_string();
+        if cause.is::<ResolveError>() || cause.is::<ProxyError>() {
+            return cause.to_string();
         }
-        if let Some(said) =
+        if let Some(reason) =
             cause.downcast_ref::<hyper::Error>().and_then(|error| http_reason(error, authority))
         {
-            return said;
+            return reason;
         }
         if let Some(error) = cause.downcast_ref::<io::Error>() {
             return io_reason(error, authority, tls);
@@ -47,7 +48,7 @@ fn http_reason(error: &hyper::Error, authority: &str) -> Option<String> {
 // The standard library may add more error kinds.
 #[allow(clippy::wildcard_enum_match_arm)]
 fn io_reason(mut error: &io::Error, authority: &str, tls: bool) -> String {
-    // The TLS connector wraps the OS error in another `io::Error`.
+    // The TLS layer may wrap the OS error in another `io::Error`.
     while let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
         error = inner;
     }
@@ -78,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_system_says_becomes_a_sentence() {
-        let said = |tls, code| io_reason(&io::Error::from_raw_os_error(code), "w:443", tls);
+    fn os_errors_become_reasons() {
+        let reason = |tls, code| io_reason(&io::Error::from_raw_os_error(code), "w:443", tls);
         for (code, expected) in [
             (libc::ECONNREFUSED, "connection refused by w:443"),
             (libc::ECONNRESET, "connection reset by w:443"),
@@ -90,12 +91,12 @@ mod tests {
             (libc::ECONNABORTED, "w:443 closed the connection without an answer"),
             (libc::EMFILE, "connection to w:443 failed: Too many open files (os error 24)"),
         ] {
-            assert_eq!([said(false, code), said(true, code)], [expected; 2]);
+            assert_eq!([reason(false, code), reason(true, code)], [expected; 2]);
         }
     }
 
     #[test]
-    fn what_the_tls_library_says_is_told_from_what_the_system_says_through_it() {
+    fn tls_errors_are_distinguished_from_wrapped_os_errors() {
         let bad_certificate =
             || io::Error::new(io::ErrorKind::InvalidData, "invalid peer certificate: Expired");
         let reset = || io::Error::from_raw_os_error(libc::ECONNRESET);

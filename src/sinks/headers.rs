@@ -1,18 +1,22 @@
 //! Builds the headers of one delivery, in this order: forwarded provider headers, the node's own, the signature, and the
-//! configured headers. A later header replaces an earlier one of the same name.
+//! configured headers. A later header replaces an earlier one of the same name, except that the hook's
+//! `content-encoding` is never replaced.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{
+    AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
+};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::envelope::{Envelope, VerificationTerm};
+use ankusa_actors::model::forward::{self, DropReason};
 use ankusa_actors::model::idempotency::{dedupe_key, header_form, idempotency_key_header};
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpecError};
 use ankusa_actors::model::standard_webhooks::Signer;
-use ankusa_actors::ports::Delivery;
+use ankusa_actors::ports::{Delivery, Event, Events};
 
 static X_ID: HeaderName = HeaderName::from_static("x-ankusa-id");
 static X_IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("x-ankusa-idempotency-key");
@@ -74,7 +78,8 @@ pub(super) struct SinkHeaders {
     configured: HeaderMap,
     signer: Option<Signer>,
     /// The first verification term seen, and its decoded form. Nearly all hooks of a source have the same one.
-    usual: OnceLock<(Vec<u8>, Option<Verified>)>,
+    first_verification: OnceLock<(Vec<u8>, Option<Verified>)>,
+    events: Option<Arc<dyn Events>>,
 }
 
 impl SinkHeaders {
@@ -86,29 +91,34 @@ impl SinkHeaders {
     pub(super) fn new(
         spec: &HttpSinkSpec,
         authorization: Option<HeaderValue>,
+        events: Option<Arc<dyn Events>>,
     ) -> Result<Self, SinkSpecError> {
         let mut configured = HeaderMap::with_capacity(spec.headers.len());
         for (name, value) in &spec.headers {
-            let refuse = |problem: &str| SinkSpecError::new(format!("headers.{name}"), problem);
-            let known: HeaderName = name.parse().map_err(|_| refuse("is not a header name"))?;
-            if FRAMING.contains(&known.as_str()) {
-                return Err(refuse("cannot be set: it says how the message is framed"));
+            let invalid = |problem: &str| SinkSpecError::new(format!("headers.{name}"), problem);
+            let parsed: HeaderName = name.parse().map_err(|_| invalid("is not a header name"))?;
+            if FRAMING.contains(&parsed.as_str()) {
+                return Err(invalid("cannot be set: it says how the message is framed"));
             }
-            let signs = [&WEBHOOK_ID, &WEBHOOK_TIMESTAMP, &WEBHOOK_SIGNATURE].contains(&&known);
-            if signs || known.as_str().starts_with("x-ankusa-") {
-                return Err(refuse("cannot be set: the node sets it itself"));
+            if is_signature(&parsed) || parsed.as_str().starts_with("x-ankusa-") {
+                return Err(invalid("cannot be set: the node sets it itself"));
             }
             let value = HeaderValue::from_bytes(value.as_bytes());
-            let mut value = value.map_err(|_| refuse("has a value with a control character"))?;
+            let mut value = value.map_err(|_| invalid("has a value with a control character"))?;
             value.set_sensitive(true);
-            if configured.insert(known, value).is_some() {
-                return Err(refuse("is set twice, in different case"));
+            if configured.insert(parsed, value).is_some() {
+                return Err(invalid("is set twice, in different case"));
             }
         }
         if let Some(authorization) = authorization {
             configured.entry(AUTHORIZATION).or_insert(authorization);
         }
-        Ok(Self { configured, signer: spec.signer()?, usual: OnceLock::new() })
+        Ok(Self { configured, signer: spec.signer()?, first_verification: OnceLock::new(), events })
+    }
+
+    /// Whether the sink sets its own `host` header.
+    pub(super) fn overrides_host(&self) -> bool {
+        self.configured.contains_key(HOST)
     }
 
     /// Returns the headers of a delivery sent at `sent_ms`, except `host`, `content-length` and the default `accept`.
@@ -119,7 +129,7 @@ impl SinkHeaders {
             delivery.forwarded.len().min(MAX_FORWARDED) + OWN_HEADERS + self.configured.len();
         let mut headers = HeaderMap::with_capacity(names);
         self.forward(delivery, &mut headers);
-        describe(delivery, &mut headers);
+        add_metadata(delivery, &mut headers);
         let verification = delivery.envelope.verification.as_deref();
         if let Some(Verified { status, flagged }) =
             verification.and_then(|term| self.verified(term))
@@ -133,33 +143,65 @@ impl SinkHeaders {
             sign(signer, &delivery.envelope, sent_ms / 1_000, &mut headers);
         }
         for (name, value) in &self.configured {
-            headers.insert(name, value.clone());
+            if name != CONTENT_ENCODING || !headers.contains_key(name) {
+                headers.insert(name, value.clone());
+            }
         }
         headers
     }
 
     fn verified(&self, term: &[u8]) -> Option<Verified> {
-        let (usual, says) = self.usual.get_or_init(|| (term.to_vec(), Verified::read(term)));
-        if usual == term { *says } else { Verified::read(term) }
+        let (first, decoded) =
+            self.first_verification.get_or_init(|| (term.to_vec(), Verified::read(term)));
+        if first == term { *decoded } else { Verified::read(term) }
     }
 
+    /// Adds the provider's headers, and reports each one that the worker does not receive.
     fn forward(&self, delivery: &Delivery, headers: &mut HeaderMap) {
-        for (name, value) in delivery.forwarded.iter().take(MAX_FORWARDED) {
-            let Ok(known) = HeaderName::from_bytes(name) else { continue };
-            let own = self.signer.is_some()
-                && [&WEBHOOK_ID, &WEBHOOK_TIMESTAMP, &WEBHOOK_SIGNATURE].contains(&&known);
-            if own || self.configured.contains_key(&known) {
-                continue;
+        let report = |reason| {
+            if let Some(events) = &self.events {
+                events.emit(&Event::HeadersDropped { reason, headers: 1 });
             }
-            if let Ok(value) = HeaderValue::from_maybe_shared(value.clone()) {
-                headers.insert(known, value);
+        };
+        forward::dropped(&delivery.envelope, &delivery.forwarded).for_each(report);
+        for (name, value) in &delivery.forwarded {
+            match self.forwardable(name, value, headers.len()) {
+                Ok((name, value)) => drop(headers.insert(name, value)),
+                Err(reason) => report(reason),
             }
+        }
+    }
+
+    /// Checks a provider's header for a request that already has `count` of them.
+    fn forwardable(
+        &self,
+        name: &Bytes,
+        value: &Bytes,
+        count: usize,
+    ) -> Result<(HeaderName, HeaderValue), DropReason> {
+        let name = HeaderName::from_bytes(name).map_err(|_| DropReason::Invalid)?;
+        let value = HeaderValue::from_maybe_shared(value.clone());
+        let value = value.map_err(|_| DropReason::Invalid)?;
+        if name == CONTENT_ENCODING {
+            Ok((name, value))
+        } else if self.configured.contains_key(&name)
+            || (self.signer.is_some() && is_signature(&name))
+        {
+            Err(DropReason::Replaced)
+        } else if count >= MAX_FORWARDED {
+            Err(DropReason::Count)
+        } else {
+            Ok((name, value))
         }
     }
 }
 
+fn is_signature(name: &HeaderName) -> bool {
+    [&WEBHOOK_ID, &WEBHOOK_TIMESTAMP, &WEBHOOK_SIGNATURE].contains(&name)
+}
+
 /// Adds the hook's metadata headers.
-fn describe(delivery: &Delivery, headers: &mut HeaderMap) {
+fn add_metadata(delivery: &Delivery, headers: &mut HeaderMap) {
     let envelope = &delivery.envelope;
     let mut values = Values(BytesMut::with_capacity(VALUE_BYTES));
     let mut set = |name: &'static HeaderName, value: Option<HeaderValue>| {

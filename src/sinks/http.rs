@@ -1,38 +1,39 @@
 //! The HTTP sink: one request per delivery, with the body exactly as it was received.
 //!
-//! It uses no redirects, cookies, compression or proxy from the environment. The status alone determines the outcome. The
-//! response body is read, up to a limit, only so that the connection can be reused.
+//! It uses no redirects, cookies, compression or proxy from the environment. The status determines the outcome, but a 2xx
+//! counts only once the complete request has been written. The response body is read, up to a limit, only so that the
+//! connection can be reused.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_LENGTH, HOST, RETRY_AFTER};
 use http::{HeaderValue, Method, Request, Response, Uri};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Body, Incoming};
-use percent_encoding::percent_decode_str;
+use http_body_util::Full;
+use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
 use url::{Position, Url};
 
 use ankusa_actors::model::http_answer::Verdict;
-use ankusa_actors::model::sink_spec::{HttpSinkMethod, HttpSinkSpec, SinkSpecError};
+use ankusa_actors::model::sink_spec::{HTTP_MODULE, HttpSinkMethod, HttpSinkSpec, SinkSpecError};
 use ankusa_actors::ports::{Clock, Delivery, Outcome, Sink};
 
+use super::connector::Route;
 use super::egress::check_url;
-use super::failure;
 use super::headers::SinkHeaders;
 use super::outbound::Outbound;
 use super::pool::Pool;
+use super::{failure, urls};
 
 /// Delivers to one URL.
 pub struct HttpSink {
+    name: Option<String>,
     pool: Arc<Pool>,
+    route: Route,
     method: Method,
-    /// Path and query.
+    /// Path and query, or the absolute URL for a proxy.
     target: Uri,
     host: HeaderValue,
     is_tls: bool,
@@ -66,24 +67,26 @@ impl HttpSink {
     /// As [`Self::new`], except for a denied URL.
     pub fn for_backlog(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
         spec.check_bounds()?;
-        let (url, host, target) = parse_url(&spec.url)?;
+        let url = parse_url(&spec.url)?;
         let denied = check_url(outbound.egress(), &url).err();
         let method = match spec.method {
             HttpSinkMethod::Post => Method::POST,
             HttpSinkMethod::Put => Method::PUT,
             HttpSinkMethod::Patch => Method::PATCH,
         };
-        let pool = outbound
-            .pool(&url)
-            .map_err(|why| SinkSpecError::new("url", format!("cannot be connected to: {why}")))?;
+        let headers = SinkHeaders::new(spec, urls::basic_authorization(&url), outbound.events())?;
+        let route = outbound.route(&url, headers.overrides_host());
+        let (host, target) = host_and_target(&url, &route)?;
         Ok(Self {
-            pool,
+            name: spec.name.clone(),
+            pool: outbound.pool(&url, spec.tls.clone().unwrap_or_default(), route.clone())?,
+            route,
             method,
             target,
             host,
             is_tls: url.scheme() == "https",
-            authority: authority(&url),
-            headers: SinkHeaders::new(spec, authorization(&url))?,
+            authority: urls::authority(&url),
+            headers,
             timeout_ms: spec.timeout_ms,
             max_response_bytes: spec.max_response_bytes,
             denied,
@@ -96,6 +99,9 @@ impl HttpSink {
         let mut headers = self.headers.of(delivery, self.clock.now_ms());
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
         headers.entry(HOST).or_insert_with(|| self.host.clone());
+        if let Route::Forward(proxy) = &self.route {
+            proxy.authorize(&mut headers);
+        }
         // The client omits the length of an empty body, and some servers reject a POST without one.
         if body.is_empty() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -113,28 +119,9 @@ impl HttpSink {
         let retry_after = response.headers().get(RETRY_AFTER).map(HeaderValue::as_bytes);
         match Verdict::new(status, retry_after, self.clock.now_ms()) {
             Verdict::Delivered => Outcome::Ok,
-            Verdict::Permanent => Outcome::Permanent(answered(status)),
-            Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: answered(status) },
-            Verdict::Retry => Outcome::Retry(answered(status)),
-        }
-    }
-
-    /// Reads the body to its end or to `max_response_bytes`. Dropping an unfinished body closes the connection.
-    async fn finish(&self, mut body: Incoming) {
-        let announced_bytes = body.size_hint().exact();
-        let announced_bytes = announced_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-        if announced_bytes.is_some_and(|bytes| bytes > self.max_response_bytes) {
-            return;
-        }
-        let mut read_bytes = 0_usize;
-        while read_bytes < self.max_response_bytes {
-            match body.frame().await {
-                Some(Ok(frame)) => {
-                    let bytes = frame.data_ref().map_or(0, Bytes::len);
-                    read_bytes = read_bytes.saturating_add(bytes);
-                }
-                Some(Err(_)) | None => return,
-            }
+            Verdict::Permanent => Outcome::Permanent(status_reason(status)),
+            Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: status_reason(status) },
+            Verdict::Retry => Outcome::Retry(status_reason(status)),
         }
     }
 }
@@ -142,11 +129,15 @@ impl HttpSink {
 #[async_trait]
 impl Sink for HttpSink {
     fn module(&self) -> &'static str {
-        "Elixir.Ankusa.Sink.Http"
+        HTTP_MODULE
     }
 
     fn kind(&self) -> &'static str {
         "http"
+    }
+
+    fn name(&self) -> Option<&str> {
+        self.name.as_deref()
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
@@ -154,9 +145,9 @@ impl Sink for HttpSink {
             return Outcome::Permanent(denied.clone());
         }
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms);
-        let sent = self.pool.send(self.request(delivery));
-        let (response, mut connection) = match timeout_at(deadline, sent).await {
-            Ok(Ok(answered)) => answered,
+        let sent = self.pool.send(|| self.request(delivery));
+        let (response, connection) = match timeout_at(deadline, sent).await {
+            Ok(Ok(received)) => received,
             Ok(Err(error)) => {
                 return Outcome::Retry(failure::reason(&*error, &self.authority, self.is_tls));
             }
@@ -168,56 +159,55 @@ impl Sink for HttpSink {
             }
         };
         let outcome = self.outcome(&response);
-        // The status has decided the outcome. Reading the body cannot change it, and is limited by the attempt's
-        // deadline.
-        let finished = connection.finish(self.finish(response.into_body()));
-        if timeout_at(deadline, finished).await == Ok(true) {
+        let status = response.status().as_u16();
+        let progress = Arc::clone(connection.progress());
+        if outcome != Outcome::Ok && !progress.is_written() {
+            // The worker has rejected the hook, so it does not need the rest of the body.
+            return outcome;
+        }
+        let finished = connection.finish(response.into_body(), self.max_response_bytes);
+        if let Ok(Some(connection)) = timeout_at(deadline, finished).await {
             self.pool.keep(connection);
+        }
+        if !progress.is_written() {
+            return Outcome::Retry(format!(
+                "worker answered {status}, but did not read the complete request body"
+            ));
         }
         outcome
     }
 }
 
-fn answered(status: u16) -> String {
+fn status_reason(status: u16) -> String {
     match status {
         300..=399 => format!("worker answered {status}, and redirects are not followed"),
         _other => format!("worker answered {status}"),
     }
 }
 
-/// Returns the parsed URL, the `host` header and the request target.
-fn parse_url(text: &str) -> Result<(Url, HeaderValue, Uri), SinkSpecError> {
-    let refuse = |problem: String| SinkSpecError::new("url", problem);
-    let url = Url::parse(text).map_err(|error| refuse(format!("is not a URL: {error}")))?;
-    if !matches!(url.scheme(), "http" | "https") {
-        let scheme = url.scheme();
-        return Err(refuse(format!(
-            "has the scheme {scheme}: only https and http are delivered to"
-        )));
+fn parse_url(text: &str) -> Result<Url, SinkSpecError> {
+    let invalid = |problem: String| SinkSpecError::new("url", problem);
+    let url = Url::parse(text).map_err(|error| invalid(format!("is not a URL: {error}")))?;
+    match url.scheme() {
+        "http" | "https" => Ok(url),
+        scheme => {
+            Err(invalid(format!("has the scheme {scheme}: only https and http are delivered to")))
+        }
     }
-    let unsendable = |error: http::Error| refuse(format!("cannot be sent: {error}"));
-    let host = url[Position::BeforeHost..Position::AfterPort].parse::<HeaderValue>();
-    let host = host.map_err(|error| unsendable(error.into()))?;
-    let target = url[Position::BeforePath..Position::AfterQuery].parse::<Uri>();
-    let target = target.map_err(|error| unsendable(error.into()))?;
-    Ok((url, host, target))
 }
 
-/// Returns the Basic `authorization` header for the URL's credentials, if it has any.
-fn authorization(url: &Url) -> Option<HeaderValue> {
-    let (user, password) = (url.username(), url.password());
-    if user.is_empty() && password.is_none() {
-        return None;
-    }
-    let decoded = |text| percent_decode_str(text).collect::<Vec<u8>>();
-    let credentials = [decoded(user), decoded(password.unwrap_or_default())].join(&b':');
-    let value = format!("Basic {}", STANDARD.encode(credentials));
-    let mut value = HeaderValue::from_maybe_shared(Bytes::from(value)).ok()?;
-    value.set_sensitive(true);
-    Some(value)
-}
-
-fn authority(url: &Url) -> String {
-    let port = url.port_or_known_default().unwrap_or_default();
-    format!("{}:{port}", url.host_str().unwrap_or_default())
+/// Returns the `host` header and the request target.
+fn host_and_target(url: &Url, route: &Route) -> Result<(HeaderValue, Uri), SinkSpecError> {
+    let (host, path) = (
+        &url[Position::BeforeHost..Position::AfterPort],
+        &url[Position::BeforePath..Position::AfterQuery],
+    );
+    let absolute = format!("{}://{host}{path}", url.scheme());
+    let parse = || -> Result<_, http::Error> {
+        // Parsed for every route, because it validates the host.
+        let absolute = absolute.parse::<Uri>()?;
+        let target = if matches!(route, Route::Forward(_)) { absolute } else { path.parse()? };
+        Ok((host.parse()?, target))
+    };
+    parse().map_err(|error| SinkSpecError::new("url", format!("cannot be sent: {error}")))
 }

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use tracing::info;
 
+use ankusa_actors::model::sink_spec::LOG_MODULE;
 use ankusa_actors::ports::{Delivery, Outcome, Sink};
 
 /// Logs one line per delivery, without the body, under the target `ankusa::sink`.
@@ -12,7 +13,7 @@ pub struct LogSink;
 #[async_trait]
 impl Sink for LogSink {
     fn module(&self) -> &'static str {
-        "Elixir.Ankusa.Sink.Log"
+        LOG_MODULE
     }
 
     fn kind(&self) -> &'static str {
@@ -30,6 +31,28 @@ impl Sink for LogSink {
             "hook delivered to the log"
         );
         Outcome::Ok
+    }
+}
+
+/// A [`LogSink`] with a `name`.
+pub(super) struct NamedLogSink(pub(super) String);
+
+#[async_trait]
+impl Sink for NamedLogSink {
+    fn module(&self) -> &'static str {
+        LogSink.module()
+    }
+
+    fn kind(&self) -> &'static str {
+        LogSink.kind()
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.0)
+    }
+
+    async fn deliver(&self, delivery: &Delivery) -> Outcome {
+        LogSink.deliver(delivery).await
     }
 }
 

@@ -1,6 +1,6 @@
-//! The egress guard and the connections that all HTTP sinks of a node share.
+//! The egress guard, the proxy and the connections that all HTTP sinks of a node share.
 //!
-//! They are shared because building a TLS connector loads all system root certificates (measured: 137 KiB, and tens of
+//! They are shared because loading the system's root certificates is expensive (measured: 137 KiB, and tens of
 //! milliseconds in a debug build), and a node may have a sink for each of ten thousand sources.
 //!
 //! Sinks do not use the HTTP client of the object stores. Deliveries are small requests, thousands per second, and that
@@ -10,28 +10,42 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
+use rustls_platform_verifier::Verifier;
 use url::Url;
 
 use ankusa_actors::model::egress::Egress;
-use ankusa_actors::ports::Clock;
+use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
+use ankusa_actors::ports::{Clock, Events};
 
-use super::connector::{Connector, Trust};
+use super::connector::{Connector, Route};
 use super::egress::{GuardedResolver, Lookup, SystemLookup};
 use super::pool::Pool;
+use super::proxy::{Proxy, ProxyOptions};
+use super::tls::{self, TlsClient, Trust};
+use super::urls;
 
 /// The shared state of all [`super::HttpSink`]s. Built once per node.
 pub struct Outbound {
     clock: Arc<dyn Clock>,
+    events: Option<Arc<dyn Events>>,
     resolver: GuardedResolver,
-    plain: Built,
-    /// Built for the first `https` sink, so that a node without one can run on a host without root certificates.
-    tls: Built,
-    /// The pools by origin. A pool is dropped with its last sink.
-    pools: Mutex<BTreeMap<String, Weak<Pool>>>,
+    proxy: Option<Arc<Proxy>>,
+    /// Loaded on first use, so that a node that does not need them can run on a host without root certificates.
+    system_roots: OnceLock<Result<Arc<Verifier>, rustls::Error>>,
+    /// The client of the sinks that have no `tls` files.
+    default_tls: OnceLock<Result<Arc<TlsClient>, SinkSpecError>>,
+    /// A pool is dropped with its last sink.
+    pools: Mutex<BTreeMap<PoolKey, Weak<Pool>>>,
 }
 
-/// A lazily built connector, or the error from building it.
-type Built = OnceLock<Result<Connector, String>>;
+/// The settings that sinks must have in common to share connections.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PoolKey {
+    origin: Url,
+    /// A sink must never use a connection that was verified or authenticated with another sink's files.
+    tls: SinkTls,
+    is_forwarded: bool,
+}
 
 impl Outbound {
     /// Uses the system resolver.
@@ -41,14 +55,31 @@ impl Outbound {
 
     /// Resolves names with `lookup`. Its results are still checked against `egress`.
     pub fn with_lookup(egress: Egress, clock: Arc<dyn Clock>, lookup: Arc<dyn Lookup>) -> Self {
-        let resolver = GuardedResolver { egress: Arc::new(egress), lookup };
         Self {
             clock,
-            resolver,
-            plain: OnceLock::new(),
-            tls: OnceLock::new(),
+            events: None,
+            resolver: GuardedResolver { egress: Arc::new(egress), lookup },
+            proxy: None,
+            system_roots: OnceLock::new(),
+            default_tls: OnceLock::new(),
             pools: Mutex::default(),
         }
+    }
+
+    /// Reports dropped headers to `events`.
+    #[must_use]
+    pub fn with_events(self, events: Arc<dyn Events>) -> Self {
+        Self { events: Some(events), ..self }
+    }
+
+    /// Sends deliveries through a proxy.
+    ///
+    /// # Errors
+    /// The proxy uses TLS, and the host has no root certificates.
+    pub fn with_proxy(self, options: &ProxyOptions) -> Result<Self, String> {
+        let tls = self.tls_client(&options.url, &SinkTls::default());
+        let proxy = Proxy::new(options, tls.map_err(|error| error.problem)?);
+        Ok(Self { proxy: Some(Arc::new(proxy)), ..self })
     }
 
     pub(super) fn egress(&self) -> &Egress {
@@ -59,31 +90,68 @@ impl Outbound {
         Arc::clone(&self.clock)
     }
 
+    pub(super) fn events(&self) -> Option<Arc<dyn Events>> {
+        self.events.clone()
+    }
+
+    /// Selects the route to `url`. `overrides_host` is true for a sink that sets its own `host` header.
+    pub(super) fn route(&self, url: &Url, overrides_host: bool) -> Route {
+        self.proxy.as_ref().map_or(Route::Direct, |proxy| proxy.route(url, overrides_host))
+    }
+
     /// Returns the connection pool for the origin of a URL.
     ///
     /// # Errors
-    /// The pool cannot be created. For TLS, the likely cause is that the host has no root certificates.
-    pub(super) fn pool(&self, url: &Url) -> Result<Arc<Pool>, String> {
-        let origin = url.origin().ascii_serialization();
+    /// A file of `tls` is unusable, or the system's root certificates are needed and the host has none.
+    pub(super) fn pool(
+        &self,
+        url: &Url,
+        tls: SinkTls,
+        route: Route,
+    ) -> Result<Arc<Pool>, SinkSpecError> {
+        // Loaded even if the pool exists, so that each new sink's files are validated.
+        let client = self.tls_client(url, &tls)?;
+        let is_forwarded = matches!(route, Route::Forward(_));
+        let key = PoolKey { origin: urls::origin(url), tls, is_forwarded };
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pool) = pools.get(&origin).and_then(Weak::upgrade) {
+        if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {
             return Ok(pool);
         }
-        let uri = origin.parse::<http::Uri>().map_err(|error| error.to_string())?;
-        let pool = Arc::new(Pool::new(self.connector(url.scheme() == "https")?, uri));
+        let (origin, resolver) = (key.origin.clone(), self.resolver.clone());
+        let pool = Arc::new(Pool::new(Connector { origin, resolver, route, tls: client }));
         // Do not prune on every insert: a boot may create ten thousand pools.
         if pools.len().is_power_of_two() {
             pools.retain(|_, pool| pool.strong_count() > 0);
         }
-        pools.insert(origin, Arc::downgrade(&pool));
+        pools.insert(key, Arc::downgrade(&pool));
         Ok(pool)
     }
 
-    fn connector(&self, tls: bool) -> Result<Connector, String> {
-        let (built, trust) =
-            if tls { (&self.tls, Trust::Machine) } else { (&self.plain, Trust::Nobody) };
-        let build =
-            || Connector::new(self.resolver.clone(), trust).map_err(|error| error.to_string());
-        built.get_or_init(build).clone()
+    /// Returns the TLS client for `url`, or `None` for plain HTTP.
+    fn tls_client(
+        &self,
+        url: &Url,
+        files: &SinkTls,
+    ) -> Result<Option<Arc<TlsClient>>, SinkSpecError> {
+        let build = || TlsClient::new(files.clone(), self.trust(files)?).map(Arc::new);
+        match (url.scheme() == "https", files.is_empty()) {
+            (false, true) => Ok(None),
+            (false, false) => Err(SinkSpecError::new("tls", "requires an https:// url")),
+            (true, true) => self.default_tls.get_or_init(build).clone().map(Some),
+            (true, false) => build().map(Some),
+        }
+    }
+
+    fn trust(&self, files: &SinkTls) -> Result<Trust, SinkSpecError> {
+        if files.ca_file.is_some() {
+            return Ok(Trust::CaFile);
+        }
+        let roots = self.system_roots.get_or_init(tls::system_roots).clone();
+        roots.map(Trust::System).map_err(|error| {
+            SinkSpecError::new(
+                "url",
+                format!("cannot load the system's root certificates: {error}"),
+            )
+        })
     }
 }

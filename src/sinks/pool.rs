@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use http::{Response, Uri};
+use http::header::{CONNECTION, RETRY_AFTER};
+use http::{Response, StatusCode};
 use hyper::body::Incoming;
+use hyper::client::conn::TrySendError;
 use tokio::time::{Instant, sleep_until};
 
 use super::connection::{Connection, Outgoing};
@@ -18,10 +20,9 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 /// connection that the server is closing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Shared by the sinks whose URLs have the same scheme, host and port.
+/// Shared by the sinks that have the same scheme, host, port and `tls` files.
 pub(super) struct Pool {
     connector: Connector,
-    origin: Uri,
     idle: Mutex<Idle>,
 }
 
@@ -30,41 +31,45 @@ struct Idle {
     /// The connections with their expiry times, earliest first.
     connections: VecDeque<(Instant, Connection)>,
     /// Whether a task that closes expired connections is running.
-    is_reaped: bool,
+    has_reaper: bool,
 }
 
 impl Pool {
-    pub(super) fn new(connector: Connector, origin: Uri) -> Self {
-        Self { connector, origin, idle: Mutex::default() }
+    pub(super) fn new(connector: Connector) -> Self {
+        Self { connector, idle: Mutex::default() }
     }
 
-    /// Sends a request, and returns the response head and the connection that carries the body. A request is never resent
-    /// once sending has started: retries belong to the retry policy, which counts them.
+    /// Sends the request that `build` returns. Returns the response head and the connection that carries the body.
+    ///
+    /// A worker may close an idle connection at any moment, even while a request is on its way. That is not a failure of
+    /// the worker, so the request is sent once more, on a new connection. The worker may therefore receive it twice, as
+    /// after any retry.
     ///
     /// # Errors
-    /// The connection could not be opened, or closed without a response.
+    /// A new connection could not be opened or closed without a response, or the response is invalid.
     pub(super) async fn send(
         &self,
-        mut request: Outgoing,
+        build: impl Fn() -> Outgoing,
     ) -> Result<(Response<Incoming>, Connection), BoxError> {
-        loop {
-            // Reuse the most recent connection, so that surplus ones expire.
-            let kept = self.idle().connections.pop_back();
-            let was_kept = kept.is_some();
-            let mut connection = match kept {
-                Some((_, connection)) => connection,
-                // Boxed, because the kilobytes of TLS handshake state would otherwise be part of every delivery's future.
-                None => Box::pin(self.open()).await?,
-            };
-            match connection.send(request).await {
+        while let Some(mut connection) = self.take_idle() {
+            match connection.send(build()).await {
+                Ok(response) if is_idle_timeout(&response) => break,
                 Ok(response) => return Ok((response, connection)),
-                Err(mut error) => match error.take_message() {
-                    // The worker closed it while it was idle.
-                    Some(unsent) if was_kept => request = unsent,
-                    Some(_) | None => return Err(error.into_error().into()),
-                },
+                // The connection closed before anything was sent, so another idle one may be tried.
+                Err(error) if error.message().is_some() => {}
+                Err(_) if !connection.progress().has_received() => break,
+                Err(error) => return Err(error.into_error().into()),
             }
         }
+        // Boxed, because the kilobytes of TLS handshake state would otherwise be part of every delivery's future.
+        let mut connection = Box::pin(self.open()).await?;
+        let response = connection.send(build()).await.map_err(TrySendError::into_error)?;
+        Ok((response, connection))
+    }
+
+    /// Takes the most recently used connection, so that surplus ones expire.
+    fn take_idle(&self) -> Option<Connection> {
+        self.idle().connections.pop_back().map(|(_, connection)| connection)
     }
 
     /// Keeps a connection that is ready for another request.
@@ -73,26 +78,36 @@ impl Pool {
         if idle.connections.len() < MAX_IDLE_CONNECTIONS {
             idle.connections.push_back((Instant::now() + IDLE_TIMEOUT, connection));
         }
-        if !std::mem::replace(&mut idle.is_reaped, true) {
+        if !std::mem::replace(&mut idle.has_reaper, true) {
             tokio::spawn(reap(Arc::downgrade(self)));
         }
     }
 
     async fn open(&self) -> Result<Connection, BoxError> {
-        Ok(Connection::over(self.connector.connect(&self.origin).await?).await?)
+        Ok(Connection::over(self.connector.connect().await?).await?)
     }
 
     /// Closes expired connections, and returns the next expiry time.
     fn close_expired(&self) -> Option<Instant> {
         let (mut idle, now) = (self.idle(), Instant::now());
         idle.connections.retain(|(until, _)| *until > now);
-        idle.is_reaped = !idle.connections.is_empty();
+        idle.has_reaper = !idle.connections.is_empty();
         idle.connections.front().map(|(until, _)| *until)
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether this is the 408 with which some servers close an idle connection (RFC 9110, 15.5.9).
+fn is_idle_timeout(response: &Response<Incoming>) -> bool {
+    let headers = response.headers();
+    response.status() == StatusCode::REQUEST_TIMEOUT
+        && !headers.contains_key(RETRY_AFTER)
+        && headers
+            .get(CONNECTION)
+            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
 }
 
 /// Closes idle connections as they expire. Ends when the pool is dropped or has no idle connection left.

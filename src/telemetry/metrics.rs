@@ -12,6 +12,7 @@ mod limits;
 mod listeners;
 mod parts;
 mod series;
+mod sinks;
 mod source_series;
 mod sources;
 mod store_gauges;
@@ -42,6 +43,7 @@ use listeners::ListenerFamilies;
 pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
 use parts::{DispatchSeries, IngestSeries, StoreSeries, WalSeries, count};
 use series::{Family, SumCounter};
+use sinks::SinkHeaderSeries;
 use sources::SourceStoreSeries;
 pub use store_gauges::RoomGauges;
 
@@ -69,6 +71,7 @@ pub struct Metrics {
     wal: WalSeries,
     store: StoreSeries,
     dispatch: DispatchSeries,
+    sink_headers: SinkHeaderSeries,
     sources: SourceStoreSeries,
     blob: BlobSeries,
     restarts: Family<Counter>,
@@ -127,6 +130,7 @@ impl Metrics {
             wal: WalSeries::new(to),
             store: StoreSeries::new(to),
             dispatch: DispatchSeries::new(to),
+            sink_headers: SinkHeaderSeries::new(to),
             sources: SourceStoreSeries::new(to),
             blob: BlobSeries::new(to),
             archive: ArchiveSeries::new(to),
@@ -259,6 +263,7 @@ impl Events for Metrics {
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),
             Event::Delivered { sink, result, took } => dispatch.delivered(sink, result, took),
             Event::BreakerMoved { sink, state } => dispatch.breaker_moved(sink, state),
+            Event::HeadersDropped { reason, headers } => self.sink_headers.dropped(reason, headers),
             Event::DeadLettered { source_id, sink } => {
                 let labels = [("source_id", ingest.label(source_id)), ("sink", sink)];
                 dispatch.dead_lettered.of(labels).inc();

@@ -1,5 +1,9 @@
 //! The HTTP sink against real servers: the request that it sends, the outcome of each response, and the egress policy.
 
+mod early_response;
+mod proxy;
+mod tls;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -266,13 +270,17 @@ mod request {
 
     #[tokio::test]
     async fn no_more_headers_are_forwarded_than_a_map_can_hold() {
-        let many = (0..100_000).map(|n| (format!("x-{n}").into(), "v".into())).collect();
+        let names = (0..100_000).map(|n| format!("x-{n}")).chain(["content-encoding".to_owned()]);
+        let many = names.map(|name| (name.into(), "v".into())).collect();
         let worker = RawWorker::start(b"HTTP/1.1 204 x\r\n\r\n", Then::Close).await;
         let sink = sink(&unsigned(format!("http://{}", worker.address)));
         let delivery = Delivery { forwarded: many, ..delivery(hook()) };
         assert_eq!(sink.deliver(&delivery).await, Outcome::Ok);
         let request = String::from_utf8(worker.requests().remove(0)).unwrap();
-        assert!(request.contains("\r\nx-255: v\r\nx-ankusa-id: "), "{request}");
+        assert!(
+            request.contains("\r\nx-255: v\r\ncontent-encoding: v\r\nx-ankusa-id: "),
+            "{request}"
+        );
     }
 
     #[tokio::test]
@@ -644,20 +652,33 @@ mod connections {
     }
 
     #[tokio::test]
-    async fn a_request_that_was_sent_on_a_kept_one_is_not_sent_again() {
-        let (listener, sink) = listening().await;
-        let mut stream = delivered(&listener, &sink, 10).await;
-        let again = delivery(hook());
-        let (outcome, _) =
-            tokio::join!(sink.deliver(&again), async move { stream.read_u8().await });
-        let address = listener.local_addr().unwrap();
-        assert_eq!(outcome, Outcome::Retry(format!("connection reset by {address}")));
+    async fn one_that_closes_while_a_request_is_on_its_way_costs_no_attempt() {
+        let timed_out = "HTTP/1.1 408 x\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+        // Closing with unread input sends a reset, and closing without any a FIN.
+        for (read_bytes, last_words) in [(1, ""), (4096, ""), (4096, timed_out)] {
+            let (listener, sink) = listening().await;
+            let mut stream = delivered(&listener, &sink, 10).await;
+            let close = async move {
+                let _ = stream.read(&mut vec![0; read_bytes]).await;
+                let _ = stream.write_all(last_words.as_bytes()).await;
+            };
+            tokio::join!(delivered(&listener, &sink, 10), close);
+        }
     }
 
     #[tokio::test]
-    async fn a_worker_that_answers_early_gets_the_whole_body() {
+    async fn a_request_is_not_resent_once_its_response_has_begun() {
         let (listener, sink) = listening().await;
-        delivered(&listener, &sink, 32 << 20).await;
+        let mut stream = delivered(&listener, &sink, 10).await;
+        let address = listener.local_addr().unwrap();
+        let break_off = async move {
+            assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
+            stream.write_all(b"HTTP/1.1 2").await.unwrap();
+        };
+        let again = delivery(hook());
+        let (outcome, ()) = tokio::join!(sink.deliver(&again), break_off);
+        let reason = format!("{address} closed the connection without an answer");
+        assert_eq!(outcome, Outcome::Retry(reason));
     }
 
     #[tokio::test]
@@ -729,6 +750,13 @@ mod transport {
             "{address} answered something that is not HTTP/1.1: invalid HTTP version parsed"
         );
         assert_eq!(outcome, Outcome::Retry(reason));
+    }
+
+    #[tokio::test]
+    async fn interim_responses_and_malformed_response_headers_do_not_fail_a_delivery() {
+        let response =
+            b"HTTP/1.1 103 x\r\n\r\nHTTP/1.0 200 x\r\na: b\r\n c\r\nd : e\r\nf g\r\n\r\n";
+        assert_eq!(outcome("http", response, Then::Close).await.1, Outcome::Ok);
     }
 
     #[tokio::test]

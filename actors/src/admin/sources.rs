@@ -1,11 +1,17 @@
 //! Reads and changes the sources that are managed through the API. The HTTP front end renders them as JSON.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tracing::warn;
+
 use super::{Admin, AdminError};
-use crate::dispatch::{PullStep, Waiting, waiting_of};
+use crate::dispatch::{PullStep, Waiting, rows_by_sink, waiting_of};
 use crate::edge::{SourceChange, SourceStoreError};
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
+use crate::model::sink_binding::RowSink;
+use crate::model::sink_change::{SinkChange, SinkSummary};
+use crate::model::source::SourceSpec;
 use crate::model::stored_source::SourceName;
 use crate::sources::{SourceSet, StoredSource};
 
@@ -53,6 +59,52 @@ impl Admin {
         change: SourceChange,
     ) -> Result<Option<Arc<StoredSource>>, SourceError> {
         Ok(self.handles.sources.change(change).await?)
+    }
+
+    /// Replaces a source. Also returns and logs a warning for each group of pending rows that the new sinks redirect,
+    /// dead-letter or reorder.
+    ///
+    /// # Errors
+    /// The queue cannot be read, or the source store rejected the change or failed.
+    pub async fn replace_source(
+        &self,
+        name: SourceName,
+        spec: Box<SourceSpec>,
+        expected: Option<u64>,
+    ) -> Result<(Option<Arc<StoredSource>>, Vec<String>), SourceError> {
+        // Counted first, because the change lets Dispatch settle these rows.
+        let warnings = self.sink_warnings(&name, &spec).await?;
+        let source = name.source_id();
+        let replaced = self.change_source(SourceChange::Replace { name, spec, expected }).await?;
+        for warning in &warnings {
+            warn!(%source, "{warning}");
+        }
+        Ok((replaced, warnings))
+    }
+
+    async fn sink_warnings(
+        &self,
+        name: &SourceName,
+        spec: &SourceSpec,
+    ) -> Result<Vec<String>, AdminError> {
+        let before = self.sources()?.stored.get(name).map(|old| SinkSummary::of_source(&old.spec));
+        let (before, after) = (before.unwrap_or_default(), SinkSummary::of_source(spec));
+        let change = SinkChange { before: &before, after: &after };
+        if !change.may_affect_rows() {
+            return Ok(Vec::new());
+        }
+        let mut groups = BTreeMap::new();
+        for tenant in self.tenants_of(name).await? {
+            let counts = rows_by_sink(&self.handles.store, tenant, &name.source_id()).await?;
+            for (sink, rows) in counts.into_iter().flatten() {
+                *groups.entry(sink).or_insert(0_u64) += rows;
+            }
+        }
+        let warnings = groups.iter().filter_map(|((index, module, name), rows)| {
+            let row = RowSink { index: *index, module: module.as_deref(), name: name.as_deref() };
+            change.warning(row, Some(*rows))
+        });
+        Ok(warnings.collect())
     }
 
     /// Deletes a source. With [`Deliveries::DeadLetter`], its waiting rows are made due now, and are dead-lettered when

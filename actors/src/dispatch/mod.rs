@@ -51,6 +51,7 @@ pub use config::{DispatchConfig, RetryConfig, ShareConfig};
 pub use handle::{DispatchError, DispatchHandle, DispatchSnapshot, TenantsInflight};
 pub use operator::dlq;
 pub use operator::evict::{DlqSize, EvictRule, EvictStep};
+pub(crate) use operator::expedite::rows_by_sink;
 pub use operator::expedite::{PullStep, Waiting, waiting_of};
 pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
 pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};

@@ -19,6 +19,7 @@ use super::limits::LimitsHandle;
 use super::pen::{Promise, QuarantineHandle};
 use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
+use crate::model::forward::DropReason;
 use crate::model::ids::{DEFAULT_TENANT, HookId, LIFECYCLE_SOURCE, is_name};
 use crate::model::peer_identity::PeerIdentity;
 use crate::model::source::OnVerifyFailure;
@@ -226,7 +227,7 @@ impl Ingest {
             method: head.method,
             path: head.path,
             query: head.query.and_then(|query| source.stored_headers.query(&query)),
-            headers: source.stored_headers.headers(head.headers),
+            headers: self.headers_to_store(source, head.headers),
             content_type,
             body,
             dedupe_key,
@@ -241,18 +242,38 @@ impl Ingest {
                 let key_ttl_ms = rule.map(DedupeRule::ttl_ms);
                 let sinks = Arc::clone(&source.modules);
                 let hook = NewHook { envelope, sinks, lanes, key_ttl_ms };
-                Ok(self.commit(id, hook, place).await)
+                Ok(self.commit(id, hook, source.sink_names(), place).await)
             }
         }
     }
 
-    async fn commit(&self, id: HookId, hook: NewHook, place: Option<Promise>) -> Decided {
+    /// Applies the source's `store_headers`, and counts the headers that it removes.
+    fn headers_to_store(
+        &self,
+        source: &Source,
+        received: Vec<(Bytes, Bytes)>,
+    ) -> Vec<(Bytes, Bytes)> {
+        let count = received.len();
+        let stored = source.stored_headers.headers(received);
+        if let headers @ 1.. = count.saturating_sub(stored.len()) as u64 {
+            self.events.emit(&Event::HeadersDropped { reason: DropReason::NotStored, headers });
+        }
+        stored
+    }
+
+    async fn commit(
+        &self,
+        id: HookId,
+        hook: NewHook,
+        sink_names: Vec<Option<String>>,
+        place: Option<Promise>,
+    ) -> Decided {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let batcher = self.batchers.get(turn % self.batchers.len().max(1));
         let share = self.limits.share_percent(hook.envelope.tenant());
         let queued = batcher
             .ok_or(Refusal::StoreUnavailable)
-            .and_then(|batcher| batcher.submit_within(hook, share));
+            .and_then(|batcher| batcher.submit_named(hook, sink_names, share));
         let answer = match queued {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
             Err(refusal) => CommitAnswer::Refused(refusal),

@@ -10,6 +10,9 @@ use super::value_version::{ValueVersion, Versioned};
 /// The type prefix of a versioned row.
 const KIND: [u8; 2] = *b"AD";
 
+/// The key of the sink's name. Only rows of named sinks have it.
+const SINK_NAME: &str = "sink_name";
+
 /// The stored state of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowState {
@@ -44,8 +47,8 @@ pub struct DeliveryRow {
     pub source_id: Option<String>,
     /// The replay job that requeued it.
     pub replay: Option<String>,
-    /// Keys unknown to this release, as encoded `(key, value)` terms, preserved when the row is rewritten. Sorted by name,
-    /// with non-atom keys last, so that all keys are written in ascending order.
+    /// The other keys, as encoded `(key, value)` terms, preserved when the row is rewritten: [`Self::sink_name`] and keys
+    /// unknown to this release. Sorted by name, with non-atom keys last, so that all keys are written in ascending order.
     pub unknown: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -83,6 +86,13 @@ impl DeliveryRow {
             replay: None,
             unknown: Vec::new(),
         }
+    }
+
+    /// Returns the name that the row's sink had when the hook was acknowledged.
+    pub fn sink_name(&self) -> Option<&str> {
+        let is_name = |key: &[u8]| atom_name(key).is_some_and(|name| name == SINK_NAME);
+        let (_, value) = self.unknown.iter().find(|(key, _)| is_name(key))?;
+        Reader::bare(value).text().ok()
     }
 
     /// Encodes the row deterministically, with keys in alphabetical order.
@@ -301,11 +311,29 @@ impl PendingRow {
         size: u32,
         version: ValueVersion,
     ) -> Self {
+        Self::named(None, lane, module, source_id, size, version)
+    }
+
+    /// Creates a row that binds to `sink_name`, if its sink has a name.
+    pub fn named(
+        sink_name: Option<&str>,
+        lane: Option<u128>,
+        module: &str,
+        source_id: &str,
+        size: u32,
+        version: ValueVersion,
+    ) -> Self {
         /// The version byte, the map's tag and count, and the key.
         const AT_VALUE: usize = 1 + 5 + 2 + "at".len();
         /// Space for everything except the two names: keys, tags, lengths and numbers.
         const FIXED: usize = 128;
         let mut encoded = Vec::with_capacity(FIXED + module.len() + source_id.len());
+        let sink_name = sink_name.map(|name| {
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            TermWriter::bare(&mut key).atom(SINK_NAME);
+            TermWriter::bare(&mut value).text(name);
+            (key, value)
+        });
         let row = RowFields {
             module: Some(module),
             state: RowState::Pending,
@@ -316,7 +344,7 @@ impl PendingRow {
             size,
             source_id: Some(source_id),
             replay: None,
-            unknown: &[],
+            unknown: sink_name.as_slice(),
         };
         row.encode_into(version, &mut encoded);
         Self { encoded, at: version.prefix_bytes() + AT_VALUE, lane }

@@ -1,4 +1,4 @@
-//! Selects the provider headers that are forwarded to a sink (`forward_headers`).
+//! Selects the provider headers that are forwarded to a sink (`forward_headers`), following RFC 9110.
 
 use std::collections::BTreeSet;
 
@@ -6,31 +6,38 @@ use bytes::Bytes;
 
 use super::envelope::Envelope;
 
-/// Headers that are never forwarded, even if a source lists them: credentials, hop-by-hop headers and body metadata.
-const EXCLUDED: [&str; 14] = [
-    "authorization",
-    "proxy-authorization",
-    "cookie",
-    "x-api-key",
-    "host",
-    "content-length",
-    "content-type",
+/// The sender's credentials, which are never forwarded.
+const CREDENTIALS: [&str; 4] = ["authorization", "proxy-authorization", "cookie", "x-api-key"];
+
+/// Headers that belong to the provider's connection, whether or not its `connection` header lists them (RFC 9110, 7.6.1).
+const HOP_BY_HOP: [&str; 11] = [
     "connection",
+    "expect",
+    "http2-settings",
     "keep-alive",
-    "transfer-encoding",
+    "proxy-authenticate",
+    "proxy-authentication-info",
+    "proxy-connection",
     "te",
     "trailer",
+    "transfer-encoding",
     "upgrade",
-    "expect",
 ];
+
+/// Headers that a sink derives from its URL and the hook.
+const REGENERATED: [&str; 3] = ["host", "content-length", "content-type"];
+
+/// The worker cannot read the body without this header, so no rule drops it.
+pub const CONTENT_ENCODING: &str = "content-encoding";
 
 /// The prefix of the node's own headers, which a provider cannot set.
 const OWN_PREFIX: &str = "x-ankusa-";
 
 /// The separator between the values of a repeated header.
-const JOINT: &[u8] = b", ";
+const SEPARATOR: &[u8] = b", ";
 
-/// The headers that a source forwards. The exclusions apply to both variants.
+/// The headers that a source forwards. Both variants exclude credentials and hop-by-hop headers, and include
+/// `content-encoding`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ForwardPolicy {
     /// All headers that are not excluded.
@@ -49,14 +56,86 @@ impl ForwardPolicy {
         }
     }
 
-    fn takes(&self, lowercase: &[u8]) -> bool {
-        let listed = match self {
+    fn includes(&self, lowercase: &[u8]) -> bool {
+        match self {
             Self::All => true,
             Self::Only(names) => str::from_utf8(lowercase).is_ok_and(|name| names.contains(name)),
-        };
-        let excluded = EXCLUDED.iter().any(|name| name.as_bytes() == lowercase);
-        listed && !excluded && !lowercase.starts_with(OWN_PREFIX.as_bytes())
+        }
     }
+}
+
+/// The reason that a provider's header does not reach the worker: the `reason` label of
+/// `ankusa_sink_headers_dropped_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DropReason {
+    /// It belongs to the provider's connection.
+    HopByHop,
+    Credential,
+    /// The node or the sink sets a header of this name, or the name starts with `x-ankusa-`.
+    Replaced,
+    /// `forward_headers` does not list it, or `store_headers` withholds it from a hook that is already stored.
+    Policy,
+    /// `store_headers` removed it at ingest.
+    NotStored,
+    /// HTTP does not allow its name or value.
+    Invalid,
+    /// The hook has more headers than a request carries.
+    Count,
+}
+
+impl DropReason {
+    pub const ALL: [Self; 7] = [
+        Self::HopByHop,
+        Self::Credential,
+        Self::Replaced,
+        Self::Policy,
+        Self::NotStored,
+        Self::Invalid,
+        Self::Count,
+    ];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::HopByHop => "hop_by_hop",
+            Self::Credential => "credential",
+            Self::Replaced => "replaced",
+            Self::Policy => "policy",
+            Self::NotStored => "not_stored",
+            Self::Invalid => "invalid",
+            Self::Count => "count",
+        }
+    }
+}
+
+/// The rules that apply to a hook's headers under every policy.
+struct Exclusions<'a> {
+    /// The names that the hook's `connection` headers list.
+    connection_options: Vec<&'a [u8]>,
+}
+
+impl<'a> Exclusions<'a> {
+    fn of(envelope: &'a Envelope) -> Self {
+        let lists = envelope.headers.iter();
+        let lists = lists.filter(|(name, _)| name.eq_ignore_ascii_case(b"connection"));
+        let options = lists.flat_map(|(_, list)| list.split(|byte| *byte == b','));
+        Self { connection_options: options.map(<[u8]>::trim_ascii).collect() }
+    }
+
+    fn reason(&self, lowercase: &[u8]) -> Option<DropReason> {
+        let is_listed = |option: &&[u8]| option.eq_ignore_ascii_case(lowercase);
+        if is_among(&CREDENTIALS, lowercase) {
+            Some(DropReason::Credential)
+        } else if is_among(&HOP_BY_HOP, lowercase) || self.connection_options.iter().any(is_listed)
+        {
+            Some(DropReason::HopByHop)
+        } else {
+            lowercase.starts_with(OWN_PREFIX.as_bytes()).then_some(DropReason::Replaced)
+        }
+    }
+}
+
+fn is_among(names: &[&str], name: &[u8]) -> bool {
+    names.iter().any(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// Returns the headers to forward, with lowercase names, in order of first occurrence. The values of a repeated header are
@@ -65,14 +144,38 @@ impl ForwardPolicy {
 /// A header whose name is not an HTTP token is omitted.
 pub fn headers(envelope: &Envelope, policy: &ForwardPolicy) -> Vec<(Bytes, Bytes)> {
     let mut forwarded: Vec<(Bytes, Bytes)> = Vec::with_capacity(envelope.headers.len());
+    let exclusions = Exclusions::of(envelope);
+    let is_forwarded = |name: &Bytes| {
+        name == CONTENT_ENCODING
+            || (policy.includes(name)
+                && !is_among(&REGENERATED, name)
+                && exclusions.reason(name).is_none())
+    };
     for (name, value) in &envelope.headers {
-        let Some(name) = token(name).filter(|name| policy.takes(name)) else { continue };
+        let Some(name) = token(name).filter(is_forwarded) else { continue };
         match forwarded.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, joined)) => *joined = [joined.as_ref(), JOINT, value].concat().into(),
+            Some((_, joined)) => *joined = [joined.as_ref(), SEPARATOR, value].concat().into(),
             None => forwarded.push((name, value.clone())),
         }
     }
     forwarded
+}
+
+/// Returns a reason for each header of `envelope` that is missing from `forwarded`, except those that a sink regenerates.
+pub fn dropped(
+    envelope: &Envelope,
+    forwarded: &[(Bytes, Bytes)],
+) -> impl Iterator<Item = DropReason> {
+    let exclusions = Exclusions::of(envelope);
+    let is_sent = move |name: &Bytes| {
+        is_among(&REGENERATED, name)
+            || forwarded.iter().any(|(sent, _)| sent.eq_ignore_ascii_case(name))
+    };
+    let missing = envelope.headers.iter().filter(move |(name, _)| !is_sent(name));
+    missing.map(move |(name, _)| match token(name) {
+        Some(name) => exclusions.reason(&name).unwrap_or(DropReason::Policy),
+        None => DropReason::Invalid,
+    })
 }
 
 /// Returns the name in lowercase, or `None` if it is not an HTTP token.
@@ -166,6 +269,32 @@ mod tests {
     }
 
     #[test]
+    fn connection_options_are_dropped_but_content_encoding_never_is() {
+        let hook = hook(&[
+            (b"X-Hop", b"1"),
+            (b"Connection", b"close,\tX-HOP , content-encoding"),
+            (b"connection", b"x-other-hop"),
+            (b"X-Other-Hop", b"2"),
+            (b"Proxy-Connection", b"keep-alive"),
+            (b"HTTP2-Settings", b"AAMAAABk"),
+            (b"Content-Encoding", b"gzip"),
+        ]);
+        for policy in [ForwardPolicy::All, ForwardPolicy::new(Some(&["x-hop".into()]))] {
+            assert_eq!(forwarded(&hook, &policy), pairs(&[("content-encoding", "gzip")]));
+        }
+    }
+
+    #[test]
+    fn every_dropped_header_has_a_reason() {
+        let names: [&'static [u8]; 7] =
+            [b"Host", b"X-Kept", b"TE", b"Cookie", b"X-Ankusa-Id", b"Accept", b"a b"];
+        let hook = hook(&names.map(|name| (name, &b"v"[..])));
+        let sent = headers(&hook, &ForwardPolicy::new(Some(&["x-kept".into()])));
+        let reasons: Vec<_> = dropped(&hook, &sent).map(DropReason::as_str).collect();
+        assert_eq!(reasons, ["hop_by_hop", "credential", "replaced", "policy", "invalid"]);
+    }
+
+    #[test]
     fn a_list_forwards_what_it_names_in_any_case() {
         let hook = hook(&[(b"Stripe-Signature", b"t=1"), (b"Accept", b"*/*")]);
         let policy = ForwardPolicy::new(Some(&["STRIPE-signature".into()]));
@@ -174,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_no_token_is_left_out() {
+    fn an_invalid_name_is_omitted() {
         let hook = hook(&[
             (b"", b"1"),
             (b"a b", b"2"),
@@ -200,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lowercase_and_comes_once_is_not_copied() {
+    fn a_single_lowercase_header_is_not_copied() {
         let hook = hook(&[(b"x-name", b"value")]);
         let forwarded = forwarded(&hook, &ForwardPolicy::All);
         let (name, value) = &hook.headers[0];

@@ -31,6 +31,8 @@ pub mod rate_limit;
 pub mod reason;
 pub mod retry;
 pub mod route;
+pub mod sink_binding;
+pub mod sink_change;
 pub mod sink_spec;
 pub mod source;
 pub mod standard_webhooks;

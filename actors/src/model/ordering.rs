@@ -12,7 +12,7 @@ use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visito
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::sink_spec::SinkSpecError;
+use super::sink_spec::{SinkSpec, SinkSpecError};
 
 /// The value that hooks must share to be delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,16 +117,28 @@ impl OrderBy {
 
 /// The ordering rule of each sink of one source, in sink order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LaneRules(Vec<Option<OrderBy>>);
+pub struct LaneRules {
+    rules: Vec<Option<OrderBy>>,
+    /// The sinks' names, in the same order. May be empty if no sink is named.
+    names: Vec<Option<String>>,
+}
 
 impl LaneRules {
     pub fn new(of_sinks: impl IntoIterator<Item = Option<OrderBy>>) -> Self {
-        Self(of_sinks.into_iter().collect())
+        Self { rules: of_sinks.into_iter().collect(), names: Vec::new() }
+    }
+
+    /// Reads the rules of `sinks`. A named sink keeps its lanes at any position.
+    pub fn of(sinks: &[SinkSpec]) -> Self {
+        Self {
+            rules: sinks.iter().map(|sink| sink.ordered().cloned()).collect(),
+            names: sinks.iter().map(|sink| sink.name().map(str::to_owned)).collect(),
+        }
     }
 
     /// Whether any sink is ordered.
     pub fn any(&self) -> bool {
-        self.0.iter().any(Option::is_some)
+        self.rules.iter().any(Option::is_some)
     }
 
     /// Returns a hook's lane for each sink, in sink order. Empty if no sink is ordered.
@@ -140,21 +152,26 @@ impl LaneRules {
             return Vec::new();
         }
         let lane_of = |(sink, by): (u16, &Option<OrderBy>)| {
-            by.as_ref().map(|by| lane(source_id, sink, &by.key(headers, body)))
+            let key = by.as_ref()?.key(headers, body);
+            Some(match self.names.get(usize::from(sink)) {
+                Some(Some(name)) => {
+                    hash(&[source_id.as_bytes(), &[1], name.as_bytes(), &[0], &key])
+                }
+                Some(None) | None => lane(source_id, sink, &key),
+            })
         };
-        (0..).zip(&self.0).map(lane_of).collect()
+        (0..).zip(&self.rules).map(lane_of).collect()
     }
 }
 
-/// Returns the first 16 bytes of the SHA-256 of source id, 00, sink index, 00 and key, so no two sinks share a lane.
+/// Returns the first 16 bytes of the SHA-256 of source id, 00, sink index, 00 and key, so no two sinks share a lane. A
+/// named sink has 01 and its name instead of the first 00 and the index.
 pub fn lane(source_id: &str, sink: u16, key: &[u8]) -> u128 {
-    let mut hash = Sha256::new();
-    hash.update(source_id);
-    hash.update([0]);
-    hash.update(sink.to_be_bytes());
-    hash.update([0]);
-    hash.update(key);
-    let digest = hash.finalize();
+    hash(&[source_id.as_bytes(), &[0], &sink.to_be_bytes(), &[0], key])
+}
+
+fn hash(parts: &[&[u8]]) -> u128 {
+    let digest = parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
     digest.iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
 }
 
@@ -438,6 +455,17 @@ mod tests {
         assert!(rules.any());
         let none = LaneRules::new([None, None]);
         assert_eq!((none.any(), none.lanes("src", &[], b"")), (false, vec![]));
+    }
+
+    #[test]
+    fn the_lane_of_a_named_sink_depends_on_its_name_and_not_on_its_index() {
+        let sinks = json!([{"type": "log"}, {"type": "log", "name": "billing", "ordered": true}]);
+        let rules = LaneRules::of(&serde_json::from_value::<Vec<SinkSpec>>(sinks).unwrap());
+        // printf 'src\1billing\0' | sha256sum
+        assert_eq!(
+            rules.lanes("src", &[], b""),
+            [None, Some(0xa086_12b8_7062_865e_6381_ed79_6d70_e586)]
+        );
     }
 
     #[test]

@@ -1,11 +1,17 @@
 //! The configuration of one sink: the mapping under `sources.<id>.sinks[n]`.
 
+mod secret;
+#[cfg(test)]
+mod tests;
+mod tls;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
+pub use self::secret::SinkSecret;
+pub use self::tls::SinkTls;
 use super::ordering::{self, OrderBy};
 use super::standard_webhooks::Signer;
 
@@ -18,6 +24,11 @@ pub const MAX_TIMEOUT_MS: u64 = 600_000;
 /// The maximum of a sink's `max_response_bytes`.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
+/// The module atom that delivery rows store for an `http` sink.
+pub const HTTP_MODULE: &str = "Elixir.Ankusa.Sink.Http";
+/// The module atom that delivery rows store for a `log` sink.
+pub const LOG_MODULE: &str = "Elixir.Ankusa.Sink.Log";
+
 /// A sink, by its `type`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
@@ -27,6 +38,14 @@ pub enum SinkSpec {
 }
 
 impl SinkSpec {
+    /// Returns the name that the sink's delivery rows bind to.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Log(spec) => spec.name.as_deref(),
+            Self::Http(spec) => spec.name.as_deref(),
+        }
+    }
+
     pub const fn is_enabled(&self) -> bool {
         match self {
             Self::Log(spec) => spec.enabled,
@@ -44,12 +63,12 @@ impl SinkSpec {
 }
 
 /// The default of `enabled`.
-pub(super) const fn on() -> bool {
+pub(super) const fn enabled_by_default() -> bool {
     true
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over so")]
-pub(super) const fn is_on(enabled: &bool) -> bool {
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+pub(super) const fn is_enabled(enabled: &bool) -> bool {
     *enabled
 }
 
@@ -57,8 +76,11 @@ pub(super) const fn is_on(enabled: &bool) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogSinkSpec {
+    /// See [`HttpSinkSpec::name`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// See [`HttpSinkSpec::enabled`].
-    #[serde(default = "on", skip_serializing_if = "is_on")]
+    #[serde(default = "enabled_by_default", skip_serializing_if = "is_enabled")]
     pub enabled: bool,
     /// See [`HttpSinkSpec::ordered`].
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
@@ -67,7 +89,7 @@ pub struct LogSinkSpec {
 
 impl Default for LogSinkSpec {
     fn default() -> Self {
-        Self { enabled: true, ordered: None }
+        Self { name: None, enabled: true, ordered: None }
     }
 }
 
@@ -75,10 +97,13 @@ impl Default for LogSinkSpec {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSinkSpec {
+    /// Identifies the sink within its source. Deliveries bind to the name, or without one to the sink's position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// An `https://` URL, or `http://` if `egress.allow_http` is set. Credentials in it are sent as `authorization`.
     pub url: String,
     /// If false, the sink is not called and its deliveries are dead-lettered. Replay them after enabling it again.
-    #[serde(default = "on", skip_serializing_if = "is_on")]
+    #[serde(default = "enabled_by_default", skip_serializing_if = "is_enabled")]
     pub enabled: bool,
     #[serde(default)]
     pub method: HttpSinkMethod,
@@ -106,6 +131,9 @@ pub struct HttpSinkSpec {
     /// source and tenant; `{by: ...}` uses one per header or body value. A failing hook blocks only its own lane.
     #[serde(default, with = "ordering", skip_serializing_if = "Option::is_none")]
     pub ordered: Option<OrderBy>,
+    /// A private certificate authority and a client certificate, for an `https://` URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<SinkTls>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,6 +173,7 @@ impl HttpSinkSpec {
     /// Creates a spec with this URL and default settings.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
+            name: None,
             url: url.into(),
             enabled: true,
             method: HttpSinkMethod::default(),
@@ -154,6 +183,7 @@ impl HttpSinkSpec {
             allow_unsigned: false,
             max_response_bytes: default_max_response_bytes(),
             ordered: None,
+            tls: None,
         }
     }
 
@@ -209,6 +239,7 @@ impl fmt::Debug for HttpSinkSpec {
     /// Omits values that must not be logged: secrets, header values, and the URL, which may contain credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpSinkSpec")
+            .field("name", &self.name)
             .field("enabled", &self.enabled)
             .field("method", &self.method)
             .field("headers", &self.headers.keys())
@@ -217,226 +248,7 @@ impl fmt::Debug for HttpSinkSpec {
             .field("allow_unsigned", &self.allow_unsigned)
             .field("max_response_bytes", &self.max_response_bytes)
             .field("ordered", &self.ordered)
+            .field("tls", &self.tls)
             .finish_non_exhaustive()
-    }
-}
-
-/// One secret or a list, in the form that was configured.
-#[derive(Clone, PartialEq, Eq)]
-pub enum SinkSecret {
-    One([String; 1]),
-    List(Vec<String>),
-}
-
-impl SinkSecret {
-    pub fn one(secret: impl Into<String>) -> Self {
-        Self::One([secret.into()])
-    }
-
-    pub fn secrets(&self) -> &[String] {
-        match self {
-            Self::One(secret) => secret,
-            Self::List(secrets) => secrets,
-        }
-    }
-
-    /// Returns the configuration key of the secret at `index`.
-    fn key(&self, index: usize) -> String {
-        match self {
-            Self::One(_) => "secret".into(),
-            Self::List(_) => format!("secret[{index}]"),
-        }
-    }
-}
-
-impl fmt::Debug for SinkSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SinkSecret({} redacted)", self.secrets().len())
-    }
-}
-
-impl Serialize for SinkSecret {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::One([secret]) => secret.serialize(serializer),
-            Self::List(secrets) => secrets.serialize(serializer),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for SinkSecret {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(SinkSecretVisitor)
-    }
-}
-
-struct SinkSecretVisitor;
-
-impl<'de> Visitor<'de> for SinkSecretVisitor {
-    type Value = SinkSecret;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string or a list of strings")
-    }
-
-    fn visit_str<E>(self, secret: &str) -> Result<SinkSecret, E> {
-        Ok(SinkSecret::one(secret))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<SinkSecret, A::Error> {
-        let mut secrets = Vec::new();
-        while let Some(secret) = list.next_element()? {
-            secrets.push(secret);
-        }
-        Ok(SinkSecret::List(secrets))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, from_value, json, to_value};
-
-    use super::*;
-
-    fn refused(spec: Value) -> String {
-        from_value::<SinkSpec>(spec).unwrap_err().to_string()
-    }
-
-    fn http(change: impl FnOnce(&mut HttpSinkSpec)) -> HttpSinkSpec {
-        let mut spec = HttpSinkSpec::new("https://worker.example/hooks");
-        spec.secret = Some(SinkSecret::one("raw"));
-        change(&mut spec);
-        spec
-    }
-
-    fn error(spec: &HttpSinkSpec) -> Option<String> {
-        spec.check_bounds()
-            .and_then(|()| spec.signer().map(|_| ()))
-            .err()
-            .map(|error| error.to_string())
-    }
-
-    #[test]
-    fn the_defaults_are_the_documented_ones() {
-        let spec: SinkSpec =
-            from_value(json!({"type": "http", "url": "https://worker.example/hooks"})).unwrap();
-        assert_eq!(spec, SinkSpec::Http(HttpSinkSpec::new("https://worker.example/hooks")));
-        let written = json!({"type": "http", "url": "https://worker.example/hooks", "method": "post",
-            "timeout_ms": 5000, "allow_unsigned": false, "max_response_bytes": 65536});
-        assert_eq!(to_value(&spec).unwrap(), written);
-        assert_eq!(
-            from_value::<SinkSpec>(json!({"type": "log"})).unwrap(),
-            SinkSpec::Log(LogSinkSpec::default())
-        );
-        assert_eq!(
-            to_value(SinkSpec::Log(LogSinkSpec::default())).unwrap(),
-            json!({"type": "log"})
-        );
-    }
-
-    #[test]
-    fn every_key_is_read_and_written_as_it_was() {
-        let written = json!({"type": "http", "url": "http://w", "method": "patch", "headers": {"X-A": "b"},
-            "timeout_ms": 1, "secret": ["new", "old"], "allow_unsigned": true, "max_response_bytes": 0,
-            "ordered": {"by": "source"}, "enabled": false});
-        let spec: SinkSpec = from_value(written.clone()).unwrap();
-        let expected = HttpSinkSpec {
-            url: "http://w".into(),
-            enabled: false,
-            method: HttpSinkMethod::Patch,
-            headers: BTreeMap::from([("X-A".into(), "b".into())]),
-            timeout_ms: 1,
-            secret: Some(SinkSecret::List(vec!["new".into(), "old".into()])),
-            allow_unsigned: true,
-            max_response_bytes: 0,
-            ordered: Some(OrderBy::Source),
-        };
-        assert_eq!(spec, SinkSpec::Http(expected));
-        assert_eq!(to_value(&spec).unwrap(), written);
-    }
-
-    #[test]
-    fn what_nobody_knows_is_refused() {
-        assert!(
-            refused(json!({"type": "log", "level": "info"})).starts_with("unknown field `level`")
-        );
-        assert!(
-            refused(json!({"type": "http", "url": "x", "timeout": 1}))
-                .starts_with("unknown field `timeout`")
-        );
-        assert!(
-            refused(json!({"type": "pigeon"}))
-                .starts_with("unknown variant `pigeon`, expected `log` or `http`")
-        );
-        assert!(refused(json!({"url": "x"})).starts_with("missing field `type`"));
-        assert!(refused(json!({"type": "http"})).starts_with("missing field `url`"));
-        assert!(
-            refused(json!({"type": "http", "url": "x", "method": "get"}))
-                .starts_with("unknown variant `get`")
-        );
-        let number = refused(json!({"type": "http", "url": "x", "secret": 7}));
-        assert_eq!(number, "invalid type: integer `7`, expected a string or a list of strings");
-    }
-
-    #[test]
-    fn a_number_out_of_bounds_is_named() {
-        assert_eq!(error(&http(|spec| spec.timeout_ms = 1)), None);
-        assert_eq!(error(&http(|spec| spec.timeout_ms = MAX_TIMEOUT_MS)), None);
-        assert_eq!(
-            error(&http(|spec| spec.timeout_ms = 0)).unwrap(),
-            "timeout_ms: must be 1 to 600000"
-        );
-        assert_eq!(
-            error(&http(|spec| spec.timeout_ms = 600_001)).unwrap(),
-            "timeout_ms: must be 1 to 600000"
-        );
-        assert_eq!(error(&http(|spec| spec.max_response_bytes = 16 << 20)), None);
-        let too_much = error(&http(|spec| spec.max_response_bytes = (16 << 20) + 1));
-        assert_eq!(too_much.unwrap(), "max_response_bytes: must be at most 16777216");
-        let headers = |count| (0..count).map(|n| (format!("x-{n}"), "v".into())).collect();
-        assert_eq!(error(&http(|spec| spec.headers = headers(64))), None);
-        let too_many = error(&http(|spec| spec.headers = headers(65)));
-        assert_eq!(too_many.unwrap(), "headers: must be at most 64");
-    }
-
-    #[test]
-    fn sending_unsigned_must_be_asked_for() {
-        let missing = "secret: is missing: set a secret for the worker to verify, or set allow_unsigned: true";
-        assert_eq!(error(&http(|spec| spec.secret = None)).unwrap(), missing);
-        let unsigned = http(|spec| (spec.secret, spec.allow_unsigned) = (None, true));
-        assert!(unsigned.signer().unwrap().is_none());
-        let signed_all_the_same = http(|spec| spec.allow_unsigned = true);
-        assert!(signed_all_the_same.signer().unwrap().is_some());
-    }
-
-    #[test]
-    fn a_secret_that_cannot_sign_is_named() {
-        let list = |secrets: &[&str]| {
-            let secrets = secrets.iter().map(|secret| (*secret).into()).collect();
-            error(&http(|spec| spec.secret = Some(SinkSecret::List(secrets))))
-        };
-        assert_eq!(list(&["a"; 8]), None);
-        assert_eq!(list(&["a"; 9]).unwrap(), "secret: must be one secret or a list of 1 to 8");
-        assert_eq!(list(&[]).unwrap(), "secret: must be one secret or a list of 1 to 8");
-        assert_eq!(list(&["a", ""]).unwrap(), "secret[1]: must not be empty");
-        assert_eq!(
-            list(&["whsec_!"]).unwrap(),
-            "secret[0]: must be base64 after whsec_, with its padding"
-        );
-        let one = error(&http(|spec| spec.secret = Some(SinkSecret::one(" "))));
-        assert_eq!(one.unwrap(), "secret: must not be empty");
-    }
-
-    #[test]
-    fn nothing_secret_is_printed() {
-        let spec = http(|spec| {
-            spec.url = "https://user:hunter2@worker.example".into();
-            spec.headers.insert("authorization".into(), "Bearer hunter2".into());
-            spec.secret = Some(SinkSecret::List(vec!["hunter2".into()]));
-        });
-        let printed = format!("{:?}", SinkSpec::Http(spec));
-        let expected = "Http(HttpSinkSpec { enabled: true, method: Post, headers: [\"authorization\"], timeout_ms: 5000, \
-                        secret: Some(SinkSecret(1 redacted)), allow_unsigned: false, max_response_bytes: 65536, ordered: None, .. })";
-        assert_eq!(printed, expected);
     }
 }

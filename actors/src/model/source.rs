@@ -19,7 +19,10 @@ pub struct SourceSpec {
     #[serde(default = "default_tenant")]
     pub tenant: String,
     /// If false, its URL responds like an unknown source, and its pending deliveries are dead-lettered.
-    #[serde(default = "sink_spec::on", skip_serializing_if = "sink_spec::is_on")]
+    #[serde(
+        default = "sink_spec::enabled_by_default",
+        skip_serializing_if = "sink_spec::is_enabled"
+    )]
     pub enabled: bool,
     /// The verification of incoming hooks. Default: none.
     #[serde(default)]
@@ -32,7 +35,7 @@ pub struct SourceSpec {
     /// The response to an accepted hook. Default: 201, with the id in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseSpec>,
-    /// The destinations of its hooks, at least one. A delivery refers to its sink by index, so add new sinks at the end.
+    /// The destinations of its hooks, at least one. A delivery refers to its sink by name, or without one by index.
     #[serde(default)]
     pub sinks: Vec<SinkSpec>,
     /// The key that distinguishes a provider's retries from new hooks. If absent, each retry is stored as a new hook.

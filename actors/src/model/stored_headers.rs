@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::digest::sha256_hex;
+use super::forward::CONTENT_ENCODING;
 use super::ordering::{OrderBy, is_header_name};
 use super::source::SourceSpec;
 use super::verify::{Tokens, Verifier, fields};
@@ -17,6 +18,10 @@ pub const MAX_NAMES: usize = 64;
 
 /// The `drop_query` entry that matches every parameter.
 const WHOLE_QUERY: &str = "*";
+
+/// Headers that neither `drop` nor `hash` applies to. The body cannot be read without the first, and the second lists the
+/// headers that must not be forwarded.
+const ALWAYS_STORED: [&str; 2] = [CONTENT_ENCODING, "connection"];
 
 /// The section `http.store_headers`: the lists for sources that do not set their own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,11 +154,15 @@ impl StoredHeaders {
         let token_header =
             bearer.map(|it| it.header.as_deref().unwrap_or("authorization").to_owned());
         let mut drop = own.drop.unwrap_or_else(|| node.drop.clone());
+        let mut hash = own.hash.unwrap_or_else(|| node.hash.clone());
+        for list in [&mut drop, &mut hash] {
+            list.retain(|name| !ALWAYS_STORED.iter().any(|kept| name.eq_ignore_ascii_case(kept)));
+        }
         drop.extend(token_header.clone());
         drop.retain(|name| !is_needed(source, name));
         Self {
             drop,
-            hash: own.hash.unwrap_or_else(|| node.hash.clone()),
+            hash,
             drop_query: own.drop_query.unwrap_or_else(|| node.drop_query.clone()),
             forwards_token: token_header.as_ref().is_some_and(|name| is_forwarded(source, name)),
             token_header,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::model::failure::FailureClass;
+use crate::model::forward::DropReason;
 
 use super::{BlobScope, BlobVerb};
 
@@ -259,6 +260,11 @@ pub enum Event<'a> {
     BreakerMoved {
         sink: &'static str,
         state: &'static str,
+    },
+    /// Headers of a provider's request do not reach the worker.
+    HeadersDropped {
+        reason: DropReason,
+        headers: u64,
     },
     DeadLettered {
         source_id: &'a str,

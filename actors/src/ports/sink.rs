@@ -40,5 +40,10 @@ pub trait Sink: Send + Sync + 'static {
     /// A short name for metrics: `http`, `log`.
     fn kind(&self) -> &'static str;
 
+    /// The configured name that its delivery rows bind to. Rows of a sink without one bind to its position.
+    fn name(&self) -> Option<&str> {
+        None
+    }
+
     async fn deliver(&self, delivery: &Delivery) -> Outcome;
 }

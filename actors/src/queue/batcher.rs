@@ -69,6 +69,7 @@ pub struct NewHook {
 #[derive(Debug)]
 struct Buffered {
     hook: NewHook,
+    sink_names: Vec<Option<String>>,
     reply: Reply,
     permit: Permit,
     deadline: Instant,
@@ -140,6 +141,16 @@ impl BatcherHandle {
         hook: NewHook,
         share_percent: Option<u32>,
     ) -> Result<(Waiting, Instant), Refusal> {
+        self.submit_named(hook, Vec::new(), share_percent)
+    }
+
+    /// Like [`Self::submit_within`], and binds the hook's rows to `sink_names`, which are in the order of its sinks.
+    pub(crate) fn submit_named(
+        &self,
+        hook: NewHook,
+        sink_names: Vec<Option<String>>,
+        share_percent: Option<u32>,
+    ) -> Result<(Waiting, Instant), Refusal> {
         if !self.slot.is_running() || !self.store.state().takes_hooks() {
             return Err(Refusal::StoreUnavailable);
         }
@@ -153,7 +164,7 @@ impl BatcherHandle {
         let permit = self.admission.admit(tenant, bytes, share)?;
         let (reply, waiting) = reply();
         let deadline = now + self.start_deadline;
-        self.inbox.push(Buffered { hook, reply, permit, deadline });
+        self.inbox.push(Buffered { hook, sink_names, reply, permit, deadline });
         self.bell.ring();
         Ok((waiting, deadline))
     }
@@ -258,13 +269,14 @@ async fn look_at_keys(entries: &mut Vec<CommitEntry>, store: &StoreHandle, write
 }
 
 fn encode(buffered: Buffered, version: ValueVersion) -> CommitEntry {
-    let Buffered { hook, reply, permit, deadline } = buffered;
+    let Buffered { hook, sink_names, reply, permit, deadline } = buffered;
     let NewHook { mut envelope, sinks, lanes, key_ttl_ms } = hook;
     let value = Bytes::from(envelope.encode(version));
     let size = stored_size(&value);
     let row = |(sink, module): (u16, &&'static str)| {
         let lane = lanes.get(usize::from(sink)).copied().flatten();
-        (sink, PendingRow::in_lane(lane, module, &envelope.source_id, size, version))
+        let name = sink_names.get(usize::from(sink)).and_then(Option::as_deref);
+        (sink, PendingRow::named(name, lane, module, &envelope.source_id, size, version))
     };
     let rows = (0..).zip(sinks.iter()).map(row).collect();
     let key = key_ttl_ms.and_then(|ttl_ms| claim(&envelope, ttl_ms));

@@ -1,6 +1,6 @@
 //! Stored values against golden vectors: the bytes that this release writes, and those that it must always read.
 
-use ankusa_actors::model::delivery::{DeliveryRow, RowState};
+use ankusa_actors::model::delivery::{DeliveryRow, PendingRow, RowState};
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use ankusa_actors::model::etf::Term;
 use ankusa_actors::model::ids::HookId;
@@ -105,6 +105,17 @@ fn a_delivery_row_is_written_and_read_as_the_golden_bytes() {
             assert_eq!(row.encode(version), stored, "{name} {version:?}");
             assert_eq!(DeliveryRow::decode(&stored).as_ref(), Ok(&row), "{name} {version:?}");
         }
+    }
+}
+
+#[test]
+fn the_row_of_a_named_sink_is_written_and_read_as_the_golden_bytes() {
+    for (version, stored) in versions(ROWS, "pending_named") {
+        let (name, module) = (Some("billing"), "Elixir.Ankusa.Sink.Http");
+        let new = PendingRow::named(name, None, module, "github", 1234, version);
+        assert_eq!(new.bytes(1_688_169_000_086), stored, "{version:?}");
+        let row = DeliveryRow::decode(&stored).unwrap();
+        assert_eq!((row.sink_name(), row.encode(version)), (name, stored), "{version:?}");
     }
 }
 

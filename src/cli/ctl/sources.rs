@@ -12,7 +12,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::super::http::{ask_with, whole};
-use super::super::print;
+use super::super::{complain, print};
 use super::verbs::{LIMIT, Shape, in_path, of_tenant};
 use super::{ended, render, socket, table};
 use crate::config;
@@ -95,7 +95,7 @@ async fn put(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, String
     let body = Value::Object(spec.clone());
     let replaced = ask(path, Method::PUT, &source.path(), *revision, Some(&body)).await?;
     let is_new = replaced.status == StatusCode::NOT_FOUND && revision.is_none();
-    let told = if is_new {
+    let mut stored = if is_new {
         let mut spec = spec;
         spec.insert("name".to_owned(), json!(source.name));
         let body = Value::Object(spec);
@@ -103,7 +103,14 @@ async fn put(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, String
     } else {
         replaced.told()?
     };
-    Ok(print(&shown(&told, json)))
+    if let (false, Some(fields)) = (json, stored.as_object_mut())
+        && let Some(Value::Array(warnings)) = fields.shift_remove("warnings")
+    {
+        for warning in warnings.iter().filter_map(Value::as_str) {
+            complain(format_args!("warning: {warning}"));
+        }
+    }
+    Ok(print(&shown(&stored, json)))
 }
 
 impl SourceArgs {

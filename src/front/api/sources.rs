@@ -118,7 +118,7 @@ async fn create(
     let spec = Box::new(api.sources.rules.read(&tenant, body).map_err(|all| not_a_source(&all))?);
     let change = SourceChange::Create { name, spec };
     let created = api.admin.change_source(change).await.map_err(refused)?;
-    Ok(shown(StatusCode::CREATED, &api, created.as_deref()))
+    Ok(shown(StatusCode::CREATED, &api, created.as_deref(), &[]))
 }
 
 async fn one(
@@ -130,7 +130,7 @@ async fn one(
     Fields::read(query.as_deref(), &[])?;
     let set = api.admin.sources().map_err(failed)?;
     if let Some(stored) = set.stored.get(&name) {
-        return Ok(shown(StatusCode::OK, &api, Some(stored)));
+        return Ok(shown(StatusCode::OK, &api, Some(stored), &[]));
     }
     if let Some(reason) = set.unreadable.get(&name) {
         let (family, key, reason) = ("default", name.source_id(), reason.clone());
@@ -159,9 +159,9 @@ async fn replace(
     must_be_stored(&api, &name)?;
     let rules = &api.sources.rules;
     let spec = Box::new(rules.read(&name.tenant, body).map_err(|all| not_a_source(&all))?);
-    let change = SourceChange::Replace { name, spec, expected };
-    let replaced = api.admin.change_source(change).await.map_err(refused)?;
-    Ok(shown(StatusCode::OK, &api, replaced.as_deref()))
+    let (replaced, warnings) =
+        api.admin.replace_source(name, spec, expected).await.map_err(refused)?;
+    Ok(shown(StatusCode::OK, &api, replaced.as_deref(), &warnings))
 }
 
 async fn delete(
@@ -293,9 +293,18 @@ fn body_failed(reason: &str) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, &json!({"error": "body_read_failed", "reason": reason}))
 }
 
-fn shown(status: StatusCode, api: &Api, stored: Option<&StoredSource>) -> Response {
+fn shown(
+    status: StatusCode,
+    api: &Api,
+    stored: Option<&StoredSource>,
+    warnings: &[String],
+) -> Response {
     let Some(stored) = stored else { return status.into_response() };
-    let mut answer = (status, Json(api.sources.stored(stored))).into_response();
+    let mut entry = api.sources.stored(stored);
+    if let (Value::Object(entry), [_, ..]) = (&mut entry, warnings) {
+        entry.insert("warnings".to_owned(), json!(warnings));
+    }
+    let mut answer = (status, Json(entry)).into_response();
     if let Ok(etag) = HeaderValue::from_str(&format!("\"{}\"", stored.revision)) {
         answer.headers_mut().insert(ETAG, etag);
     }

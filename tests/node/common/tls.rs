@@ -1,5 +1,6 @@
 //! A test certificate authority, its certificates, and connections that trust it.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -7,10 +8,12 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{TestNode, in_time};
 
@@ -48,13 +51,11 @@ impl Authority {
 
     /// Builds a client configuration that trusts this authority and presents `pair`.
     pub fn client(&self, pair: Option<&Pair>, alpn: &[&str]) -> Arc<ClientConfig> {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(roots);
+            .with_root_certificates(self.roots());
         let mut config = match pair {
             Some(pair) => {
                 let chain = CertificateDer::pem_slice_iter(pair.certificate.as_bytes());
@@ -65,6 +66,39 @@ impl Authority {
         };
         config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         Arc::new(config)
+    }
+
+    /// Serves TLS for `localhost` in front of `upstream`, until the test ends. Returns the port.
+    pub async fn terminate(&self, upstream: SocketAddr, requires_certificate: bool) -> u16 {
+        let (provider, pair) = (Arc::new(aws_lc_rs::default_provider()), self.sign("worker"));
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(self.roots().into(), Arc::clone(&provider));
+        let clients = if requires_certificate { clients } else { clients.allow_unauthenticated() };
+        let chain = vec![CertificateDer::from_pem_slice(pair.certificate.as_bytes()).unwrap()];
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_client_cert_verifier(clients.build().unwrap())
+            .with_single_cert(chain, PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).unwrap());
+        let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                let handshake = acceptor.accept(client);
+                tokio::spawn(async move {
+                    let mut client = handshake.await?;
+                    copy_bidirectional(&mut client, &mut TcpStream::connect(upstream).await?).await
+                });
+            }
+        });
+        port
+    }
+
+    fn roots(&self) -> RootCertStore {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
+        roots
     }
 }
 

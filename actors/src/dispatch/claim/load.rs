@@ -20,6 +20,7 @@ use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, ClearedKey, HookKey, LaneKey};
 use crate::model::ops::{Claimed, Ops};
+use crate::model::sink_binding::RowSink;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
@@ -202,7 +203,7 @@ impl Claiming<'_> {
         row: DeliveryRow,
         envelope: Arc<Envelope>,
     ) -> Result<Job, Box<NoTarget>> {
-        match self.targets.bind(&envelope.source_id, claimed.sink, row.module.as_deref()) {
+        match self.targets.bind(&envelope.source_id, RowSink::of(claimed.sink, &row)) {
             Ok(target) => {
                 let target = Arc::clone(target);
                 Ok(Job { claimed, ticket: 0, lane, row, envelope, target })

@@ -44,63 +44,80 @@ pub async fn waiting_of(
     tenant: TenantOrd,
     source_id: &str,
 ) -> Result<Waiting, KvError> {
+    let [pending, inflight] = rows_by_sink(store, tenant, source_id).await?;
+    Ok(Waiting { pending: pending.values().sum(), inflight: inflight.values().sum() })
+}
+
+/// The number of rows for each stored sink index, module and sink name.
+type RowsBySink = BTreeMap<(u16, Option<String>, Option<String>), u64>;
+
+/// Counts a source's pending rows and its rows in flight, by sink. Reads the tenant's entire queue.
+pub(crate) async fn rows_by_sink(
+    store: &StoreHandle,
+    tenant: TenantOrd,
+    source_id: &str,
+) -> Result<[RowsBySink; 2], KvError> {
     let source_id = source_id.to_owned();
     let due = |key: &[u8]| DueKey::decode(key).map(|key| key.row());
     let member = |key: &[u8]| LaneMemberKey::decode(key).map(|key| key.row());
     let claimed = |key: &[u8]| ClaimedKey::decode(key).map(|key| key.row());
     // One snapshot: a row that moves from one state to another between two scans would be missed.
     let waiting = move |store: &dyn Moment| {
-        Ok(Waiting {
-            pending: count(store, DueKey::of_tenant(tenant), &source_id, due)?
-                + count(store, LaneMemberKey::of_tenant(tenant), &source_id, member)?,
-            inflight: count(store, ClaimedKey::of_tenant(tenant), &source_id, claimed)?,
-        })
+        let (mut pending, mut inflight) = (RowsBySink::new(), RowsBySink::new());
+        count(store, DueKey::of_tenant(tenant), &source_id, due, &mut pending)?;
+        count(store, LaneMemberKey::of_tenant(tenant), &source_id, member, &mut pending)?;
+        count(store, ClaimedKey::of_tenant(tenant), &source_id, claimed, &mut inflight)?;
+        Ok([pending, inflight])
     };
     store.read_snapshot(waiting).await
 }
 
 fn count(
     store: &dyn Moment,
-    range: Range<Vec<u8>>,
+    mut range: Range<Vec<u8>>,
     source_id: &str,
     row: impl Fn(&[u8]) -> Option<DeliveryKey>,
-) -> Result<u64, KvError> {
-    let (mut range, mut counted) = (range, 0_u64);
+    counts: &mut RowsBySink,
+) -> Result<(), KvError> {
     loop {
         let page = store.scan(scan(Cf::Index, range.clone(), CHUNK))?;
-        let rows: Vec<_> = page.pairs.iter().filter_map(|(key, _)| row(key)).collect();
-        let ids = source_ids(store, &rows)?;
-        let own = ids.values().filter(|id| id.as_str() == source_id).count();
-        counted = counted.saturating_add(u64::try_from(own).unwrap_or(u64::MAX));
+        let keys: Vec<_> = page.pairs.iter().filter_map(|(key, _)| row(key)).collect();
+        for (key, row) in rows_of_source(store, &keys, source_id)? {
+            let name = row.as_ref().and_then(DeliveryRow::sink_name).map(str::to_owned);
+            *counts.entry((key.sink, row.and_then(|row| row.module), name)).or_default() += 1;
+        }
         match page.pairs.last() {
             Some((last, _)) if page.more => range.start = after(last),
-            Some(_) | None => return Ok(counted),
+            Some(_) | None => return Ok(()),
         }
     }
 }
 
-/// The source id of each row for which it can be read.
-fn source_ids(
+/// Reads those of `keys` that belong to the source. An undecodable row is `None`.
+fn rows_of_source(
     store: &dyn Moment,
-    rows: &[DeliveryKey],
-) -> Result<BTreeMap<DeliveryKey, String>, KvError> {
-    let keys: Vec<_> = rows.iter().map(|row| row.encode().to_vec()).collect();
-    let mut ids = BTreeMap::new();
-    for (row, value) in rows.iter().zip(store.multi_get(Cf::Deliveries, &keys)?) {
+    keys: &[DeliveryKey],
+    source_id: &str,
+) -> Result<BTreeMap<DeliveryKey, Option<DeliveryRow>>, KvError> {
+    let encoded: Vec<_> = keys.iter().map(|key| key.encode().to_vec()).collect();
+    let mut rows = BTreeMap::new();
+    for (key, value) in keys.iter().zip(store.multi_get(Cf::Deliveries, &encoded)?) {
         let Some(value) = value else { continue };
-        let stored_id = DeliveryRow::decode(&value).ok().and_then(|row| row.source_id);
-        let id = match stored_id {
-            Some(id) => Some(id),
+        let row = DeliveryRow::decode(&value).ok();
+        let is_own = match row.as_ref().and_then(|row| row.source_id.as_deref()) {
+            Some(id) => id == source_id,
             // The row is in an older format or undecodable: read the source id from its hook.
             None => {
-                let hook = store.get(Cf::Hooks, &HookKey(row.seq).encode())?;
+                let hook = store.get(Cf::Hooks, &HookKey(key.seq).encode())?;
                 let envelope = hook.and_then(|hook| Envelope::decode(&hook).ok());
-                envelope.map(|envelope| envelope.source_id)
+                envelope.is_some_and(|envelope| envelope.source_id == source_id)
             }
         };
-        ids.extend(id.map(|id| (*row, id)));
+        if is_own {
+            rows.insert(*key, row);
+        }
     }
-    Ok(ids)
+    Ok(rows)
 }
 
 /// Processes one chunk. Returns the start of the next, and whether any row was made due.
@@ -120,10 +137,12 @@ pub(crate) async fn expedite(
     });
     let later: Vec<(DueKey, DueValue)> = later.collect();
     let rows: Vec<DeliveryKey> = later.iter().map(|(key, _)| key.row()).collect();
-    let ids = writer.store().read_live(move |store| source_ids(store, &rows)).await?;
+    let source_id = step.source_id.clone();
+    let own =
+        writer.store().read_live(move |store| rows_of_source(store, &rows, &source_id)).await?;
     let mut ops = Ops::default();
     for (key, value) in &later {
-        if ids.get(&key.row()) == Some(&step.source_id) {
+        if own.contains_key(&key.row()) {
             ops.move_due(key, *value, now_ms);
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::ids::DEFAULT_TENANT;
+use crate::model::sink_binding::RowSink;
 use crate::ports::Sink;
 use crate::sources::{Found, Source, SourceSet};
 
@@ -102,17 +103,11 @@ impl Targets {
         self.by_source.values().flatten().map(|target| target.key).collect()
     }
 
-    /// Finds a row's sink by the index and module stored when its hook was acked. If that index now has another module,
-    /// falls back to the only sink with the stored module.
+    /// Finds a row's sink, by the rules of [`RowSink::bind`].
     ///
     /// # Errors
     /// The reason that there is no such sink.
-    pub(crate) fn bind(
-        &self,
-        source_id: &str,
-        sink: u16,
-        module: Option<&str>,
-    ) -> Result<&Arc<Target>, Unbound> {
+    pub(crate) fn bind(&self, source_id: &str, row: RowSink<'_>) -> Result<&Arc<Target>, Unbound> {
         let Some(targets) = self.by_source.get(source_id) else {
             return Err(match self.set.find(source_id) {
                 Found::Unreadable => Unbound::Waits("the source cannot be read"),
@@ -121,7 +116,8 @@ impl Targets {
                 }
             });
         };
-        let target = at(targets, source_id, sink, module).map_err(Unbound::Gone)?;
+        let sinks = targets.iter().map(|target| (target.sink.module(), target.sink.name(), target));
+        let target = row.bind(source_id, sinks).map_err(Unbound::Gone)?;
         if target.source.switches.is_off {
             Err(Unbound::Gone(format!("source disabled: {source_id:?} has enabled: false")))
         } else if target.is_off {
@@ -143,34 +139,6 @@ pub(crate) fn owners<'a>(
     [tenant, &source.tenant].into_iter().chain(url_tenants.then_some(DEFAULT_TENANT))
 }
 
-fn at<'a>(
-    targets: &'a [Arc<Target>],
-    source_id: &str,
-    sink: u16,
-    module: Option<&str>,
-) -> Result<&'a Arc<Target>, String> {
-    let Some(module) = module else {
-        return Err(format!("sink gone: sink {sink} was stored without a module"));
-    };
-    if let Some(target) = targets.get(usize::from(sink)).filter(|at| at.is(module)) {
-        return Ok(target);
-    }
-    let mut same = targets.iter().filter(|target| target.is(module));
-    match (same.next(), same.next()) {
-        (Some(only), None) => Ok(only),
-        (None, _) => Err(format!("sink gone: source {source_id:?} has no {module}")),
-        (Some(_), Some(_)) => Err(format!(
-            "sink gone: source {source_id:?} has several {module} and none of them is sink {sink}"
-        )),
-    }
-}
-
-impl Target {
-    fn is(&self, module: &str) -> bool {
-        self.sink.module() == module
-    }
-}
-
 #[cfg(all(test, feature = "sim"))]
 mod tests {
     use super::*;
@@ -181,6 +149,8 @@ mod tests {
     use crate::model::verify::Verifier;
     use crate::ports::sim::SimSink;
     use crate::sources::{Answers, LaneRules, Sources, Switches};
+
+    const FIRST_A: RowSink<'_> = RowSink { index: 0, module: Some("A"), name: None };
 
     fn set(sources: impl IntoIterator<Item = Arc<Source>>) -> Arc<SourceSet> {
         let none = BTreeMap::new();
@@ -216,7 +186,7 @@ mod tests {
 
     fn bound(modules: &[&'static str], sink: u16, module: Option<&str>) -> Result<usize, Unbound> {
         let targets = Targets::new(set([source("s", modules)]));
-        targets.bind("s", sink, module).map(|target| target.key)
+        targets.bind("s", RowSink { index: sink, module, name: None }).map(|target| target.key)
     }
 
     #[test]
@@ -243,7 +213,7 @@ mod tests {
         );
         let targets = Targets::new(Arc::default());
         assert_eq!(
-            targets.bind("s", 0, Some("A")).map(|target| target.key),
+            targets.bind("s", FIRST_A).map(|target| target.key),
             Err(gone(r#"source gone: no source "s" is configured"#))
         );
     }
@@ -253,17 +223,17 @@ mod tests {
         let waits = Err(Unbound::Waits("the source cannot be read"));
         let configured = Sources::from_iter([source("s", &["A"])]);
         let loading = Targets::new(Arc::new(SourceSet::loading(&configured)));
-        assert_eq!(loading.bind("acme.s", 0, Some("A")).map(|target| target.key), waits);
-        assert_eq!(loading.bind("s", 0, Some("A")).map(|target| target.key), Ok(0));
+        assert_eq!(loading.bind("acme.s", FIRST_A).map(|target| target.key), waits);
+        assert_eq!(loading.bind("s", FIRST_A).map(|target| target.key), Ok(0));
         let no_source = gone(r#"source gone: no source "other" is configured"#);
-        assert_eq!(loading.bind("other", 0, Some("A")).map(|at| at.key), Err(no_source));
+        assert_eq!(loading.bind("other", FIRST_A).map(|at| at.key), Err(no_source));
         let name = SourceName::new("acme", "s").unwrap();
         let unreadable = BTreeMap::from([(name, "why".to_owned())]);
         let read = SourceSet::new(&configured, BTreeMap::new(), unreadable);
         let read = Targets::new(Arc::new(read));
-        assert_eq!(read.bind("acme.s", 0, Some("A")).map(|target| target.key), waits);
+        assert_eq!(read.bind("acme.s", FIRST_A).map(|target| target.key), waits);
         let no_source = gone(r#"source gone: no source "acme.t" is configured"#);
-        assert_eq!(read.bind("acme.t", 0, Some("A")).map(|at| at.key), Err(no_source));
+        assert_eq!(read.bind("acme.t", FIRST_A).map(|at| at.key), Err(no_source));
     }
 
     #[test]
@@ -271,7 +241,7 @@ mod tests {
         let (kept, changed) = (source("kept", &["A"]), source("changed", &["A", "B"]));
         let first = set([Arc::clone(&kept), changed]);
         let mut targets = Targets::new(Arc::clone(&first));
-        let key = |targets: &Targets, id: &str| targets.bind(id, 0, Some("A")).unwrap().key;
+        let key = |targets: &Targets, id: &str| targets.bind(id, FIRST_A).unwrap().key;
         assert_eq!((key(&targets, "changed"), key(&targets, "kept")), (0, 2));
         assert!(!targets.follow(first, 0));
         assert!(targets.follow(set([kept, source("changed", &["A"]), source("new", &["A"])]), 0));

@@ -1,0 +1,72 @@
+//! Finds the sink of a delivery row among the current sinks of its source.
+
+use super::delivery::DeliveryRow;
+
+/// The sink that a row was created for, as stored when its hook was acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RowSink<'a> {
+    pub index: u16,
+    pub module: Option<&'a str>,
+    pub name: Option<&'a str>,
+}
+
+impl<'a> RowSink<'a> {
+    /// Reads the sink of `row`, whose key contains `index`.
+    pub fn of(index: u16, row: &'a DeliveryRow) -> Self {
+        Self { index, module: row.module.as_deref(), name: row.sink_name() }
+    }
+
+    /// Selects the row's sink from `sinks`, each given as its module, its name and the value to return for it.
+    ///
+    /// A row with a name binds only to the sink with that name and module. A row without one binds to the sink at its index,
+    /// or to the only sink of its module if that index now has another module. It ignores the names of the sinks, so naming
+    /// a sink does not strand its backlog.
+    ///
+    /// # Errors
+    /// The dead-letter reason, if there is no such sink.
+    pub fn bind<'s, T>(
+        self,
+        source_id: &str,
+        sinks: impl Iterator<Item = (&'s str, Option<&'s str>, T)> + Clone,
+    ) -> Result<T, String> {
+        let Self { index, module, name } = self;
+        let Some(module) = module else {
+            return Err(format!("sink gone: sink {index} was stored without a module"));
+        };
+        let mut candidates = sinks.enumerate().filter(|(_, sink)| sink.0 == module);
+        if let Some(name) = name {
+            let named = candidates.find(|(_, sink)| sink.1 == Some(name));
+            return named.map(|(_, sink)| sink.2).ok_or_else(|| {
+                format!("sink gone: source {source_id:?} has no {module} named {name:?}")
+            });
+        }
+        if let Some((_, sink)) = candidates.clone().find(|(at, _)| *at == usize::from(index)) {
+            return Ok(sink.2);
+        }
+        match (candidates.next(), candidates.next()) {
+            (Some((_, only)), None) => Ok(only.2),
+            (None, _) => Err(format!("sink gone: source {source_id:?} has no {module}")),
+            (Some(_), Some(_)) => Err(format!(
+                "sink gone: source {source_id:?} has several {module} and none of them is sink {index}"
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_row_binds_only_to_its_name_and_an_unnamed_row_ignores_names() {
+        let sinks = [("A", Some("billing"), 0), ("A", Some("mail"), 1), ("B", Some("audit"), 2)];
+        let bind =
+            |name| RowSink { index: 0, module: Some("A"), name }.bind("s", sinks.into_iter());
+        assert_eq!(bind(Some("mail")), Ok(1));
+        assert_eq!(bind(None), Ok(0));
+        for gone in ["removed", "audit"] {
+            let reason = format!(r#"sink gone: source "s" has no A named "{gone}""#);
+            assert_eq!(bind(Some(gone)), Err(reason));
+        }
+    }
+}

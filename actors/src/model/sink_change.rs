@@ -1,0 +1,178 @@
+//! Predicts what a change to a source's `sinks` does to its pending deliveries, so that the operator can be warned.
+//!
+//! Changing a sink's URL in place is the way to correct its backlog, and causes no warning. A change is a redirect if
+//! the URLs show that the rows end up at another sink than the one they were created for.
+
+use serde::{Deserialize, Serialize};
+
+use super::digest::sha256_hex;
+use super::sink_binding::RowSink;
+use super::sink_spec::{HTTP_MODULE, LOG_MODULE, SinkSpec};
+use super::source::SourceSpec;
+
+/// The properties of a sink that identify it across a change. It contains no secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkSummary {
+    module: String,
+    name: Option<String>,
+    url_sha256: String,
+    /// Distinguishes sinks that have the same URL.
+    headers_sha256: String,
+    ordered: bool,
+}
+
+impl SinkSummary {
+    /// Summarizes each sink of `source`.
+    pub fn of_source(source: &SourceSpec) -> Vec<Self> {
+        source.sinks.iter().map(Self::of).collect()
+    }
+
+    fn of(sink: &SinkSpec) -> Self {
+        let (module, url, headers) = match sink {
+            SinkSpec::Log(_) => (LOG_MODULE, "", String::new()),
+            SinkSpec::Http(spec) => {
+                let headers = serde_json::to_string(&spec.headers).unwrap_or_default();
+                (HTTP_MODULE, spec.url.as_str(), headers)
+            }
+        };
+        Self {
+            module: module.to_owned(),
+            name: sink.name().map(str::to_owned),
+            url_sha256: sha256_hex(url.as_bytes()),
+            headers_sha256: sha256_hex(headers.as_bytes()),
+            ordered: sink.ordered().is_some(),
+        }
+    }
+
+    /// Returns 0 for different URLs, 1 for the same URL, and 2 if the headers are also the same.
+    fn similarity(&self, other: &Self) -> u8 {
+        let same_url = self.url_sha256 == other.url_sha256;
+        u8::from(same_url) + u8::from(same_url && self.headers_sha256 == other.headers_sha256)
+    }
+}
+
+/// The sinks of one source before and after a change.
+#[derive(Clone, Copy, Debug)]
+pub struct SinkChange<'a> {
+    pub before: &'a [SinkSummary],
+    pub after: &'a [SinkSummary],
+}
+
+impl SinkChange<'_> {
+    /// Returns the warnings for a queue whose contents are unknown, assuming that each previous sink has a backlog.
+    pub fn possible_warnings(self) -> Vec<String> {
+        self.rows().filter_map(|row| self.warning(row, None)).collect()
+    }
+
+    /// Whether the queue must be read to find the warnings. It may hold rows from before a sink was named.
+    pub fn may_affect_rows(self) -> bool {
+        let mut rows = self.rows().flat_map(|row| [row, RowSink { name: None, ..row }]);
+        rows.any(|row| self.warning(row, None).is_some())
+    }
+
+    /// Returns the warning for `count` pending rows of this kind, or `None` if the change does not affect them.
+    pub fn warning(self, row: RowSink<'_>, count: Option<u64>) -> Option<String> {
+        let (from, old) = bind(row, self.before)?;
+        let rows = match count {
+            Some(1) => "1 pending delivery".to_owned(),
+            Some(count) => format!("{count} pending deliveries"),
+            None => "any pending deliveries".to_owned(),
+        };
+        let rows = format!("{rows} of the previous sinks[{from}]");
+        let Some((to, new)) = bind(row, self.after) else {
+            return Some(format!(
+                "this change moves {rows} to the dead-letter queue, because no sink matches"
+            ));
+        };
+        if row.name.is_none() && self.is_another_sink(old, new, from != to) {
+            return Some(format!(
+                "this change redirects {rows} to a different sink, the new sinks[{to}]; only deliveries \
+                 created while their sink has a name follow it when sinks are removed or reordered"
+            ));
+        }
+        // A lane is derived from the sink's name, or without one from its index.
+        let keeps_lanes = old.name == new.name && (old.name.is_some() || from == to);
+        (old.ordered && new.ordered && !keeps_lanes)
+            .then(|| format!("this change starts new lanes, so new hooks can overtake {rows}"))
+    }
+
+    /// Whether `new` is another sink than `old`, rather than the same sink with corrected settings.
+    fn is_another_sink(self, old: &SinkSummary, new: &SinkSummary, has_moved: bool) -> bool {
+        let similarity = old.similarity(new);
+        (similarity == 0 && has_moved)
+            || self.after.iter().any(|other| old.similarity(other) > similarity)
+            || self.before.iter().any(|other| new.similarity(other) > similarity)
+    }
+
+    /// Returns the kind of row that each previous sink created.
+    fn rows(&self) -> impl Iterator<Item = RowSink<'_>> {
+        (0..).zip(self.before).map(|(index, sink)| RowSink {
+            index,
+            module: Some(&sink.module),
+            name: sink.name.as_deref(),
+        })
+    }
+}
+
+fn bind<'s>(row: RowSink<'_>, sinks: &'s [SinkSummary]) -> Option<(usize, &'s SinkSummary)> {
+    let sinks = sinks.iter().enumerate();
+    row.bind("", sinks.map(|(at, sink)| (sink.module.as_str(), sink.name.as_deref(), (at, sink))))
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// Parses sinks written as `[name=]url[+header][!]` or `log`, where `!` means ordered.
+    fn sinks(list: &str) -> Vec<SinkSummary> {
+        let sink = |text: &str| {
+            let (name, rest) = text.split_once('=').map_or((None, text), |(a, b)| (Some(a), b));
+            let (url, header) = rest.split_once('+').unwrap_or((rest, ""));
+            let spec = match url {
+                "log" => json!({"type": "log"}),
+                _ => json!({"type": "http", "name": name, "url": url, "headers": {"x-a": header},
+                    "ordered": rest.ends_with('!')}),
+            };
+            SinkSummary::of(&from_value(spec).unwrap())
+        };
+        list.split(' ').map(sink).collect()
+    }
+
+    #[test]
+    fn each_change_has_its_warnings() {
+        let expected: [(&str, &str, &[&str]); 16] = [
+            ("a b", "a b c", &[]),
+            ("a b", "a fixed", &[]),
+            ("a+old b", "a+new b", &[]),
+            ("log a", "a log", &[]),
+            ("a b", "x=a y=b", &[]),
+            ("x=a! y=b", "y=b x=fixed!", &[]),
+            ("a b", "b", &["redirects"]),
+            ("a b", "a", &["redirects"]),
+            ("a", "new a", &["redirects"]),
+            ("a b", "y=b x=a", &["redirects", "redirects"]),
+            ("a+1 a+2", "a+2", &["redirects"]),
+            ("a b c", "a b", &["moves"]),
+            ("x=a y=b", "y=b", &["moves"]),
+            ("x=a", "a", &["moves"]),
+            ("a!", "x=a!", &["starts"]),
+            ("a!", "log a!", &["starts"]),
+        ];
+        for (before, after, verbs) in expected {
+            let change = SinkChange { before: &sinks(before), after: &sinks(after) };
+            let warnings = change.possible_warnings();
+            let found: Vec<_> = warnings.iter().filter_map(|text| text.split(' ').nth(2)).collect();
+            assert_eq!(found, verbs, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn reordering_named_sinks_affects_rows_from_before_they_were_named() {
+        let (before, after) = (sinks("x=a y=b"), sinks("y=b x=a"));
+        assert!(SinkChange { before: &before, after: &after }.may_affect_rows());
+        assert!(!SinkChange { before: &before, after: &before }.may_affect_rows());
+    }
+}

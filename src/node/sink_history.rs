@@ -1,0 +1,60 @@
+//! Warns when a changed configuration would send pending deliveries to another sink.
+//!
+//! Each start records a summary of the configured sinks in the instance directory, and the next start compares its
+//! configuration with it. The record is a file outside the store, so that `check-config` can warn before the restart, while
+//! the old node still has the store open. It only feeds warnings: a missing or corrupt file is ignored.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use ankusa_actors::model::sink_change::{SinkChange, SinkSummary};
+use tracing::warn;
+
+use crate::config::Config;
+
+/// The sinks of each configured source, by source id.
+type Summaries = BTreeMap<String, Vec<SinkSummary>>;
+
+/// Returns the warnings about changes to sinks since the node last started.
+pub(crate) fn warnings(config: &Config) -> Vec<String> {
+    let (previous, mut warnings) = (read(config), Vec::new());
+    for (id, after) in &summaries(config) {
+        let before = previous.get(id).map(Vec::as_slice).unwrap_or_default();
+        let found = SinkChange { before, after }.possible_warnings();
+        warnings.extend(found.iter().map(|text| format!("sources.{id}.sinks: {text}")));
+    }
+    warnings
+}
+
+/// Records the configured sinks, if they have changed.
+pub(super) fn record(config: &Config) {
+    let (current, path) = (summaries(config), path(config));
+    if current == read(config) {
+        return;
+    }
+    let write = || {
+        // Private, because a digest of a URL lets a reader test guesses of the credentials in it.
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(&serde_json::to_vec(&current)?)
+    };
+    if let Err(error) = write() {
+        warn!(%error, path = %path.display(), "cannot record the sinks; the next start cannot warn about changes to them");
+    }
+}
+
+fn summaries(config: &Config) -> Summaries {
+    config.sources.iter().map(|(id, source)| (id.clone(), SinkSummary::of_source(source))).collect()
+}
+
+fn read(config: &Config) -> Summaries {
+    let file = File::open(path(config)).ok();
+    file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
+}
+
+fn path(config: &Config) -> PathBuf {
+    config.instance_dir().join("sinks.json")
+}

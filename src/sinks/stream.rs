@@ -1,0 +1,168 @@
+//! The byte stream below the HTTP client. It records how much of a request was written, which the client does not report.
+//!
+//! A worker may respond before it has read the request body, and then close the connection. The stream makes two things
+//! possible: reading that response although writes fail, and knowing whether the complete request was written.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The size of the reads that discard a response, in bytes.
+const DISCARD_BYTES: usize = 8 << 10;
+
+pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// An open connection, before any HTTP: TCP, possibly with a proxy tunnel and TLS on top.
+pub(super) type Stream = Box<dyn Io>;
+
+/// The progress of the current request. The HTTP client owns the stream, so its caller reads the progress from here. Both
+/// run in one task, so the flags need no ordering.
+#[derive(Default)]
+pub(super) struct Progress {
+    is_written: AtomicBool,
+    has_received: AtomicBool,
+    discards_response: AtomicBool,
+}
+
+impl Progress {
+    /// Starts a new request.
+    pub(super) fn reset(&self) {
+        self.is_written.store(false, Relaxed);
+        self.has_received.store(false, Relaxed);
+    }
+
+    /// Whether the operating system has accepted the complete request.
+    pub(super) fn is_written(&self) -> bool {
+        self.is_written.load(Relaxed)
+    }
+
+    /// Whether any byte of a response has arrived.
+    pub(super) fn has_received(&self) -> bool {
+        self.has_received.load(Relaxed)
+    }
+
+    /// Discards all further input, until the worker closes the connection. Without this, a worker that is blocked on its
+    /// response would never read the request, and closing a socket with unread input would reset the connection and lose
+    /// the end of the request.
+    pub(super) fn discard_response(&self) {
+        self.discards_response.store(true, Relaxed);
+    }
+}
+
+/// A [`Stream`] that reports its [`Progress`].
+pub(super) struct TrackedStream {
+    stream: Stream,
+    progress: Arc<Progress>,
+    /// Bytes were written since the last flush. The client flushes once its buffer, which holds the entire body, is empty.
+    is_writing: bool,
+    /// After a write error, writes are discarded, and reads return the error once the input has ended.
+    write_error: Option<io::Error>,
+    has_failed: bool,
+}
+
+impl TrackedStream {
+    pub(super) fn new(stream: Stream, progress: Arc<Progress>) -> Self {
+        Self { stream, progress, is_writing: false, write_error: None, has_failed: false }
+    }
+
+    /// Runs a write or flush. If it fails, returns `success` instead, because the client would drop the connection without
+    /// reading the response that has already arrived.
+    fn poll_output<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        success: T,
+        output: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if self.has_failed {
+            return Poll::Ready(Ok(success));
+        }
+        match output(Pin::new(&mut self.stream), context) {
+            Poll::Ready(Ok(done)) => Poll::Ready(Ok(done)),
+            Poll::Ready(Err(error)) => {
+                (self.write_error, self.has_failed) = (Some(error), true);
+                Poll::Ready(Ok(success))
+            }
+            Poll::Pending => {
+                let _ = self.poll_discard(context);
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Reads to the end of the input, if the response is to be discarded.
+    fn poll_discard(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while self.progress.discards_response.load(Relaxed) {
+            let mut bytes = [0; DISCARD_BYTES];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            let read = ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer));
+            if read.is_err() || buffer.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
+impl AsyncRead for TrackedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        if buffer.filled().len() > before {
+            self.progress.has_received.store(true, Relaxed);
+            return Poll::Ready(Ok(()));
+        }
+        Poll::Ready(self.write_error.take().map_or(Ok(()), Err))
+    }
+}
+
+impl AsyncWrite for TrackedStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.is_writing = true;
+        self.progress.is_written.store(false, Relaxed);
+        let all = slices.iter().map(|slice| slice.len()).sum();
+        self.poll_output(context, all, |stream, context| {
+            stream.poll_write_vectored(context, slices)
+        })
+    }
+
+    /// Always true, so that the client never copies a body into its own buffer.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_output(context, (), |stream, context| stream.poll_flush(context)))?;
+        if std::mem::take(&mut self.is_writing) && !self.has_failed {
+            self.progress.is_written.store(true, Relaxed);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_output(context, (), |stream, context| stream.poll_shutdown(context)))?;
+        self.poll_discard(context).map(Ok)
+    }
+}
