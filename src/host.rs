@@ -1,8 +1,10 @@
 //! The host's clock, randomness and CPU load, and an event sink that discards everything.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ankusa_actors::ports::{Clock, Cpu, Entropy, Event, Events};
+use ankusa_blob::transport::World;
 use tokio::runtime::Handle;
 
 /// The wall clock.
@@ -62,6 +64,12 @@ pub struct NoEvents;
 
 impl Events for NoEvents {
     fn emit(&self, _: &Event<'_>) {}
+}
+
+/// Returns what object stores need: the host's clock and randomness, and new connection pools and circuit breakers.
+pub(crate) fn world(events: Arc<dyn Events>) -> World {
+    let (clock, entropy) = (Arc::new(HostClock), Arc::new(HostEntropy));
+    World { clock, entropy, events, pools: Arc::default(), breakers: Arc::default() }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub mod config;
 pub mod front;
 pub mod host;
 pub mod node;
+mod preflight;
 pub mod rocks;
 pub mod sinks;
 mod sources;

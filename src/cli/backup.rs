@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, ctl, print};
 use crate::config::{Config, LogLevel};
-use crate::host::{HostClock, HostCpu, HostEntropy, NoEvents};
+use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
 use crate::node::restore::{self, RestoreError, Restored};
 use crate::node::{rocks_options, stores};
 use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
@@ -110,7 +110,7 @@ fn with_session(
     }
     telemetry::logs::start(&config.log);
     let result = converse(async {
-        let world = stores::world(Arc::new(NoEvents));
+        let world = host::world(Arc::new(NoEvents));
         let cpu: Arc<dyn Cpu> =
             Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
         let targets = stores::open(&config, &world)?.backup.targets(&cpu);

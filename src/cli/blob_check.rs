@@ -11,7 +11,7 @@ use super::{ConfigFile, complain, converse, print};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::Config;
-use crate::host::NoEvents;
+use crate::host::{self, NoEvents};
 use crate::node::stores::{self, Distinct};
 use crate::telemetry;
 
@@ -40,7 +40,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
 
 /// Probes each distinct store and returns whether all are safe.
 async fn check(config: &Config) -> Result<bool, String> {
-    let world = stores::world(Arc::new(NoEvents));
+    let world = host::world(Arc::new(NoEvents));
     let entropy = Arc::clone(&world.entropy);
     let mut all_safe = true;
     for Distinct { names, shown, prefix, store, .. } in stores::open(config, &world)?.distinct {

@@ -39,7 +39,7 @@ impl Config {
     }
 }
 
-pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
+pub(crate) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     let catalogue_days = config.storage.catalogue_retention_days;
     if let Some(days) = config.archive.retention_days.filter(|days| *days > catalogue_days) {
         let constraint = format!("<= storage.catalogue_retention_days ({catalogue_days})");

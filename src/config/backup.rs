@@ -85,7 +85,7 @@ impl Config {
     }
 }
 
-pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
+pub(crate) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     let backup = &config.backup;
     if let Some(max_age_ms) = backup.max_age_ms.filter(|ms| *ms < backup.interval_ms) {
         let constraint = format!(">= backup.interval_ms ({})", backup.interval_ms);

@@ -1,13 +1,12 @@
 //! The configuration: defaults, overridden by the file, overridden by the environment. It is fully validated before
 //! anything is opened.
 //!
-//! Each section is a plain struct with its defaults, defined next to the code that it configures. This module composes,
-//! loads and validates them. Each error is one line that names its dotted key, and each validation pass reports all of its
-//! errors together. `config/reference.yml` documents every key for operators.
+//! Each section is a plain struct with its defaults, defined next to the code that it configures. This module composes
+//! them and checks each key; the `preflight` module checks the rest. Each error is one line that names its dotted key, and
+//! each validation pass reports all of its errors together. `config/reference.yml` documents every key for operators.
 
-mod archive;
-mod backup;
-mod check;
+pub(crate) mod archive;
+pub(crate) mod backup;
 mod egress;
 mod environment;
 mod error;
@@ -109,20 +108,12 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads and validates the file at `path`. Opens only that file and the files that it references.
-    ///
-    /// # Errors
-    /// Every configuration error found, or the reason that the file cannot be read.
-    pub fn load(path: &Path, environment: &Environment) -> Result<Self, ConfigErrors> {
-        let text = read(path).map_err(|text| ConfigError::at(path.display().to_string(), text))?;
-        Self::parse(&text, &path.display().to_string(), environment)
-    }
-
-    /// Parses and validates `text`. `name` identifies the text in YAML syntax errors.
-    ///
-    /// # Errors
-    /// Every configuration error found.
-    pub fn parse(text: &str, name: &str, environment: &Environment) -> Result<Self, ConfigErrors> {
+    /// Merges the layers and checks each key against the schema. [`Self::parse`] also runs the remaining checks.
+    pub(crate) fn parse_keys(
+        text: &str,
+        name: &str,
+        environment: &Environment,
+    ) -> Result<Self, ConfigErrors> {
         let mut file = yaml::parse(text).map_err(|text| ConfigError::at(name, text))?;
         let mut errors = Vec::new();
         interpolate::interpolate(&mut file, environment, &mut errors);
@@ -152,7 +143,6 @@ impl Config {
         let mut config =
             Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
         config.node.roles.extend(archives.then_some(Role::Storage));
-        check::check(&config, &environment)?;
         Ok(config)
     }
 
@@ -216,7 +206,8 @@ impl Config {
     }
 }
 
-fn read(path: &Path) -> Result<String, String> {
+/// Reads the configuration file, up to [`MAX_FILE_BYTES`].
+pub(crate) fn read(path: &Path) -> Result<String, String> {
     let cannot = |error: std::io::Error| format!("cannot be read: {error}");
     let mut text = String::new();
     let mut bounded = std::fs::File::open(path).map_err(cannot)?.take(MAX_FILE_BYTES + 1);

@@ -157,7 +157,7 @@ impl ObjectStore {
     }
 
     /// Like [`Self::open`], with the given environment variables.
-    pub(super) fn open_in(
+    pub(crate) fn open_in(
         &self,
         otherwise: &Path,
         scope: BlobScope,

@@ -24,7 +24,7 @@ use super::sockets::Sockets;
 use super::{sink_history, stores};
 use crate::config::{CompactionStyle, Config, Role, SourceStoreType};
 use crate::front::starting::{self, Phase};
-use crate::host::{HostClock, HostCpu, HostEntropy};
+use crate::host::{self, HostClock, HostCpu, HostEntropy};
 use crate::rocks::{self, Compaction, RESTORE_MARKER, RocksEngine, RocksOptions, WriteBuffers};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
@@ -56,7 +56,7 @@ pub(super) async fn start(
     let sockets = Sockets::bind(config)?;
     // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
     let unless_started = Unbound(sockets.control_path.clone());
-    let objects = stores::open(config, &stores::world(Arc::clone(&metrics) as _))?;
+    let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
     let engine = RocksEngine::new(&store, rocks_options(config)).backed_up(config.backup.enabled);

@@ -6,13 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ankusa_actors::backup::BackupSetup;
-use ankusa_actors::ports::{Blob, BlobScope, BlobStores, Events};
+use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
 use crate::blob::local_fs::{LocalFs, LocalFsSpec};
 use crate::blob::observed::Observed;
 use crate::blob::transport::World;
 use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
-use crate::host::{HostClock, HostEntropy};
 
 /// The opened stores, by purpose and as a list without duplicates.
 pub(crate) struct Opened {
@@ -33,12 +32,6 @@ pub(crate) struct Distinct {
     /// Whether it is probed at boot.
     pub(crate) probes: bool,
     pub(crate) store: Arc<dyn Blob>,
-}
-
-/// The host's clock and randomness, with new connection pools and circuit breakers.
-pub(crate) fn world(events: Arc<dyn Events>) -> World {
-    let (clock, entropy) = (Arc::new(HostClock), Arc::new(HostEntropy));
-    World { clock, entropy, events, pools: Arc::default(), breakers: Arc::default() }
 }
 
 /// Opens every store. Stores with the same endpoint share connections, and stores in the same bucket share a circuit

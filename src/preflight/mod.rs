@@ -1,10 +1,12 @@
-//! Validates constraints between keys, after each key has passed the schema.
+//! Validates a configuration after each key has passed the schema: constraints between keys, and everything that the node
+//! builds from them (certificates, sinks and object stores). It depends on those adapters, so that `config` does not.
 
 mod routes;
 mod stores;
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use ankusa_actors::dispatch::{DispatchConfig, ShareConfig};
@@ -15,10 +17,8 @@ use ankusa_actors::model::network::Network;
 use ankusa_actors::model::rate_limit::LimitError;
 use ankusa_actors::ports::Clock;
 
-use super::Config;
-use super::error::{ConfigError, ConfigErrors};
-use super::key::{child, element};
-use crate::blob::environment::Environment;
+use crate::config::key::{child, element};
+use crate::config::{self, Config, ConfigError, ConfigErrors, Environment};
 use crate::front::http::tls;
 use crate::host::HostClock;
 use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_errors};
@@ -30,9 +30,28 @@ const MIN_TOKEN_BYTES: usize = 16;
 /// The lowest allowed rate limit for flushes and compactions.
 const MIN_RATE_BYTES_PER_S: u64 = 1 << 20;
 
-/// # Errors
-/// Every configuration error found.
-pub(super) fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors> {
+impl Config {
+    /// Reads and validates the file at `path`. Opens only that file and the files that it references.
+    ///
+    /// # Errors
+    /// Every configuration error found, or the reason that the file cannot be read.
+    pub fn load(path: &Path, environment: &Environment) -> Result<Self, ConfigErrors> {
+        let text = config::read(path).map_err(|text| ConfigError::at(path.display().to_string(), text))?;
+        Self::parse(&text, &path.display().to_string(), environment)
+    }
+
+    /// Parses and validates `text`. `name` identifies the text in YAML syntax errors.
+    ///
+    /// # Errors
+    /// Every configuration error found.
+    pub fn parse(text: &str, name: &str, environment: &Environment) -> Result<Self, ConfigErrors> {
+        let config = Self::parse_keys(text, name, environment)?;
+        check(&config, environment)?;
+        Ok(config)
+    }
+}
+
+fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     check_node(config, &mut errors);
     check_http(config, &mut errors);
@@ -41,7 +60,7 @@ pub(super) fn check(config: &Config, environment: &Environment) -> Result<(), Co
     check_bounds_between_keys(config, &mut errors);
     check_limits(config, &mut errors);
     routes::check(config, &mut errors);
-    stores::check(config, environment, &mut errors);
+    stores::check(config, &environment.of_stores(), &mut errors);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let rules = SourceRules::new(config, &clock);
     for (id, source) in &config.sources {

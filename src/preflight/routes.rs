@@ -6,8 +6,7 @@ use std::sync::Arc;
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::route::{DRY_RUN_ID, Invalid, IpRules, Route, RouteSet, RouteSpec};
 
-use crate::config::Config;
-use crate::config::error::ConfigError;
+use crate::config::{Config, ConfigError};
 use crate::config::key::{child, element};
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {

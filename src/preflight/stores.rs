@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use super::super::error::ConfigError;
-use super::super::key::child;
-use super::super::object_stores::{Block, NamedStore};
-use super::Config;
+use crate::config::key::child;
+use crate::config::{Block, Config, ConfigError, NamedStore, archive, backup};
 use crate::blob::environment::Environment;
 use crate::blob::options::TransportOptions;
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::World;
-use crate::host::{HostClock, HostEntropy, NoEvents};
+use crate::host::{self, NoEvents};
 
 /// The unit of `multipart_part_bytes`, in bytes.
 const PART_UNIT_BYTES: u64 = 256 << 10;
@@ -21,8 +19,8 @@ pub(super) fn check(config: &Config, environment: &Environment, errors: &mut Vec
         let constraint = "\"\" or parts like name/, of A-Z a-z 0-9 . _ -";
         errors.push(ConfigError::must("storage.key_prefix", constraint, format!("{prefix:?}")));
     }
-    super::super::archive::check(config, errors);
-    super::super::backup::check(config, errors);
+    archive::check(config, errors);
+    backup::check(config, errors);
     let stores = config.object_stores();
     // Build the stores in one shared `World`, as the node does. This reports everything that the node would reject,
     // including conflicts between stores.
@@ -43,13 +41,7 @@ pub(super) fn check(config: &Config, environment: &Environment, errors: &mut Vec
 }
 
 fn world() -> World {
-    World {
-        clock: Arc::new(HostClock),
-        entropy: Arc::new(HostEntropy),
-        events: Arc::new(NoEvents),
-        pools: Arc::default(),
-        breakers: Arc::default(),
-    }
+    host::world(Arc::new(NoEvents))
 }
 
 fn is_prefix(prefix: &str) -> bool {
@@ -84,18 +76,18 @@ fn check_store(
     }
     let opened = store.open_in(&config.local_root(), named.scope, world, environment);
     if let Err(error) = opened {
-        let other = before.iter().find(|other| is_with(config, other, named, &error, environment));
-        let told = |other: &NamedStore<'_>| {
+        let other = before.iter().find(|other| conflicts_with(config, other, named, &error, environment));
+        let conflict = |other: &NamedStore<'_>| {
             let block = child(&other.key, other.store.block.as_str());
             format!("{}, but {} differs", error.text, child(&block, &error.key))
         };
-        let text = other.map_or_else(|| error.text.clone(), told);
+        let text = other.map_or_else(|| error.text.clone(), conflict);
         errors.push(ConfigError::at(child(&key, &error.key), text));
     }
 }
 
 /// Returns whether `named` fails with `error` because of `other`: the two share a resource and configure it differently.
-fn is_with(
+fn conflicts_with(
     config: &Config,
     other: &NamedStore<'_>,
     named: &NamedStore<'_>,
