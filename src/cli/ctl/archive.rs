@@ -13,7 +13,8 @@ use serde_json::{Map, Value};
 
 use super::super::{complain, print};
 use super::jobs::{last_line, object, request, show};
-use super::verbs::{Shape, in_path, with_query};
+use super::call::{in_path, with_query};
+use super::render::Shape;
 use super::{pass_on, render};
 
 #[derive(Debug, Args)]

@@ -1,27 +1,97 @@
-//! `ankusa ctl dlq purge`: repeats `DELETE /v1/dlq` until every matching dead letter has been checked.
+//! `ankusa ctl dlq`.
 
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::{Args, Subcommand};
+use hyper::Method;
 use serde_json::{Value, json};
 
 use super::super::{complain, print};
-use super::verbs::{DlqFilterArgs, Shape, Verb};
-use super::{chunked, ended, render};
+use super::call::{Call, LONG_LIMIT, PageArgs, with_query};
+use super::render::{self, Shape};
+use super::{chunked, ended};
 
 /// Dead letters deleted per request: the most that the node allows.
 const REQUEST_ROWS: u32 = 10_000;
 
-pub(super) async fn purge(
-    path: &Path,
-    verb: &Verb,
-    filter: &DlqFilterArgs,
-    json: bool,
-) -> Result<ExitCode, String> {
+#[derive(Debug, Args)]
+pub(super) struct DlqFilterArgs {
+    /// Match only this source
+    #[arg(long, value_name = "ID")]
+    source: Option<String>,
+    /// Match only this tenant
+    #[arg(long, value_name = "ID")]
+    tenant: Option<String>,
+    /// Match only deliveries dead-lettered at or after this time, in Unix milliseconds
+    #[arg(long, value_name = "MS")]
+    since: Option<u64>,
+    /// Match only deliveries dead-lettered up to this time, in Unix milliseconds
+    #[arg(long, value_name = "MS")]
+    until: Option<u64>,
+    /// Match only this class of reason: source_gone, sink_gone, disabled, unreadable, timeout, panicked or sink
+    #[arg(long, value_name = "CLASS")]
+    reason: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum DlqVerb {
+    /// List dead letters, newest first
+    List {
+        #[command(flatten)]
+        filter: DlqFilterArgs,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Deliver the dead letters that match the filter again, oldest first, with their attempt counts reset
+    Replay(DlqFilterArgs),
+    /// Delete the dead letters that match the filter and whose hooks are archived. Safe to rerun after an interruption
+    Purge(DlqFilterArgs),
+}
+
+impl DlqFilterArgs {
+    fn target(
+        &self,
+        path: &str,
+        limit: Option<u32>,
+        cursor: Option<String>,
+    ) -> String {
+        with_query(
+            path,
+            [
+                ("source_id", self.source.clone()),
+                ("tenant_id", self.tenant.clone()),
+                ("since", self.since.map(|ms| ms.to_string())),
+                ("until", self.until.map(|ms| ms.to_string())),
+                ("reason", self.reason.clone()),
+                ("limit", limit.map(|limit| limit.to_string())),
+                ("cursor", cursor),
+            ],
+        )
+    }
+}
+
+pub(super) async fn run(socket: &Path, verb: &DlqVerb, json: bool) -> Result<ExitCode, String> {
+    match verb {
+        DlqVerb::List { filter, page } => {
+            let target = filter.target("/v1/dlq", Some(page.limit), page.cursor.clone());
+            Call::get(target).shape(Shape::Rows("entries")).show(socket, json).await
+        }
+        DlqVerb::Replay(filter) => {
+            let target = |cursor| filter.target("/v1/dlq/replay", None, cursor);
+            chunked::run(socket, chunked::REPLAY, target, json).await
+        }
+        DlqVerb::Purge(filter) => purge(socket, filter, json).await,
+    }
+}
+
+/// Repeats `DELETE /v1/dlq` until every matching dead letter has been checked.
+async fn purge(socket: &Path, filter: &DlqFilterArgs, json: bool) -> Result<ExitCode, String> {
     let (mut deleted, mut bytes, mut unarchived, mut cursor) = (0, 0, 0, None::<String>);
     loop {
-        let target = filter.path_and_query("/v1/dlq", Some(REQUEST_ROWS), cursor.as_deref());
-        let response = chunked::call(path, verb, &target).await.map_err(|why| match deleted {
+        let target = filter.target("/v1/dlq", Some(REQUEST_ROWS), cursor);
+        let call = Call::new(Method::DELETE, target).timeout(LONG_LIMIT);
+        let response = call.object(socket).await.map_err(|why| match deleted {
             0 => why,
             rows => format!("{why}; {rows} dead letters were deleted before that"),
         })?;

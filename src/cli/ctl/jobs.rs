@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::super::http::{ask, whole};
 use super::super::print;
-use super::verbs::Shape;
+use super::render::Shape;
 use super::{ended, render, socket};
 
 /// Time allowed for a response to begin. A lookup may search the whole local store.

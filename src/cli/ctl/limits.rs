@@ -1,11 +1,11 @@
 //! `ankusa ctl rate-limits` and `ankusa ctl quarantine`: the subcommands and their requests.
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
 use hyper::Method;
-use serde_json::{Map, Number, Value};
+use serde_json::{Number, Value};
 
-use super::verbs::{Shape, of_tenant, with_query};
+use super::call::{Call, of_tenant, with_query};
+use super::render::Shape;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RateLimitsVerb {
@@ -49,11 +49,11 @@ pub(super) enum QuarantineVerb {
         limit: u32,
     },
     /// Permanently delete quarantined hooks, oldest first
-    Purge(HeldArgs),
+    Purge(QuarantineFilter),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct HeldArgs {
+pub(super) struct QuarantineFilter {
     /// Match only this source
     #[arg(long, value_name = "ID")]
     source: Option<String>,
@@ -72,81 +72,47 @@ pub(super) struct HeldArgs {
 }
 
 impl RateLimitsVerb {
-    pub(super) const fn method(&self) -> Method {
+    pub(super) fn call(&self) -> Call {
+        let of = |method, tenant: &str| Call::new(method, of_tenant(tenant) + "/rate-limit");
         match self {
-            Self::List | Self::Get { .. } => Method::GET,
-            Self::Set(_) => Method::PUT,
-            Self::Unset { .. } => Method::DELETE,
-        }
-    }
-
-    pub(super) fn path_and_query(&self) -> String {
-        match self {
-            Self::List => "/v1/rate-limits".to_owned(),
-            Self::Get { tenant } | Self::Unset { tenant } | Self::Set(SetArgs { tenant, .. }) => {
-                format!("{}/rate-limit", of_tenant(tenant))
-            }
-        }
-    }
-
-    /// Returns the request body: the limit as JSON for `set`, otherwise empty.
-    pub(super) fn body(&self) -> Bytes {
-        let Self::Set(SetArgs { tenant: _, rate, burst, bytes_rate, bytes_burst, share }) = self
-        else {
-            return Bytes::new();
-        };
-        let fields = [
-            ("rate", rate.and_then(Number::from_f64)),
-            ("burst", burst.map(Number::from)),
-            ("bytes_rate", bytes_rate.map(Number::from)),
-            ("bytes_burst", bytes_burst.map(Number::from)),
-            ("overload_share_percent", share.map(Number::from)),
-        ];
-        let given =
-            fields.into_iter().filter_map(|(name, number)| Some((name.to_owned(), number?)));
-        let limit: Map<String, Value> =
-            given.map(|(name, number)| (name, Value::Number(number))).collect();
-        Bytes::from(Value::Object(limit).to_string())
-    }
-
-    pub(super) const fn shape(&self) -> Shape {
-        match self {
-            Self::List => Shape::Rows("tenants"),
-            Self::Get { .. } | Self::Set(_) | Self::Unset { .. } => Shape::Facts,
+            Self::List => Call::get("/v1/rate-limits").shape(Shape::Rows("tenants")),
+            Self::Get { tenant } => of(Method::GET, tenant),
+            Self::Set(args) => of(Method::PUT, &args.tenant).body(args.limit()),
+            Self::Unset { tenant } => of(Method::DELETE, tenant),
         }
     }
 }
 
-impl QuarantineVerb {
-    pub(super) const fn method(&self) -> Method {
-        match self {
-            Self::List { .. } => Method::GET,
-            Self::Purge(_) => Method::DELETE,
-        }
+impl SetArgs {
+    fn limit(&self) -> Value {
+        let fields = [
+            ("rate", self.rate.and_then(Number::from_f64)),
+            ("burst", self.burst.map(Number::from)),
+            ("bytes_rate", self.bytes_rate.map(Number::from)),
+            ("bytes_burst", self.bytes_burst.map(Number::from)),
+            ("overload_share_percent", self.share.map(Number::from)),
+        ];
+        fields.into_iter().filter_map(|(name, number)| Some((name, number?))).collect()
     }
+}
 
-    pub(super) fn path_and_query(&self) -> String {
+impl QuarantineVerb {
+    pub(super) fn call(&self) -> Call {
         match self {
             Self::List { limit } => {
-                with_query("/v1/quarantine", [("limit", Some(limit.to_string()))])
+                let target = with_query("/v1/quarantine", [("limit", Some(limit.to_string()))]);
+                Call::get(target).shape(Shape::Rows("entries"))
             }
-            Self::Purge(HeldArgs { source, id, since, until, limit }) => with_query(
-                "/v1/quarantine",
-                [
+            Self::Purge(QuarantineFilter { source, id, since, until, limit }) => {
+                let query = [
                     ("source_id", source.clone()),
                     ("id", id.clone()),
                     ("since", since.map(|ms| ms.to_string())),
                     ("until", until.map(|ms| ms.to_string())),
                     ("limit", Some(limit.to_string())),
-                ],
-            ),
-        }
-    }
-
-    pub(super) const fn shape(&self) -> Shape {
-        match self {
-            Self::List { .. } => Shape::Rows("entries"),
-            Self::Purge(_) => Shape::Facts,
+                ];
+                Call::new(Method::DELETE, with_query("/v1/quarantine", query))
+            }
         }
     }
 }

@@ -6,11 +6,22 @@ use std::fmt::Write;
 use hyper::StatusCode;
 use serde_json::{Map, Value};
 
-use super::verbs::Shape;
-
 /// The placeholder for a null or missing value.
 const NOTHING: &str = "-";
 const GAP: &str = "  ";
+
+/// The layout in which a response is printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// One object, printed as one line per value.
+    Facts,
+    /// A list of similar objects under this key, printed as a table.
+    Rows(&'static str),
+    /// The supervision tree.
+    Tree,
+    /// Text of any length, copied to standard output as it arrives.
+    Lines,
+}
 
 pub(super) fn answer(shape: Shape, value: &Value) -> String {
     match shape {

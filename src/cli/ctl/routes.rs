@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::super::print;
 use super::sources::{ask, read, shown};
-use super::verbs::{PageArgs, in_path, with_query};
+use super::call::{PageArgs, in_path, with_query};
 use super::{ended, table};
 
 #[derive(Debug, Subcommand)]

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::super::http::{ask_with, whole};
 use super::super::{complain, print};
-use super::verbs::{LIMIT, Shape, in_path, of_tenant};
+use super::call::{LIMIT, in_path, of_tenant};
+use super::render::Shape;
 use super::{ended, render, socket, table};
 use crate::config;
 

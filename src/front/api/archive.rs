@@ -13,7 +13,7 @@ use axum::http::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::post;
 use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,15 +24,14 @@ use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control, failed, unavailable};
-use super::table::Table;
+use super::table::{GET, Table};
 use crate::blob::advice::what_to_do;
 
 pub(super) fn routes() -> Table<Api> {
-    let lookup: &[(&str, &[u16])] = &[("GET", &[200, 400, 404, 500, 502, 503])];
     Table::new()
-        .route("/v1/archive", get(status), &[("GET", &[200, 400, 503])])
-        .route("/v1/hooks/{id}", get(hook), lookup)
-        .route("/v1/hooks/{id}/body", get(body), lookup)
+        .row(GET, "/v1/archive", status, "archive:read", &[200, 400, 503])
+        .row(GET, "/v1/hooks/{id}", hook, "hooks:read", &[200, 400, 404, 500, 502, 503])
+        .row(GET, "/v1/hooks/{id}/body", body, "payloads:read", &[200, 400, 404, 500, 502, 503])
 }
 
 /// Routes for jobs that can read or write the entire archive. They are served on the control socket only.
@@ -41,15 +40,6 @@ pub(super) fn control_routes() -> Router<Control> {
         .route("/v1/archive/flush", post(flush))
         .route("/v1/archive/reconcile", post(reconcile))
         .route("/v1/archive/verify", post(verify))
-}
-
-/// The scope that a route of [`routes`] requires.
-pub(super) fn scope_of(path: &str) -> Option<&'static str> {
-    if path == "/v1/archive" {
-        return Some("archive:read");
-    }
-    let below_id = path.strip_prefix("/v1/hooks/")?.contains('/');
-    Some(if below_id { "payloads:read" } else { "hooks:read" })
 }
 
 type IdInPath = Result<Path<String>, PathRejection>;

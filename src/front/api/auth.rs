@@ -1,7 +1,10 @@
 //! Bearer tokens and their scopes, for an admin port that is bound beyond loopback.
 
-use hyper::HeaderMap;
-use hyper::header::AUTHORIZATION;
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use hyper::{HeaderMap, StatusCode};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::config::TokenConfig;
@@ -27,6 +30,21 @@ pub enum Refused {
     Unauthorized,
     /// A token without this scope: 403.
     Forbidden(&'static str),
+}
+
+impl Refused {
+    pub(super) fn response(self) -> Response {
+        match self {
+            Self::Unauthorized => {
+                let body = Json(json!({"error": "unauthorized"}));
+                (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], body).into_response()
+            }
+            Self::Forbidden(scope) => {
+                let body = Json(json!({"error": "forbidden", "scope": scope}));
+                (StatusCode::FORBIDDEN, body).into_response()
+            }
+        }
+    }
 }
 
 impl Authorizer {

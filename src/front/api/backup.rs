@@ -15,10 +15,11 @@ use super::query::Fields;
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control};
-use super::table::Table;
+use super::table::{GET, Table};
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().route("/v1/backup", get(status), &[("GET", &[200, 400])])
+    Table::new()
+        .row(GET, "/v1/backup", status, "backup:read", &[200, 400])
 }
 
 /// Routes that read or write the object stores. They are served on the control socket only.

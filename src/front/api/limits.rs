@@ -7,15 +7,15 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
+use axum::handler::Handler;
 use serde_json::Value;
 
 use super::query::{Fields, InvalidFilter};
 use super::queue::{Answer, tenant};
 use super::router::{Api, failed};
-use super::table::Table;
+use super::table::{DELETE, GET, PUT, Table};
 
 /// Default and maximum number of quarantined hooks in a listing.
 const LIST_LIMIT: usize = 100;
@@ -29,41 +29,15 @@ const PURGE_MAX: usize = 10_000;
 const MAX_BODY_BYTES: usize = 65_536;
 
 pub(super) fn routes() -> Table<Api> {
-    let set = put(set_rate_limit).layer(DefaultBodyLimit::max(MAX_BODY_BYTES));
+    let set = set_rate_limit.layer(DefaultBodyLimit::max(MAX_BODY_BYTES));
+    let limit = "/v1/tenants/{tenant}/rate-limit";
     Table::new()
-        .route(
-            "/v1/quarantine",
-            get(quarantine).delete(purge),
-            &[("GET", &[200, 400, 409, 503]), ("DELETE", &[200, 400, 409, 503])],
-        )
-        .route("/v1/rate-limits", get(rate_limits), &[("GET", &[200, 400, 409])])
-        .route(
-            "/v1/tenants/{tenant}/rate-limit",
-            get(rate_limit).delete(delete_rate_limit).merge(set),
-            &[
-                ("GET", &[200, 400, 409]),
-                ("PUT", &[200, 400, 409, 503]),
-                ("DELETE", &[204, 400, 404, 409, 503]),
-            ],
-        )
-}
-
-/// The scope that a route of [`routes`] requires.
-pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
-    let reads = method == Method::GET || method == Method::HEAD;
-    match path {
-        "/v1/quarantine" if reads => Some("quarantine:read"),
-        "/v1/quarantine" => Some("quarantine:write"),
-        "/v1/rate-limits" => Some("rate_limits:read"),
-        _of_a_tenant => {
-            let (_tenant, what) = path.strip_prefix("/v1/tenants/")?.split_once('/')?;
-            match what {
-                "rate-limit" if reads => Some("rate_limits:read"),
-                "rate-limit" => Some("rate_limits:write"),
-                _other => None,
-            }
-        }
-    }
+        .row(GET, "/v1/quarantine", quarantine, "quarantine:read", &[200, 400, 409, 503])
+        .row(DELETE, "/v1/quarantine", purge, "quarantine:write", &[200, 400, 409, 503])
+        .row(GET, "/v1/rate-limits", rate_limits, "rate_limits:read", &[200, 400, 409])
+        .row(GET, limit, rate_limit, "rate_limits:read", &[200, 400, 409])
+        .row(PUT, limit, set, "rate_limits:write", &[200, 400, 409, 503])
+        .row(DELETE, limit, delete_rate_limit, "rate_limits:write", &[204, 400, 404, 409, 503])
 }
 
 async fn quarantine(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
@@ -136,23 +110,6 @@ async fn delete_rate_limit(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn whoever_changes_something_needs_another_scope_than_whoever_looks() {
-        let scopes = |path: &str| {
-            [Method::GET, Method::HEAD, Method::PUT, Method::DELETE]
-                .map(|method| scope_of(&method, path))
-        };
-        let rows = |read, write| [Some(read), Some(read), Some(write), Some(write)];
-        assert_eq!(scopes("/v1/quarantine"), rows("quarantine:read", "quarantine:write"));
-        let of_tenant = scopes("/v1/tenants/acme/rate-limit");
-        assert_eq!(of_tenant, rows("rate_limits:read", "rate_limits:write"));
-        assert_eq!(scopes("/v1/rate-limits"), [Some("rate_limits:read"); 4]);
-        for other in ["/v1/tenants/acme/queue", "/v1/tenants/acme", "/v1/quarantine/x", "/metrics"]
-        {
-            assert_eq!(scopes(other), [None; 4], "{other}");
-        }
-    }
 
     #[test]
     fn a_limit_is_an_object_with_fields_that_are_known() {

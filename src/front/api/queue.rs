@@ -12,14 +12,14 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::post;
 use serde_json::{Value, json};
 
 use super::query::{Fields, InvalidFilter};
 use super::router::{Api, Control, failed, refuse};
-use super::table::Table;
+use super::table::{DELETE, GET, POST, Table};
 
 /// Default and maximum number of rows in a listing.
 const LIMIT: usize = 100;
@@ -34,44 +34,19 @@ pub(super) type Answer = Result<Json<Value>, Response>;
 /// Routes for authorized clients of the admin port.
 pub(super) fn routes() -> Table<Api> {
     Table::new()
-        .route(
-            "/v1/dlq",
-            get(dlq).delete(purge_dlq),
-            &[("GET", &[200, 400, 409, 503]), ("DELETE", &[200, 400, 409, 503])],
-        )
-        .route("/v1/dlq/replay", post(replay), &[("POST", &[200, 400, 409, 503])])
-        .route("/v1/hooks", get(hooks), &[("GET", &[200, 400, 500, 503])])
-        .route("/v1/queue", get(queue), &[("GET", &[200, 400, 503])])
-        .route("/v1/queue/tenants", get(tenants), &[("GET", &[200, 400, 503])])
-        .route("/v1/tenants/{tenant}/queue", get(tenant_queue), &[("GET", &[200, 400, 404, 503])])
-        .route("/v1/tenants/{tenant}/purge", post(purge), &[("POST", &[200, 400, 404, 409, 503])])
+        .row(GET, "/v1/dlq", dlq, "dlq:read", &[200, 400, 409, 503])
+        .row(DELETE, "/v1/dlq", purge_dlq, "dlq:write", &[200, 400, 409, 503])
+        .row(POST, "/v1/dlq/replay", replay, "dlq:write", &[200, 400, 409, 503])
+        .row(GET, "/v1/hooks", hooks, "hooks:read", &[200, 400, 500, 503])
+        .row(GET, "/v1/queue", queue, "queue:read", &[200, 400, 503])
+        .row(GET, "/v1/queue/tenants", tenants, "queue:read", &[200, 400, 503])
+        .row(GET, "/v1/tenants/{tenant}/queue", tenant_queue, "queue:read", &[200, 400, 404, 503])
+        .row(POST, "/v1/tenants/{tenant}/purge", purge, "queue:write", &[200, 400, 404, 409, 503])
 }
 
 /// Routes that read the entire store. They are served on the control socket only.
 pub(super) fn control_routes() -> Router<Control> {
     Router::new().route("/v1/recount", post(recount))
-}
-
-/// The scope that a route of [`routes`] requires.
-pub(super) fn scope_of(method: &Method, path: &str) -> Option<&'static str> {
-    match path {
-        "/v1/dlq" if method == Method::DELETE => Some("dlq:write"),
-        "/v1/dlq" => Some("dlq:read"),
-        "/v1/dlq/replay" => Some("dlq:write"),
-        "/v1/hooks" => Some("hooks:read"),
-        "/v1/queue" | "/v1/queue/tenants" => Some("queue:read"),
-        _of_a_tenant => {
-            let (_tenant, what) = path.strip_prefix("/v1/tenants/")?.split_once('/')?;
-            match what {
-                "queue" => Some("queue:read"),
-                "purge" => Some("queue:write"),
-                _other if what == "sources" || what.starts_with("sources/") => {
-                    Some(if method == Method::GET { "sources:read" } else { "sources:write" })
-                }
-                _other => None,
-            }
-        }
-    }
 }
 
 /// A path segment that is not a valid tenant name.
@@ -204,25 +179,6 @@ async fn recount(State(control): State<Control>, RawQuery(query): RawQuery) -> A
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_route_of_a_tenant_has_a_scope() {
-        let scope = |path: &str| scope_of(&Method::GET, path);
-        assert_eq!(scope("/v1/tenants/acme/queue"), Some("queue:read"));
-        assert_eq!(scope("/v1/tenants/acme/purge"), Some("queue:write"));
-        assert_eq!(scope("/v1/tenants/acme"), None);
-        assert_eq!(scope("/v1/tenants/acme/purge/now"), None);
-        assert_eq!(scope("/v1/dlq/replay"), Some("dlq:write"));
-        assert_eq!(scope_of(&Method::DELETE, "/v1/dlq"), Some("dlq:write"));
-        assert_eq!(scope("/metrics"), None);
-        for sources in ["/v1/tenants/acme/sources", "/v1/tenants/acme/sources/a"] {
-            assert_eq!(scope(sources), Some("sources:read"));
-            for method in [Method::POST, Method::PUT, Method::DELETE, Method::HEAD] {
-                assert_eq!(scope_of(&method, sources), Some("sources:write"));
-            }
-        }
-        assert_eq!(scope("/v1/tenants/acme/sourcesque"), None);
-    }
 
     #[test]
     fn states_are_named_one_by_one() {

@@ -11,19 +11,18 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode};
+use axum::http::{StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde_json::{Map, Value, json};
 
 use super::auth::Authorizer;
 use super::query::{Fields, InvalidFilter};
 use super::refusal::Refusal;
-use super::router::{failed, not_found, refused, unavailable};
+use super::router::{failed, not_found, unavailable};
 use super::sources::bytes;
-use super::table::{Endpoint, Table};
+use super::table::{DELETE, Endpoint, GET, PATCH, POST, PUBLIC, PUT, Table};
 
 /// The OpenAPI document of this listener.
 pub const OPENAPI: &str = include_str!("../../../openapi/routes.v1.json");
@@ -44,8 +43,7 @@ type Id = Result<Path<String>, PathRejection>;
 
 /// The routes of the listener.
 pub fn listener_routes(api: RoutesApi) -> Router {
-    let guard = middleware::from_fn_with_state(api.authorizer.clone(), authorize);
-    let routes = open().router.merge(guarded().router.layer(guard));
+    let routes = public().merge(guarded()).router(api.authorizer.clone());
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }
 
@@ -53,56 +51,31 @@ pub fn listener_routes(api: RoutesApi) -> Router {
 pub(super) fn control_routes(admin: Admin) -> Router {
     let api = RoutesApi { admin, authorizer: Authorizer::default() };
     let on = middleware::from_fn_with_state(api.clone(), must_be_on);
-    guarded().router.layer(on).method_not_allowed_fallback(not_found).with_state(api)
+    let routes = guarded().router(api.authorizer.clone());
+    routes.layer(on).method_not_allowed_fallback(not_found).with_state(api)
 }
 
 /// Lists the endpoints of this listener, for its documentation.
 pub fn routes_endpoints() -> Vec<Endpoint> {
-    let mut endpoints = open().merge(guarded().or(&[401, 403])).endpoints;
-    endpoints.sort();
-    endpoints
+    public().merge(guarded()).endpoints()
 }
 
-fn open() -> Table<RoutesApi> {
-    Table::new().route("/health", get(health), &[("GET", &[200])]).route(
-        "/openapi.json",
-        get(openapi),
-        &[("GET", &[200])],
-    )
+fn public() -> Table<RoutesApi> {
+    let health = Table::new().row(GET, "/health", health, PUBLIC, &[200]);
+    health.row(GET, "/openapi.json", openapi, PUBLIC, &[200])
 }
 
 fn guarded() -> Table<RoutesApi> {
     Table::new()
-        .route(
-            "/admin/routes",
-            get(list).post(create),
-            &[("GET", &[200, 400, 503]), ("POST", &[201, 400, 409, 413, 503])],
-        )
-        .route("/admin/routes/test", post(dry_run), &[("POST", &[200, 400, 413, 503])])
-        .route(
-            "/admin/routes/{id}",
-            get(one).put(replace).patch(patch).delete(delete),
-            &[
-                ("GET", &[200, 404, 500, 503]),
-                ("PUT", &[200, 400, 409, 413, 503]),
-                ("PATCH", &[200, 400, 404, 409, 413, 500, 503]),
-                ("DELETE", &[204, 404, 503]),
-            ],
-        )
-        .route(
-            "/admin/ip-rules",
-            get(rules).put(replace_rules),
-            &[("GET", &[200, 500, 503]), ("PUT", &[200, 400, 413, 503])],
-        )
-}
-
-async fn authorize(State(authorizer): State<Authorizer>, request: Request, next: Next) -> Response {
-    let asks_only = request.method() == Method::GET || request.uri().path() == "/admin/routes/test";
-    let scope = if asks_only { "routes:read" } else { "routes:write" };
-    match authorizer.check(request.headers(), scope) {
-        Ok(()) => next.run(request).await,
-        Err(why) => refused(why),
-    }
+        .row(GET, "/admin/routes", list, "routes:read", &[200, 400, 503])
+        .row(POST, "/admin/routes", create, "routes:write", &[201, 400, 409, 413, 503])
+        .row(POST, "/admin/routes/test", dry_run, "routes:read", &[200, 400, 413, 503])
+        .row(GET, "/admin/routes/{id}", one, "routes:read", &[200, 404, 500, 503])
+        .row(PUT, "/admin/routes/{id}", replace, "routes:write", &[200, 400, 409, 413, 503])
+        .row(PATCH, "/admin/routes/{id}", patch, "routes:write", &[200, 400, 404, 409, 413, 500, 503])
+        .row(DELETE, "/admin/routes/{id}", delete, "routes:write", &[204, 404, 503])
+        .row(GET, "/admin/ip-rules", rules, "routes:read", &[200, 500, 503])
+        .row(PUT, "/admin/ip-rules", replace_rules, "routes:write", &[200, 400, 413, 503])
 }
 
 async fn must_be_on(State(api): State<RoutesApi>, request: Request, next: Next) -> Response {
@@ -283,4 +256,10 @@ fn refuse(error: RouteStoreError) -> Refusal {
             unavailable(&json!({"error": name, "message": message})).into()
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn the_openapi_document_names_each_scope() {
+    public().merge(guarded()).assert_scopes_are_documented(OPENAPI);
 }

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use ankusa_actors::admin::{Admin, AdminError, DumpCursor};
 use ankusa_actors::ports::BlobStores;
 use axum::body::Body;
-use axum::extract::{Query, Request, State};
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, Method, StatusCode};
-use axum::middleware::{self, Next};
+use axum::extract::{Query, State};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -24,7 +23,7 @@ use tokio::sync::watch;
 use tower::ServiceExt;
 
 use super::archive;
-use super::auth::{Authorizer, Refused};
+use super::auth::Authorizer;
 use super::backup;
 use super::blob;
 use super::limits;
@@ -32,7 +31,7 @@ use super::queue;
 use super::route_guard;
 use super::sources::{self, SourcesApi};
 use super::spool::Spool;
-use super::table::{Endpoint, Table};
+use super::table::{Endpoint, GET, PUBLIC, Table};
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
 
@@ -81,38 +80,28 @@ impl Serve for Routes {
 
 /// The routes of the admin port.
 pub fn admin_routes(api: Api) -> Router {
-    let guard = middleware::from_fn_with_state(api.authorizer.clone(), authorize);
-    let routes = open().router.merge(guarded().router.layer(guard));
+    let routes = table().router(api.authorizer.clone());
     routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
 }
 
 /// Lists the endpoints of the admin port, for its documentation.
 pub fn admin_endpoints() -> Vec<Endpoint> {
-    let mut endpoints = open().merge(guarded()).endpoints;
-    endpoints.sort();
-    endpoints
+    table().endpoints()
 }
 
-/// Routes that need no credentials.
-fn open() -> Table<Api> {
+fn table() -> Table<Api> {
     Table::new()
-        .route("/health", get(health), &[("GET", &[200])])
-        .route("/ready", get(ready), &[("GET", &[200, 503])])
-        .route("/openapi.json", get(openapi), &[("GET", &[200])])
-}
-
-/// Routes that need a token, if tokens are configured.
-fn guarded() -> Table<Api> {
-    Table::new()
-        .route("/metrics", get(metrics), &[("GET", &[200])])
-        .route("/v1/config", get(config), &[("GET", &[200])])
-        .route("/v1/wal", get(wal), &[("GET", &[200])])
+        .row(GET, "/health", health, PUBLIC, &[200])
+        .row(GET, "/ready", ready, PUBLIC, &[200, 503])
+        .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
+        .row(GET, "/metrics", metrics, "metrics:read", &[200])
+        .row(GET, "/v1/config", config, "config:read", &[200])
+        .row(GET, "/v1/wal", wal, "wal:read", &[200])
         .merge(queue::routes())
         .merge(archive::routes())
         .merge(backup::routes())
         .merge(limits::routes())
         .merge(sources::routes())
-        .or(&[401, 403])
 }
 
 async fn openapi() -> Response {
@@ -145,43 +134,6 @@ pub(super) async fn not_found() -> Response {
 
 pub(super) fn refuse(status: StatusCode, body: &Value) -> Response {
     (status, Json(body.clone())).into_response()
-}
-
-/// Returns the scope that a route requires: its resource, and read or write.
-fn scope_of(method: &Method, path: &str) -> &'static str {
-    match path {
-        "/metrics" => "metrics:read",
-        "/v1/config" => "config:read",
-        "/v1/wal" => "wal:read",
-        "/v1/backup" => "backup:read",
-        other => {
-            let scope = queue::scope_of(method, other).or_else(|| limits::scope_of(method, other));
-            scope.or_else(|| archive::scope_of(other)).unwrap_or("*")
-        }
-    }
-}
-
-async fn authorize(State(authorizer): State<Authorizer>, request: Request, next: Next) -> Response {
-    let scope = scope_of(request.method(), request.uri().path());
-    match authorizer.check(request.headers(), scope) {
-        Ok(()) => next.run(request).await,
-        Err(why) => refused(why),
-    }
-}
-
-/// Builds the 401 or 403 response.
-pub(super) fn refused(why: Refused) -> Response {
-    match why {
-        Refused::Unauthorized => {
-            let mut answer = refuse(StatusCode::UNAUTHORIZED, &json!({"error": "unauthorized"}));
-            let bearer = axum::http::HeaderValue::from_static("Bearer");
-            answer.headers_mut().insert(WWW_AUTHENTICATE, bearer);
-            answer
-        }
-        Refused::Forbidden(scope) => {
-            refuse(StatusCode::FORBIDDEN, &json!({"error": "forbidden", "scope": scope}))
-        }
-    }
 }
 
 async fn health(State(api): State<Api>) -> Json<Value> {
@@ -315,4 +267,10 @@ pub(super) fn failed(error: AdminError) -> Response {
 pub(super) fn unavailable(body: &Value) -> Response {
     let headers = HeaderMap::from_iter([(RETRY_AFTER, axum::http::HeaderValue::from_static("1"))]);
     (StatusCode::SERVICE_UNAVAILABLE, headers, Json(body)).into_response()
+}
+
+#[cfg(test)]
+#[test]
+fn the_openapi_document_names_each_scope() {
+    table().assert_scopes_are_documented(OPENAPI);
 }

@@ -16,7 +16,6 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::header::{ETAG, IF_MATCH};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -24,7 +23,7 @@ use super::query::{Fields, InvalidFilter};
 use super::queue::InvalidTenant;
 use super::refusal::Refusal;
 use super::router::{Api, failed as answer_of, unavailable};
-use super::table::Table;
+use super::table::{DELETE, GET, POST, PUT, Table};
 use crate::config::{ConfigErrors, redacted_source};
 use crate::sources::{NAME, SourceRules};
 
@@ -46,21 +45,13 @@ pub struct SourcesApi {
 type Answer = Result<Response, Refusal>;
 
 pub(super) fn routes() -> Table<Api> {
+    let (all, named) = ("/v1/tenants/{tenant}/sources", "/v1/tenants/{tenant}/sources/{name}");
     Table::new()
-        .route(
-            "/v1/tenants/{tenant}/sources",
-            get(list).post(create),
-            &[("GET", &[200, 400, 503]), ("POST", &[201, 400, 409, 413, 503])],
-        )
-        .route(
-            "/v1/tenants/{tenant}/sources/{name}",
-            get(one).put(replace).delete(delete),
-            &[
-                ("GET", &[200, 400, 404, 500, 503]),
-                ("PUT", &[200, 400, 404, 409, 412, 413, 503]),
-                ("DELETE", &[204, 400, 404, 409, 412, 503]),
-            ],
-        )
+        .row(GET, all, list, "sources:read", &[200, 400, 503])
+        .row(POST, all, create, "sources:write", &[201, 400, 409, 413, 503])
+        .row(GET, named, one, "sources:read", &[200, 400, 404, 500, 503])
+        .row(PUT, named, replace, "sources:write", &[200, 400, 404, 409, 412, 413, 503])
+        .row(DELETE, named, delete, "sources:write", &[204, 400, 404, 409, 412, 503])
 }
 
 async fn list(

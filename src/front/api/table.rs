@@ -1,7 +1,16 @@
-//! A router together with the list of its endpoints and statuses, against which its OpenAPI document is validated.
+//! The route table of an API. One row defines an operation: its method, path, handler, required scope and statuses. The
+//! router, the authorization and the list that the OpenAPI document is tested against all derive from the rows.
+
+use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::MethodRouter;
+use axum::extract::{MatchedPath, Request};
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::middleware::{self, Next};
+use axum::routing::{MethodFilter, on};
+
+use super::auth::Authorizer;
 
 /// One operation of an API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,48 +22,93 @@ pub struct Endpoint {
     pub statuses: Vec<u16>,
 }
 
-/// The methods of one path, each with its statuses.
-pub(super) type Methods<'a> = &'a [(&'static str, &'a [u16])];
+/// An HTTP method, by name and as the router's filter.
+#[derive(Clone, Copy)]
+pub(super) struct Verb(&'static str, MethodFilter);
+
+pub(super) const GET: Verb = Verb("GET", MethodFilter::GET);
+pub(super) const POST: Verb = Verb("POST", MethodFilter::POST);
+pub(super) const PUT: Verb = Verb("PUT", MethodFilter::PUT);
+pub(super) const PATCH: Verb = Verb("PATCH", MethodFilter::PATCH);
+pub(super) const DELETE: Verb = Verb("DELETE", MethodFilter::DELETE);
+
+/// The scope of an operation that needs no token.
+pub(super) const PUBLIC: &str = "";
 
 pub(super) struct Table<S> {
-    pub(super) router: Router<S>,
-    pub(super) endpoints: Vec<Endpoint>,
+    router: Router<S>,
+    rows: Vec<(Endpoint, &'static str)>,
 }
 
 impl<S: Clone + Send + Sync + 'static> Table<S> {
     pub(super) fn new() -> Self {
-        Self { router: Router::new(), endpoints: Vec::new() }
+        Self { router: Router::new(), rows: Vec::new() }
     }
 
-    pub(super) fn route(
+    /// Adds an operation. `statuses` omits 401 and 403, which follow from `scope`.
+    pub(super) fn row<T: 'static>(
         mut self,
+        Verb(method, filter): Verb,
         path: &'static str,
-        handlers: MethodRouter<S>,
-        methods: Methods<'_>,
+        handler: impl Handler<T, S>,
+        scope: &'static str,
+        statuses: &[u16],
     ) -> Self {
-        let endpoint = |(method, statuses): &(&'static str, &[u16])| Endpoint {
-            path,
-            method,
-            statuses: statuses.to_vec(),
-        };
-        self.endpoints.extend(methods.iter().map(endpoint));
-        self.router = self.router.route(path, handlers);
+        let mut statuses = statuses.to_vec();
+        if scope != PUBLIC {
+            statuses.extend([401, 403]);
+            statuses.sort_unstable();
+        }
+        self.rows.push((Endpoint { path, method, statuses }, scope));
+        self.router = self.router.route(path, on(filter, handler));
         self
     }
 
     pub(super) fn merge(mut self, other: Self) -> Self {
-        self.endpoints.extend(other.endpoints);
+        self.rows.extend(other.rows);
         self.router = self.router.merge(other.router);
         self
     }
 
-    /// Adds `statuses` to every endpoint in the table.
-    pub(super) fn or(mut self, statuses: &[u16]) -> Self {
-        for endpoint in &mut self.endpoints {
-            endpoint.statuses.extend(statuses);
-            endpoint.statuses.sort_unstable();
-            endpoint.statuses.dedup();
-        }
-        self
+    pub(super) fn endpoints(self) -> Vec<Endpoint> {
+        let mut endpoints: Vec<_> = self.rows.into_iter().map(|(endpoint, _)| endpoint).collect();
+        endpoints.sort();
+        endpoints
     }
+
+    /// Returns the router, which checks each request's token against the scope of its row.
+    pub(super) fn router(self, authorizer: Authorizer) -> Router<S> {
+        let rows: Arc<[_]> = self.rows.into();
+        self.router.layer(middleware::from_fn(move |request: Request, next: Next| {
+            let allowed = match scope_of(&rows, &request) {
+                PUBLIC => Ok(()),
+                scope => authorizer.check(request.headers(), scope),
+            };
+            async move {
+                match allowed {
+                    Ok(()) => next.run(request).await,
+                    Err(refused) => refused.response(),
+                }
+            }
+        }))
+    }
+
+    /// Asserts that each operation's description in the OpenAPI `document` names its scope.
+    #[cfg(test)]
+    pub(super) fn assert_scopes_are_documented(&self, document: &str) {
+        let document: serde_json::Value = serde_json::from_str(document).unwrap();
+        for (Endpoint { path, method, .. }, scope) in &self.rows {
+            let description = document["paths"][path][method.to_lowercase()]["description"].to_string();
+            let named = description.split_once("scope `").and_then(|(_, rest)| rest.split_once('`'));
+            assert_eq!(named.map_or(PUBLIC, |(scope, _)| scope), *scope, "{method} {path}");
+        }
+    }
+}
+
+/// Returns the scope of the request's row. HEAD runs the GET handler and has its scope. A request without a row needs `*`.
+fn scope_of(rows: &[(Endpoint, &'static str)], request: &Request) -> &'static str {
+    let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
+    let row = rows.iter().find(|(row, _)| Some(row.path) == path && row.method == method);
+    row.map_or("*", |(_, scope)| scope)
 }

@@ -9,7 +9,7 @@ use hyper::Method;
 use serde_json::Value;
 
 use super::super::render;
-use super::super::verbs::with_query;
+use super::super::call::with_query;
 use super::{Failed, LsArgs, asked};
 
 pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCode, Failed> {

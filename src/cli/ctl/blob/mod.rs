@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::super::http::{ask, whole};
 use super::super::{complain, print};
-use super::verbs::with_query;
+use super::call::with_query;
 use super::{ended, render, socket, sources};
 use crate::front::api::blob::VERSION_HEADER;
 

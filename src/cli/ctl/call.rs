@@ -1,0 +1,170 @@
+//! One request to the control socket, and the printing of its response.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::{Method, Request, Response, StatusCode};
+use serde_json::{Map, Value};
+use url::form_urlencoded::{Serializer, byte_serialize};
+
+use super::super::http::{AskError, ask_with, whole};
+use super::super::{complain, print};
+use super::render::{self, Shape};
+use super::{ended, socket};
+
+/// The default timeout for the start of a response.
+pub(super) const LIMIT: Duration = Duration::from_secs(10);
+/// The timeout for requests that make the node open its store or work through its queues before it responds.
+pub(super) const LONG_LIMIT: Duration = Duration::from_secs(180);
+
+#[derive(Debug, Args)]
+pub(super) struct PageArgs {
+    /// Maximum number of entries to list
+    #[arg(long, default_value_t = 100, value_name = "N")]
+    pub(super) limit: u32,
+    /// Continue from the next_cursor of the previous page
+    #[arg(long, value_name = "CURSOR")]
+    pub(super) cursor: Option<String>,
+}
+
+pub(super) struct Call {
+    method: Method,
+    target: String,
+    body: Option<Value>,
+    timeout: Duration,
+    shape: Shape,
+    /// An error status whose body is a result to print, as the 503 of `/ready` is.
+    negative: Option<StatusCode>,
+    /// Returns the exit code for a successful response that reports a problem.
+    verdict: fn(&Value) -> Option<ExitCode>,
+}
+
+impl Call {
+    pub(super) fn new(method: Method, target: impl Into<String>) -> Self {
+        let (target, shape) = (target.into(), Shape::Facts);
+        Self { method, target, body: None, timeout: LIMIT, shape, negative: None, verdict: |_| None }
+    }
+
+    pub(super) fn get(target: impl Into<String>) -> Self {
+        Self::new(Method::GET, target)
+    }
+
+    pub(super) fn post(target: impl Into<String>) -> Self {
+        Self::new(Method::POST, target)
+    }
+
+    pub(super) fn body(self, body: Value) -> Self {
+        Self { body: Some(body), ..self }
+    }
+
+    pub(super) fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    pub(super) fn shape(self, shape: Shape) -> Self {
+        Self { shape, ..self }
+    }
+
+    pub(super) fn negative(self, status: StatusCode) -> Self {
+        Self { negative: Some(status), ..self }
+    }
+
+    pub(super) fn verdict(self, verdict: fn(&Value) -> Option<ExitCode>) -> Self {
+        Self { verdict, ..self }
+    }
+
+    async fn send(&self, socket: &Path) -> Result<Response<Incoming>, String> {
+        let connection = socket::connect(socket).await?;
+        let request = Request::builder().method(&self.method).uri(&self.target);
+        let request = request.header(HOST, "localhost");
+        let request = match &self.body {
+            Some(body) => {
+                let body = Full::new(Bytes::from(body.to_string()));
+                request.header(CONTENT_TYPE, "application/json").body(body)
+            }
+            None => request.body(Full::default()),
+        };
+        let request = request.map_err(|error| error.to_string())?;
+        ask_with(connection, request, self.timeout).await.map_err(|error| error.to_string())
+    }
+
+    /// Sends the request and returns the response object or an error message.
+    pub(super) async fn object(&self, socket: &Path) -> Result<Map<String, Value>, String> {
+        let response = self.send(socket).await?;
+        let (status, body) = whole(response).await.map_err(|error| error.to_string())?;
+        if !status.is_success() {
+            return Err(render::refusal(status, &serde_json::from_slice(&body).unwrap_or_default()));
+        }
+        serde_json::from_slice(&body).map_err(|error| format!("cannot read the node's response: {error}"))
+    }
+
+    /// Sends the request and prints the response.
+    pub(super) async fn show(&self, socket: &Path, json: bool) -> Result<ExitCode, String> {
+        let response = self.send(socket).await?;
+        if response.status() == StatusCode::OK && self.shape == Shape::Lines {
+            return stream(response).await.map_err(|error| error.to_string());
+        }
+        let (status, body) = whole(response).await.map_err(|error| error.to_string())?;
+        let text = String::from_utf8_lossy(&body);
+        let value = serde_json::from_str::<Value>(&text).ok();
+        let is_result = status.is_success() || self.negative == Some(status);
+        let printed = match value.as_ref().filter(|_| !json) {
+            Some(value) if is_result => print(&render::answer(self.shape, value)),
+            Some(value) => {
+                complain(render::refusal(status, value));
+                ExitCode::FAILURE
+            }
+            None => print(&ended(&text)),
+        };
+        if !status.is_success() {
+            return Ok(ExitCode::FAILURE);
+        }
+        Ok(value.as_ref().and_then(self.verdict).unwrap_or(printed))
+    }
+}
+
+/// Streams a response body to standard output.
+async fn stream(response: Response<Incoming>) -> Result<ExitCode, AskError> {
+    let mut body = response.into_body();
+    let mut out = io::stdout().lock();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| AskError::Broken(error.to_string()))?;
+        if let Some(data) = frame.data_ref()
+            && out.write_all(data).is_err()
+        {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
+    Ok(if out.flush().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the path of a tenant. The name is encoded, so it is always a single path segment.
+pub(super) fn of_tenant(tenant: &str) -> String {
+    format!("/v1/tenants/{}", in_path(tenant))
+}
+
+/// Percent-encodes `name` as one path segment.
+pub(super) fn in_path(name: &str) -> String {
+    let encoded: String = byte_serialize(name.as_bytes()).collect();
+    encoded.replace('+', "%20")
+}
+
+pub(super) fn with_query<const N: usize>(
+    path: &str,
+    fields: [(&str, Option<String>); N],
+) -> String {
+    let mut query = Serializer::new(String::new());
+    for (name, value) in fields {
+        if let Some(value) = value {
+            query.append_pair(name, &value);
+        }
+    }
+    format!("{path}?{}", query.finish())
+}
