@@ -1,37 +1,7 @@
 //! The supervision tree: every child with its start order, restart strategy and shutdown. No other code starts an actor.
 //!
-//! ```text
-//! node                 one_for_one    3 restarts in 60 s; then the process exits 70 and its manager restarts it
-//! |-- core             rest_for_one   5 in 60 s; each child depends on the earlier ones
-//! |   |-- store        Store
-//! |   |-- queue        one_for_all    5 in 10 s; the pair shares one invariant
-//! |   |   |-- syncer   Syncer
-//! |   |   `-- writer   Writer
-//! |   `-- services     one_for_one    20 in 60 s per child, then restarts with backoff
-//! |       |-- backup   Backup         with backup.enabled
-//! |       |-- backup_verifier BackupVerifier  with backup.verify_interval_ms
-//! |       |-- source_store SourceStore  with source_store.type: persistent
-//! |       |-- route_store RouteStore   role edge, with routes.enabled
-//! |       |-- rate_limiter RateLimiter             role edge
-//! |       |-- quarantine Quarantine               role edge
-//! |       |-- quarantine_reaper QuarantineReaper  role edge
-//! |       |-- compactor Compactor                 role storage
-//! |       |-- catalogue_keeper CatalogueKeeper    role storage
-//! |       |-- dispatch Dispatch       role dispatch
-//! |       |-- dlq_reaper DlqReaper    role dispatch
-//! |       |-- dedupe_sweeper DedupeSweeper
-//! |       |-- scrubber Scrubber
-//! |       `-- recounter Recounter
-//! `-- front            one_for_one    10 in 10 s per child; independent of core, so it can return 503
-//!     |-- control, admin              supplied by the adapters
-//!     |-- batcher-1..n Batcher        role edge
-//!     `-- ingest                      role edge, supplied by the adapters
-//! ```
-//!
-//! Children stop in reverse start order: ingest, batchers, admin, control, recounter, scrubber, dedupe_sweeper, dlq_reaper,
-//! dispatch, catalogue_keeper, compactor, quarantine_reaper, quarantine, rate_limiter, route_store, source_store,
-//! backup_verifier, backup (which takes the final backup), writer, syncer, store. A supervisor's stop limit is derived from
-//! its children's.
+//! `docs/architecture.md` has a diagram, which a test compares with a running node. Children stop in reverse start order. A
+//! supervisor's stop limit is derived from its children's.
 
 mod archive;
 mod backup;
@@ -120,6 +90,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// The root. If it exceeds its restart limit, the process exits 70 and its manager restarts it.
     pub(crate) fn node(&self) -> SupervisorArgs {
         let (core, front) = (self.clone(), self.clone());
         self.supervisor(
@@ -141,6 +112,7 @@ impl Tree {
         self.supervisor("node", Strategy::RestForOne, never, Exhausted::Fail, children)
     }
 
+    /// Each child depends on the earlier ones.
     fn core(&self) -> SupervisorArgs {
         let (queue, services) = (self.clone(), self.clone());
         let queue = ChildSpec::subtree("queue", move || queue.queue());
@@ -157,6 +129,7 @@ impl Tree {
         )
     }
 
+    /// The pair restarts together, because an unacknowledged group belongs to both.
     fn queue(&self) -> SupervisorArgs {
         self.supervisor(
             "queue",
@@ -198,6 +171,7 @@ impl Tree {
         children
     }
 
+    /// Independent of `core`, so that the listeners can return 503 while it is down.
     fn front(&self) -> SupervisorArgs {
         let Front { before, after } = (self.front)(&self.handles);
         let batchers = self.handles.batchers.iter().enumerate();

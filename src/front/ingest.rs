@@ -29,7 +29,7 @@ use tracing::warn;
 use super::api::table::Endpoint;
 use super::http::body::{BodyMemory, NoBody, read};
 use super::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
-use super::http::own_answer::HEADERS_TOO_LARGE;
+use super::http::parser_errors::HEADERS_TOO_LARGE;
 use crate::telemetry::metrics::ParseFailure;
 
 /// The response header that states the durability guarantee of a 201.
@@ -136,7 +136,7 @@ const GET_CATCH_STATUSES: [u16; 5] = [200, 400, 403, 404, 503];
 #[error("commit outcome unknown; closing the connection without a response")]
 pub struct Unanswered;
 
-type Answered = Result<Response<Full<Bytes>>, Unanswered>;
+type Outcome = Result<Response<Full<Bytes>>, Unanswered>;
 
 struct Edge {
     ingest: Arc<Ingest>,
@@ -154,7 +154,7 @@ impl Serve for Arc<Edge> {
         &self,
         request: Request<Incoming>,
         origin: Origin,
-    ) -> impl Future<Output = Answered> + Send + 'static {
+    ) -> impl Future<Output = Outcome> + Send + 'static {
         let edge = Arc::clone(self);
         async move {
             let version = request.version();
@@ -171,7 +171,7 @@ impl Serve for Arc<Edge> {
 }
 
 impl Edge {
-    async fn answer(&self, request: Request<Incoming>, origin: Origin) -> Answered {
+    async fn answer(&self, request: Request<Incoming>, origin: Origin) -> Outcome {
         let (parts, body) = request.into_parts();
         if let Some(refusal) = self.refuse_head(&parts) {
             return closing(refusal);
@@ -184,7 +184,7 @@ impl Edge {
             Ok(admitted) if self.body_memory.is_full() => closing(self.ingest.no_room(admitted)),
             Ok(admitted) => self.receive(admitted, head, body).await,
             Err(answer) if parts.headers.contains_key(EXPECT) => closing(answer),
-            Err(answer) => self.pass_over(answer, body).await,
+            Err(answer) => self.discard_body(answer, body).await,
         }
     }
 
@@ -207,7 +207,7 @@ impl Edge {
         None
     }
 
-    async fn receive(&self, admitted: Admitted, head: RequestHead, body: Incoming) -> Answered {
+    async fn receive(&self, admitted: Admitted, head: RequestHead, body: Incoming) -> Outcome {
         let limit = self.ingest.config.max_body_bytes;
         match timeout(self.body_timeout, read(body, limit, &self.body_memory)).await {
             Ok(Ok(body)) => respond(self.ingest.accept(admitted, head, body).await),
@@ -218,7 +218,7 @@ impl Edge {
     }
 
     /// Responds to a request whose body is not needed. Drains a small body, so that the connection can be reused.
-    async fn pass_over(&self, answer: Answer, body: Incoming) -> Answered {
+    async fn discard_body(&self, answer: Answer, body: Incoming) -> Outcome {
         let most = MAX_PASSED_OVER_BYTES.min(self.ingest.config.max_body_bytes);
         let declared = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         if declared.is_none_or(|bytes| bytes > most) {
@@ -230,7 +230,7 @@ impl Edge {
         }
     }
 
-    async fn get(&self, parts: &Parts, origin: Origin) -> Answered {
+    async fn get(&self, parts: &Parts, origin: Origin) -> Outcome {
         match parts.uri.path() {
             "/health" => Ok(super::json(StatusCode::OK, &self.admin.ingest_health())),
             "/ready" => Ok(super::ready(&self.admin).await),
@@ -343,13 +343,13 @@ fn shared(headers: &HeaderMap) -> Vec<(Bytes, Bytes)> {
 }
 
 /// Responds with `Connection: close`. The connection cannot be reused, because part of the body is unread.
-fn closing(answer: Answer) -> Answered {
+fn closing(answer: Answer) -> Outcome {
     let mut response = respond(answer)?;
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response)
 }
 
-fn respond(answer: Answer) -> Answered {
+fn respond(answer: Answer) -> Outcome {
     let (mut response, durable) = match answer {
         Answer::Send { status, body, retry_after_s, durable } => {
             let json = HeaderValue::from_static("application/json");

@@ -36,7 +36,8 @@ impl Config {
     /// # Errors
     /// Every configuration error found, or the reason that the file cannot be read.
     pub fn load(path: &Path, environment: &Environment) -> Result<Self, ConfigErrors> {
-        let text = config::read(path).map_err(|text| ConfigError::at(path.display().to_string(), text))?;
+        let text =
+            config::read(path).map_err(|text| ConfigError::at(path.display().to_string(), text))?;
         Self::parse(&text, &path.display().to_string(), environment)
     }
 

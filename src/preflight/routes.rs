@@ -6,8 +6,8 @@ use std::sync::Arc;
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::route::{DRY_RUN_ID, Invalid, IpRules, Route, RouteSet, RouteSpec};
 
-use crate::config::{Config, ConfigError};
 use crate::config::key::{child, element};
+use crate::config::{Config, ConfigError};
 
 pub(super) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
     let routes = &config.routes;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::config::key::child;
-use crate::config::{Block, Config, ConfigError, NamedStore, archive, backup};
 use crate::blob::environment::Environment;
 use crate::blob::options::TransportOptions;
 use crate::blob::spec_error::BlobSpecError;
 use crate::blob::transport::World;
+use crate::config::key::child;
+use crate::config::{Block, Config, ConfigError, NamedStore, archive, backup};
 use crate::host::{self, NoEvents};
 
 /// The unit of `multipart_part_bytes`, in bytes.
@@ -76,7 +76,8 @@ fn check_store(
     }
     let opened = store.open_in(&config.local_root(), named.scope, world, environment);
     if let Err(error) = opened {
-        let other = before.iter().find(|other| conflicts_with(config, other, named, &error, environment));
+        let other =
+            before.iter().find(|other| conflicts_with(config, other, named, &error, environment));
         let conflict = |other: &NamedStore<'_>| {
             let block = child(&other.key, other.store.block.as_str());
             format!("{}, but {} differs", error.text, child(&block, &error.key))

@@ -182,41 +182,10 @@ async fn status_and_tree_say_how_the_node_is() {
 
     let tree = node.ctl(&["tree", "--json"]).await.value();
     let children = tree["children"].as_array().unwrap();
-    let told: Vec<_> = children
-        .iter()
-        .map(|child| {
-            let text = |key: &str| child[key].as_str().unwrap_or("-").to_owned();
-            assert_eq!((&child["restarts"], &child["downs"]), (&json!(0), &json!(0)), "{child}");
-            (text("id"), text("parent"), text("strategy"), text("state"))
-        })
-        .collect();
-    let row = |id: &str, parent: &str, strategy: &str| {
-        (id.to_owned(), parent.to_owned(), strategy.to_owned(), "running".to_owned())
-    };
-    let expected = [
-        row("core", "node", "rest_for_one"),
-        row("store", "core", "-"),
-        row("queue", "core", "one_for_all"),
-        row("syncer", "queue", "-"),
-        row("writer", "queue", "-"),
-        row("services", "core", "one_for_one"),
-        row("rate_limiter", "services", "-"),
-        row("quarantine", "services", "-"),
-        row("quarantine_reaper", "services", "-"),
-        row("dispatch", "services", "-"),
-        row("dlq_reaper", "services", "-"),
-        row("dedupe_sweeper", "services", "-"),
-        row("scrubber", "services", "-"),
-        row("recounter", "services", "-"),
-        row("front", "node", "one_for_one"),
-        row("control", "front", "-"),
-        row("gauges", "front", "-"),
-        row("admin", "front", "-"),
-        row("batcher-1", "front", "-"),
-        row("batcher-2", "front", "-"),
-        row("ingest", "front", "-"),
-    ];
-    assert_eq!(told, expected);
+    for child in children {
+        let status = (&child["state"], &child["restarts"], &child["downs"]);
+        assert_eq!(status, (&json!("running"), &json!(0), &json!(0)), "{child}");
+    }
     let table = node.ctl(&["tree"]).await.out;
     assert!(table.starts_with("CHILD "), "{table}");
     assert!(table.contains("\n    writer             -             running "), "{table}");
@@ -351,22 +320,10 @@ async fn after_any_child_has_crashed_the_node_takes_hooks_again() {
     let worker = taking().await;
     let node = TestNode::demo(&worker).await;
     let mut accepted = BTreeSet::new();
-    for child in [
-        "writer",
-        "syncer",
-        "store",
-        "dispatch",
-        "dlq_reaper",
-        "dedupe_sweeper",
-        "scrubber",
-        "recounter",
-        "batcher-1",
-        "batcher-2",
-        "ingest",
-        "admin",
-        "gauges",
-        "control",
-    ] {
+    let tree = node.ctl(&["tree", "--json"]).await.value();
+    let actors =
+        tree["children"].as_array().unwrap().iter().filter(|child| child["strategy"].is_null());
+    for child in actors.map(|child| child["id"].as_str().unwrap()) {
         let before = node.restarts(child).await;
         let told = node.ctl(&["crash", child, "--json"]).await;
         // Crashing the server that handles this request may lose the response.

@@ -14,15 +14,15 @@ const COMMON: [&str; 6] = ["model", "ports", "supervision", "sources", "steady",
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 4] = ["tree", "node", "admin", ""];
 /// What touches the world: each knows nothing but its port.
-const ADAPTERS: [&str; 5] = ["rocks", "blob", "sinks", "intake", "host"];
+const ADAPTERS: [&str; 4] = ["rocks", "sinks", "intake", "host"];
 /// The parts of the drills that judge the node.
 const INDEPENDENT: [&str; 5] =
     ["drills/check", "drills/shim", "drills/replay", "drills/fs", "drills/proxy"];
 /// The parts of the drills that use pieces of the node: they measure what those cost, and judge nothing they promise.
 const MEASURING: [&str; 3] =
     ["drills/src/bench/blob/", "drills/src/bench/dedupe/", "drills/src/bench/queue/"];
-/// The rest of `src`.
-const OUTSIDE: [&str; 8] = ["front", "node", "cli", "config", "telemetry", "demo", "sources", ""];
+/// The rest of `src`, from the bottom up. A layer imports only adapters and earlier layers, so there is no cycle.
+const LAYERS: [&str; 7] = ["config", "sources", "telemetry", "front", "preflight", "node", "cli"];
 
 /// `model` decides and computes: no waiting, no actors, no input or output, and nothing of ours but itself.
 pub(crate) fn model_is_pure(sources: &[Source]) -> Vec<Failure> {
@@ -141,7 +141,7 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
     for source in shipped_below(sources, "src") {
         let module = top_module(source, "src/");
         if !ADAPTERS.contains(&module.as_str()) {
-            if !OUTSIDE.contains(&module.as_str()) {
+            if !module.is_empty() && !LAYERS.contains(&module.as_str()) {
                 let what = format!(
                     "`{module}` is no module of src that the import rules know: add it to them"
                 );
@@ -170,6 +170,13 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
             }
         }
     }
+    for source in shipped_below(sources, "blob/src") {
+        let actors = paths(source, "blob/src/").into_iter().filter(|path| {
+            path.segment(0) == "ankusa_actors" && !["model", "ports"].contains(&path.segment(1))
+        });
+        let why = "an adapter uses only ankusa_actors::{model, ports}";
+        failures.extend(actors.map(|path| not_allowed(source, &path, why)));
+    }
     failures
 }
 
@@ -178,11 +185,8 @@ pub(crate) fn front_and_node_use_processes_through_handles(sources: &[Source]) -
     let mut failures = Vec::new();
     for source in shipped_below(sources, "src") {
         let module = top_module(source, "src/");
-        let strangers: &[&str] = match module.as_str() {
-            "front" => &["node", "cli", "demo"],
-            "node" => &["cli", "demo"],
-            _ => &[],
-        };
+        let layer = |module: &str| LAYERS.iter().position(|layer| *layer == module);
+        let strangers = layer(&module).map_or(&[][..], |own| &LAYERS[own + 1..]);
         for path in paths(source, "src/") {
             let other = path.segment(1);
             if path.segment(0) == "crate" && strangers.contains(&other) {
@@ -437,6 +441,10 @@ mod tests {
             )]
         );
         assert_eq!(adapters_know_no_other_adapter_and_no_actor(&[file("src/node.rs", text)]), []);
+        assert_eq!(
+            adapters_know_no_other_adapter_and_no_actor(&[file("blob/src/a.rs", host)]).len(),
+            1
+        );
     }
 
     #[test]
@@ -456,6 +464,16 @@ mod tests {
                 (4, "`crate::node::start`: front does not know node"),
             ]
         );
+    }
+
+    #[test]
+    fn a_layer_imports_only_lower_layers() {
+        let text =
+            "use crate::front::tls;\nuse crate::sources::NAME;\nuse crate::config::Config;\n";
+        let failures =
+            |path| front_and_node_use_processes_through_handles(&[file(path, text)]).len();
+        let paths = ["src/config/mod.rs", "src/telemetry/logs.rs", "src/preflight/mod.rs"];
+        assert_eq!(paths.map(failures), [2, 1, 0]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ impl Admin {
     pub fn rate_limits(&self) -> Result<Value, AdminError> {
         self.must_be_edge()?;
         let limits = &self.handles.ingest.limits;
-        let tenants = limits.named().into_iter().map(|tenant| self.told(&tenant));
+        let tenants = limits.named().into_iter().map(|tenant| self.describe(&tenant));
         let default = limits.of_others().map(|limit| Value::Object(fields(&limit)));
         Ok(json!({"default": default, "tenants": tenants.collect::<Vec<_>>()}))
     }
@@ -34,7 +34,7 @@ impl Admin {
     /// `role_not_enabled`.
     pub fn rate_limit(&self, tenant: &str) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        Ok(self.told(tenant))
+        Ok(self.describe(tenant))
     }
 
     /// Sets a durable override that takes effect immediately, and refills the tenant's bucket.
@@ -57,7 +57,7 @@ impl Admin {
         let checked = limit.limits(limits.max_body_bytes());
         checked.map_err(|error| AdminError::InvalidRateLimit(error.to_string()))?;
         limits.set(tenant, Some(limit)).await?;
-        Ok(self.told(tenant))
+        Ok(self.describe(tenant))
     }
 
     /// Deletes an override, so that the configured limit applies again, and refills the tenant's bucket.
@@ -70,17 +70,17 @@ impl Admin {
         if had_one { Ok(()) } else { Err(AdminError::RateLimitNotFound) }
     }
 
-    fn told(&self, tenant: &str) -> Value {
+    fn describe(&self, tenant: &str) -> Value {
         let (TenantLimit { limit, overload_share_percent }, source) =
             self.handles.ingest.limits.of_tenant(tenant);
-        let mut told = Map::new();
-        told.insert("tenant".to_owned(), json!(tenant));
-        told.extend(fields(&limit));
+        let mut describe = Map::new();
+        describe.insert("tenant".to_owned(), json!(tenant));
+        describe.extend(fields(&limit));
         if let Some(percent) = overload_share_percent {
-            told.insert("overload_share_percent".to_owned(), json!(percent));
+            describe.insert("overload_share_percent".to_owned(), json!(percent));
         }
-        told.insert("source".to_owned(), json!(LimitSource::as_str(source)));
-        Value::Object(told)
+        describe.insert("source".to_owned(), json!(LimitSource::as_str(source)));
+        Value::Object(describe)
     }
 }
 

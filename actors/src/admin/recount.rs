@@ -14,7 +14,7 @@ use crate::model::keys::TenantKey;
 use crate::store::Recounted;
 
 /// The most wrong counters that are listed individually.
-const TOLD: usize = 1_000;
+const MAX_REPORTED: usize = 1_000;
 
 impl Admin {
     /// Counts all rows in one snapshot, and with `repair` corrects the wrong counters.
@@ -24,18 +24,18 @@ impl Admin {
     pub async fn recount(&self, repair: bool) -> Result<Value, AdminError> {
         let report = self.handles.recount.recount(repair).await?;
         let mut names = BTreeMap::new();
-        for tenant in told(&report.counted).map(|wrong| wrong.key.tenant) {
+        for tenant in describe(&report.counted).map(|wrong| wrong.key.tenant) {
             if let Some(name) = self.handles.store.get(Cf::Tenants, &TenantKey(tenant).encode())? {
                 names.insert(tenant, String::from_utf8_lossy(&name).into_owned());
             }
         }
-        let mut told = recounted(&report.counted, report.repaired, &names);
+        let mut describe = recounted(&report.counted, report.repaired, &names);
         let took_ms = u64::try_from(report.took.as_millis()).unwrap_or(u64::MAX);
-        if let Some(told) = told.as_object_mut() {
-            told.insert("took_ms".to_owned(), json!(took_ms));
-            told.insert("quarantine".to_owned(), self.recounted_pen().await?);
+        if let Some(describe) = describe.as_object_mut() {
+            describe.insert("took_ms".to_owned(), json!(took_ms));
+            describe.insert("quarantine".to_owned(), self.recounted_pen().await?);
         }
-        Ok(told)
+        Ok(describe)
     }
 }
 
@@ -46,22 +46,22 @@ impl Admin {
             return Ok(Value::Null);
         }
         let (before, counted) = self.handles.quarantine.recount().await?;
-        let told = |size: PenSize| json!({"entries": size.entries, "bytes": size.bytes});
-        Ok(json!({"stored": told(before), "recounted": told(counted)}))
+        let describe = |size: PenSize| json!({"entries": size.entries, "bytes": size.bytes});
+        Ok(json!({"stored": describe(before), "recounted": describe(counted)}))
     }
 }
 
-fn told(counted: &Recounted) -> impl Iterator<Item = &Miscount> {
-    counted.wrong.iter().take(TOLD)
+fn describe(counted: &Recounted) -> impl Iterator<Item = &Miscount> {
+    counted.wrong.iter().take(MAX_REPORTED)
 }
 
-/// A recount as JSON: up to `TOLD` of the wrong counters, and their total number.
+/// A recount as JSON: up to `MAX_REPORTED` of the wrong counters, and their total number.
 pub fn recounted(
     counted: &Recounted,
     repaired: bool,
     names: &BTreeMap<TenantOrd, String>,
 ) -> Value {
-    let wrong = told(counted).map(|Miscount { key, stored, recounted }| {
+    let wrong = describe(counted).map(|Miscount { key, stored, recounted }| {
         // The node's totals have no tenant id.
         json!({
             "tenant_id": names.get(&key.tenant),

@@ -5,12 +5,12 @@
 
 mod places;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ractor::rpc::CallResult;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(super) use self::places::Held;
@@ -74,8 +74,7 @@ impl QuarantineHandle {
             max_bytes: config.max_bytes,
             buckets: Mutex::default(),
             room: Mutex::default(),
-            is_blocked: AtomicBool::new(false),
-            has_run: AtomicBool::new(false),
+            status: watch::Sender::default(),
             since: Instant::now(),
         };
         Self {
@@ -130,7 +129,7 @@ impl QuarantineHandle {
     ) -> Result<(Waiting, Instant), PenRefusal> {
         let can_write = self.slot.is_running()
             && self.store.state().takes_hooks()
-            && !self.shared.is_blocked.load(Ordering::Acquire);
+            && !self.shared.status.borrow().is_blocked;
         if !can_write {
             return Err(PenRefusal::Unavailable(Refusal::StoreUnavailable));
         }
@@ -233,7 +232,9 @@ impl QuarantineHandle {
     /// Rearms the wake-up signal when the actor starts. Returns whether the actor has run before.
     pub(super) fn starts(&self) -> bool {
         self.bell.answered();
-        self.shared.has_run.swap(true, Ordering::AcqRel)
+        let has_run = self.shared.status.borrow().has_run;
+        self.shared.status.send_modify(|status| status.has_run = true);
+        has_run
     }
 
     pub(super) fn awake(&self) {
@@ -245,7 +246,7 @@ impl QuarantineHandle {
     }
 
     pub(super) fn block(&self, is_blocked: bool) {
-        self.shared.is_blocked.store(is_blocked, Ordering::Release);
+        self.shared.status.send_modify(|status| status.is_blocked = is_blocked);
     }
 
     /// Marks the pen's size as unknown.

@@ -118,7 +118,7 @@ impl DedupeSweeperState {
             self.from = from;
             return Duration::ZERO;
         }
-        self.tell(ended);
+        self.report(ended);
         self.from = next.map(|next| (next, generation)).or(from);
         if is_full { Duration::ZERO } else { idle }
     }
@@ -149,7 +149,7 @@ impl DedupeSweeperState {
         Ok(Chunk { keys, seen, next, is_full: more })
     }
 
-    fn tell(&self, ended: Ended) {
+    fn report(&self, ended: Ended) {
         let Ended { keys, entries, unreadable, looked: _ } = ended;
         if unreadable > 0 {
             warn!(unreadable, "removed corrupt dedupe keys or expiry entries");

@@ -12,10 +12,10 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value};
 
 use super::super::{complain, print};
+use super::call::{in_path, stream, with_query};
 use super::jobs::{last_line, object, request, show};
-use super::call::{in_path, with_query};
+use super::render;
 use super::render::Shape;
-use super::{pass_on, render};
 
 #[derive(Debug, Args)]
 pub(super) struct HookArgs {
@@ -61,7 +61,7 @@ pub(super) async fn hook(path: &Path, args: &HookArgs, json: bool) -> Result<Exi
         return Ok(ExitCode::FAILURE);
     };
     if args.body {
-        return pass_on(response).await.map_err(|error| error.to_string());
+        return stream(response).await.map_err(|error| error.to_string());
     }
     let mut hook = object(response).await?;
     if json {

@@ -49,7 +49,15 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn new(method: Method, target: impl Into<String>) -> Self {
         let (target, shape) = (target.into(), Shape::Facts);
-        Self { method, target, body: None, timeout: LIMIT, shape, negative: None, verdict: |_| None }
+        Self {
+            method,
+            target,
+            body: None,
+            timeout: LIMIT,
+            shape,
+            negative: None,
+            verdict: |_| None,
+        }
     }
 
     pub(super) fn get(target: impl Into<String>) -> Self {
@@ -100,9 +108,13 @@ impl Call {
         let response = self.send(socket).await?;
         let (status, body) = whole(response).await.map_err(|error| error.to_string())?;
         if !status.is_success() {
-            return Err(render::refusal(status, &serde_json::from_slice(&body).unwrap_or_default()));
+            return Err(render::refusal(
+                status,
+                &serde_json::from_slice(&body).unwrap_or_default(),
+            ));
         }
-        serde_json::from_slice(&body).map_err(|error| format!("cannot read the node's response: {error}"))
+        serde_json::from_slice(&body)
+            .map_err(|error| format!("cannot read the node's response: {error}"))
     }
 
     /// Sends the request and prints the response.
@@ -131,7 +143,7 @@ impl Call {
 }
 
 /// Streams a response body to standard output.
-async fn stream(response: Response<Incoming>) -> Result<ExitCode, AskError> {
+pub(super) async fn stream(response: Response<Incoming>) -> Result<ExitCode, AskError> {
     let mut body = response.into_body();
     let mut out = io::stdout().lock();
     while let Some(frame) = body.frame().await {

@@ -48,8 +48,11 @@ pub(super) async fn run(
         if cursor.is_none() {
             response.insert(counts.to_owned(), json!(sums));
             let totals = Value::Object(response);
-            let text =
-                if json { ended(&totals.to_string()) } else { render::answer(Shape::Facts, &totals) };
+            let text = if json {
+                ended(&totals.to_string())
+            } else {
+                render::answer(Shape::Facts, &totals)
+            };
             return Ok(print(&text));
         }
         let so_far: Vec<String> =

@@ -50,12 +50,7 @@ pub(super) enum DlqVerb {
 }
 
 impl DlqFilterArgs {
-    fn target(
-        &self,
-        path: &str,
-        limit: Option<u32>,
-        cursor: Option<String>,
-    ) -> String {
+    fn target(&self, path: &str, limit: Option<u32>, cursor: Option<String>) -> String {
         with_query(
             path,
             [

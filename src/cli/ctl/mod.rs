@@ -24,8 +24,8 @@ use clap::Args;
 use serde_json::Value;
 
 use super::{ConfigFile, complain, converse};
-pub(super) use render::cell;
 use render::Shape;
+pub(super) use render::cell;
 use verbs::Verb;
 
 #[derive(Debug, Args)]

@@ -8,8 +8,8 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::super::print;
-use super::sources::{ask, read, shown};
 use super::call::{PageArgs, in_path, with_query};
+use super::sources::{ask, read, shown};
 use super::{ended, table};
 
 #[derive(Debug, Subcommand)]

@@ -131,7 +131,8 @@ impl Verb {
             Self::Ready => Call::get("/ready").negative(StatusCode::SERVICE_UNAVAILABLE),
             Self::Metrics => Call::get("/metrics").shape(Shape::Lines),
             Self::Hooks(HooksArgs { after, limit }) => {
-                let query = [("after", Some(after.to_string())), ("limit", Some(limit.to_string()))];
+                let query =
+                    [("after", Some(after.to_string())), ("limit", Some(limit.to_string()))];
                 Call::get(with_query("/v1/hooks", query)).shape(Shape::Rows("hooks"))
             }
             Self::Stats { tenant: None } => Call::get("/v1/queue"),
@@ -150,13 +151,17 @@ impl Verb {
             Self::Store(StoreVerb::Reopen) => Call::post("/v1/store/reopen").timeout(LONG_LIMIT),
             Self::Scrub { now: false } => Call::get("/v1/scrub"),
             Self::Scrub { now: true } => Call::post("/v1/scrub"),
-            Self::Crash { child } => Call::post(with_query("/v1/crash", [("child", Some(child.clone()))])),
+            Self::Crash { child } => {
+                Call::post(with_query("/v1/crash", [("child", Some(child.clone()))]))
+            }
             Self::Stop => Call::post("/v1/stop").timeout(LONG_LIMIT),
             Self::RateLimits(verb) => verb.call(),
             Self::Quarantine(verb) => verb.call(),
             Self::Purge(PurgeArgs { tenant, state }) => {
                 let path = of_tenant(tenant) + "/purge";
-                let target = |cursor| with_query(&path, [("state", Some(state.clone())), ("cursor", cursor)]);
+                let target = |cursor| {
+                    with_query(&path, [("state", Some(state.clone())), ("cursor", cursor)])
+                };
                 return chunked::run(socket, chunked::PURGE, target, json).await;
             }
             Self::Hook(hook) => return archive::hook(socket, hook, json).await,

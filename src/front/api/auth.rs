@@ -1,5 +1,7 @@
 //! Bearer tokens and their scopes, for an admin port that is bound beyond loopback.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{AUTHORIZATION, WWW_AUTHENTICATE};
@@ -13,7 +15,7 @@ use crate::config::TokenConfig;
 /// socket protected by its file mode.
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
-    tokens: Vec<Token>,
+    tokens: Arc<[Token]>,
 }
 
 #[derive(Clone, Debug)]
@@ -70,16 +72,16 @@ impl Authorizer {
             Sha256::digest(given.ok_or(Refused::Unauthorized)?.as_bytes()).into();
         let known = self.tokens.iter().find(|token| token.digest == digest);
         let scopes = &known.ok_or(Refused::Unauthorized)?.scopes;
-        let covers = scopes.iter().any(|held| covers(held, scope));
+        let covers = scopes.iter().any(|granted| covers(granted, scope));
         covers.then_some(()).ok_or(Refused::Forbidden(scope))
     }
 }
 
 /// `*`, `dlq:*` and `dlq:read` cover `dlq:read`.
-fn covers(held: &str, wanted: &str) -> bool {
-    held == "*" || held == wanted || {
+fn covers(granted: &str, wanted: &str) -> bool {
+    granted == "*" || granted == wanted || {
         let resource = |scope: &str| scope.split_once(':').map(|(resource, _)| resource.to_owned());
-        held.ends_with(":*") && resource(held) == resource(wanted)
+        granted.ends_with(":*") && resource(granted) == resource(wanted)
     }
 }
 
@@ -101,7 +103,7 @@ mod tests {
         ])
     }
 
-    fn asked(authorization: Option<&str>, scope: &'static str) -> Result<(), Refused> {
+    fn check(authorization: Option<&str>, scope: &'static str) -> Result<(), Refused> {
         let mut headers = HeaderMap::new();
         if let Some(value) = authorization {
             headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
@@ -111,11 +113,11 @@ mod tests {
 
     #[test]
     fn a_token_may_do_what_its_scopes_cover() {
-        assert_eq!(asked(Some("Bearer reader-token-0123"), "dlq:read"), Ok(()));
-        assert_eq!(asked(Some("Bearer reader-token-0123"), "metrics:read"), Ok(()));
-        assert_eq!(asked(Some("Bearer root-token-012345"), "node:write"), Ok(()));
+        assert_eq!(check(Some("Bearer reader-token-0123"), "dlq:read"), Ok(()));
+        assert_eq!(check(Some("Bearer reader-token-0123"), "metrics:read"), Ok(()));
+        assert_eq!(check(Some("Bearer root-token-012345"), "node:write"), Ok(()));
         let forbidden = Err(Refused::Forbidden("node:write"));
-        assert_eq!(asked(Some("Bearer reader-token-0123"), "node:write"), forbidden);
+        assert_eq!(check(Some("Bearer reader-token-0123"), "node:write"), forbidden);
     }
 
     #[test]
@@ -123,7 +125,7 @@ mod tests {
         for wrong in
             [None, Some("Bearer "), Some("Bearer reader-token-012"), Some("reader-token-0123")]
         {
-            assert_eq!(asked(wrong, "dlq:read"), Err(Refused::Unauthorized), "{wrong:?}");
+            assert_eq!(check(wrong, "dlq:read"), Err(Refused::Unauthorized), "{wrong:?}");
         }
     }
 

@@ -18,8 +18,7 @@ use super::router::{Api, Control};
 use super::table::{GET, Table};
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new()
-        .row(GET, "/v1/backup", status, "backup:read", &[200, 400])
+    Table::new().row(GET, "/v1/backup", status, "backup:read", &[200, 400])
 }
 
 /// Routes that read or write the object stores. They are served on the control socket only.

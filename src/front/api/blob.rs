@@ -58,7 +58,7 @@ fn named<'a>(stores: &'a BlobStores, name: &str) -> Option<&'a dyn Blob> {
 }
 
 /// The store and object that a request addresses.
-struct Asked<'a> {
+struct ObjectRef<'a> {
     name: String,
     store: &'a dyn Blob,
     key: BlobKey,
@@ -76,11 +76,11 @@ fn store<'a>(control: &'a Control, fields: &Fields) -> Result<(String, &'a dyn B
     }
 }
 
-fn asked<'a>(control: &'a Control, fields: &Fields) -> Result<Asked<'a>, Refusal> {
+fn object_ref<'a>(control: &'a Control, fields: &Fields) -> Result<ObjectRef<'a>, Refusal> {
     let (name, store) = store(control, fields)?;
     let key = BlobKey::new(fields.text("key").unwrap_or_default());
     let key = key.map_err(|error| invalid("key", &error.to_string()))?;
-    Ok(Asked { name, store, key })
+    Ok(ObjectRef { name, store, key })
 }
 
 fn invalid(field: &str, message: &str) -> Refusal {
@@ -118,7 +118,7 @@ fn line(text: &mut String, value: &Value) {
 
 async fn stat(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "key"])?;
-    let Asked { name, store, key } = asked(&control, &fields)?;
+    let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
     let meta = store.head(&key, None).await.map_err(|error| failed(&error))?;
     let found = json!({"store": name, "key": key.as_str(), "bytes": meta.bytes});
     let mut answer = axum::Json(found).into_response();
@@ -132,7 +132,7 @@ async fn stat(State(control): State<Control>, RawQuery(query): RawQuery) -> Answ
 /// error.
 async fn read(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "key", "offset", "length", "version"])?;
-    let Asked { store, key, .. } = asked(&control, &fields)?;
+    let ObjectRef { store, key, .. } = object_ref(&control, &fields)?;
     let offset: Option<u64> = fields.read_as("offset")?;
     let length: Option<u64> = fields.read_as("length")?;
     if length.is_some_and(|length| length > RANGE_MAX_BYTES) {
@@ -158,7 +158,7 @@ async fn write(
     // Read the body before any validation: a client that is still sending does not read the response.
     let body = control.spool.take(request.into_body()).await;
     let fields = Fields::read(query.as_deref(), &["store", "key", "if_absent"])?;
-    let Asked { name, store, key } = asked(&control, &fields)?;
+    let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
     let if_absent = fields.read_as("if_absent")?.unwrap_or(false);
     let body = body.map_err(|why| not_taken(&why))?;
     let bytes = body.bytes();
@@ -175,7 +175,7 @@ async fn write(
 
 async fn remove(State(control): State<Control>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["store", "key"])?;
-    let Asked { name, store, key } = asked(&control, &fields)?;
+    let ObjectRef { name, store, key } = object_ref(&control, &fields)?;
     store.delete(&key, None).await.map_err(|error| failed(&error))?;
     info!(store = name, %key, "object deleted");
     Ok(axum::Json(json!({"store": name, "removed": key.as_str()})).into_response())

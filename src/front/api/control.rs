@@ -32,7 +32,7 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
     }
-    make_room(path)?;
+    remove_stale_socket(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     // Set the mode before the file exists, so that no other user can ever connect.
     rustix::fs::fchmod(&socket, Mode::from_raw_mode(SOCKET_MODE))?;
@@ -43,7 +43,7 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(UnixListener::from(OwnedFd::from(socket)))
 }
 
-fn make_room(path: &Path) -> io::Result<()> {
+fn remove_stale_socket(path: &Path) -> io::Result<()> {
     let taken = |kind, what: &str| Err(io::Error::new(kind, format!("{} {what}", path.display())));
     match fs::symlink_metadata(path) {
         Ok(found) if !found.file_type().is_socket() => {

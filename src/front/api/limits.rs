@@ -7,9 +7,9 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::handler::Handler;
 use serde_json::Value;
 
 use super::query::{Fields, InvalidFilter};
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn a_limit_is_an_object_with_fields_that_are_known() {
         assert!(read(br#"{"rate": 1, "burst": 2}"#).is_ok());
-        for (body, told) in [
+        for (body, message) in [
             (&b"[]"[..], "body must be a JSON object"),
             (b"null", "body must be a JSON object"),
             (b"", "EOF while parsing a value at line 1 column 0"),
@@ -123,9 +123,9 @@ mod tests {
                 "invalid type: string \"1\", expected a number of at least 0.000001",
             ),
         ] {
-            assert_eq!(read(body), Err(told.to_owned()));
+            assert_eq!(read(body), Err(message.to_owned()));
         }
         let unknown = read(br#"{"rte": 1}"#);
-        assert!(unknown.is_err_and(|told| told.starts_with("unknown field `rte`")));
+        assert!(unknown.is_err_and(|message| message.starts_with("unknown field `rte`")));
     }
 }

@@ -59,9 +59,9 @@ impl Fields {
 
     /// Returns the `limit` field clamped to `0..=most`, or `otherwise` if it is absent.
     pub(super) fn limit(&self, otherwise: usize, most: usize) -> Result<usize, InvalidFilter> {
-        let asked: Option<i64> = self.read_as("limit")?;
+        let requested: Option<i64> = self.read_as("limit")?;
         let clamped = |limit: i64| usize::try_from(limit.max(0)).unwrap_or(most).min(most);
-        Ok(asked.map_or(otherwise, clamped))
+        Ok(requested.map_or(otherwise, clamped))
     }
 }
 

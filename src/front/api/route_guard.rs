@@ -10,8 +10,8 @@ use ankusa_actors::model::route::{
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, Request, State};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
@@ -72,7 +72,13 @@ fn guarded() -> Table<RoutesApi> {
         .row(POST, "/admin/routes/test", dry_run, "routes:read", &[200, 400, 413, 503])
         .row(GET, "/admin/routes/{id}", one, "routes:read", &[200, 404, 500, 503])
         .row(PUT, "/admin/routes/{id}", replace, "routes:write", &[200, 400, 409, 413, 503])
-        .row(PATCH, "/admin/routes/{id}", patch, "routes:write", &[200, 400, 404, 409, 413, 500, 503])
+        .row(
+            PATCH,
+            "/admin/routes/{id}",
+            patch,
+            "routes:write",
+            &[200, 400, 404, 409, 413, 500, 503],
+        )
         .row(DELETE, "/admin/routes/{id}", delete, "routes:write", &[204, 404, 503])
         .row(GET, "/admin/ip-rules", rules, "routes:read", &[200, 500, 503])
         .row(PUT, "/admin/ip-rules", replace_rules, "routes:write", &[200, 400, 413, 503])

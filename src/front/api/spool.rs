@@ -19,7 +19,7 @@ use crate::blob::file_source::FileSource;
 const IN_MEMORY_MAX_BYTES: usize = 8 << 20;
 
 /// Bytes written between two checks of the free disk space.
-const BETWEEN_LOOKS_BYTES: u64 = 8 << 20;
+const CHECK_INTERVAL_BYTES: u64 = 8 << 20;
 
 /// The directory for spool files, and the space that must stay free there.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl Spool {
     }
 
     async fn in_a_file(&self, first: Vec<Bytes>, body: &mut Body) -> Result<BlobBody, NotTaken> {
-        self.look()?;
+        self.check_free_space()?;
         let file = nameless(&self.folder).map_err(NotTaken::Disk)?;
         let mut file = tokio::fs::File::from_std(file);
         let mut since = 0;
@@ -73,9 +73,9 @@ impl Spool {
         while let Some(data) = next(body).await? {
             file.write_all(&data).await.map_err(NotTaken::Disk)?;
             since += u64::try_from(data.len()).unwrap_or(u64::MAX);
-            if since >= BETWEEN_LOOKS_BYTES {
+            if since >= CHECK_INTERVAL_BYTES {
                 since = 0;
-                self.look()?;
+                self.check_free_space()?;
             }
         }
         file.flush().await.map_err(NotTaken::Disk)?;
@@ -84,10 +84,10 @@ impl Spool {
     }
 
     /// Checks that the disk has enough free space until the next check.
-    fn look(&self) -> Result<(), NotTaken> {
+    fn check_free_space(&self) -> Result<(), NotTaken> {
         let disk = statvfs(&self.folder).map_err(|errno| NotTaken::Disk(errno.into()))?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let needed_bytes = self.leave_bytes.saturating_add(2 * BETWEEN_LOOKS_BYTES);
+        let needed_bytes = self.leave_bytes.saturating_add(2 * CHECK_INTERVAL_BYTES);
         if free_bytes < needed_bytes { Err(NotTaken::NoRoom) } else { Ok(()) }
     }
 }

@@ -1,14 +1,12 @@
 //! The route table of an API. One row defines an operation: its method, path, handler, required scope and statuses. The
 //! router, the authorization and the list that the OpenAPI document is tested against all derive from the rows.
 
-use std::sync::Arc;
-
-use axum::Router;
-use axum::extract::{MatchedPath, Request};
+use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::Method;
 use axum::middleware::{self, Next};
+use axum::response::Response;
 use axum::routing::{MethodFilter, on};
+use axum::{Extension, Router};
 
 use super::auth::Authorizer;
 
@@ -45,7 +43,7 @@ impl<S: Clone + Send + Sync + 'static> Table<S> {
         Self { router: Router::new(), rows: Vec::new() }
     }
 
-    /// Adds an operation. `statuses` omits 401 and 403, which follow from `scope`.
+    /// Adds an operation. A GET row also serves HEAD. `statuses` omits 401 and 403, which follow from `scope`.
     pub(super) fn row<T: 'static>(
         mut self,
         Verb(method, filter): Verb,
@@ -55,12 +53,14 @@ impl<S: Clone + Send + Sync + 'static> Table<S> {
         statuses: &[u16],
     ) -> Self {
         let mut statuses = statuses.to_vec();
+        let mut route = on(filter, handler);
         if scope != PUBLIC {
+            route = route.route_layer(middleware::from_fn_with_state(scope, authorize));
             statuses.extend([401, 403]);
             statuses.sort_unstable();
         }
         self.rows.push((Endpoint { path, method, statuses }, scope));
-        self.router = self.router.route(path, on(filter, handler));
+        self.router = self.router.route(path, route);
         self
     }
 
@@ -78,19 +78,7 @@ impl<S: Clone + Send + Sync + 'static> Table<S> {
 
     /// Returns the router, which checks each request's token against the scope of its row.
     pub(super) fn router(self, authorizer: Authorizer) -> Router<S> {
-        let rows: Arc<[_]> = self.rows.into();
-        self.router.layer(middleware::from_fn(move |request: Request, next: Next| {
-            let allowed = match scope_of(&rows, &request) {
-                PUBLIC => Ok(()),
-                scope => authorizer.check(request.headers(), scope),
-            };
-            async move {
-                match allowed {
-                    Ok(()) => next.run(request).await,
-                    Err(refused) => refused.response(),
-                }
-            }
-        }))
+        self.router.layer(Extension(authorizer))
     }
 
     /// Asserts that each operation's description in the OpenAPI `document` names its scope.
@@ -98,17 +86,23 @@ impl<S: Clone + Send + Sync + 'static> Table<S> {
     pub(super) fn assert_scopes_are_documented(&self, document: &str) {
         let document: serde_json::Value = serde_json::from_str(document).unwrap();
         for (Endpoint { path, method, .. }, scope) in &self.rows {
-            let description = document["paths"][path][method.to_lowercase()]["description"].to_string();
-            let named = description.split_once("scope `").and_then(|(_, rest)| rest.split_once('`'));
+            let description =
+                document["paths"][path][method.to_lowercase()]["description"].to_string();
+            let named =
+                description.split_once("scope `").and_then(|(_, rest)| rest.split_once('`'));
             assert_eq!(named.map_or(PUBLIC, |(scope, _)| scope), *scope, "{method} {path}");
         }
     }
 }
 
-/// Returns the scope of the request's row. HEAD runs the GET handler and has its scope. A request without a row needs `*`.
-fn scope_of(rows: &[(Endpoint, &'static str)], request: &Request) -> &'static str {
-    let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    let row = rows.iter().find(|(row, _)| Some(row.path) == path && row.method == method);
-    row.map_or("*", |(_, scope)| scope)
+async fn authorize(
+    State(scope): State<&'static str>,
+    Extension(authorizer): Extension<Authorizer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match authorizer.check(request.headers(), scope) {
+        Ok(()) => next.run(request).await,
+        Err(refused) => refused.response(),
+    }
 }

@@ -124,7 +124,7 @@ mod tests {
     }
 
     /// Returns `is_in_head` after each piece, and asserts that feeding single bytes gives the same result.
-    fn told(pieces: &[&[u8]]) -> Vec<bool> {
+    fn observe(pieces: &[&[u8]]) -> Vec<bool> {
         let (mut whole, mut bytes) = (Frames::after(3), Frames::after(3));
         let see = |piece: &&[u8]| {
             whole.see(piece);
@@ -152,7 +152,7 @@ mod tests {
             &data[12..],
         ];
         let expected = [false, true, true, false, false, true, false, false, false];
-        assert_eq!(told(&pieces), expected);
+        assert_eq!(observe(&pieces), expected);
     }
 
     #[test]
@@ -171,6 +171,6 @@ mod tests {
         let last = frame(CONTINUATION, END_HEADERS, b"h");
         let whole = frame(HEADERS, END_HEADERS, b"h");
         let pieces: [&[u8]; 5] = [b"pre", &begun, &more, &last, &whole];
-        assert_eq!(told(&pieces), [false, true, true, false, false]);
+        assert_eq!(observe(&pieces), [false, true, true, false, false]);
     }
 }

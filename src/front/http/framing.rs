@@ -216,9 +216,10 @@ mod tests {
         whole.see(bytes.as_bytes());
         let mut pieces = Framing::new();
         bytes.as_bytes().chunks(1).for_each(|byte| pieces.see(byte));
-        let told = |framing: &Framing| (framing.first_ambiguous(), framing.is_between_requests());
-        assert_eq!(told(&whole), told(&pieces), "{bytes:?}");
-        told(&whole)
+        let observe =
+            |framing: &Framing| (framing.first_ambiguous(), framing.is_between_requests());
+        assert_eq!(observe(&whole), observe(&pieces), "{bytes:?}");
+        observe(&whole)
     }
 
     const PLAIN: &str = "POST /a HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\n\r\nhe\r\no";
@@ -260,16 +261,16 @@ mod tests {
 
     #[test]
     fn a_request_line_is_under_way_until_its_end() {
-        let told = |text: &str| {
+        let observe = |text: &str| {
             let mut framing = Framing::new();
             framing.see(text.as_bytes());
             framing.is_in_request_line()
         };
-        for under_way in ["P", "\r\nP", "POST /a HTTP/1.1\r", &format!("{PLAIN}{CHUNKED}G")] {
-            assert!(told(under_way), "{under_way:?}");
+        for partial in ["P", "\r\nP", "POST /a HTTP/1.1\r", &format!("{PLAIN}{CHUNKED}G")] {
+            assert!(observe(partial), "{partial:?}");
         }
         for past in ["", "POST /a HTTP/1.1\r\n", "POST /a HTTP/1.1\r\nhost", PLAIN, NONE] {
-            assert!(!told(past), "{past:?}");
+            assert!(!observe(past), "{past:?}");
         }
     }
 

@@ -24,7 +24,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::frames::Frames;
 use super::framing::Framing;
-use super::own_answer;
+use super::parser_errors;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
 /// Time that a client may keep sending after a rejection in the middle of its request, before the connection is closed.
@@ -35,12 +35,12 @@ const DISCARD_BYTES: usize = 8 * 1024;
 
 /// The state that a connection's stream shares with its service.
 #[derive(Clone, Debug)]
-pub(super) struct Heads(Arc<Told>);
+pub(super) struct Heads(Arc<HeadState>);
 
 #[derive(Debug)]
-struct Told {
+struct HeadState {
     /// Number of requests passed to the service.
-    asked: AtomicU64,
+    dispatched: AtomicU64,
     /// Index of the first ambiguous head, or `u64::MAX` if there is none.
     ambiguous: AtomicU64,
     /// Number of streams that the client has reset.
@@ -52,7 +52,7 @@ struct Told {
 impl Heads {
     /// Counts a request and returns whether its head is ambiguous.
     pub(super) fn next_is_ambiguous(&self) -> bool {
-        let number = self.0.asked.fetch_add(1, Ordering::Relaxed);
+        let number = self.0.dispatched.fetch_add(1, Ordering::Relaxed);
         self.0.ambiguous.load(Ordering::Relaxed) == number
     }
 
@@ -129,7 +129,7 @@ impl Follow {
     /// Returns the replacement for `written` if it ends in a response that the parser generated.
     fn completed(&self, written: &[u8]) -> Option<(Vec<u8>, ParseFailure)> {
         match self {
-            Self::Http1(framing) => own_answer::completed(written, framing.is_in_request_line()),
+            Self::Http1(framing) => parser_errors::completed(written, framing.is_in_request_line()),
             Self::Http2(_) => None,
         }
     }
@@ -166,8 +166,8 @@ impl<T> HeadWatch<T> {
         patience: Patience,
         series: Arc<ListenerSeries>,
     ) -> (Self, Heads) {
-        let heads = Heads(Arc::new(Told {
-            asked: AtomicU64::new(0),
+        let heads = Heads(Arc::new(HeadState {
+            dispatched: AtomicU64::new(0),
             ambiguous: AtomicU64::new(u64::MAX),
             resets: AtomicU64::new(0),
             reset: Notify::new(),
@@ -470,8 +470,8 @@ mod tests {
         client.write_all(b"GET /1 HTTP/1.1\r\n\r\nGET /2 HTTP/1.1\n\n").await.unwrap();
         drop(client);
         watch.read_to_end(&mut Vec::new()).await.unwrap();
-        let told = [(); 3].map(|()| heads.next_is_ambiguous());
-        assert_eq!(told, [false, true, false]);
+        let ambiguous = [(); 3].map(|()| heads.next_is_ambiguous());
+        assert_eq!(ambiguous, [false, true, false]);
     }
 
     #[tokio::test]

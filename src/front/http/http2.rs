@@ -145,14 +145,14 @@ where
 /// The request activity of one connection.
 struct Calls {
     since: Instant,
-    under_way: AtomicUsize,
+    in_progress: AtomicUsize,
     /// Time at which the last request ended, in milliseconds after `since`.
     last_ms: AtomicU64,
 }
 
 impl Calls {
     fn new() -> Self {
-        Self { since: Instant::now(), under_way: AtomicUsize::new(0), last_ms: AtomicU64::new(0) }
+        Self { since: Instant::now(), in_progress: AtomicUsize::new(0), last_ms: AtomicU64::new(0) }
     }
 
     fn now_ms(&self) -> u64 {
@@ -162,7 +162,7 @@ impl Calls {
     /// Completes once no request has been in progress for `limit`.
     async fn idle(&self, limit: Duration) {
         loop {
-            let quiet_ms = match self.under_way.load(Ordering::Relaxed) {
+            let quiet_ms = match self.in_progress.load(Ordering::Relaxed) {
                 0 => self.now_ms().saturating_sub(self.last_ms.load(Ordering::Relaxed)),
                 _some => 0,
             };
@@ -179,7 +179,7 @@ struct Call(Arc<Calls>);
 
 impl Call {
     fn begin(calls: Arc<Calls>) -> Self {
-        calls.under_way.fetch_add(1, Ordering::Relaxed);
+        calls.in_progress.fetch_add(1, Ordering::Relaxed);
         Self(calls)
     }
 }
@@ -188,7 +188,7 @@ impl Drop for Call {
     fn drop(&mut self) {
         let calls = &self.0;
         calls.last_ms.store(calls.now_ms(), Ordering::Relaxed);
-        calls.under_way.fetch_sub(1, Ordering::Relaxed);
+        calls.in_progress.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -200,13 +200,13 @@ mod tests {
     async fn a_connection_is_idle_once_nothing_has_been_asked_for_the_whole_time() {
         let calls = Arc::new(Calls::new());
         let limit = Duration::from_secs(10);
-        let asked = Arc::clone(&calls);
+        let tracked = Arc::clone(&calls);
         tokio::spawn(async move {
             sleep(Duration::from_secs(4)).await;
-            let call = Call::begin(Arc::clone(&asked));
+            let call = Call::begin(Arc::clone(&tracked));
             sleep(Duration::from_secs(60)).await;
             drop(call);
-            drop(Call::begin(asked));
+            drop(Call::begin(tracked));
         });
         let since = Instant::now();
         calls.idle(limit).await;

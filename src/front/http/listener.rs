@@ -146,9 +146,9 @@ async fn accept(
     service: impl Serve,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let room = Arc::new(Semaphore::new(terms.limits.max_connections));
+    let permits = Arc::new(Semaphore::new(terms.limits.max_connections));
     let mut connections = JoinSet::new();
-    while let Some(permit) = next_permit(&room, &terms, &mut stopped).await {
+    while let Some(permit) = next_permit(&permits, &terms, &mut stopped).await {
         let accepted = tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => break,
@@ -177,17 +177,17 @@ async fn accept(
 }
 
 async fn next_permit(
-    room: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     terms: &Terms,
     stopped: &mut watch::Receiver<bool>,
 ) -> Option<OwnedSemaphorePermit> {
-    if room.available_permits() == 0 {
+    if permits.available_permits() == 0 {
         terms.series.at_limit();
     }
     tokio::select! {
         biased;
         _ = stopped.wait_for(|stopped| *stopped) => None,
-        permit = Arc::clone(room).acquire_owned() => permit.ok(),
+        permit = Arc::clone(permits).acquire_owned() => permit.ok(),
     }
 }
 

@@ -7,6 +7,6 @@ mod framing;
 mod head_watch;
 pub mod http2;
 pub mod listener;
-pub(super) mod own_answer;
+pub(super) mod parser_errors;
 mod socket;
 pub mod tls;

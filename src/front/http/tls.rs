@@ -33,7 +33,7 @@ pub struct Tls {
     http2: bool,
     in_force: watch::Sender<Arc<ServerConfig>>,
     /// Digest of the files at the last check, valid or not, so that each change is logged once.
-    looked_at: Mutex<[u8; 32]>,
+    last_digest: Mutex<[u8; 32]>,
     series: Arc<ListenerSeries>,
 }
 
@@ -64,7 +64,7 @@ impl Tls {
             config: config.clone(),
             http2,
             in_force: watch::Sender::new(server),
-            looked_at: Mutex::new(files.digest()),
+            last_digest: Mutex::new(files.digest()),
             series,
         })))
     }
@@ -77,15 +77,15 @@ impl Tls {
             // A hung file system then blocks only this check, not a runtime worker.
             let read = tokio::task::spawn_blocking(move || Files::read(&config)).await;
             if let Ok(files) = read {
-                self.look(&files);
+                self.reload_if_changed(&files);
             }
         }
     }
 
-    fn look(&self, files: &Files) {
+    fn reload_if_changed(&self, files: &Files) {
         let digest = files.digest();
-        let mut looked_at = self.looked_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *looked_at, digest) == digest {
+        let mut last_digest = self.last_digest.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *last_digest, digest) == digest {
             return;
         }
         match files.load(&self.config, self.http2) {

@@ -2,10 +2,10 @@
 //! that release an unused reservation on drop.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::model::gcra::{Bucket, Gcra};
@@ -29,15 +29,21 @@ pub(super) struct Room {
     pub(super) is_counted: bool,
 }
 
+/// Published by the Quarantine actor. It survives the actor's restarts.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Status {
+    /// A write has failed, and its fence is not complete.
+    pub(super) is_blocked: bool,
+    /// The actor has started at least once.
+    pub(super) has_run: bool,
+}
+
 pub(super) struct Shared {
     pub(super) limit: Gcra,
     pub(super) max_bytes: u64,
     pub(super) buckets: Mutex<BTreeMap<String, Bucket>>,
     pub(super) room: Mutex<Room>,
-    /// A write has failed, and its fence is not complete.
-    pub(super) is_blocked: AtomicBool,
-    /// The actor has started at least once.
-    pub(super) has_run: AtomicBool,
+    pub(super) status: watch::Sender<Status>,
     pub(super) since: Instant,
 }
 

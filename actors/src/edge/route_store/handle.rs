@@ -1,7 +1,6 @@
 //! The interface for reading and changing routes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ractor::rpc::CallResult;
 
@@ -66,8 +65,6 @@ impl From<KvError> for RouteStoreError {
 pub struct RouteStoreHandle {
     slot: Slot<RouteStoreMsg>,
     table: RouteTable,
-    /// The seed is applied once per start of the node, so a restart of the actor does not restore a deleted route.
-    seeded: Arc<AtomicBool>,
 }
 
 impl RouteStoreHandle {
@@ -78,14 +75,6 @@ impl RouteStoreHandle {
     /// The published routes.
     pub fn table(&self) -> &RouteTable {
         &self.table
-    }
-
-    pub(super) fn is_seeded(&self) -> bool {
-        self.seeded.load(Ordering::Acquire)
-    }
-
-    pub(super) fn seeded(&self) {
-        self.seeded.store(true, Ordering::Release);
     }
 
     /// Applies a change. On success it is durable and visible to every reader. Returns the resulting route, or `None` for

@@ -138,9 +138,9 @@ impl RouteStoreState {
         };
         (self.unreadable, self.rules_unreadable) = (rows.unreadable, rules_unreadable);
         self.set = Arc::new(RouteSet::new(rows.routes, Arc::new(rules)));
-        if !self.args.handle.is_seeded() {
+        // Seed only until routes are first published, so that a restart of the actor does not restore a deleted route.
+        if self.args.handle.table().now().is_loading {
             self.seed().await?;
-            self.args.handle.seeded();
         }
         let (routes, unreadable) = (self.set.routes().len(), self.unreadable.len());
         info!(routes, unreadable, "loaded the routes");

@@ -8,8 +8,8 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use serde_json::Value;
 
-use super::super::render;
 use super::super::call::with_query;
+use super::super::render;
 use super::{Failed, LsArgs, asked};
 
 pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCode, Failed> {

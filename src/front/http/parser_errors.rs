@@ -45,14 +45,14 @@ pub(super) fn completed(written: &[u8], in_request_line: bool) -> Option<(Vec<u8
         (None, ParseFailure::HeadersTooLarge, HEADERS_TOO_LARGE)
     };
     let line_end = answer.iter().position(|byte| *byte == b'\r')?;
-    let mut whole = before.to_vec();
-    whole.extend_from_slice(status.map_or(answer.get(..line_end)?, str::as_bytes));
-    whole.extend_from_slice(answer.get(line_end..at)?);
+    let mut response = before.to_vec();
+    response.extend_from_slice(status.map_or(answer.get(..line_end)?, str::as_bytes));
+    response.extend_from_slice(answer.get(line_end..at)?);
     let headers = format!("content-type: application/json\r\ncontent-length: {}\r\n", body.len());
-    whole.extend_from_slice(headers.as_bytes());
-    whole.extend_from_slice(answer.get(at + NO_BODY.len()..)?);
-    whole.extend_from_slice(body.as_bytes());
-    Some((whole, kind))
+    response.extend_from_slice(headers.as_bytes());
+    response.extend_from_slice(answer.get(at + NO_BODY.len()..)?);
+    response.extend_from_slice(body.as_bytes());
+    Some((response, kind))
 }
 
 #[cfg(test)]
@@ -83,10 +83,10 @@ mod tests {
         ] {
             for before in ["", "HTTP/1.1 201 Created\r\ncontent-length: 2\r\n\r\n{}"] {
                 let written = format!("{before}{}", bare(status));
-                let (whole, told) = completed(written.as_bytes(), in_request_line).unwrap();
-                let whole = String::from_utf8(whole).unwrap();
-                assert_eq!(whole, format!("{before}{}", with_body(expected, body)));
-                assert_eq!(told, kind);
+                let (response, failure) = completed(written.as_bytes(), in_request_line).unwrap();
+                let response = String::from_utf8(response).unwrap();
+                assert_eq!(response, format!("{before}{}", with_body(expected, body)));
+                assert_eq!(failure, kind);
             }
         }
     }
