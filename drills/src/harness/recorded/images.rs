@@ -100,6 +100,18 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Returns the images whose only violations are stalled lanes.
+    pub(crate) fn stalled(&self) -> Vec<Shot> {
+        let stalled =
+            self.findings.iter().filter(|finding| matches!(finding.what, What::Stalled(_)));
+        stalled.map(|finding| finding.shot).collect()
+    }
+
+    /// Drops the findings of [`Self::stalled`]. The caller must check that a node repairs those images.
+    pub(crate) fn excuse_stalled(&mut self) {
+        self.findings.retain(|finding| !matches!(finding.what, What::Stalled(_)));
+    }
+
     /// Merges the result of other images.
     pub fn add(&mut self, other: Self) {
         for (policy, images) in other.images {

@@ -47,7 +47,7 @@ const RESTART_ONE_IN: usize = 120;
 
 /// The maximum number of images with only stalled lanes that a real node may repair. More than this is not a transient
 /// state.
-const RESTART_STALLED: usize = 4;
+pub(crate) const RESTART_STALLED: usize = 4;
 
 /// The maximum number of images with a corrupt WAL that a real node is started on. It must prove that no acked hook
 /// follows the corruption.
@@ -112,12 +112,10 @@ impl ImageDrill {
         report.count("images_a_minute", a_minute(&outcome, judging));
         let mut shots = to_restart(recording, &cuts, &outcome);
         // If few images have stalled lanes, restarting a node on them decides the result.
-        let is_stalled = |finding: &Finding| matches!(finding.what, What::Stalled(_));
-        let stalled: Vec<Shot> =
-            outcome.findings.iter().filter(|finding| is_stalled(finding)).map(|f| f.shot).collect();
+        let stalled = outcome.stalled();
         report.count("images_with_stalled_lanes", stalled.len());
         if stalled.len() <= RESTART_STALLED {
-            outcome.findings.retain(|finding| !is_stalled(finding));
+            outcome.excuse_stalled();
             shots.extend(stalled);
         }
         report.count("nodes_restarted", shots.len());

@@ -26,7 +26,7 @@ use crate::harness::recorded::images::{self, NAME_RULE, Outcome, Recording, Shot
 use crate::harness::recorded::recorder::Recorder;
 use crate::harness::recorded::session::{Ends, NotRecorded, Session};
 use crate::harness::recorded::timeline::{Cut, Past, Timeline};
-use crate::harness::recorded::{count_images, tell};
+use crate::harness::recorded::{RESTART_STALLED, count_images, restarts, tell};
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::runtime;
 
@@ -68,6 +68,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         outcome: Outcome::default(),
         levels: 0,
         failed_syncs: 0,
+        stalled: 0,
     };
     let mut chains = 0;
     while match (options.cycles, options.lasting) {
@@ -78,10 +79,11 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         drill.chain(options.seed ^ (chains << 32), &scratch)?;
         chains += 1;
     }
-    let Drill { mut report, outcome, levels, failed_syncs, .. } = drill;
+    let Drill { mut report, outcome, levels, failed_syncs, stalled, .. } = drill;
     report.count("chains", chains);
     report.count("levels", levels);
     report.count("failed_syncs", failed_syncs);
+    report.count("images_with_stalled_lanes", stalled);
     count_images(&mut report, &outcome);
     report.elapsed_ms = started.elapsed().as_millis();
     scratch.keep_evidence(options, &mut report);
@@ -95,6 +97,8 @@ struct Drill {
     outcome: Outcome,
     levels: u64,
     failed_syncs: usize,
+    /// Images with stalled lanes.
+    stalled: usize,
 }
 
 /// The initial state of a level.
@@ -209,7 +213,17 @@ impl Drill {
         let asked = self.stride.map(|stride| usize::try_from(stride).unwrap_or(usize::MAX));
         let cuts: Vec<Cut> =
             cuts.iter().copied().step_by(asked.unwrap_or(fitting).max(1)).collect();
-        let outcome = images::judge_all(recording, &cuts, room)?;
+        let mut outcome = images::judge_all(recording, &cuts, room)?;
+        // A crash may leave a lane stalled until the next start repairs it, so a real node decides these images. A level
+        // that starts from one has many, because its early images inherit the stall.
+        let stalled = outcome.stalled();
+        outcome.excuse_stalled();
+        self.stalled += stalled.len();
+        let step = stalled.len().div_ceil(RESTART_STALLED).max(1);
+        let sample = stalled.into_iter().step_by(step).collect();
+        outcome
+            .findings
+            .extend(self.runtime.block_on(restarts::judge_some(recording, sample, room))?);
         tell(&mut self.report, &format!("{place}, "), outcome.findings.clone());
         self.outcome.add(outcome);
         Ok(())
