@@ -56,14 +56,14 @@ fn resolve<'t>(text: &'t str, environment: &Environment) -> Result<Cow<'t, str>,
     while let Some((before, reference)) = rest.split_once("${") {
         let (reference, after) = reference.split_once('}').ok_or("`${` is never closed")?;
         resolved.push_str(before);
-        resolved.push_str(&resolve(reference, environment)?);
+        resolved.push_str(&value_of(reference, environment)?);
         rest = after;
     }
     resolved.push_str(rest);
     Ok(Cow::Owned(resolved))
 }
 
-fn resolve(reference: &str, environment: &Environment) -> Result<String, String> {
+fn value_of(reference: &str, environment: &Environment) -> Result<String, String> {
     if let Some(path) = reference.strip_prefix("file:") {
         return file(path);
     }
