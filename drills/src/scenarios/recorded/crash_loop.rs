@@ -76,7 +76,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         (None, Some(lasting)) => started.elapsed() < lasting,
         (None, None) => chains < CHAINS,
     } {
-        drill.chain(options.seed ^ (chains << 32), &scratch)?;
+        drill.chain(options.seed ^ (chains << 32), options, &scratch)?;
         chains += 1;
     }
     let Drill { mut report, outcome, levels, failed_syncs, stalled, .. } = drill;
@@ -112,7 +112,12 @@ struct Start {
 
 impl Drill {
     /// Runs one chain. If a level's node does not start, reports that and ends early.
-    fn chain(&mut self, seed: u64, scratch: &Scratch) -> Result<(), CannotInject> {
+    fn chain(
+        &mut self,
+        seed: u64,
+        options: &DrillOptions,
+        scratch: &Scratch,
+    ) -> Result<(), CannotInject> {
         let mut rng = Rng::new(seed.rotate_left(29));
         let mut start = Start {
             disk: None,
@@ -123,7 +128,9 @@ impl Drill {
         for level in 0..LEVELS {
             let place = format!("level {level}");
             let room = scratch.room()?;
-            let Some(next) = self.level(seed, &place, start, &room, &mut rng)? else { break };
+            let next = self.level(seed, &place, start, &room, &mut rng)?;
+            room.keep_evidence(options, &mut self.report);
+            let Some(next) = next else { break };
             start = next;
             self.levels += 1;
         }
