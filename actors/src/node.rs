@@ -246,7 +246,8 @@ fn handles(
     sources: &SourceSetup,
     stopping: watch::Receiver<bool>,
 ) -> Handles {
-    let (store, ledger) = (StoreHandle::default(), Ledger::default());
+    let store = StoreHandle::sharing_volume(ports.engine.shared_volume());
+    let ledger = Ledger::default();
     let partitions = if settings.roles.edge { settings.batcher.partitions } else { 0 };
     let dlq = DlqHandle::default();
     let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store).guarded_by(&dlq);

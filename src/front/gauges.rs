@@ -14,7 +14,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
 use ankusa_actors::model::keys::TenantKey;
-use ankusa_actors::ports::{Clock, Event, Events};
+use ankusa_actors::ports::{Clock, Event, Events, wal_limit_bytes};
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
@@ -90,6 +90,9 @@ impl GaugesState {
         }
         if let Some(room) = self.room() {
             metrics.gauges.set_room(room);
+        }
+        if let Some(room) = admin.handles.store.state().room {
+            metrics.gauges.set_wal_limit(wal_limit_bytes(room.total_bytes));
         }
         if let Some(queue) = self.queue() {
             metrics.gauges.set_queue(queue);

@@ -1,6 +1,6 @@
 //! Builds a running node from a configuration: the real ports, the sources and the boot sequence.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
@@ -10,7 +10,7 @@ use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{Node, NodeOptions, NodeSettings, Ports, Roles};
-use ankusa_actors::ports::{Clock, Entropy};
+use ankusa_actors::ports::{Clock, Engine, Entropy};
 use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
 use ankusa_actors::tree::MakeFront;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use super::listeners::{Certificates, FrontParts};
 use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
-use super::{sink_history, stores};
+use super::{sink_history, stores, volume};
 use crate::config::{CompactionStyle, Config, Role, SourceStoreType};
 use crate::front::starting::{self, Phase};
 use crate::host::{self, HostClock, HostCpu, HostEntropy};
@@ -59,7 +59,8 @@ pub(super) async fn start(
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
-    let engine = RocksEngine::new(&store, rocks_options(config)).backed_up(config.backup.enabled);
+    let engine =
+        engine(config, &store, is_first_boot).await?.with_events(Arc::clone(&metrics) as _);
     let ports = Ports {
         cpu: Arc::new(cpu),
         engine: Arc::new(engine),
@@ -104,6 +105,16 @@ pub(super) async fn start(
     warn_of_unarchived_hooks(config, &node);
     probing::go_on(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some(node))
+}
+
+/// Builds the store's engine, after checking its volume.
+async fn engine(config: &Config, store: &Path, is_new: bool) -> Result<RocksEngine, String> {
+    let engine = RocksEngine::new(store, rocks_options(config))
+        .backed_up(config.backup.enabled)
+        .sharing_volume(volume::shared_with(config, store).await);
+    let total_bytes = engine.room().await.map_or(0, |room| room.total_bytes);
+    volume::check_size(&config.store, total_bytes, is_new)?;
+    Ok(engine)
 }
 
 fn warn_of_unarchived_hooks(config: &Config, node: &Node) {

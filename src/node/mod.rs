@@ -10,6 +10,7 @@ mod runtimes;
 pub(crate) mod sink_history;
 mod sockets;
 pub(crate) mod stores;
+mod volume;
 
 use std::pin::pin;
 use std::process::ExitCode;

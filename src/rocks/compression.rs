@@ -11,7 +11,7 @@ use tracing::warn;
 use super::stats::entries_and_tombstones;
 
 /// A backlog counts as draining if at least one in this many entries of the latest flushes is a tombstone.
-const ENTRIES_A_TOMBSTONE: u64 = 4;
+const ENTRIES_PER_TOMBSTONE: u64 = 4;
 
 /// Minimum number of level 0 entries for a meaningful sample.
 const ENTRIES_MIN: u64 = 4_096;
@@ -29,16 +29,16 @@ impl Compression {
     /// Selects the compression from the share of tombstones in the level 0 files.
     pub(super) fn follow(&mut self, db: &DB) {
         let (entries, tombstones) = entries_and_tombstones(db, Cf::Hooks, ..=0);
-        let suits =
-            if tombstones >= entries / ENTRIES_A_TOMBSTONE { Self::Fast } else { Self::Dense };
-        if entries < ENTRIES_MIN || suits == *self {
+        let wanted =
+            if tombstones >= entries / ENTRIES_PER_TOMBSTONE { Self::Fast } else { Self::Dense };
+        if entries < ENTRIES_MIN || wanted == *self {
             return;
         }
         let Some(family) = db.cf_handle(Cf::Hooks.name()) else { return };
         // Recorded even if the call fails: it fails at the options file, which is written last and which no open reads.
-        *self = suits;
+        *self = wanted;
         if let Err(error) =
-            db.set_options_cf(family, &[("compression_per_level", suits.by_level())])
+            db.set_options_cf(family, &[("compression_per_level", wanted.by_level())])
         {
             warn!(%error, "cannot change the compression of hooks");
         }
@@ -59,7 +59,7 @@ mod tests {
     use crate::rocks::RocksOptions;
 
     #[test]
-    fn a_backlog_is_compressed_fast_while_it_moves_and_well_once_it_stands() {
+    fn a_draining_backlog_is_compressed_fast_and_a_stalled_one_densely() {
         let (directory, options) = (tempfile::tempdir().unwrap(), RocksOptions::default());
         let db =
             DB::open_cf_descriptors(&options.database(), &directory, options.families()).unwrap();
@@ -81,7 +81,7 @@ mod tests {
             db.compact_range_cf(hooks, None::<&[u8]>, None::<&[u8]>);
             db.live_files().unwrap().iter().map(|file| file.size).sum::<usize>()
         });
-        let [stands, moves, stands_again] = sizes;
-        assert!(stands.max(stands_again) < moves * 3 / 4, "{sizes:?}");
+        let [stalled, draining, stalled_again] = sizes;
+        assert!(stalled.max(stalled_again) < draining * 3 / 4, "{sizes:?}");
     }
 }

@@ -18,22 +18,24 @@ pub(super) fn not_running(op: &'static str, detail: &str) -> KvError {
 
 /// Classifies a RocksDB error of the form `<status code>: [<subcode>: ]<operation>: <file>: <OS error message>`.
 pub(super) fn class_of(text: &str) -> FailureClass {
-    let says = |words: &str| text.contains(words);
+    let contains = |words: &str| text.contains(words);
     let (code, _rest) = text.split_once(": ").unwrap_or((text, ""));
-    if says("No space left on device") || says("Disk quota exceeded") || says("Space limit reached")
+    if contains("No space left on device")
+        || contains("Disk quota exceeded")
+        || contains("Space limit reached")
     {
         return FailureClass::NoSpace;
     }
-    if says("Read-only file system") {
+    if contains("Read-only file system") {
         return FailureClass::ReadOnly;
     }
     match code {
         "Corruption" => FailureClass::Corruption,
         // The database is already open, in this process or another.
-        "IO error" if says("lock hold by current process") || says("While lock file") => {
+        "IO error" if contains("lock hold by current process") || contains("While lock file") => {
             FailureClass::Busy
         }
-        "IO error" if says("timed out") => FailureClass::Timeout,
+        "IO error" if contains("timed out") => FailureClass::Timeout,
         "IO error" => FailureClass::IoError,
         "Resource busy" | "Operation failed. Try again." => FailureClass::Busy,
         "Operation timed out" => FailureClass::Timeout,

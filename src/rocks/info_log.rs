@@ -24,8 +24,8 @@ const COLLECT_FOR: Duration = Duration::from_secs(1);
 const COLLECT_BYTES: usize = 64 << 10;
 
 /// Maximum lines forwarded to the node's log per window. A stalled database repeats its warning every second.
-const TOLD_MAX: u32 = 20;
-const TOLD_WINDOW: Duration = Duration::from_secs(60);
+const WARNINGS_MAX: u32 = 20;
+const WARNINGS_WINDOW: Duration = Duration::from_secs(60);
 
 /// Creates the logger for a database in `store`. The directory must exist.
 pub(super) fn logger(store: &Path) -> InfoLogger {
@@ -43,7 +43,7 @@ struct Lines {
     file: Option<BufWriter<File>>,
     bytes: u64,
     written_out: Instant,
-    told: Told,
+    warnings: WarningLimit,
 }
 
 impl Lines {
@@ -54,19 +54,22 @@ impl Lines {
             file: new_file(store),
             bytes: 0,
             written_out: Instant::now(),
-            told: Told::default(),
+            warnings: WarningLimit::default(),
         }
     }
 
     fn take(&mut self, level: LogLevel, line: &str) {
         let line = line.trim_end();
-        let is_wrong = match level {
+        let is_warning = match level {
             LogLevel::Debug | LogLevel::Info | LogLevel::Header => false,
             LogLevel::Warn | LogLevel::Error | LogLevel::Fatal => true,
         };
-        if is_wrong && let Some(unsaid) = self.told.admit(Instant::now()) {
-            if unsaid > 0 {
-                warn!(lines = unsaid, "some RocksDB log messages were omitted; see its LOG file");
+        if is_warning && let Some(suppressed) = self.warnings.admit(Instant::now()) {
+            if suppressed > 0 {
+                warn!(
+                    lines = suppressed,
+                    "some RocksDB log messages were omitted; see its LOG file"
+                );
             }
             match level {
                 LogLevel::Error | LogLevel::Fatal => error!("rocksdb: {line}"),
@@ -75,7 +78,7 @@ impl Lines {
                 }
             }
         }
-        self.write(level, line, is_wrong);
+        self.write(level, line, is_warning);
     }
 
     fn write(&mut self, level: LogLevel, line: &str, at_once: bool) {
@@ -105,24 +108,24 @@ fn new_file(store: &Path) -> Option<BufWriter<File>> {
 
 /// Rate limiter state: the lines forwarded in this window, and those suppressed since the last forwarded line.
 #[derive(Debug, Default)]
-struct Told {
+struct WarningLimit {
     window: Option<Instant>,
-    told: u32,
-    unsaid: u64,
+    count: u32,
+    suppressed: u64,
 }
 
-impl Told {
+impl WarningLimit {
     /// Returns `None` to suppress a line, or otherwise the number of lines suppressed before it.
     fn admit(&mut self, now: Instant) -> Option<u64> {
-        if self.window.is_none_or(|began| now.duration_since(began) >= TOLD_WINDOW) {
-            (self.window, self.told) = (Some(now), 0);
+        if self.window.is_none_or(|began| now.duration_since(began) >= WARNINGS_WINDOW) {
+            (self.window, self.count) = (Some(now), 0);
         }
-        if self.told >= TOLD_MAX {
-            self.unsaid += 1;
+        if self.count >= WARNINGS_MAX {
+            self.suppressed += 1;
             return None;
         }
-        self.told += 1;
-        Some(std::mem::take(&mut self.unsaid))
+        self.count += 1;
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -154,13 +157,13 @@ mod tests {
     }
 
     /// Captures the node's log output during `work`, without timestamps.
-    fn heard(work: impl FnOnce()) -> Vec<String> {
-        let heard = Heard::default();
-        let writer = heard.clone();
+    fn captured(work: impl FnOnce()) -> Vec<String> {
+        let captured = Heard::default();
+        let writer = captured.clone();
         let layer =
             fmt::layer().with_writer(move || writer.clone()).with_ansi(false).without_time();
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), work);
-        let bytes = heard.0.lock().unwrap().clone();
+        let bytes = captured.0.lock().unwrap().clone();
         let lines = String::from_utf8(bytes).unwrap();
         lines
             .lines()
@@ -169,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_in_our_log_and_everything_in_the_file() {
+    fn warnings_go_to_the_node_log_and_every_line_to_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let told = heard(|| {
+        let logged = captured(|| {
             let mut lines = Lines::begin(dir.path(), 1 << 20);
             lines.take(LogLevel::Info, "[default] Level summary");
             lines.take(LogLevel::Warn, "[hooks] Stalling writes because of 20 level-0 files\n");
@@ -181,7 +184,7 @@ mod tests {
             "WARN rocksdb: [hooks] Stalling writes because of 20 level-0 files",
             "ERROR rocksdb: Background IO error IO error: No space left on device",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(logged, expected);
         let file = text(dir.path(), FILE);
         let words: Vec<_> = file.lines().map(|line| line.split_once(' ').unwrap().1).collect();
         assert_eq!(
@@ -211,12 +214,12 @@ mod tests {
     }
 
     #[test]
-    fn a_database_that_repeats_itself_is_cut_short_and_that_is_told() {
-        let (mut told, began) = (Told::default(), Instant::now());
-        let admitted: Vec<_> = (0..25).map(|_| told.admit(began)).collect();
+    fn repeated_warnings_are_rate_limited_and_counted() {
+        let (mut warnings, began) = (WarningLimit::default(), Instant::now());
+        let admitted: Vec<_> = (0..25).map(|_| warnings.admit(began)).collect();
         assert_eq!(admitted, [vec![Some(0); 20], vec![None; 5]].concat());
-        assert_eq!(told.admit(began + Duration::from_secs(59)), None);
-        assert_eq!(told.admit(began + Duration::from_secs(60)), Some(6));
-        assert_eq!(told.admit(began + Duration::from_secs(60)), Some(0));
+        assert_eq!(warnings.admit(began + Duration::from_secs(59)), None);
+        assert_eq!(warnings.admit(began + Duration::from_secs(60)), Some(6));
+        assert_eq!(warnings.admit(began + Duration::from_secs(60)), Some(0));
     }
 }

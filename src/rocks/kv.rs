@@ -1,8 +1,8 @@
 //! An open database.
 
+mod maintenance;
 mod memory;
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -21,11 +21,11 @@ use rocksdb::{
 use tokio::sync::Mutex;
 use tokio::task::coop::consume_budget;
 
-use super::compression::Compression;
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
-use super::threads::Worker;
-use super::{checkpoint, scrub, stats, tombstones};
+use super::reclaim::Reclaimer;
+use super::threads::{Periodic, Worker};
+use super::{checkpoint, scrub, stats};
 
 /// Maximum keys that `multi_get` looks up in memory on the caller's thread, at about 1 us each, so that a group of new
 /// dedupe keys needs no thread handoff. Larger requests, and keys that need the disk, go to the blocking pool, which costs
@@ -39,7 +39,7 @@ const ROW_HEAD_BYTES: usize = 16;
 pub struct RocksKv {
     commit: Worker<Batch>,
     sync: Worker<()>,
-    _tombstones: tombstones::Watch,
+    _maintenance: Periodic,
     database: Arc<Database>,
     checkpoint_turn: Arc<Mutex<()>>,
 }
@@ -47,10 +47,11 @@ pub struct RocksKv {
 impl RocksKv {
     /// Starts the database's threads. At close, `closes` receives the values for the seal if all writes are durable. It is
     /// dropped once the files are closed.
-    pub(super) fn over(
+    pub(super) fn start(
         db: DB,
         closes: mpsc::Sender<CloseFacts>,
         checkpoint_turn: Arc<Mutex<()>>,
+        reclaimer: Reclaimer,
     ) -> io::Result<Self> {
         let database = Arc::new(Database {
             db,
@@ -63,13 +64,12 @@ impl RocksKv {
         });
         let applies = Arc::clone(&database);
         let syncs = Arc::clone(&database);
-        let (watched, mut compression) = (Arc::clone(&database), Compression::default());
         Ok(Self {
-            commit: Worker::one_by_one("ankusa-commit", "apply", move |batch| {
+            commit: Worker::sequential("ankusa-commit", "apply", move |batch| {
                 applies.apply(&batch)
             })?,
-            sync: Worker::all_at_once("ankusa-sync", "sync", move || syncs.sync())?,
-            _tombstones: tombstones::Watch::start(move || watched.tend(&mut compression))?,
+            sync: Worker::coalescing("ankusa-sync", "sync", move || syncs.sync())?,
+            _maintenance: maintenance::start(Arc::clone(&database), reclaimer)?,
             database,
             checkpoint_turn,
         })
@@ -79,19 +79,19 @@ impl RocksKv {
         self.database.db.path()
     }
 
-    async fn multi_get_off_the_runtime(
+    async fn multi_get_on_blocking_pool(
         &self,
         cf: Cf,
         keys: Vec<Vec<u8>>,
     ) -> Result<Vec<Option<Vec<u8>>>, KvError> {
-        self.off_the_runtime("multi_get", move |database| {
+        self.on_blocking_pool("multi_get", move |database| {
             database.multi_get(cf, &keys, &database.reading)
         })
         .await
     }
 
     /// Runs `call` on the blocking pool, where it may wait for the disk.
-    async fn off_the_runtime<T: Send + 'static>(
+    async fn on_blocking_pool<T: Send + 'static>(
         &self,
         op: &'static str,
         call: impl FnOnce(&Database) -> Result<T, KvError> + Send + 'static,
@@ -116,15 +116,15 @@ impl Drop for RocksKv {
 impl Kv for RocksKv {
     async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         match lane {
-            Lane::Commit => self.commit.ask(batch).await,
+            Lane::Commit => self.commit.submit(batch).await,
             Lane::Background => {
-                self.off_the_runtime("apply", move |database| database.apply(&batch)).await
+                self.on_blocking_pool("apply", move |database| database.apply(&batch)).await
             }
         }
     }
 
     async fn sync(&self) -> Result<(), KvError> {
-        self.sync.ask(()).await
+        self.sync.submit(()).await
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
@@ -133,13 +133,13 @@ impl Kv for RocksKv {
 
     async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, KvError> {
         if keys.len() > INLINE_KEYS_MAX {
-            return self.multi_get_off_the_runtime(cf, keys).await;
+            return self.multi_get_on_blocking_pool(cf, keys).await;
         }
         let mut rows = self.database.known_in_memory(cf, &keys)?;
         let unknown = keys.into_iter().zip(&rows).filter(|(_, row)| row.is_none());
         let unknown = unknown.map(|(key, _)| key).collect::<Vec<_>>();
         if !unknown.is_empty() {
-            let read = self.multi_get_off_the_runtime(cf, unknown).await?;
+            let read = self.multi_get_on_blocking_pool(cf, unknown).await?;
             for (row, read) in rows.iter_mut().filter(|row| row.is_none()).zip(read) {
                 *row = Some(read);
             }
@@ -153,12 +153,12 @@ impl Kv for RocksKv {
             consume_budget().await;
             return Ok(page);
         }
-        self.off_the_runtime("scan", move |database| database.scan(scan, ReadOptions::default()))
+        self.on_blocking_pool("scan", move |database| database.scan(scan, ReadOptions::default()))
             .await
     }
 
     async fn at_one_moment(&self, look: Look) -> Result<(), KvError> {
-        self.off_the_runtime("snapshot", move |database| {
+        self.on_blocking_pool("snapshot", move |database| {
             look(&AtMoment { database, snapshot: Some(database.db.snapshot()) })
         })
         .await
@@ -168,17 +168,17 @@ impl Kv for RocksKv {
     /// apart. A boot must avoid that: if a compaction hits a corrupt block, all writes fail, whereas a read that hits it
     /// fails alone.
     async fn undisturbed(&self, look: Look) -> Result<(), KvError> {
-        self.off_the_runtime("look", move |database| look(&AtMoment { database, snapshot: None }))
+        self.on_blocking_pool("look", move |database| look(&AtMoment { database, snapshot: None }))
             .await
     }
 
     async fn stats(&self) -> Result<StoreStats, KvError> {
-        self.off_the_runtime("stats", |database| stats::read(&database.db)).await
+        self.on_blocking_pool("stats", |database| stats::read(&database.db)).await
     }
 
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
         let turn = Arc::clone(&self.checkpoint_turn).lock_owned().await;
-        self.off_the_runtime("checkpoint", move |database| {
+        self.on_blocking_pool("checkpoint", move |database| {
             // After a failed write, only the next open may decide what is flushed.
             if database.write_failed.load(Ordering::Relaxed) {
                 return Err(not_running(
@@ -194,7 +194,7 @@ impl Kv for RocksKv {
     }
 
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
-        self.off_the_runtime("verify", move |database| {
+        self.on_blocking_pool("verify", move |database| {
             scrub::read(&database.db, cf, from, max_bytes)
         })
         .await
@@ -285,15 +285,6 @@ impl Database {
 
     fn sync(&self) -> Result<(), KvError> {
         self.db.flush_wal(true).map_err(|error| self.failed("sync", error))
-    }
-
-    fn tend(&self, compression: &mut Compression) -> ControlFlow<()> {
-        // Compaction would flush. After a failed write, only the next open may decide what is kept.
-        if self.write_failed.load(Ordering::Relaxed) {
-            return ControlFlow::Break(());
-        }
-        compression.follow(&self.db);
-        tombstones::compact(&self.db)
     }
 
     fn failed(&self, op: &'static str, error: rocksdb::Error) -> KvError {

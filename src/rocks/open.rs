@@ -12,7 +12,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::ports::{DiskRoom, Engine, Kv, KvError, OpenError, OpenReport};
+use ankusa_actors::ports::{
+    DiskRoom, DiskUsage, Engine, Events, Kv, KvError, OpenError, OpenReport, SharedVolume,
+};
 use async_trait::async_trait;
 use rocksdb::DB;
 use tokio::sync::oneshot;
@@ -21,6 +23,8 @@ use super::error::{class_of_io, not_running};
 use super::guard::{self, CloseFacts, Refusal};
 use super::kv::RocksKv;
 use super::options::RocksOptions;
+use super::reclaim::{CorruptFamilies, Reclaimer};
+use super::sizing::Sizing;
 use super::{info_log, probe, room, stats, tombstones};
 
 const GIB: u64 = 1 << 30;
@@ -41,6 +45,9 @@ pub struct RocksEngine {
     /// Held while a checkpoint's directory exists, which may be across a reopen.
     checkpoint_turn: Arc<tokio::sync::Mutex<()>>,
     is_backed_up: bool,
+    shared_volume: SharedVolume,
+    events: Option<Arc<dyn Events>>,
+    corrupt: CorruptFamilies,
 }
 
 impl RocksEngine {
@@ -54,6 +61,9 @@ impl RocksEngine {
             overdue: Mutex::default(),
             checkpoint_turn: Arc::default(),
             is_backed_up: false,
+            shared_volume: SharedVolume::default(),
+            events: None,
+            corrupt: Arc::default(),
         }
     }
 
@@ -61,6 +71,18 @@ impl RocksEngine {
     #[must_use]
     pub fn backed_up(self, is_backed_up: bool) -> Self {
         Self { is_backed_up, ..self }
+    }
+
+    /// Declares the object stores that are on the store's volume.
+    #[must_use]
+    pub fn sharing_volume(self, shared_volume: SharedVolume) -> Self {
+        Self { shared_volume, ..self }
+    }
+
+    /// Reports reclaimed disk space to `events`.
+    #[must_use]
+    pub fn with_events(self, events: Arc<dyn Events>) -> Self {
+        Self { events: Some(events), ..self }
     }
 
     pub fn path(&self) -> &Path {
@@ -73,12 +95,12 @@ impl RocksEngine {
         overdue.as_ref().filter(|(opener, _)| !opener.is_finished()).map(|(_, error)| error.clone())
     }
 
-    fn refused(&self, class: FailureClass, detail: impl Into<String>) -> OpenError {
+    fn error(&self, class: FailureClass, detail: impl Into<String>) -> OpenError {
         OpenError { path: self.path.clone(), class, detail: detail.into() }
     }
 
-    fn refused_by_io(&self, what: &str, error: &io::Error) -> OpenError {
-        self.refused(class_of_io(error), format!("{what}: {error}"))
+    fn io_error(&self, what: &str, error: &io::Error) -> OpenError {
+        self.error(class_of_io(error), format!("{what}: {error}"))
     }
 
     fn deadline(&self) -> Duration {
@@ -97,30 +119,31 @@ impl Engine for RocksEngine {
         if let Some(error) = self.still_overdue() {
             return Err(error);
         }
-        let (told, opened) = oneshot::channel();
+        let (sender, opened) = oneshot::channel();
         let (path, options, is_backed_up) = (self.path.clone(), self.options, self.is_backed_up);
         // A dedicated thread, not the blocking pool: an open that loops forever must not prevent the process from exiting.
         let opener = std::thread::Builder::new().name("ankusa-open".to_owned());
         let started = opener.spawn(move || {
             // After a timeout the send fails, which drops and closes the database.
-            let _ = told.send(open_blocking(&path, &options, is_backed_up));
+            let _ = sender.send(open_blocking(&path, &options, is_backed_up));
         });
-        let opener =
-            started.map_err(|error| self.refused_by_io("cannot start a thread", &error))?;
+        let opener = started.map_err(|error| self.io_error("cannot start a thread", &error))?;
         let deadline = self.deadline();
         let (db, report) = match tokio::time::timeout(deadline, opened).await {
             Ok(Ok(Ok(opened))) => opened,
-            Ok(Ok(Err((class, detail)))) => return Err(self.refused(class, detail)),
-            Ok(Err(_)) => return Err(self.refused(FailureClass::Other, "opening it panicked")),
+            Ok(Ok(Err((class, detail)))) => return Err(self.error(class, detail)),
+            Ok(Err(_)) => return Err(self.error(FailureClass::Other, "opening it panicked")),
             Err(_) => {
-                let error = self.refused(FailureClass::Corruption, overdue(deadline));
+                let error = self.error(FailureClass::Corruption, overdue(deadline));
                 *lock(&self.overdue) = Some((opener, error.clone()));
                 return Err(error);
             }
         };
         let (closes, closed) = mpsc::channel();
-        let kv = RocksKv::over(db, closes, Arc::clone(&self.checkpoint_turn))
-            .map_err(|error| self.refused_by_io("cannot start a thread", &error))?;
+        let reclaimer =
+            Reclaimer::new(self.options, self.events.clone(), Arc::clone(&self.corrupt));
+        let kv = RocksKv::start(db, closes, Arc::clone(&self.checkpoint_turn), reclaimer)
+            .map_err(|error| self.io_error("cannot start a thread", &error))?;
         *lock(&self.closed) = Some(closed);
         *lock(&self.report) = report;
         Ok(Box::new(kv))
@@ -148,24 +171,31 @@ impl Engine for RocksEngine {
 
     async fn probe_disk(&self) -> Result<(), KvError> {
         let path = self.path.clone();
-        beside("probe", move || probe::write_synced(&path)).await
+        blocking_io("probe", move || probe::write_synced(&path)).await
     }
 
     async fn room(&self) -> Result<DiskRoom, KvError> {
+        Ok(self.usage().await?.room)
+    }
+
+    async fn usage(&self) -> Result<DiskUsage, KvError> {
         let (path, memtable_bytes) =
             (self.path.clone(), self.options.write_buffers.largest_bytes());
-        let memtable_bytes = u64::try_from(memtable_bytes).unwrap_or(u64::MAX);
-        beside("room", move || room::look(&path, memtable_bytes)).await
+        blocking_io("room", move || Ok(room::measure(&path, memtable_bytes)?.usage)).await
+    }
+
+    fn shared_volume(&self) -> SharedVolume {
+        self.shared_volume
     }
 
     async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
         let path = self.path.clone();
-        beside("reserve", move || room::set_reserve(&path, bytes)).await
+        blocking_io("reserve", move || room::set_reserve(&path, bytes)).await
     }
 }
 
 /// Runs a file system call that bypasses RocksDB on the blocking pool.
-pub(super) async fn beside<T: Send + 'static>(
+pub(super) async fn blocking_io<T: Send + 'static>(
     op: &'static str,
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, KvError> {
@@ -197,14 +227,16 @@ fn open_blocking(
         let detail = format!("CURRENT is missing, but {orphan} exists: this is not a new store");
         return Err((FailureClass::Corruption, detail));
     }
-    refuse_if_open_elsewhere(path)?;
+    check_not_locked(path)?;
     let before = guard::before_open(path)?;
-    let mut database = options.database();
+    let volume = room::measure(path, options.write_buffers.largest_bytes());
+    let sizing = Sizing::of_volume(volume.map_or(0, |volume| volume.usage.room.total_bytes));
+    let mut database = options.sized_database(sizing);
     if is_backed_up {
         database.set_max_manifest_file_size(SHORT_MANIFEST_BYTES);
     }
     database.set_info_logger(info_log::logger(path));
-    let opened = DB::open_cf_descriptors(&database, path, options.families());
+    let opened = DB::open_cf_descriptors(&database, path, options.sized_families(sizing));
     let db = opened.map_err(guard::refused)?;
     let report = guard::after_open(path, &db, before)?;
     // Recovery has just flushed the WAL to tables, and the first scan has no cursor to skip their tombstones. Any
@@ -215,7 +247,7 @@ fn open_blocking(
 
 /// Fails if another process has the database open, because the checks and repairs before the open must not run on files
 /// that are being written. RocksDB checks the lock too, but only during the open.
-fn refuse_if_open_elsewhere(path: &Path) -> Result<(), Refusal> {
+fn check_not_locked(path: &Path) -> Result<(), Refusal> {
     let lock = match fs::File::options().read(true).write(true).open(path.join("LOCK")) {
         Ok(lock) => lock,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

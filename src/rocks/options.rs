@@ -18,6 +18,7 @@ use rocksdb::{
 };
 
 use super::merge;
+use super::sizing::Sizing;
 
 const MIB: u64 = 1 << 20;
 
@@ -34,6 +35,10 @@ const RATE_FAIRNESS: i32 = 10;
 const SMALL_ROWS_LEVEL_BYTES: u64 = 16 * MIB;
 const SMALL_ROWS_FILE_BYTES: u64 = 4 * MIB;
 const SMALL_ROWS_FILE_GROWTH: i32 = 2;
+
+/// The same sizes for the other column families: RocksDB's defaults. Blob files have the size of table files.
+const LEVEL_BYTES: u64 = 256 * MIB;
+const FILE_BYTES: u64 = 64 * MIB;
 
 /// Number of levels in a column family: RocksDB's default.
 const LEVELS: usize = 7;
@@ -125,7 +130,12 @@ impl Default for RocksOptions {
 const MEMTABLE_FILTER_RATIO: f64 = 0.02;
 
 impl RocksOptions {
+    /// Returns the database's options for a large volume.
     pub(super) fn database(&self) -> Options {
+        self.sized_database(Sizing::default())
+    }
+
+    pub(super) fn sized_database(&self, sizing: Sizing) -> Options {
         let signed = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
         let mut options = Options::default();
         // The first boot creates the database. `open` verifies beforehand that no store existed here.
@@ -136,8 +146,7 @@ impl RocksOptions {
         options.set_paranoid_checks(true);
         // A torn last write is dropped. Corruption before it fails the open.
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-        // One cold column family would otherwise pin the shared WAL forever. This also bounds the replay at boot.
-        options.set_max_total_wal_size(512 * MIB);
+        sizing.limit_database(&mut options);
         // The sum of the sizes per column family may exceed the memory planned for the machine.
         options
             .set_db_write_buffer_size(usize::try_from(MEMTABLES_MAX_BYTES).unwrap_or(usize::MAX));
@@ -158,17 +167,23 @@ impl RocksOptions {
 
     /// Returns the options of one column family, for writing its table files outside the database.
     pub fn of_family(&self, cf: Cf) -> Options {
-        self.family(cf, &Cache::new_lru_cache(self.block_cache_bytes))
+        self.family(cf, &Cache::new_lru_cache(self.block_cache_bytes), Sizing::default())
     }
 
+    /// Returns the column families' options for a large volume.
     pub(super) fn families(&self) -> Vec<ColumnFamilyDescriptor> {
+        self.sized_families(Sizing::default())
+    }
+
+    pub(super) fn sized_families(&self, sizing: Sizing) -> Vec<ColumnFamilyDescriptor> {
         // One cache for all column families, so that a single limit bounds its memory.
         let cache = Cache::new_lru_cache(self.block_cache_bytes);
-        let descriptor = |cf: Cf| ColumnFamilyDescriptor::new(cf.name(), self.family(cf, &cache));
+        let descriptor =
+            |cf: Cf| ColumnFamilyDescriptor::new(cf.name(), self.family(cf, &cache, sizing));
         Cf::ALL.into_iter().map(descriptor).collect()
     }
 
-    fn family(&self, cf: Cf, cache: &Cache) -> Options {
+    fn family(&self, cf: Cf, cache: &Cache, sizing: Sizing) -> Options {
         let mut options = if cf == Cf::Index { hinted_by_tag() } else { Options::default() };
         options.set_write_buffer_size(self.write_buffers.of(cf));
         options.set_compaction_style(match self.compaction {
@@ -176,7 +191,7 @@ impl RocksOptions {
             Compaction::Universal => DBCompactionStyle::Universal,
         });
         match cf {
-            Cf::Hooks | Cf::Quarantine => keep_bodies_in_blobs(&mut options),
+            Cf::Hooks | Cf::Quarantine => keep_bodies_in_blobs(&mut options, sizing),
             Cf::Counters => {
                 // Rows are a few bytes and often rewritten.
                 options.set_compression_type(DBCompressionType::None);
@@ -192,9 +207,10 @@ impl RocksOptions {
             // A flush spans every kind of row, so it is merged with the entire base level. With RocksDB's defaults (a 256
             // MiB level, 64 MiB files), that rewrites a backlog of ten million rows repeatedly. A small base level absorbs
             // the flush, and its small files then move down individually.
-            options.set_max_bytes_for_level_base(SMALL_ROWS_LEVEL_BYTES);
-            options.set_target_file_size_base(SMALL_ROWS_FILE_BYTES);
+            sizing.limit_levels(&mut options, SMALL_ROWS_LEVEL_BYTES, SMALL_ROWS_FILE_BYTES);
             options.set_target_file_size_multiplier(SMALL_ROWS_FILE_GROWTH);
+        } else {
+            sizing.limit_levels(&mut options, LEVEL_BYTES, FILE_BYTES);
         }
         if cf == Cf::Index {
             // Every batch looks up its dedupe keys, most of which are absent. Without a filter, each lookup searches the
@@ -231,7 +247,7 @@ fn hinted_by_tag() -> Options {
 }
 
 /// Stores bodies in blob files. They are written once, read once or twice and deleted, so compaction should move only keys.
-fn keep_bodies_in_blobs(options: &mut Options) {
+fn keep_bodies_in_blobs(options: &mut Options, sizing: Sizing) {
     // Most hooks are delivered and deleted before their file leaves level 0, so level 0 uses fast compression and deeper
     // levels use dense compression. Envelopes are mostly text. See `compression` for a draining backlog.
     let mut by_level = [DBCompressionType::Zstd; LEVELS];
@@ -241,8 +257,10 @@ fn keep_bodies_in_blobs(options: &mut Options) {
     // Smaller values are cheaper to store inline with their key.
     options.set_min_blob_size(4_096);
     // A blob file is freed only as a unit, so keep it small enough that one old hook does not pin much space.
-    options.set_blob_file_size(64 * MIB);
+    options.set_blob_file_size(sizing.file_bytes(FILE_BYTES));
     options.set_blob_compression_type(DBCompressionType::Zstd);
-    // Without garbage collection, a blob file remains until its last hook is deleted.
+    // Without garbage collection, a blob file remains until its last hook is deleted. By default every compaction would
+    // copy the oldest quarter of the backlog, regardless of free space, so only `reclaim` raises the cutoff.
     options.set_enable_blob_gc(true);
+    options.set_blob_gc_age_cutoff(0.0);
 }

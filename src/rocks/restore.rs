@@ -15,7 +15,7 @@ use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::open::beside;
+use super::open::blocking_io;
 use super::probe::{create_synced, sync_directory};
 use super::room;
 
@@ -209,7 +209,7 @@ impl RestoreDirectory {
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, KvError> {
         let directory = self.clone();
-        beside("restore", move || work(&directory.path)).await
+        blocking_io("restore", move || work(&directory.path)).await
     }
 }
 
@@ -264,12 +264,12 @@ struct Output(Arc<File>);
 impl RestoreFile for Output {
     async fn append(&mut self, chunk: Bytes) -> Result<(), KvError> {
         let file = Arc::clone(&self.0);
-        beside("restore", move || (&*file).write_all(&chunk)).await
+        blocking_io("restore", move || (&*file).write_all(&chunk)).await
     }
 
     async fn finish(&mut self) -> Result<(), KvError> {
         let file = Arc::clone(&self.0);
-        beside("restore", move || file.sync_all()).await
+        blocking_io("restore", move || file.sync_all()).await
     }
 }
 

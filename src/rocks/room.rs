@@ -8,11 +8,12 @@ use std::io::{self, Seek, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use ankusa_actors::ports::DiskRoom;
+use ankusa_actors::ports::{DiskRoom, DiskUsage};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
 use super::probe::sync_directory;
+use super::sizing::Sizing;
 
 const RESERVE: &str = "reserve";
 /// The name of the reserve until it is fully allocated.
@@ -24,41 +25,69 @@ const BLOCK_BYTES: u64 = 512;
 /// Size of each write on file systems without `fallocate`.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Measures the file system of `store`, or of its nearest existing ancestor.
+/// One measurement of the store's file system and files.
+pub(super) struct Volume {
+    pub(super) usage: DiskUsage,
+    /// The free space for new files. Unlike the figure in `usage`, it excludes the preallocated part of the WAL.
+    pub(super) available_bytes: u64,
+    pub(super) largest_blob_bytes: u64,
+}
+
+/// Measures the file system of `store`, or of its nearest existing ancestor. `memtable_bytes` is the configured size of
+/// the largest memtable.
 ///
 /// # Errors
 /// The file system's error.
-pub(super) fn look(store: &Path, memtable_bytes: u64) -> io::Result<DiskRoom> {
+pub(super) fn measure(store: &Path, memtable_bytes: usize) -> io::Result<Volume> {
     let existing = store.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
+    // List the files first: a write in between then lowers the free space, and is not missed.
+    let files = Files::of(store);
     let disk = statvfs(existing)?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    let Logs { length_bytes, set_aside_bytes } = logs(store);
-    Ok(DiskRoom {
-        free_bytes: bytes(disk.f_bavail).saturating_add(set_aside_bytes),
-        total_bytes: bytes(disk.f_blocks),
+    let (available_bytes, total_bytes) = (bytes(disk.f_bavail), bytes(disk.f_blocks));
+    let sizing = Sizing::of_volume(total_bytes);
+    let room = DiskRoom {
+        free_bytes: available_bytes.saturating_add(files.preallocated_bytes),
+        total_bytes,
         reserve_bytes: fs::metadata(store.join(RESERVE)).map_or(0, |file| file.len()),
-        wal_bytes: length_bytes,
-        memtable_bytes,
-    })
+        wal_bytes: files.wal_bytes,
+        memtable_bytes: sizing.wal_bytes.min(u64::try_from(memtable_bytes).unwrap_or(u64::MAX)),
+    };
+    let usage =
+        DiskUsage { room, compaction_bytes: files.table_bytes.min(sizing.compaction_bytes()) };
+    Ok(Volume { usage, available_bytes, largest_blob_bytes: files.largest_blob_bytes })
 }
 
-struct Logs {
-    length_bytes: u64,
+#[derive(Default)]
+struct Files {
+    wal_bytes: u64,
     /// Space that RocksDB has preallocated for WAL files and not used yet. Only WAL writes can use it.
-    set_aside_bytes: u64,
+    preallocated_bytes: u64,
+    table_bytes: u64,
+    largest_blob_bytes: u64,
 }
 
-fn logs(store: &Path) -> Logs {
-    let mut logs = Logs { length_bytes: 0, set_aside_bytes: 0 };
-    let files = fs::read_dir(store).into_iter().flatten().flatten();
-    for file in files.filter(|file| super::stats::is_log(&file.path())) {
-        // Skip a file that was deleted during the listing.
-        let Ok(metadata) = file.metadata() else { continue };
-        let on_disk_bytes = metadata.blocks().saturating_mul(BLOCK_BYTES);
-        logs.length_bytes += metadata.len();
-        logs.set_aside_bytes += on_disk_bytes.saturating_sub(metadata.len());
+impl Files {
+    fn of(store: &Path) -> Self {
+        let mut files = Self::default();
+        for file in fs::read_dir(store).into_iter().flatten().flatten() {
+            // Skip a file that was deleted during the listing.
+            let Ok(metadata) = file.metadata() else { continue };
+            match file.path().extension().and_then(|extension| extension.to_str()) {
+                Some("log") => {
+                    let on_disk_bytes = metadata.blocks().saturating_mul(BLOCK_BYTES);
+                    files.wal_bytes += metadata.len();
+                    files.preallocated_bytes += on_disk_bytes.saturating_sub(metadata.len());
+                }
+                Some("sst") => files.table_bytes += metadata.len(),
+                Some("blob") => {
+                    files.largest_blob_bytes = files.largest_blob_bytes.max(metadata.len())
+                }
+                Some(_) | None => {}
+            }
+        }
+        files
     }
-    logs
 }
 
 /// Replaces the reserve with a fully allocated, durable file of `bytes` bytes. 0 removes it.
@@ -72,14 +101,14 @@ pub(super) fn set_reserve(store: &Path, bytes: u64) -> io::Result<()> {
     if bytes == 0 {
         return sync_directory(store);
     }
-    let made = make(&temporary, bytes).and_then(|()| fs::rename(&temporary, &file));
-    if made.is_err() {
+    let created = allocate(&temporary, bytes).and_then(|()| fs::rename(&temporary, &file));
+    if created.is_err() {
         let _ = fs::remove_file(&temporary);
     }
-    made.and_then(|()| sync_directory(store))
+    created.and_then(|()| sync_directory(store))
 }
 
-fn make(path: &PathBuf, bytes: u64) -> io::Result<()> {
+fn allocate(path: &PathBuf, bytes: u64) -> io::Result<()> {
     let mut file = File::create(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) => {}
@@ -111,11 +140,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_is_whole_on_the_disk_and_goes_away_whole() {
+    fn the_reserve_is_fully_allocated_and_can_be_resized_and_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let reserve = |bytes| {
             set_reserve(dir.path(), bytes).unwrap();
-            look(dir.path(), 7).unwrap().reserve_bytes
+            measure(dir.path(), 7).unwrap().usage.room.reserve_bytes
         };
         assert_eq!([reserve(3 << 20), reserve(1 << 20)], [3 << 20, 1 << 20]);
         let metadata = fs::metadata(dir.path().join("reserve")).unwrap();
@@ -125,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_that_cannot_set_room_aside_is_written_to() {
+    fn without_fallocate_every_block_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bytes = (2 << 20) + 5;
@@ -142,22 +171,25 @@ mod tests {
     }
 
     #[test]
-    fn room_set_aside_for_a_log_is_free_and_its_length_is_what_a_recovery_reads() {
+    fn the_length_of_the_wal_and_its_preallocated_space_are_measured_separately() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = File::create(dir.path().join("000004.log")).unwrap();
         log.write_all(&[1; 5_000]).unwrap();
         fs::write(dir.path().join("LOG"), [1; 9]).unwrap();
-        let before = logs(dir.path()).set_aside_bytes;
+        let before = Files::of(dir.path()).preallocated_bytes;
         fallocate(&log, FallocateFlags::KEEP_SIZE, 0, 4 << 20).unwrap();
-        let Logs { length_bytes, set_aside_bytes } = logs(dir.path());
-        assert_eq!(length_bytes, 5_000);
-        assert!(before < 64 << 10 && set_aside_bytes > 4_000_000, "{before} {set_aside_bytes}");
+        let Files { wal_bytes, preallocated_bytes, .. } = Files::of(dir.path());
+        assert_eq!(wal_bytes, 5_000);
+        assert!(
+            before < 64 << 10 && preallocated_bytes > 4_000_000,
+            "{before} {preallocated_bytes}"
+        );
     }
 
     #[test]
-    fn the_disk_of_a_store_that_is_not_there_yet_is_that_of_its_folder() {
+    fn a_missing_store_is_measured_at_its_nearest_ancestor() {
         let dir = tempfile::tempdir().unwrap();
-        let room = look(&dir.path().join("default/store"), 7).unwrap();
+        let room = measure(&dir.path().join("default/store"), 7).unwrap().usage.room;
         assert!(room.total_bytes > 0 && room.free_bytes <= room.total_bytes);
         assert_eq!((room.reserve_bytes, room.wal_bytes, room.memtable_bytes), (0, 0, 7));
     }

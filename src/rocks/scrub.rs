@@ -35,7 +35,7 @@ pub(super) fn read(db: &DB, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Ver
         return Err(kv_error("verify", error));
     }
     let file = named_file(&detail);
-    verified.next = end_of_damage(db, cf, &last, file.as_deref());
+    verified.next = end_of_corruption(db, cf, &last, file.as_deref());
     verified.damage = Some(Damaged { file, detail });
     Ok(verified)
 }
@@ -53,7 +53,7 @@ fn named_file(detail: &str) -> Option<String> {
 
 /// Returns the key at which to resume: after the corrupt table or, if that is unknown, after the nearest end of any table.
 /// Returns `None` if every table ends before `last`.
-fn end_of_damage(db: &DB, cf: Cf, last: &[u8], file: Option<&str>) -> Option<Vec<u8>> {
+fn end_of_corruption(db: &DB, cf: Cf, last: &[u8], file: Option<&str>) -> Option<Vec<u8>> {
     let files = db.live_files().ok()?;
     let of_family = files.into_iter().filter(|found| found.column_family_name == cf.name());
     let ends: Vec<(String, Vec<u8>)> = of_family
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_found_in_rocksdb_s_words() {
+    fn the_file_name_is_extracted_from_the_error() {
         let detail = "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4  in /d/x/000012.sst offset 0 size 57";
         assert_eq!(named_file(detail).as_deref(), Some("000012.sst"));
         assert_eq!(named_file("Corruption: bad entry in block"), None);

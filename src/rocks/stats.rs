@@ -52,7 +52,7 @@ pub(super) fn property(db: &DB, cf: Cf, name: &str) -> Result<u64, KvError> {
 }
 
 /// Whether the file name is that of a WAL file.
-pub(super) fn is_log(path: &Path) -> bool {
+fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 

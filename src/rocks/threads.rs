@@ -1,10 +1,13 @@
-//! The two threads of the commit path.
+//! The threads of an open database: two for the commit path, and one for maintenance.
 //!
 //! A group costs one handoff, one wake-up and one reply: about 9 us, whereas the blocking pool costs 32 us and occasionally
-//! a few milliseconds. When their owner is dropped, both threads finish the jobs already submitted and exit.
+//! a few milliseconds. When their owner is dropped, both commit threads finish the jobs already submitted and exit.
 
 use std::io;
+use std::ops::ControlFlow;
+use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use ankusa_actors::ports::KvError;
 use tokio::sync::{mpsc, oneshot};
@@ -15,11 +18,11 @@ use super::error::not_running;
 /// callers outside the commit path that need a durable write.
 const WAITING_MAX: usize = 16;
 
-type Answer = Result<(), KvError>;
+type JobResult = Result<(), KvError>;
 
 struct Job<T> {
-    what: T,
-    answer: oneshot::Sender<Answer>,
+    input: T,
+    reply: oneshot::Sender<JobResult>,
 }
 
 /// A thread that does one kind of work.
@@ -31,15 +34,15 @@ pub(super) struct Worker<T> {
 
 impl<T: Send + 'static> Worker<T> {
     /// Starts a thread that runs jobs sequentially, in submission order.
-    pub(super) fn one_by_one(
+    pub(super) fn sequential(
         name: &str,
         op: &'static str,
-        mut work: impl FnMut(T) -> Answer + Send + 'static,
+        mut work: impl FnMut(T) -> JobResult + Send + 'static,
     ) -> io::Result<Self> {
         Self::spawn(name, op, move |mut jobs| {
-            while let Some(Job { what, answer }) = jobs.blocking_recv() {
+            while let Some(Job { input, reply }) = jobs.blocking_recv() {
                 // The job runs even if the caller is gone.
-                let _ = answer.send(work(what));
+                let _ = reply.send(work(input));
             }
         })
     }
@@ -55,32 +58,32 @@ impl<T: Send + 'static> Worker<T> {
         Ok(Self { op, jobs: Some(sender), thread: Some(thread) })
     }
 
-    /// Submits `what` and waits for the result. A submitted job runs even if the caller stops waiting.
-    pub(super) async fn ask(&self, what: T) -> Answer {
+    /// Submits `input` and waits for the result. A submitted job runs even if the caller stops waiting.
+    pub(super) async fn submit(&self, input: T) -> JobResult {
         let gone = || not_running(self.op, "its thread has ended");
         let jobs = self.jobs.as_ref().ok_or_else(gone)?;
-        let (answer, answered) = oneshot::channel();
-        jobs.send(Job { what, answer }).await.map_err(|_closed| gone())?;
-        answered.await.map_err(|_dropped| gone())?
+        let (reply, result) = oneshot::channel();
+        jobs.send(Job { input, reply }).await.map_err(|_closed| gone())?;
+        result.await.map_err(|_dropped| gone())?
     }
 }
 
 impl Worker<()> {
     /// Starts a thread that runs `work` once for all callers that are waiting when it begins: one sync covers everything
-    /// applied before it. A failure is returned to all later callers too, because after it only an open can determine what
+    /// applied before it. A failure is returned to all later callers too, because after it only an open can determine input
     /// is on disk.
-    pub(super) fn all_at_once(
+    pub(super) fn coalescing(
         name: &str,
         op: &'static str,
-        mut work: impl FnMut() -> Answer + Send + 'static,
+        mut work: impl FnMut() -> JobResult + Send + 'static,
     ) -> io::Result<Self> {
         Self::spawn(name, op, move |mut jobs| {
             let mut waiting = Vec::with_capacity(WAITING_MAX);
             let mut last = Ok(());
             while jobs.blocking_recv_many(&mut waiting, WAITING_MAX) > 0 {
                 last = last.and_then(|()| work());
-                for Job { what: (), answer } in waiting.drain(..) {
-                    let _ = answer.send(last.clone());
+                for Job { input: (), reply } in waiting.drain(..) {
+                    let _ = reply.send(last.clone());
                 }
             }
         })
@@ -90,6 +93,38 @@ impl Worker<()> {
 impl<T> Drop for Worker<T> {
     fn drop(&mut self) {
         drop(self.jobs.take());
+        if let Some(thread) = self.thread.take() {
+            // The thread has already printed its panic, if any.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// A thread that runs a task at an interval. Dropping it waits for a run in progress.
+pub(super) struct Periodic {
+    stop: std::sync::mpsc::Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Periodic {
+    /// Calls `task` after each `interval` until it returns `Break`.
+    pub(super) fn start(
+        name: &str,
+        interval: Duration,
+        mut task: impl FnMut() -> ControlFlow<()> + Send + 'static,
+    ) -> io::Result<Self> {
+        let (stop, stopped) = std::sync::mpsc::channel();
+        let is_due = move || stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout);
+        let repeat = move || while is_due() && task().is_continue() {};
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(repeat)?;
+        Ok(Self { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for Periodic {
+    fn drop(&mut self) {
+        // The thread may have exited already.
+        let _ = self.stop.send(());
         if let Some(thread) = self.thread.take() {
             // The thread has already printed its panic, if any.
             let _ = thread.join();
@@ -108,32 +143,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn jobs_are_done_in_order_and_each_has_its_own_answer() {
+    async fn jobs_run_in_order_and_each_has_its_own_result() {
         let done = Arc::new(Mutex::new(Vec::new()));
         let journal = Arc::clone(&done);
-        let worker = Worker::one_by_one("test", "test", move |n| {
+        let worker = Worker::sequential("test", "test", move |n| {
             journal.lock().unwrap().push(n);
             if n == 2 { Err(failed()) } else { Ok(()) }
         });
         let worker = worker.unwrap();
-        let answers = tokio::join!(worker.ask(1), worker.ask(2), worker.ask(3));
+        let answers = tokio::join!(worker.submit(1), worker.submit(2), worker.submit(3));
         assert_eq!((answers.0.is_ok(), answers.1.is_ok(), answers.2.is_ok()), (true, false, true));
         assert_eq!(*done.lock().unwrap(), [1, 2, 3]);
     }
 
     #[tokio::test]
-    async fn what_was_handed_over_is_done_before_the_thread_ends() {
+    async fn submitted_jobs_finish_before_the_thread_ends() {
         let done = Arc::new(Mutex::new(0));
         let count = Arc::clone(&done);
         let (hold, held) = std::sync::mpsc::channel::<()>();
-        let worker = Worker::one_by_one("test", "test", move |()| {
+        let worker = Worker::sequential("test", "test", move |()| {
             let _ = held.recv();
             *count.lock().unwrap() += 1;
             Ok(())
         });
         let worker = worker.unwrap();
         for _ in 0..3 {
-            let gave_up = tokio::time::timeout(std::time::Duration::ZERO, worker.ask(())).await;
+            let gave_up = tokio::time::timeout(std::time::Duration::ZERO, worker.submit(())).await;
             assert!(gave_up.is_err());
         }
         drop(hold);
@@ -142,12 +177,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_piece_of_work_answers_everybody_who_waited_for_it() {
+    async fn one_run_serves_all_waiting_callers() {
         let done = Arc::new(Mutex::new(0));
         let count = Arc::clone(&done);
         let (go, may_go) = std::sync::mpsc::channel::<()>();
         let (began, has_begun) = std::sync::mpsc::channel::<()>();
-        let worker = Worker::all_at_once("test", "test", move || {
+        let worker = Worker::coalescing("test", "test", move || {
             began.send(()).unwrap();
             may_go.recv().unwrap();
             *count.lock().unwrap() += 1;
@@ -161,7 +196,8 @@ mod tests {
             go.send(()).unwrap();
         };
         // The first job may run alone. The others were submitted while it was blocked.
-        let (a, b, c, ()) = tokio::join!(worker.ask(()), worker.ask(()), worker.ask(()), steps);
+        let (a, b, c, ()) =
+            tokio::join!(worker.submit(()), worker.submit(()), worker.submit(()), steps);
         assert!(a.is_ok() && b.is_ok() && c.is_ok());
         let runs = *done.lock().unwrap();
         assert!(runs == 1 || runs == 2, "{runs} runs for three that waited together");
@@ -170,19 +206,19 @@ mod tests {
     #[tokio::test]
     async fn a_failed_sync_is_never_followed_by_one_that_succeeds() {
         let mut answers = vec![Ok(()), Err(failed()), Ok(())];
-        let worker = Worker::all_at_once("test", "test", move || answers.remove(0)).unwrap();
+        let worker = Worker::coalescing("test", "test", move || answers.remove(0)).unwrap();
         let mut seen = Vec::new();
         for _ in 0..4 {
-            seen.push(worker.ask(()).await.is_ok());
+            seen.push(worker.submit(()).await.is_ok());
         }
         assert_eq!(seen, [true, false, false, false]);
     }
 
     #[tokio::test]
     async fn a_thread_that_panicked_is_an_error_not_a_hang() {
-        let worker = Worker::one_by_one("test", "test", |()| panic!("broken")).unwrap();
+        let worker = Worker::sequential("test", "test", |()| panic!("broken")).unwrap();
         for _ in 0..2 {
-            let error = worker.ask(()).await.unwrap_err();
+            let error = worker.submit(()).await.unwrap_err();
             assert_eq!(error.detail, "its thread has ended");
         }
     }

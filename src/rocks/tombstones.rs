@@ -4,11 +4,7 @@
 //! trigger decides per file: with a backlog, it compacts every flush down through all levels, which costs 50% more CPU.
 //! This trigger considers the entire column family, so the work is bounded by the number of deletions.
 
-use std::io;
 use std::ops::ControlFlow;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::{Builder, JoinHandle};
-use std::time::Duration;
 
 use ankusa_actors::model::cf::Cf;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
@@ -16,21 +12,18 @@ use tracing::warn;
 
 use super::{scrub, stats};
 
-/// Interval between checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-
 /// Minimum tombstones for a compaction. A scan skips fewer in under a millisecond.
 const TOMBSTONES_MIN: u64 = 4_096;
 
 /// Maximum entries that a compaction reads per tombstone that it removes.
-const ENTRIES_A_TOMBSTONE: u64 = 3;
+const ENTRIES_PER_TOMBSTONE: u64 = 3;
 
 /// A larger column family is left to level compaction, because this compaction blocks both an open and level compactions.
 const FAMILY_MAX_BYTES: u64 = 32 << 20;
 
 /// Compacts `index` if it is small and full of tombstones. Returns `Break` if it cannot be read.
 pub(super) fn compact(db: &DB) -> ControlFlow<()> {
-    let Some(family) = db.cf_handle(Cf::Index.name()).filter(|_| is_worth_it(db)) else {
+    let Some(family) = db.cf_handle(Cf::Index.name()).filter(|_| is_worth_compacting(db)) else {
         return ControlFlow::Continue(());
     };
     // Read first: a read that hits corruption fails alone, and the scrub reports it. If a compaction hits it, all writes
@@ -46,7 +39,7 @@ pub(super) fn compact(db: &DB) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
-fn is_worth_it(db: &DB) -> bool {
+fn is_worth_compacting(db: &DB) -> bool {
     let at_most = |name, most| stats::property(db, Cf::Index, name).is_ok_and(|is| is <= most);
     // A compaction cannot drop rows that a snapshot can see.
     if !at_most("rocksdb.live-sst-files-size", FAMILY_MAX_BYTES)
@@ -55,35 +48,5 @@ fn is_worth_it(db: &DB) -> bool {
         return false;
     }
     let (entries, tombstones) = stats::entries_and_tombstones(db, Cf::Index, ..);
-    tombstones >= TOMBSTONES_MIN.max(entries / ENTRIES_A_TOMBSTONE)
-}
-
-/// The thread that runs the periodic check while the database is open. Dropping it waits for a check in progress.
-pub(super) struct Watch {
-    stop: mpsc::Sender<()>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Watch {
-    /// Calls `look` periodically until it returns `Break`.
-    pub(super) fn start(
-        mut look: impl FnMut() -> ControlFlow<()> + Send + 'static,
-    ) -> io::Result<Self> {
-        let (stop, stopped) = mpsc::channel();
-        let is_time = move || stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout);
-        let watch = move || while is_time() && look().is_continue() {};
-        let thread = Builder::new().name("ankusa-compact".to_owned()).spawn(watch)?;
-        Ok(Self { stop, thread: Some(thread) })
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // The thread may have exited already.
-        let _ = self.stop.send(());
-        if let Some(thread) = self.thread.take() {
-            // The thread has already printed its panic, if any.
-            let _ = thread.join();
-        }
-    }
+    tombstones >= TOMBSTONES_MIN.max(entries / ENTRIES_PER_TOMBSTONE)
 }

@@ -258,6 +258,7 @@ impl Events for Metrics {
             }
             Event::DedupePruned { keys } => _ = store.dedupe_pruned.inc_by(keys),
             Event::ScrubRead { bytes } => _ = store.scrub_bytes.inc_by(bytes),
+            Event::StoreReclaimed { bytes } => store.reclaimed(bytes),
             Event::ScrubFound => _ = store.scrub_findings.inc(),
             Event::ScrubFinished => _ = store.scrub_rounds.inc(),
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),

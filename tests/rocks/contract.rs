@@ -10,6 +10,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{
     Direction, DiskRoom, Engine, Kv, KvError, Lane, OpenError, Page, Scan, contract,
+    wal_limit_bytes,
 };
 use ankusa_node::rocks::{Compaction, RocksEngine, RocksOptions, WriteBuffers};
 use async_trait::async_trait;
@@ -314,7 +315,6 @@ fn check(
 const FIXED: &[(&str, &str)] = &[
     ("paranoid_checks", "true"),
     ("wal_recovery_mode", "kTolerateCorruptedTailRecords"),
-    ("max_total_wal_size", "536870912"),
     ("db_write_buffer_size", "268435456"),
     ("keep_log_file_num", "5"),
     ("max_log_file_size", "16777216"),
@@ -347,6 +347,11 @@ async fn the_effective_settings_are_the_documented_ones() {
     let found = effective(&store);
     check(&found, "DBOptions", FIXED);
     check(&found, "DBOptions", &[("max_background_jobs", "4"), ("max_open_files", "1024")]);
+    // 512 MiB, unless the test runs on a small volume.
+    let wal_bytes = wal_limit_bytes(store.room().await.unwrap().total_bytes);
+    check(&found, "DBOptions", &[("max_total_wal_size", &wal_bytes.to_string())]);
+    let level_of = |mib: u64| wal_bytes.min(mib << 20).to_string();
+    let file_of = |mib: u64| (wal_bytes / 4).min(mib << 20).to_string();
     for cf in Cf::ALL {
         let write_buffer = match cf {
             Cf::Hooks => "67108864",
@@ -365,12 +370,14 @@ async fn the_effective_settings_are_the_documented_ones() {
         ];
         check(&found, &family(cf), &same);
         let in_blobs = matches!(cf, Cf::Hooks | Cf::Quarantine);
+        let blob_file = file_of(64);
         let bodies: &[_] = if in_blobs {
             &[
                 ("compression_per_level", "kLZ4Compression:kZSTD:kZSTD:kZSTD:kZSTD:kZSTD:kZSTD"),
                 ("enable_blob_files", "true"),
                 ("min_blob_size", "4096"),
-                ("blob_file_size", "67108864"),
+                ("blob_file_size", blob_file.as_str()),
+                ("blob_garbage_collection_age_cutoff", "0.000000"),
                 ("blob_compression_type", "kZSTD"),
                 ("enable_blob_garbage_collection", "true"),
             ]
@@ -379,11 +386,11 @@ async fn the_effective_settings_are_the_documented_ones() {
         };
         check(&found, &family(cf), bodies);
         let filtered = matches!(cf, Cf::Index | Cf::Deliveries);
-        let [level, file, growth] =
-            if filtered { ["16777216", "4194304", "2"] } else { ["268435456", "67108864", "1"] };
+        let (level, file, growth) = if filtered { (16, 4, "2") } else { (256, 64, "1") };
+        let (level, file) = (level_of(level), file_of(file));
         let levels = [
-            ("max_bytes_for_level_base", level),
-            ("target_file_size_base", file),
+            ("max_bytes_for_level_base", level.as_str()),
+            ("target_file_size_base", file.as_str()),
             ("target_file_size_multiplier", growth),
         ];
         check(&found, &family(cf), &levels);

@@ -5,6 +5,7 @@ mod checkpoint;
 mod contract;
 mod guard;
 mod model_based;
+mod reclaim;
 
 #[path = "../../actors/tests/actors/machine/mod.rs"]
 mod machine;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::BackupError;
+use super::{BackupError, TargetName};
 use crate::edge::QuarantineHandle;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
@@ -16,11 +16,14 @@ use crate::model::cf::Cf;
 use crate::model::keys::{META_NEXT_SEQ, META_STORE_ID, read_u64};
 use crate::ports::{Checkpoint, Entropy, Lane};
 use crate::queue::Ledger;
-use crate::store::StoreHandle;
+use crate::store::{Demand, StoreHandle};
 
 /// The longest wait for the writes in flight.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const SETTLE_POLL: Duration = Duration::from_millis(5);
+
+/// The interval at which a run checks whether its checkpoint keeps the disk full.
+const SPACE_POLL: Duration = Duration::from_secs(1);
 
 /// The store, and the two writers that can roll back a hook.
 #[derive(Clone)]
@@ -46,7 +49,7 @@ impl CheckpointSource {
     pub(super) async fn take(&self) -> Result<(Checkpoint, u64), BackupError> {
         let failed = |why: &str| BackupError::Checkpoint(why.to_owned());
         let before = self.store.state();
-        if !before.accepting {
+        if !before.accepting && !self.can_replace_local_backup().await {
             // The flush could use up the space that deliveries need.
             return Err(failed("the store's disk is nearly full"));
         }
@@ -62,6 +65,49 @@ impl CheckpointSource {
             ));
         }
         Ok((checkpoint, next_seq.as_deref().and_then(read_u64).unwrap_or(1)))
+    }
+
+    /// Whether old backups may be what fills the volume, and the smallest new one fits. Only a new backup purges them.
+    async fn can_replace_local_backup(&self) -> bool {
+        let shared = self.store.shared_volume;
+        (shared.primary_backup || shared.secondary_backup)
+            && self.store.has_space_for(Demand::Backup(1)).await
+    }
+
+    /// Checks that `bytes` more can be written to `target` without taking the space that the store needs.
+    pub(super) async fn check_space(
+        &self,
+        target: TargetName,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        let is_shared = match target {
+            TargetName::Primary => self.store.shared_volume.primary_backup,
+            TargetName::Secondary => self.store.shared_volume.secondary_backup,
+        };
+        if is_shared && !self.store.has_space_for(Demand::Backup(bytes)).await {
+            return Err(BackupError::NoSpace { bytes });
+        }
+        Ok(())
+    }
+
+    /// Returns when a checkpoint of `bytes` must be released: hooks are being rejected, and either its hard links keep a
+    /// quarter of it from being freed, or the store has no space left for a flush.
+    pub(super) async fn must_release(&self, bytes: u64) {
+        loop {
+            sleep(SPACE_POLL).await;
+            let state = self.store.state();
+            if state.accepting {
+                continue;
+            }
+            let stats = self.store.stats().await;
+            if stats.is_ok_and(|stats| stats.disk_bytes < bytes - bytes / 4)
+                || state.room.is_some_and(|room| {
+                    room.free_bytes < room.recovery_bytes() + room.memtable_bytes
+                })
+            {
+                return;
+            }
+        }
     }
 
     /// Waits for the writes in flight. Returns whether they succeeded without a reopen or another fence.

@@ -46,6 +46,11 @@ pub enum BackupError {
     OwnerUnknown(Box<Self>),
     #[error("checkpoint_failed: {0}")]
     Checkpoint(String),
+    #[error(
+        "no_space: the backup needs {bytes} more bytes on the store's volume, which would leave too little for \
+         hooks; free some space, or move backups to another volume or a bucket"
+    )]
+    NoSpace { bytes: u64 },
     #[error("checkpoint_incomplete: {0}")]
     CheckpointIncomplete(String),
     #[error("interrupted: {0}")]

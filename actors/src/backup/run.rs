@@ -41,7 +41,7 @@ impl Uploader {
     pub(super) async fn run(&mut self) -> Result<RunReport, BackupError> {
         let BackupArgs { source, entropy, clock, handle, archive_node, writer, .. } =
             self.args.clone();
-        let [primary, others @ ..] = handle.targets() else {
+        let Some(primary) = handle.targets().first() else {
             return Err(BackupError::Interrupted("backups are disabled"));
         };
         handle.progress.send_replace(Progress::default());
@@ -49,7 +49,7 @@ impl Uploader {
         let inventory = self.inventory(primary, &store_id).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (checkpoint, next_seq) = source.take().await?;
-        let manifest = Manifest {
+        let mut manifest = Manifest {
             id: BackupId::after(inventory.latest, created_at_ms, entropy.bits()),
             created_at_ms,
             store_id: Some(store_id.clone()),
@@ -58,16 +58,28 @@ impl Uploader {
             intake_offset: None,
             next_seq: Some(next_seq),
             archive_node,
-            files: self.describe(primary, &checkpoint).await?,
+            files: Vec::new(),
         };
-        let mut uploaded_bytes = self.publish(primary, inventory, &manifest, &checkpoint).await?;
-        for target in others {
-            let published = async {
-                let inventory = self.inventory(target, &store_id).await?;
-                self.publish(target, inventory, &manifest, &checkpoint).await
-            };
-            uploaded_bytes += published.await.map_err(|it| BackupError::Secondary(it.into()))?;
-        }
+        let checkpoint_bytes = checkpoint.values().map(|file| file.bytes()).sum();
+        let upload = async {
+            manifest.files = self.describe(primary, &checkpoint).await?;
+            let mut bytes = self.publish(primary, inventory, &manifest, &checkpoint).await?;
+            for target in handle.targets().iter().skip(1) {
+                let published = async {
+                    let inventory = self.inventory(target, &store_id).await?;
+                    self.publish(target, inventory, &manifest, &checkpoint).await
+                };
+                bytes += published.await.map_err(|it| BackupError::Secondary(it.into()))?;
+            }
+            Ok(bytes)
+        };
+        let uploaded_bytes = tokio::select! {
+            biased;
+            uploaded = upload => uploaded,
+            () = source.must_release(checkpoint_bytes) => Err(BackupError::Interrupted(
+                "the store's disk is nearly full, so the checkpoint was released",
+            )),
+        }?;
         let (id, files, bytes) = (manifest.id, manifest.files.len(), manifest.bytes());
         Ok(RunReport { id, files, bytes, uploaded_bytes, taken_at, took: taken_at.elapsed() })
     }
@@ -118,8 +130,11 @@ impl Uploader {
 
         let bytes = missing.iter().map(|file| file.size).sum::<u64>() + object.len() as u64;
         self.args.handle.progress.send_modify(|progress| progress.bytes_total += bytes);
+        let mut remaining = bytes;
         for (file, source) in missing.iter().filter_map(|it| Some((it, checkpoint.get(&it.name)?)))
         {
+            self.args.source.check_space(target.name, remaining).await?;
+            remaining -= file.size;
             self.put(target, file.relative_key(), BlobBody::of_source(Arc::clone(source))).await?;
             if file.kind == FileKind::Shared {
                 let uploaded = self.uploaded.entry(target.name).or_default();

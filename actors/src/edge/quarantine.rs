@@ -30,7 +30,7 @@ use crate::model::keys::QuarantinePart;
 use crate::model::quarantine::{HeldKey, size_of};
 use crate::ports::{KvError, Lane};
 use crate::queue::{CommitAnswer, Refusal};
-use crate::store::{RowWriter, StoreConfig, StoreHandle, not_settled};
+use crate::store::{RowWriter, SpaceBudget, StoreConfig, StoreHandle, not_settled};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Hooks in one batch.
@@ -91,6 +91,7 @@ struct Fencing {
 pub struct QuarantineState {
     args: QuarantineArgs,
     writer: RowWriter,
+    space: SpaceBudget,
     /// The store generation that was counted. A write that failed in one generation may appear in a later one.
     counted_in: u64,
     fencing: Option<Fencing>,
@@ -112,8 +113,9 @@ impl Actor for Quarantine {
         let needs_barrier = args.handle.starts();
         args.handle.forget_size();
         let writer = RowWriter::new(args.store.clone());
+        let space = SpaceBudget::default();
         let mut state =
-            QuarantineState { args, writer, counted_in: 0, fencing: None, counting: None };
+            QuarantineState { args, writer, space, counted_in: 0, fencing: None, counting: None };
         state.begin_count(needs_barrier);
         for _ in 0..PAGES_AT_BOOT {
             match state.count_page().await {
@@ -212,6 +214,11 @@ impl QuarantineState {
     }
 
     async fn write(&mut self, held: Vec<Held>, myself: &ActorRef<QuarantineMsg>) {
+        let bytes = held.iter().map(|one| one.envelope.len()).sum();
+        if self.space.grant(&self.args.store, bytes).await < bytes {
+            let rejected = CommitAnswer::Refused(Refusal::StoreUnavailable);
+            return held.into_iter().for_each(|one| one.reply.send(rejected));
+        }
         let mut batch = Batch::default();
         for one in &held {
             one.key.put(&one.summary, one.envelope.clone(), &mut batch);

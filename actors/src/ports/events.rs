@@ -247,6 +247,10 @@ pub enum Event<'a> {
     ScrubFound,
     /// The scrub finished reading the entire store.
     ScrubFinished,
+    /// A flush or a compaction that ran to free disk space has shrunk the store by this many bytes.
+    StoreReclaimed {
+        bytes: u64,
+    },
     /// The store began rejecting new hooks for lack of disk space, or accepts them again.
     StoreAccepting {
         accepting: bool,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 
-use super::Checkpoint;
+use super::{Checkpoint, DiskUsage, SharedVolume};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
@@ -112,7 +112,7 @@ pub struct DiskRoom {
     pub reserve_bytes: u64,
     /// The WAL's size on disk. The next open may have to rewrite all of it into tables.
     pub wal_bytes: u64,
-    /// The size of one full memtable of the largest column family.
+    /// The size at which the largest memtable is flushed: its own limit, or the WAL limit if that is lower.
     pub memtable_bytes: u64,
 }
 
@@ -246,6 +246,16 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns the disk's free space. Works whether the database is open or closed.
     async fn room(&self) -> Result<DiskRoom, KvError>;
+
+    /// [`room`](Engine::room), with the space that compactions need. The default reports none.
+    async fn usage(&self) -> Result<DiskUsage, KvError> {
+        Ok(DiskUsage { room: self.room().await?, compaction_bytes: 0 })
+    }
+
+    /// Returns the object stores that are on the database's volume. The default reports none.
+    fn shared_volume(&self) -> SharedVolume {
+        SharedVolume::default()
+    }
 
     /// Creates the reserve file next to the database, with `bytes` allocated on disk; 0 deletes it. A reserve file of
     /// another size is replaced.

@@ -10,6 +10,7 @@ mod clock;
 #[cfg(feature = "sim")]
 pub mod contract;
 mod cpu;
+mod disk;
 mod entropy;
 mod events;
 mod kv;
@@ -27,6 +28,7 @@ pub use blob_listing::{BlobListing, BlobPage, BlobPager};
 pub use blob_reader::{BlobReader, READ_CHUNK_BYTES};
 pub use clock::Clock;
 pub use cpu::Cpu;
+pub use disk::{DiskUsage, SharedVolume, wal_limit_bytes};
 pub use entropy::Entropy;
 pub use events::{
     ArchiveEvent, BackupEvent, BlobEvent, DeliveryResult, DlqEviction, Event, Events,

@@ -32,7 +32,7 @@ use crate::model::ids::Seq;
 use crate::model::keys::{HookKey, META_NEXT_SEQ, is_sentinel, read_u64};
 use crate::model::ops::Ops;
 use crate::ports::{Clock, Direction, Event, Events, KvError, Lane, Scan};
-use crate::store::{RowWriter, StoreConfig, StoreHandle};
+use crate::store::{RowWriter, SpaceBudget, StoreConfig, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 mod collect;
@@ -86,6 +86,7 @@ pub struct WriterState {
     /// The tenant ordinals and the dedupe state; `None` until they have been loaded.
     known: Option<Known>,
     rows: RowWriter,
+    space: SpaceBudget,
     /// The start of the fence in progress.
     fencing: Option<Instant>,
     next_seq: Seq,
@@ -111,6 +112,7 @@ impl Actor for Writer {
         args.handle.awake();
         let mut state = WriterState {
             rows: RowWriter::new(args.store.clone()),
+            space: SpaceBudget::default(),
             args,
             known: None,
             fencing: None,
@@ -219,6 +221,7 @@ impl WriterState {
             entries.extend(batch.entries);
             rooms.push(batch.room);
         }
+        self.reject_without_space(&mut entries).await;
         self.ready_keys(&mut entries).await;
         let Some(known) = &mut self.known else { return };
         let plan = GroupPlan {

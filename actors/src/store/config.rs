@@ -27,10 +27,10 @@ pub struct StoreConfig {
     /// eighth of the disk. It does not help if it is smaller than the WAL that a crash leaves.
     pub reserve_bytes: u64,
     /// With less free space beyond the reserve, new hooks get 503 `store_unavailable`, in bytes, >= 0. Capped at a
-    /// sixteenth of the disk. This space lets deliveries, flushes and compactions continue.
+    /// sixteenth of the disk, and raised to the space that deliveries, flushes and compactions need; 0 for no floor.
     pub min_free_bytes: u64,
     /// With this much free space, hooks are accepted again, in bytes, >= `min_free_bytes`. Capped at an eighth of the
-    /// disk. If it is close to `min_free_bytes`, a nearly full disk flaps between the two states.
+    /// disk, and raised along with the floor. If it is close to `min_free_bytes`, a nearly full disk flaps.
     pub resume_free_bytes: u64,
 }
 

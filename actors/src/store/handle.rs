@@ -18,7 +18,9 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
 use crate::model::invariants::Miscount;
-use crate::ports::{DiskRoom, Kv, KvError, Lane, Page, Scan, StoreCut, StoreStats, Verified};
+use crate::ports::{
+    DiskRoom, Kv, KvError, Lane, Page, Scan, SharedVolume, StoreCut, StoreStats, Verified,
+};
 use crate::supervision::Slot;
 use crate::sync::{Arc, Mutex, MutexGuard, others_may_run};
 
@@ -40,7 +42,7 @@ pub struct StoreState {
     pub next_attempt: Option<Instant>,
     /// The last measurement of disk space; `None` before the first.
     pub room: Option<DiskRoom>,
-    /// The limits on this disk.
+    /// The effective limits at that measurement.
     pub limits: RoomLimits,
 }
 
@@ -236,6 +238,7 @@ impl Door {
 pub struct StoreHandle {
     pub(super) door: Arc<Door>,
     slot: Slot<StoreMsg>,
+    pub(crate) shared_volume: SharedVolume,
 }
 
 impl Default for StoreHandle {
@@ -245,11 +248,15 @@ impl Default for StoreHandle {
             notes: Mutex::default(),
             state: watch::channel(StoreState::CLOSED).0,
         };
-        Self { door: Arc::new(door), slot: Slot::default() }
+        Self { door: Arc::new(door), slot: Slot::default(), shared_volume: SharedVolume::default() }
     }
 }
 
 impl StoreHandle {
+    pub(crate) fn sharing_volume(shared_volume: SharedVolume) -> Self {
+        Self { shared_volume, ..Self::default() }
+    }
+
     pub fn slot(&self) -> &Slot<StoreMsg> {
         &self.slot
     }

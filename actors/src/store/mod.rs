@@ -5,12 +5,15 @@
 //!
 //! * **Owns:** the lifecycle of the database: opens, closes, generations. The open database itself is kept in
 //!   [`StoreHandle`], which outlives this actor.
-//! * **Talks to:** the engine port. Every other actor reports failed writes to it (`WriteFailed`).
+//! * **Talks to:** the engine port. Every other actor reports failed writes to it (`WriteFailed`), and actors that write
+//!   much data check for disk space first (`Space`).
 //! * **Supervised by:** `core`, rest_for_one: everything that uses the store restarts after it.
 
 mod boot;
+mod budget;
 mod checkpoint;
 mod config;
+mod disk_monitor;
 mod handle;
 mod not_open;
 mod offline;
@@ -21,19 +24,21 @@ mod reopen;
 mod room;
 mod row_writer;
 mod state;
+mod unarchived;
 
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub use boot::BootError;
+pub(crate) use budget::SpaceBudget;
 pub use config::StoreConfig;
 pub use handle::{Lease, OpenNotes, StoreFailure, StoreHandle, StoreState};
 pub use offline::{OfflineError, OfflineRecount, next_seq_offline, recount_offline};
 pub use paging::{after, scan};
 pub use recount::{RECOUNT_ROWS_MAX, Recount, Recounted};
 pub use reopen::{PROBE_RETRY, ReopenPlan};
-pub use room::{Recovery, RoomLimits};
+pub use room::{Demand, Recovery, RoomLimits};
 pub use row_writer::{RowWriter, not_settled};
 pub use state::{LOOK_EVERY, StoreActorState};
 
@@ -50,6 +55,8 @@ pub enum StoreMsg {
     Wake { turn: u64 },
     /// Poll the free disk space.
     Look,
+    /// Measure the disk, and reply with the bytes of `demand` that fit.
+    Space { demand: Demand, reply: RpcReplyPort<u64> },
     /// Close and reopen now, at an operator's request.
     Reopen(RpcReplyPort<Result<(), String>>),
     /// Panic, for a drill.
@@ -102,7 +109,10 @@ impl Actor for Store {
             }
             StoreMsg::ProbeTimedOut => state.probe_timed_out(),
             StoreMsg::Wake { turn } => state.wake(turn, &myself).await,
-            StoreMsg::Look => state.look(&myself).await,
+            StoreMsg::Look => state.poll_disk(&myself).await,
+            StoreMsg::Space { demand, reply } => {
+                let _ = reply.send(state.disk.grant(demand).await);
+            }
             StoreMsg::Reopen(reply) => {
                 let reopened = state.reopen(&myself).await;
                 let _ = reply.send(reopened);

@@ -1,14 +1,15 @@
-//! The Store's logic: opens, closes and reopens the database, and polls the disk.
+//! The Store's logic: opens, closes and reopens the database, and schedules the disk polls.
 
 use std::time::Duration;
 
 use ractor::{ActorProcessingErr, ActorRef};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
+use super::disk_monitor::DiskMonitor;
 use super::not_open::NotOpen;
 use super::reopen::{PROBE_RETRY, ReopenPlan};
-use super::room::{Recovery, RoomLimits};
+use super::room::Recovery;
 use super::{OpenNotes, StoreArgs, StoreMsg, boot};
 use crate::model::failure::FailureClass;
 use crate::ports::{DiskRoom, Event, Kv, KvError, ReopenResult};
@@ -16,14 +17,8 @@ use crate::ports::{DiskRoom, Event, Kv, KvError, ReopenResult};
 /// The interval between disk polls. Hooks are rejected, or accepted again, within this time of a change in free space.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The timeout of a disk poll, so that a hung disk does not block the Store.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The delay before a failed creation of the reserve is retried.
-const RESERVE_RETRY: Duration = Duration::from_secs(60);
-
 /// An open that failed for lack of space is retried early once this many more bytes are free.
-const WORTH_A_TRY_BYTES: u64 = 1 << 20;
+const RETRY_OPEN_FREED_BYTES: u64 = 1 << 20;
 
 pub struct StoreActorState {
     args: StoreArgs,
@@ -34,26 +29,24 @@ pub struct StoreActorState {
     wakes_at: Option<Instant>,
     /// Whether the reopen is waiting for the disk, and since when it has lacked space.
     deferred: bool,
-    lacks_room_since: Option<Instant>,
+    low_space_since: Option<Instant>,
     /// The free bytes when the last open failed for lack of space.
     free_at_failure: Option<u64>,
-    reserve_retry_at: Option<Instant>,
-    told_accepting: bool,
+    pub(super) disk: DiskMonitor,
 }
 
 impl StoreActorState {
     pub(super) fn new(args: StoreArgs) -> Self {
         Self {
-            told_accepting: args.handle.state().accepting,
+            disk: DiskMonitor::new(args.clone()),
             args,
             plan: ReopenPlan::default(),
             last_reopen: None,
             turn: 0,
             wakes_at: None,
             deferred: false,
-            lacks_room_since: None,
+            low_space_since: None,
             free_at_failure: None,
-            reserve_retry_at: None,
         }
     }
 
@@ -76,19 +69,19 @@ impl StoreActorState {
 
     /// Opens without waiting for the disk. A failed attempt costs nothing, because there is no readable database to lose.
     async fn first_open(&mut self, myself: &ActorRef<StoreMsg>) -> Result<(), ActorProcessingErr> {
-        if let Some(room) = self.see_room().await
+        if let Some(room) = self.disk.measure().await
             && Recovery::on(&room) == Recovery::FitsWithReserve
         {
-            self.give_up_reserve().await;
+            self.disk.delete_reserve().await;
         }
         match self.open().await {
             Ok(()) => Ok(()),
-            Err(why) if why.class() == FailureClass::NoSpace => {
+            Err(cause) if cause.class() == FailureClass::NoSpace => {
                 self.args.handle.door.stays_closed();
-                self.did_not_open(why, myself);
+                self.schedule_open_retry(cause, myself);
                 Ok(())
             }
-            Err(why) => Err(why.into()),
+            Err(cause) => Err(cause.into()),
         }
     }
 
@@ -107,7 +100,7 @@ impl StoreActorState {
             return;
         }
         self.args.handle.door.write_failed(class, op, generation);
-        self.tell_accepting();
+        self.disk.report_accepting();
         let since_last = self.last_reopen.map(|at| at.elapsed());
         let wait = ReopenPlan::after_report(&self.args.config, since_last);
         if self.wakes_at.is_none() {
@@ -156,7 +149,7 @@ impl StoreActorState {
     pub(super) async fn reopen(&mut self, myself: &ActorRef<StoreMsg>) -> Result<(), String> {
         let started = Instant::now();
         self.cancel_wake();
-        if let Err(error) = self.disk_lets_us().await {
+        if let Err(error) = self.check_disk_for_reopen().await {
             let took = started.elapsed();
             self.args.events.emit(&Event::StoreReopened { result: ReopenResult::Deferred, took });
             // This repeats several times per second, so warn only the first time.
@@ -171,13 +164,13 @@ impl StoreActorState {
             } else {
                 self.args.handle.door.failing(error.class, error.op);
             }
-            self.tell_accepting();
-            self.tell_unavailable();
+            self.disk.report_accepting();
+            self.report_unavailable();
             self.wake_after(PROBE_RETRY, myself);
             return Err(error.to_string());
         }
         self.deferred = false;
-        self.lacks_room_since = None;
+        self.low_space_since = None;
         self.close().await;
         self.last_reopen = Some(Instant::now());
         let opened = self.open().await;
@@ -187,39 +180,39 @@ impl StoreActorState {
         match opened {
             Ok(()) => {
                 info!(took_ms = took.as_millis(), "store reopened");
-                self.tell_unavailable();
+                self.report_unavailable();
                 Ok(())
             }
-            Err(why) => Err(self.did_not_open(why, myself)),
+            Err(cause) => Err(self.schedule_open_retry(cause, myself)),
         }
     }
 
     /// Reports a failed open, and schedules a retry with backoff.
-    fn did_not_open(&mut self, why: NotOpen, myself: &ActorRef<StoreMsg>) -> String {
-        let class = why.class();
+    fn schedule_open_retry(&mut self, cause: NotOpen, myself: &ActorRef<StoreMsg>) -> String {
+        let class = cause.class();
         let room = self.args.handle.state().room;
         self.free_at_failure =
             room.filter(|_| class == FailureClass::NoSpace).map(|room| room.free_bytes);
         let wait = self.plan.after_failed_open(&self.args.config, self.args.entropy.unit());
-        let error = ActorProcessingErr::from(why).to_string();
+        let error = ActorProcessingErr::from(cause).to_string();
         error!(error, class = class.as_str(), wait_ms = wait.as_millis(), "store open failed");
-        self.tell_accepting();
-        self.tell_unavailable();
+        self.disk.report_accepting();
+        self.report_unavailable();
         self.wake_after(wait, myself);
         error
     }
 
     /// # Errors
     /// The reason that a reopen would fail now.
-    async fn disk_lets_us(&mut self) -> Result<(), KvError> {
-        if let Some(room) = self.see_room().await {
+    async fn check_disk_for_reopen(&mut self) -> Result<(), KvError> {
+        if let Some(room) = self.disk.measure().await {
             match Recovery::on(&room) {
                 Recovery::Fits => {}
                 Recovery::FitsWithReserve => {
                     self.wait_before_reserve(&room)?;
-                    self.give_up_reserve().await;
+                    self.disk.delete_reserve().await;
                 }
-                Recovery::Needs(bytes) => self.wait_for_room(&room, bytes)?,
+                Recovery::Needs(bytes) => self.wait_for_space(&room, bytes)?,
             }
         }
         self.args.engine.probe_disk().await
@@ -230,28 +223,28 @@ impl StoreActorState {
     /// reserve.
     fn wait_before_reserve(&mut self, room: &DiskRoom) -> Result<(), KvError> {
         let DiskRoom { free_bytes, reserve_bytes, .. } = room;
-        self.lacks_room_for(self.args.config.reopen_min_interval_ms, || {
+        self.defer_for_space(self.args.config.reopen_min_interval_ms, || {
             format!("{free_bytes} bytes are free; the {reserve_bytes} reserved are kept for now")
         })
     }
 
     /// The space for a recovery is a conservative estimate, so the reopen is eventually tried anyway.
-    fn wait_for_room(&mut self, room: &DiskRoom, needs_bytes: u64) -> Result<(), KvError> {
+    fn wait_for_space(&mut self, room: &DiskRoom, needs_bytes: u64) -> Result<(), KvError> {
         let DiskRoom { free_bytes, reserve_bytes, .. } = room;
-        self.lacks_room_for(self.args.config.reopen_max_backoff_ms, || {
+        self.defer_for_space(self.args.config.reopen_max_backoff_ms, || {
             format!("a recovery may write {needs_bytes} bytes, {free_bytes} are free and {reserve_bytes} reserved")
         })
     }
 
     /// # Errors
-    /// Fails until the disk has lacked space for `patience_ms`.
-    fn lacks_room_for(
+    /// Fails until the disk has lacked space for `max_wait_ms`.
+    fn defer_for_space(
         &mut self,
-        patience_ms: u64,
+        max_wait_ms: u64,
         detail: impl FnOnce() -> String,
     ) -> Result<(), KvError> {
-        let since = *self.lacks_room_since.get_or_insert(Instant::now());
-        if since.elapsed() >= Duration::from_millis(patience_ms) {
+        let since = *self.low_space_since.get_or_insert(Instant::now());
+        if since.elapsed() >= Duration::from_millis(max_wait_ms) {
             return Ok(());
         }
         Err(KvError { class: FailureClass::NoSpace, op: "reopen", detail: detail() })
@@ -264,25 +257,25 @@ impl StoreActorState {
     }
 
     async fn open(&mut self) -> Result<(), NotOpen> {
-        match self.opened().await {
+        match self.open_and_check().await {
             Ok((kv, notes)) => {
                 self.plan.opened();
                 self.free_at_failure = None;
                 // Check the space before callers get access, so that a disk that is still full accepts no hook.
-                self.see_room().await;
-                self.judge_room();
+                self.disk.measure().await;
+                self.disk.update_accepting();
                 self.args.handle.door.put(kv, notes);
                 Ok(())
             }
-            Err(why) => {
-                self.see_room().await;
-                self.args.handle.door.failing(why.class(), "open");
-                Err(why)
+            Err(cause) => {
+                self.disk.measure().await;
+                self.args.handle.door.failing(cause.class(), "open");
+                Err(cause)
             }
         }
     }
 
-    async fn opened(&self) -> Result<(Box<dyn Kv>, OpenNotes), NotOpen> {
+    async fn open_and_check(&self) -> Result<(Box<dyn Kv>, OpenNotes), NotOpen> {
         let StoreArgs { engine, events, .. } = &self.args;
         let kv = engine.open().await.map_err(NotOpen::Engine)?;
         match boot::look_around(kv.as_ref(), engine.last_open(), events.as_ref()).await {
@@ -295,13 +288,19 @@ impl StoreActorState {
     }
 
     /// Polls the disk, acts on the result, and schedules the next poll.
-    pub(super) async fn look(&mut self, myself: &ActorRef<StoreMsg>) {
-        if let Some(room) = self.see_room().await {
+    pub(super) async fn poll_disk(&mut self, myself: &ActorRef<StoreMsg>) {
+        if let Some(room) = self.disk.measure().await {
             let state = self.args.handle.state();
             if state.open && state.failing.is_none() {
-                self.judge_room();
-                self.keep_reserve(&room).await;
-            } else if self.is_worth_a_try(&room) {
+                self.disk.update_accepting();
+                self.disk.ensure_reserve(&room).await;
+                if self.is_reclamation_blocked(&room).await {
+                    warn!(
+                        "a flush or a compaction failed while disk space is low; reopening the store"
+                    );
+                    let _ = self.reopen(myself).await;
+                }
+            } else if self.should_retry_open(&room) {
                 let _ = self.reopen(myself).await;
             }
         }
@@ -309,86 +308,23 @@ impl StoreActorState {
     }
 
     /// Whether to skip the backoff, because the open failed for lack of space and space has been freed since.
-    fn is_worth_a_try(&self, room: &DiskRoom) -> bool {
-        let more = |before: u64| room.free_bytes >= before.saturating_add(WORTH_A_TRY_BYTES);
+    fn should_retry_open(&self, room: &DiskRoom) -> bool {
+        let more = |before: u64| room.free_bytes >= before.saturating_add(RETRY_OPEN_FREED_BYTES);
         let fits = !matches!(Recovery::on(room), Recovery::Needs(_));
         !self.args.handle.state().open && fits && self.free_at_failure.is_some_and(more)
     }
 
-    /// Measures the disk space. Returns `None` after an error or a timeout, and callers then take no action.
-    async fn see_room(&self) -> Option<DiskRoom> {
-        let room = match timeout(LOOK_TIMEOUT, self.args.engine.room()).await {
-            Ok(Ok(room)) => room,
-            Ok(Err(error)) => {
-                debug!(%error, "cannot read the free disk space");
-                return None;
-            }
-            Err(_elapsed) => return None,
-        };
-        let limits = RoomLimits::of(&self.args.config, room.total_bytes);
-        self.args.handle.door.room(room, limits);
-        Some(room)
+    /// Whether a failed flush or compaction may keep the disk full. RocksDB suspends compactions after such an error, and
+    /// while hooks are rejected there may be no write that would fail and trigger the reopen.
+    async fn is_reclamation_blocked(&self, room: &DiskRoom) -> bool {
+        let since_last = self.last_reopen.map(|at| at.elapsed());
+        !self.args.handle.state().accepting
+            && room.free_bytes >= room.recovery_bytes()
+            && ReopenPlan::after_report(&self.args.config, since_last).is_zero()
+            && self.disk.has_background_errors().await
     }
 
-    /// Starts or stops accepting hooks, based on the last measurement.
-    fn judge_room(&mut self) {
-        let state = self.args.handle.state();
-        let Some(room) = state.room else {
-            // Without a measurement, only a failed write reveals a full disk.
-            self.args.handle.door.accepting(true);
-            return self.tell_accepting();
-        };
-        self.args.handle.door.accepting(state.limits.accepts(&room, state.accepting));
-        self.tell_accepting();
-    }
-
-    fn tell_accepting(&mut self) {
-        let state = self.args.handle.state();
-        if self.told_accepting == state.accepting {
-            return;
-        }
-        self.told_accepting = state.accepting;
-        self.args.events.emit(&Event::StoreAccepting { accepting: state.accepting });
-        if !state.accepting && state.failing.is_none() {
-            // No write has failed yet, but an operator who monitors failed writes must still see the full disk.
-            self.args.events.emit(&Event::StoreWriteFailed { class: FailureClass::NoSpace });
-        }
-        let free_bytes = state.room.map(|room| state.limits.usable_bytes(&room));
-        let RoomLimits { min_free_bytes, resume_free_bytes, .. } = state.limits;
-        if state.accepting {
-            info!(free_bytes, resume_free_bytes, "disk space recovered; accepting new hooks");
-        } else {
-            warn!(free_bytes, min_free_bytes, "low disk space; rejecting new hooks");
-        }
-    }
-
-    async fn give_up_reserve(&mut self) {
-        match self.args.engine.set_reserve(0).await {
-            Ok(()) => warn!("deleted the reserve file so that the store can recover"),
-            Err(error) => warn!(%error, "cannot delete the reserve file"),
-        }
-        self.see_room().await;
-    }
-
-    /// Creates or resizes the reserve, once there is space for it.
-    async fn keep_reserve(&mut self, room: &DiskRoom) {
-        let limits = self.args.handle.state().limits;
-        let waits = self.reserve_retry_at.is_some_and(|at| Instant::now() < at);
-        if waits || !limits.lacks_reserve(room) {
-            return;
-        }
-        let bytes = limits.reserve_bytes;
-        match self.args.engine.set_reserve(bytes).await {
-            Ok(()) => info!(bytes, "created the reserve file"),
-            Err(error) => {
-                warn!(%error, bytes, "cannot create the reserve file");
-                self.reserve_retry_at = Some(Instant::now() + RESERVE_RETRY);
-            }
-        }
-        self.see_room().await;
-    }
-
-    fn tell_unavailable(&self) {
+    fn report_unavailable(&self) {
         let state = self.args.handle.state();
         let closed = state.since.filter(|_| !state.open);
         let for_ = closed.map_or(Duration::ZERO, |since| since.elapsed());

@@ -14,7 +14,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -72,6 +73,8 @@ pub struct ScrubberState {
     args: ScrubberArgs,
     round: Option<Round>,
     rounds: u64,
+    /// The timer of the next periodic round.
+    timer: Option<JoinHandle<Result<(), MessagingErr<ScrubberMsg>>>>,
 }
 
 pub struct Scrubber;
@@ -87,10 +90,11 @@ impl Actor for Scrubber {
         args: ScrubberArgs,
     ) -> Result<ScrubberState, ActorProcessingErr> {
         // A round that a crash interrupted is over.
-        args.handle.snapshot.send_modify(|shown| shown.reading = None);
-        let state = ScrubberState { args, round: None, rounds: 0 };
+        args.handle.snapshot.send_modify(|snapshot| snapshot.reading = None);
+        let mut state = ScrubberState { args, round: None, rounds: 0, timer: None };
         if state.args.config.scrub_bytes_per_s > 0 {
-            myself.send_after(FIRST_AFTER.min(state.interval()), || ScrubberMsg::Begin);
+            let wait = FIRST_AFTER.min(state.interval());
+            state.timer = Some(myself.send_after(wait, || ScrubberMsg::Begin));
         }
         Ok(state)
     }
@@ -119,15 +123,19 @@ impl ScrubberState {
         if self.round.is_some() || self.args.config.scrub_bytes_per_s == 0 {
             return;
         }
+        // The end of this round schedules the next, so a manual round replaces the pending timer.
+        if let Some(timer) = self.timer.take() {
+            timer.abort();
+        }
         self.rounds += 1;
         let [first, ..] = Cf::ALL;
         let number = self.rounds;
         self.round = Some(Round { number, began: Instant::now(), cf: first, from: Vec::new() });
         let disk_bytes = self.args.store.stats().await.map_or(0, |stats| stats.disk_bytes);
-        self.args.handle.snapshot.send_modify(|shown| {
-            let last = shown.last.take();
-            *shown = ScrubSnapshot { disk_bytes, last, ..ScrubSnapshot::default() };
-            shown.reading = Some(first);
+        self.args.handle.snapshot.send_modify(|snapshot| {
+            let last = snapshot.last.take();
+            *snapshot = ScrubSnapshot { disk_bytes, last, ..ScrubSnapshot::default() };
+            snapshot.reading = Some(first);
         });
         info!(disk_bytes, "scrub started");
         let _ = myself.cast(ScrubberMsg::Read(number));
@@ -147,13 +155,13 @@ impl ScrubberState {
         };
         let bytes = read.bytes;
         self.args.events.emit(&Event::ScrubRead { bytes });
-        self.show(cf, read.clone());
+        self.publish_progress(cf, read.clone());
         match (read.next, Cf::ALL.get(cf.index() + 1)) {
-            (Some(next), _) => self.go_on(cf, next),
-            (None, Some(next)) => self.go_on(*next, Vec::new()),
+            (Some(next), _) => self.advance(cf, next),
+            (None, Some(next)) => self.advance(*next, Vec::new()),
             (None, None) => {
                 self.end();
-                myself.send_after(self.interval(), || ScrubberMsg::Begin);
+                self.timer = Some(myself.send_after(self.interval(), || ScrubberMsg::Begin));
                 return;
             }
         }
@@ -161,25 +169,25 @@ impl ScrubberState {
         myself.send_after(Duration::from_millis(wait_ms), move || ScrubberMsg::Read(number));
     }
 
-    fn go_on(&mut self, cf: Cf, from: Vec<u8>) {
+    fn advance(&mut self, cf: Cf, from: Vec<u8>) {
         if let Some(round) = &mut self.round {
             (round.cf, round.from) = (cf, from);
         }
-        self.args.handle.snapshot.send_modify(|shown| shown.reading = Some(cf));
+        self.args.handle.snapshot.send_modify(|snapshot| snapshot.reading = Some(cf));
     }
 
-    fn show(&self, family: Cf, read: Verified) {
+    fn publish_progress(&self, family: Cf, read: Verified) {
         let mut found = None;
-        self.args.handle.snapshot.send_modify(|shown| {
-            shown.rows += read.rows;
-            shown.bytes += read.bytes;
+        self.args.handle.snapshot.send_modify(|snapshot| {
+            snapshot.rows += read.rows;
+            snapshot.bytes += read.bytes;
             let Some(damage) = read.damage else { return };
             let file = damage.file.unwrap_or_default();
             let finding = Finding { family, file, detail: damage.detail };
             let is_known = |known: &Finding| known.family == family && known.file == finding.file;
-            if !shown.findings.iter().any(is_known) {
-                if shown.findings.len() < FINDINGS_MAX {
-                    shown.findings.push(finding.clone());
+            if !snapshot.findings.iter().any(is_known) {
+                if snapshot.findings.len() < FINDINGS_MAX {
+                    snapshot.findings.push(finding.clone());
                 }
                 found = Some(finding);
             }
@@ -193,13 +201,13 @@ impl ScrubberState {
 
     fn end(&mut self) {
         let Some(round) = self.round.take() else { return };
-        self.args.handle.snapshot.send_modify(|shown| {
-            shown.reading = None;
-            let findings = shown.findings.len();
+        self.args.handle.snapshot.send_modify(|snapshot| {
+            snapshot.reading = None;
+            let findings = snapshot.findings.len();
             let took = round.began.elapsed();
-            let last = LastScrub { took, rows: shown.rows, bytes: shown.bytes, findings };
+            let last = LastScrub { took, rows: snapshot.rows, bytes: snapshot.bytes, findings };
             info!(rows = last.rows, bytes = last.bytes, findings, "scrub complete");
-            shown.last = Some(last);
+            snapshot.last = Some(last);
         });
         self.args.events.emit(&Event::ScrubFinished);
     }

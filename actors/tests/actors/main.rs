@@ -13,6 +13,7 @@ mod backup;
 mod commit;
 mod common;
 mod dedupe;
+mod disk_space;
 mod dispatch;
 mod edge;
 mod edge_answers;

@@ -74,6 +74,17 @@ async fn a_round_begins_soon_after_a_start_and_then_after_every_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn manual_rounds_add_no_periodic_rounds() {
+    let (bench, node) = scrubbed(1).await;
+    for _ in 0..3 {
+        node.handles().scrub.begin();
+        secs(60).await;
+    }
+    secs(3 * 3_600 + 600).await;
+    assert_eq!(events(&bench, "ScrubFinished"), 3 + 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rate_of_nothing_turns_it_off() {
     let mut bench = Bench::default();
     bench.settings.store.scrub_bytes_per_s = 0;

@@ -194,6 +194,10 @@ impl Gauges {
         self.room.set(room);
     }
 
+    pub fn set_wal_limit(&self, bytes: u64) {
+        self.room.wal_limit_bytes.set(bytes);
+    }
+
     pub(super) fn set_accepting(&self, accepting: bool) {
         self.room.set_accepting(accepting);
     }

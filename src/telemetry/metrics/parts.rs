@@ -163,6 +163,8 @@ pub(super) struct StoreSeries {
     pub(super) scrub_bytes: Counter,
     pub(super) scrub_findings: Counter,
     pub(super) scrub_rounds: Counter,
+    reclaim_steps: Counter,
+    reclaimed_bytes: Counter,
 }
 
 impl StoreSeries {
@@ -212,7 +214,22 @@ impl StoreSeries {
                 "Completed background scrubs of the store",
                 Counter::default(),
             ),
+            reclaim_steps: to.add(
+                "ankusa_store_reclaim_steps",
+                "Flushes and compactions run to return the disk space of deleted hooks",
+                Counter::default(),
+            ),
+            reclaimed_bytes: to.add(
+                "ankusa_store_reclaimed_bytes",
+                "Disk space returned by those flushes and compactions, in bytes",
+                Counter::default(),
+            ),
         }
+    }
+
+    pub(super) fn reclaimed(&self, bytes: u64) {
+        self.reclaim_steps.inc();
+        self.reclaimed_bytes.inc_by(bytes);
     }
 
     pub(super) fn reopened(&self, result: ReopenResult, took: Duration) {

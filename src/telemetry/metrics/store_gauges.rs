@@ -81,7 +81,7 @@ pub struct RoomGauges {
     /// Free space, excluding the reserve.
     pub free_bytes: u64,
     pub reserve_bytes: u64,
-    /// This and the next two are the configured limits, capped according to the size of the disk.
+    /// This and the next two are the effective limits on this disk.
     pub reserve_wanted_bytes: u64,
     pub min_free_bytes: u64,
     pub resume_free_bytes: u64,
@@ -96,6 +96,7 @@ pub(super) struct RoomSeries {
     reserve_wanted_bytes: Sampled,
     min_free_bytes: Sampled,
     resume_free_bytes: Sampled,
+    pub(super) wal_limit_bytes: Sampled,
 }
 
 impl RoomSeries {
@@ -121,6 +122,10 @@ impl RoomSeries {
             resume_free_bytes: gauge(
                 "resume_free_bytes",
                 "Effective free-space threshold at which new hooks are accepted again",
+            ),
+            wal_limit_bytes: gauge(
+                "wal_limit_bytes",
+                "WAL size above which the store flushes, scaled to the volume",
             ),
         }
     }

@@ -66,6 +66,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::ScrubRead { bytes: 5 },
         Event::ScrubFound,
         Event::ScrubFinished,
+        Event::StoreReclaimed { bytes: 31 },
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
         Event::BreakerMoved { sink: "http", state: "open" },
@@ -103,6 +104,7 @@ fn every_series_comes_out_as_documented() {
         running_compactions: 20,
         running_flushes: 21,
     });
+    metrics.gauges.set_wal_limit(32);
     metrics.gauges.set_room(RoomGauges {
         accepting: true,
         free_bytes: 22,

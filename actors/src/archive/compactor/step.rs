@@ -30,6 +30,7 @@ use crate::model::keys::{HookKey, META_ARCHIVE_UPLOAD, SegmentKey};
 use crate::model::ops::Ops;
 use crate::ports::{ArchiveEvent, BlobError, Lane};
 use crate::queue::reclaim;
+use crate::store::Demand;
 
 /// Hooks read in one call of the store.
 const READ_HOOKS: usize = 4_096;
@@ -79,7 +80,11 @@ impl CompactorState {
         let is_full = self.backlog.is_full(config.roll_bytes);
         let is_ready = match partial {
             Partial::Wait => is_full,
-            Partial::WhenDue => is_full || self.backlog.has_waited(config.roll_ms),
+            Partial::WhenDue => {
+                // On a full disk no more hooks arrive to fill the segment, and its hooks hold space until it is written.
+                let is_disk_full = !store.state().accepting && self.backlog.first().is_some();
+                is_full || is_disk_full || self.backlog.has_waited(config.roll_ms)
+            }
             Partial::Flush(through) => self.backlog.first().is_some_and(|first| first <= through),
         };
         let owed = match &retry {
@@ -87,6 +92,10 @@ impl CompactorState {
             None if is_ready => self.backlog.owed.clone(),
             None => return Ok(Step::Idle),
         };
+        let bytes = owed.iter().map(|(_, value)| u64::from(value.size)).sum();
+        if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
+            return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
+        }
         let hooks = self.read_hooks(&owed).await?;
         let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
         match (encoded, retry) {

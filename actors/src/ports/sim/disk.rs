@@ -78,6 +78,8 @@ struct State {
     slow: BTreeMap<SimOp, Duration>,
     counts: SimCounts,
     room: Room,
+    /// The number of the open in which a compaction failed.
+    compaction_failed_in: Option<u64>,
 }
 
 impl State {
@@ -139,6 +141,17 @@ impl SimDisk {
     /// disk, and has no effect.
     pub fn resize(&self, free_bytes: u64, total_bytes: u64) {
         self.state().room.resize(free_bytes, total_bytes);
+    }
+
+    /// Reports a failed compaction in the statistics, until the next open.
+    pub fn fail_compaction(&self) {
+        let mut state = self.state();
+        state.compaction_failed_in = Some(state.opened);
+    }
+
+    pub(super) fn background_errors(&self) -> u64 {
+        let state = self.state();
+        u64::from(state.compaction_failed_in == Some(state.opened))
     }
 
     pub fn room(&self) -> DiskRoom {

@@ -15,18 +15,25 @@ use crate::model::digest::hex;
 use crate::model::failure::FailureClass;
 use crate::ports::{
     BlobError, BlobSource, Checkpoint, Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane,
-    Look, Moment, OpenError, Page, Scan, StoreStats, Verified,
+    Look, Moment, OpenError, Page, Scan, SharedVolume, StoreStats, Verified,
 };
 
 /// Opens databases on one disk.
 #[derive(Clone, Debug)]
 pub struct SimEngine {
     disk: Arc<SimDisk>,
+    shared_volume: SharedVolume,
 }
 
 impl SimEngine {
     pub fn on(disk: &Arc<SimDisk>) -> Self {
-        Self { disk: Arc::clone(disk) }
+        Self { disk: Arc::clone(disk), shared_volume: SharedVolume::default() }
+    }
+
+    /// Reports these object stores as being on the disk. Their objects use none of its space.
+    #[must_use]
+    pub fn sharing_volume(self, shared_volume: SharedVolume) -> Self {
+        Self { shared_volume, ..self }
     }
 }
 
@@ -52,6 +59,10 @@ impl Engine for SimEngine {
 
     async fn room(&self) -> Result<DiskRoom, KvError> {
         Ok(self.disk.room())
+    }
+
+    fn shared_volume(&self) -> SharedVolume {
+        self.shared_volume
     }
 
     async fn set_reserve(&self, bytes: u64) -> Result<(), KvError> {
@@ -150,6 +161,7 @@ impl Kv for SimKv {
 
     async fn stats(&self) -> Result<StoreStats, KvError> {
         self.disk.pass_read().await;
+        let background_errors = self.disk.background_errors();
         self.disk.read(self.open, "stats", |image| {
             let rows = |cf| u64::try_from(image.family(cf).len()).unwrap_or(u64::MAX);
             let bytes = |(key, value): (&Vec<u8>, &Vec<u8>)| key.len() + value.len();
@@ -159,6 +171,7 @@ impl Kv for SimKv {
                 hooks: rows(Cf::Hooks),
                 deliveries: rows(Cf::Deliveries),
                 disk_bytes: u64::try_from(disk_bytes).unwrap_or(u64::MAX),
+                background_errors,
                 ..StoreStats::default()
             }
         })

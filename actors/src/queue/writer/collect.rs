@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::WriterState;
-use crate::queue::writer_handle::CommitBatch;
+use crate::queue::writer_handle::{CommitBatch, CommitEntry};
 
 /// A group at least this large makes the next one wait for its callers.
 const LARGE_GROUP_HOOKS: usize = 64;
@@ -26,6 +26,17 @@ impl WriterState {
             self.linger(&mut batches, &mut hooks, &mut bytes).await;
         }
         batches
+    }
+
+    /// Drops the hooks that do not fit on the disk, which rejects them.
+    pub(super) async fn reject_without_space(&mut self, entries: &mut Vec<CommitEntry>) {
+        let bytes = entries.iter().map(|entry| entry.value.len()).sum();
+        let mut granted = self.space.grant(&self.args.store, bytes).await;
+        entries.retain(|entry| {
+            let rest = granted.checked_sub(entry.value.len());
+            granted = rest.unwrap_or(granted);
+            rest.is_some()
+        });
     }
 
     fn take_up_to_caps(

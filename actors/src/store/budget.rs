@@ -1,0 +1,67 @@
+//! Checks for free disk space before a large write.
+//!
+//! The Store polls the disk four times per second, but a fast disk can fill up between two polls. An actor that writes
+//! hooks therefore counts its bytes against the last measurement, and requests a new one when they could reach the floor.
+
+use std::time::Duration;
+
+use ractor::rpc::CallResult;
+
+use super::room::{Demand, MAX_HOOK_COPIES};
+use super::{StoreHandle, StoreMsg};
+
+/// The longest wait for a measurement. The Store does not respond during a reopen.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The disk space that one actor may use without a new measurement.
+#[derive(Debug)]
+pub(crate) struct SpaceBudget {
+    bytes: u64,
+}
+
+impl Default for SpaceBudget {
+    fn default() -> Self {
+        Self { bytes: u64::MAX }
+    }
+}
+
+impl SpaceBudget {
+    /// Returns how many of `bytes` of new hooks may be written. Far from the floor, it sends no message and does not wait.
+    pub(crate) async fn grant(&mut self, store: &StoreHandle, bytes: usize) -> usize {
+        let cost = (bytes as u64).saturating_mul(MAX_HOOK_COPIES);
+        if let Some(rest) = self.bytes.min(above_floor(store)).checked_sub(cost) {
+            self.bytes = rest;
+            return bytes;
+        }
+        let granted = store.space_for(Demand::Hooks(bytes as u64)).await;
+        self.bytes = above_floor(store).saturating_sub(cost);
+        // The store may have closed meanwhile, and a write to a closed store would have to be fenced.
+        if store.state().open { usize::try_from(granted).unwrap_or(bytes) } else { 0 }
+    }
+}
+
+/// Returns the free space above the floor at the last measurement.
+fn above_floor(store: &StoreHandle) -> u64 {
+    let state = store.state();
+    let floor = state.limits.min_free_bytes;
+    let room = state.room.filter(|_| floor > 0);
+    room.map_or(u64::MAX, |room| state.limits.usable_bytes(&room).saturating_sub(floor))
+}
+
+impl StoreHandle {
+    /// Measures the disk, and returns whether all of `demand` fits.
+    pub(crate) async fn has_space_for(&self, demand: Demand) -> bool {
+        self.space_for(demand).await == demand.bytes()
+    }
+
+    /// Returns the part of `demand` that fits. Without a measurement that is all of it: a failed write then reveals a
+    /// full disk.
+    async fn space_for(&self, demand: Demand) -> u64 {
+        let Some(store) = self.slot().get() else { return demand.bytes() };
+        let message = |reply| StoreMsg::Space { demand, reply };
+        match store.call(message, Some(MEASURE_TIMEOUT)).await {
+            Ok(CallResult::Success(bytes)) => bytes,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => demand.bytes(),
+        }
+    }
+}

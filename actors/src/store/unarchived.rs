@@ -1,0 +1,65 @@
+//! Tracks the space that the archive will need for the hooks it has not written yet.
+//!
+//! Archive obligations are added and cleared in seq order. Each one is therefore read once, into the sum of a chunk, and a
+//! chunk is dropped when its last obligation is gone. The total is accurate to one chunk.
+
+use std::collections::VecDeque;
+
+use super::{StoreHandle, scan};
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::{ArchiveKey, ArchiveValue};
+use crate::ports::KvError;
+
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// An upper bound for a hook's framing in a segment and its entry in the segment's index.
+const OVERHEAD_BYTES: u64 = 128;
+
+/// Limits of one update. A larger backlog takes several updates.
+const PAGE_ROWS: usize = 4_096;
+const MAX_PAGES: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Unarchived {
+    /// The last seq and the bytes of each chunk, oldest first.
+    chunks: VecDeque<(Seq, u64)>,
+    read_through: Seq,
+}
+
+impl Unarchived {
+    pub(super) fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Reads the changes since the last update. Can be cancelled at any await.
+    pub(super) async fn update(&mut self, store: &StoreHandle) -> Result<(), KvError> {
+        while let Some(&(last, _)) = self.chunks.front()
+            && store.get(Cf::Index, &ArchiveKey(last).encode())?.is_none()
+        {
+            self.chunks.pop_front();
+        }
+        for _ in 0..MAX_PAGES {
+            let range = ArchiveKey::after(self.read_through);
+            let page = store.scan(scan(Cf::Index, range, PAGE_ROWS)).await?;
+            for (key, value) in &page.pairs {
+                if let Some((key, value)) = ArchiveKey::decode(key).zip(ArchiveValue::decode(value))
+                {
+                    self.add(key.0, u64::from(value.size) + OVERHEAD_BYTES);
+                }
+            }
+            if !page.more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, seq: Seq, bytes: u64) {
+        self.read_through = seq;
+        match self.chunks.back_mut() {
+            Some(chunk) if chunk.1 < CHUNK_BYTES => *chunk = (seq, chunk.1 + bytes),
+            Some(_) | None => self.chunks.push_back((seq, bytes)),
+        }
+    }
+}
