@@ -143,9 +143,9 @@ mod tests {
     }
 
     #[derive(Clone, Default)]
-    struct Heard(Arc<Mutex<Vec<u8>>>);
+    struct Captured(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Heard {
+    impl Write for Captured {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -158,7 +158,7 @@ mod tests {
 
     /// Captures the node's log output during `work`, without timestamps.
     fn captured(work: impl FnOnce()) -> Vec<String> {
-        let captured = Heard::default();
+        let captured = Captured::default();
         let writer = captured.clone();
         let layer =
             fmt::layer().with_writer(move || writer.clone()).with_ansi(false).without_time();

@@ -236,7 +236,7 @@ impl RestoreDir for RestoreDirectory {
         let (marker, keep) = (RestoreMarker::of(manifest), keep.clone());
         self.run(move |path| {
             mark_and_clear(path, &marker, &keep)?;
-            let free = room::look(path, 0)?.free_bytes;
+            let free = room::measure(path, 0)?.usage.room.free_bytes;
             if free < needed {
                 let why = format!("the restore needs {needed} free bytes, and the disk has {free}");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));

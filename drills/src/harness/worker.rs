@@ -52,6 +52,19 @@ impl Worker {
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
             .await
             .or_cannot("listen as the sink")?;
+        Self::on(listener, seed, journal, delay_ms)
+    }
+
+    /// Like [`Self::slow`], on the caller's listener.
+    ///
+    /// # Errors
+    /// The listener has no address.
+    pub fn on(
+        listener: TcpListener,
+        seed: u64,
+        journal: Arc<Journal>,
+        delay_ms: Range<u64>,
+    ) -> Result<Self, CannotInject> {
         let port = listener.local_addr().or_cannot("listen as the sink")?.port();
         let accepting = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

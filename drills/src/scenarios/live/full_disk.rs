@@ -1,10 +1,12 @@
-//! Fills a 192 MiB disk under load, then frees the space. In every third round the node is killed and restarted while the
-//! disk is full.
+//! Fills a 192 MiB disk with a foreign file under load, then frees the space. In every third round the node is killed and
+//! restarted while the disk is full. For every three such rounds, [`backlog`] then fills two disks with hooks.
 //!
 //! While the disk is full, hooks are rejected, every client gets a response, `/ready` reports `no_space` and the failure
 //! metrics rise. Once space is freed, the node accepts hooks without intervention. A start on the full disk either
 //! succeeds or fails with the reason; if it succeeds, the node accepts hooks after space is freed, without another
 //! restart. No acked hook is lost.
+
+mod backlog;
 
 use std::time::{Duration, Instant};
 
@@ -37,22 +39,22 @@ const FULL_MS: std::ops::Range<u64> = 1_000..3_000;
 
 /// Timeouts for the first rejection, and for `/ready` to report the reason. They only detect hangs.
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
-const TOLD_WITHIN: Duration = Duration::from_secs(20);
+const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Time allowed for a node started on the full disk to become ready or exit.
-const MAKES_OF_IT: Duration = Duration::from_secs(4);
+const BOOT_WITHIN: Duration = Duration::from_secs(4);
 
 /// Target time from freeing the space to accepting hooks again.
-const BAR_RESUME: Duration = Duration::from_secs(2);
+const RESUME_TARGET: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Figures {
-    slowest_told: Duration,
+    slowest_report: Duration,
     slowest_resume: Duration,
     slowest_answer: Duration,
     refused_while_full: usize,
     acked_while_full: usize,
-    resumed_within_bar: u64,
+    resumed_within_target: u64,
     booted_full: u64,
     refused_to_boot_full: u64,
 }
@@ -84,12 +86,16 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
             node = fill_once(&mut stage, alive, &disk, rounds, &mut figures).await?;
         }
         let report = &mut stage.report;
-        report.count("slowest_ready_503_ms", millis(figures.slowest_told));
+        let backlog = backlog::run((2 * rounds).div_ceil(3), report).await?;
+        report.count("backlog_acked", backlog.acked);
+        report.count("backlog_slowest_resume_ms", millis(backlog.slowest_resume));
+        report.count("backlog_slowest_reclaim_ms", millis(backlog.slowest_reclaim));
+        report.count("slowest_ready_503_ms", millis(figures.slowest_report));
         report.count("slowest_resume_ms", millis(figures.slowest_resume));
         report.count("slowest_answer_while_full_ms", millis(figures.slowest_answer));
         report.count("refused_while_full", figures.refused_while_full);
         report.count("acked_while_full", figures.acked_while_full);
-        report.count("resumed_within_2_s", figures.resumed_within_bar);
+        report.count("resumed_within_2_s", figures.resumed_within_target);
         report.count("booted_full", figures.booted_full);
         report.count("refused_to_boot_full", figures.refused_to_boot_full);
         Ok(stage.conclude(rounds))
@@ -112,11 +118,13 @@ async fn fill_once(
         return Ok(None);
     }
     stage.rest().await;
-    let before = counted(&node).await?;
+    let before = no_space_failures(&node).await?;
     let filler = disk.fill()?;
-    let full = fullness(stage, &filler, &place).await?;
-    match watch.wait_for(full, TOLD_WITHIN, says_no_space).await {
-        Some(told) => figures.slowest_told = figures.slowest_told.max(told.duration_since(full)),
+    let full = wait_until_full(stage, &filler, &place).await?;
+    match watch.wait_for(full, REPORTED_WITHIN, is_no_space).await {
+        Some(told) => {
+            figures.slowest_report = figures.slowest_report.max(told.duration_since(full))
+        }
         None => stage
             .report
             .violated_by(format!("{place}: /ready did not say no_space: {:?}", watch.told(full))),
@@ -142,7 +150,7 @@ async fn fill_once(
     };
     let resumed = stage.takes_hooks_again(&place, freed).await.unwrap_or(AGAIN_WITHIN);
     figures.slowest_resume = figures.slowest_resume.max(resumed);
-    figures.resumed_within_bar += u64::from(resumed <= BAR_RESUME);
+    figures.resumed_within_target += u64::from(resumed <= RESUME_TARGET);
     if watch.wait_for(freed, AGAIN_WITHIN, |said| *said == Said::Ready).await.is_none() {
         stage.report.violated_by(format!("{place}: /ready stays {:?}", watch.told(full)));
     }
@@ -152,13 +160,13 @@ async fn fill_once(
         stage.report.violated_by(format!("{place}: {left_waiting} clients were left waiting"));
     }
     if !restarts {
-        judge_series(stage, &node, before, &place).await?;
+        check_metrics(stage, &node, before, &place).await?;
     }
     Ok(Some(node))
 }
 
 /// Waits until the disk is full and a hook has been rejected. Returns the time at which the disk became full.
-async fn fullness(
+async fn wait_until_full(
     stage: &mut Stage,
     filler: &crate::disks::tiny_disk::Filler,
     place: &str,
@@ -200,13 +208,13 @@ async fn restart_full(
             return Ok(None);
         }
     };
-    let Some(status) = node.ended(MAKES_OF_IT).await? else {
+    let Some(status) = node.ended(BOOT_WITHIN).await? else {
         figures.booted_full += 1;
         return Ok(Some(node));
     };
     figures.refused_to_boot_full += 1;
     let said = node.log_tail();
-    if status.code() != Some(1) || !says_why(&said) {
+    if status.code() != Some(1) || !names_the_cause(&said) {
         stage.report.violated_by(format!(
             "{place}: on the full disk it ended with {status} and without the reason; it said last:\n{said}"
         ));
@@ -215,31 +223,31 @@ async fn restart_full(
 }
 
 /// Returns whether the log names lack of disk space as the cause.
-fn says_why(log: &str) -> bool {
+fn names_the_cause(log: &str) -> bool {
     ["no_space", "No space left", "no space", "disk is full"]
         .iter()
         .any(|words| log.contains(words))
 }
 
-fn says_no_space(said: &Said) -> bool {
+fn is_no_space(said: &Said) -> bool {
     matches!(said, Said::NotReady(Some(reason)) if reason == "no_space")
 }
 
 /// Returns the number of `no_space` write failures. Reopens are not checked: on a disk that fills slowly, hooks are
 /// rejected before a write fails, so a reopen may never be needed.
-async fn counted(node: &Node) -> Result<f64, CannotInject> {
+async fn no_space_failures(node: &Node) -> Result<f64, CannotInject> {
     let series = node.series().await?;
     let labels = [("class", "no_space")];
     Ok(series.sum("ankusa_store_write_failures_total", &labels).unwrap_or(0.0))
 }
 
-async fn judge_series(
+async fn check_metrics(
     stage: &mut Stage,
     node: &Node,
     before: f64,
     place: &str,
 ) -> Result<(), CannotInject> {
-    if counted(node).await? <= before {
+    if no_space_failures(node).await? <= before {
         stage
             .report
             .violated_by(format!("{place}: the metrics count no failed writes of no_space"));
@@ -253,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_refusal_names_what_there_is_none_of() {
-        assert!(says_why("cannot start: no_space: IO error: No space left on device"));
-        assert!(!says_why("cannot start: corruption"));
+        assert!(names_the_cause("cannot start: no_space: IO error: No space left on device"));
+        assert!(!names_the_cause("cannot start: corruption"));
     }
 }
