@@ -170,10 +170,10 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "full_disk",
-        what: "192 MiB filled under load and freed, a restart while full: refused meanwhile, taken again by itself, nothing lost",
+        what: "a disk filled by a foreign file, then by the backlog: hooks are rejected, none is lost, the space returns and the node resumes by itself",
         cycles_are: "rounds",
         needs: Needs::UserNamespace,
-        ci: Some(Ci { form: Form::DEFAULT, budget_s: 40 }),
+        ci: Some(Ci { form: Form::DEFAULT, budget_s: 80 }),
         canaries: &[],
         canary_form: Form::DEFAULT,
         run: full_disk::run,

@@ -59,11 +59,10 @@ pub(super) async fn start(
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
-    let engine =
-        engine(config, &store, is_first_boot).await?.with_events(Arc::clone(&metrics) as _);
+    let engine = engine(config, &store, is_first_boot).await?;
     let ports = Ports {
         cpu: Arc::new(cpu),
-        engine: Arc::new(engine),
+        engine: Arc::new(engine.with_events(Arc::clone(&metrics) as _)),
         clock: Arc::clone(&clock),
         entropy: Arc::clone(&entropy),
         events: Arc::clone(&metrics) as _,
