@@ -353,11 +353,13 @@ dispatch:
   # Concurrent attempts per sink of a source, 1 to concurrency; null for no limit other than the tenant's share. A high
   # limit sends many concurrent requests to a slow sink; with a low one it never catches up.
   sink_concurrency: null
-  # Consecutive failures that open a sink's circuit breaker, 0 to 1000000; 0 disables the breaker.
+  # Distinct hooks whose consecutive failures open a sink's circuit breaker, 0 to 1000000. 0 disables the breaker, and the
+  # pause after a throttle.
   breaker_failures: 5
-  # Time that the circuit breaker first stays open, in milliseconds, > 0. It doubles after each failed probe.
+  # The wait between probes starts at one second and doubles up to this, in milliseconds, > 0.
   breaker_open_ms: 30000
-  # Maximum open time, in milliseconds, >= breaker_open_ms. A recovered sink can go unnoticed for this long.
+  # In a long outage the wait grows further, to a tenth of the outage, up to this, in milliseconds, >= breaker_open_ms. Also
+  # the longest pause after a throttle.
   breaker_max_open_ms: 300000
   # The wait before attempt n + 1 is min(base_ms * 2^(n-1), max_ms).
   retry:
@@ -461,7 +463,7 @@ sources:
         # Sent with every delivery. Default: none.
         headers: {x-environment: production}
         # Timeout of one attempt, in milliseconds, 1 to 600000. A short timeout repeats deliveries that the worker did
-        # accept; a long one holds a slot.
+        # accept; a long one holds a slot. dispatch.attempt_timeout_ms ends an attempt earlier if it is smaller.
         timeout_ms: 5000
         # Signs every delivery (Standard Webhooks): whsec_ followed by base64, or any string. A list of 1 to 8 signs with
         # each.
@@ -486,6 +488,19 @@ sources:
           # A client certificate, followed by its intermediates, and its unencrypted key. Set both or neither.
           cert_file: null
           key_file: null
+        # Concurrent attempts to this sink, 1 to 1000000. The limits under dispatch also apply. null sets no further limit.
+        concurrency: null
+        # Attempts per second, including retries. Default: no limit.
+        rate_limit:
+          # Above 0; may be fractional. Required.
+          rate: 100
+          # Attempts that may start together, > 0. null is a tenth of rate, rounded up.
+          burst: null
+        # Statuses, 300 to 599, that dead-letter a delivery immediately; all others are retried. Behind a router that
+        # returns 401, 403 or 404 during a deploy, use [400, 410, 413, 422].
+        permanent_statuses: [400, 401, 403, 404, 410, 413, 422]
+        # Each key given here replaces that key of dispatch.retry for this sink. Waits are at most 86400000 milliseconds.
+        retry: {base_ms: 100, max_ms: 300000, max_attempts: 84, jitter: true}
   stripe:
     verify:
       type: stripe

@@ -36,6 +36,8 @@ use serde::{Deserialize, Serialize};
 
 use ankusa_actors::dispatch::DispatchConfig;
 use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
+use ankusa_actors::model::sink_policy::timeout_conflict;
+use ankusa_actors::model::sink_spec::SinkSpec;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::verify::VerifyType;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
@@ -183,6 +185,13 @@ impl Config {
                     "sources.{id} requires a client certificate, but none is requested without \
                      http.tls.client_ca_file: all of its hooks are rejected"
                 ));
+            }
+        }
+        for (id, source) in &self.sources {
+            for (index, sink) in source.sinks.iter().enumerate() {
+                let SinkSpec::Http(sink) = sink else { continue };
+                let conflict = timeout_conflict(sink.timeout_ms, self.dispatch.attempt_timeout_ms);
+                warnings.extend(conflict.map(|text| format!("sources.{id}.sinks[{index}].{text}")));
             }
         }
         let without_dedupe: Vec<&str> = self

@@ -3,12 +3,12 @@
 //! The file is validated against this table before serde sees it, so that all errors are reported together and in one
 //! format. `tests/config/file.rs` checks that the table, the structs and `config/reference.yml` agree.
 
+mod sinks;
 mod stores;
 
 use std::sync::LazyLock;
 
 use ankusa_actors::model::rate_limit::{MAX_BYTES_BURST, MAX_BYTES_RATE, MAX_HOOKS};
-use ankusa_actors::model::sink_spec::{MAX_RESPONSE_BYTES, MAX_TIMEOUT_MS};
 
 pub(super) use stores::STORES;
 
@@ -83,11 +83,11 @@ const fn over_zero(max: u64) -> Kind {
 
 /// Every leaf key. In a pattern, `*` matches any name and `[]` matches any list index.
 pub static KEYS: LazyLock<Vec<(String, Kind)>> = LazyLock::new(|| {
-    let own = OWN_KEYS.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
+    let own = OWN_KEYS.iter().chain(sinks::KEYS).map(|(key, kind)| ((*key).to_owned(), *kind));
     own.chain(stores::keys()).collect()
 });
 
-/// All keys except those in the module `stores`.
+/// All keys except those in the modules `sinks` and `stores`.
 #[rustfmt::skip]
 const OWN_KEYS: &[(&str, Kind)] = &[
     ("node.roles[]", Kind::Word(&["edge", "dispatch", "storage"])),
@@ -282,20 +282,6 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("sources.*.store_headers.drop_query[]", Kind::Text),
     ("sources.*.trust_url_tenant", Kind::Flag),
     ("sources.*.rate_limit", Kind::Limit),
-    ("sources.*.sinks[].type", Kind::Word(&["http", "log"])),
-    ("sources.*.sinks[].name", Kind::Text),
-    ("sources.*.sinks[].url", Kind::Secret),
-    ("sources.*.sinks[].enabled", Kind::Flag),
-    ("sources.*.sinks[].method", Kind::Word(&["post", "put", "patch"])),
-    ("sources.*.sinks[].headers.*", Kind::Secret),
-    ("sources.*.sinks[].timeout_ms", over_zero(MAX_TIMEOUT_MS)),
-    ("sources.*.sinks[].secret", Kind::Secrets),
-    ("sources.*.sinks[].allow_unsigned", Kind::Flag),
-    ("sources.*.sinks[].max_response_bytes", Kind::Whole { min: 0, max: MAX_RESPONSE_BYTES as u64 }),
-    ("sources.*.sinks[].ordered", Kind::Ordered),
-    ("sources.*.sinks[].tls.ca_file", Kind::TextOrNull),
-    ("sources.*.sinks[].tls.cert_file", Kind::TextOrNull),
-    ("sources.*.sinks[].tls.key_file", Kind::TextOrNull),
 ];
 
 /// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.

@@ -16,7 +16,8 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
 use url::{Position, Url};
 
-use ankusa_actors::model::http_answer::Verdict;
+use ankusa_actors::model::http_answer::{PERMANENT_STATUSES, Verdict};
+use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::sink_spec::{HTTP_MODULE, HttpSinkMethod, HttpSinkSpec, SinkSpecError};
 use ankusa_actors::ports::{Clock, Delivery, Outcome, Sink};
 
@@ -42,6 +43,8 @@ pub struct HttpSink {
     headers: SinkHeaders,
     timeout_ms: u64,
     max_response_bytes: usize,
+    permanent_statuses: Vec<u16>,
+    policy: SinkPolicy,
     /// The reason why the egress rules deny the URL, if they do.
     denied: Option<String>,
     clock: Arc<dyn Clock>,
@@ -89,6 +92,12 @@ impl HttpSink {
             headers,
             timeout_ms: spec.timeout_ms,
             max_response_bytes: spec.max_response_bytes,
+            permanent_statuses: spec
+                .permanent_statuses
+                .as_deref()
+                .unwrap_or(&PERMANENT_STATUSES)
+                .to_vec(),
+            policy: spec.policy()?,
             denied,
             clock: outbound.clock(),
         })
@@ -117,7 +126,12 @@ impl HttpSink {
     fn outcome(&self, response: &Response<Incoming>) -> Outcome {
         let status = response.status().as_u16();
         let retry_after = response.headers().get(RETRY_AFTER).map(HeaderValue::as_bytes);
-        match Verdict::new(status, retry_after, self.clock.now_ms()) {
+        match Verdict::with_permanent(
+            &self.permanent_statuses,
+            status,
+            retry_after,
+            self.clock.now_ms(),
+        ) {
             Verdict::Delivered => Outcome::Ok,
             Verdict::Permanent => Outcome::Permanent(status_reason(status)),
             Verdict::RetryAfter { ms } => Outcome::RetryAfter { ms, reason: status_reason(status) },
@@ -138,6 +152,19 @@ impl Sink for HttpSink {
 
     fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    fn policy(&self) -> SinkPolicy {
+        self.policy
+    }
+
+    /// A 429, or a 503 with `Retry-After`. With any other status, `Retry-After` concerns only that hook.
+    fn is_throttle(&self, outcome: &Outcome) -> bool {
+        match outcome {
+            Outcome::Retry(reason) => *reason == status_reason(429),
+            Outcome::RetryAfter { reason, .. } => [429, 503].map(status_reason).contains(reason),
+            Outcome::Ok | Outcome::Permanent(_) => false,
+        }
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {

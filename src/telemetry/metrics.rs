@@ -263,6 +263,7 @@ impl Events for Metrics {
             Event::ScrubFinished => _ = store.scrub_rounds.inc(),
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),
             Event::Delivered { sink, result, took } => dispatch.delivered(sink, result, took),
+            Event::DeliveryLimited { sink, reason } => dispatch.limited(sink, reason),
             Event::BreakerMoved { sink, state } => dispatch.breaker_moved(sink, state),
             Event::HeadersDropped { reason, headers } => self.sink_headers.dropped(reason, headers),
             Event::DeadLettered { source_id, sink } => {

@@ -33,11 +33,13 @@ pub struct DispatchConfig {
     /// Concurrent attempts to one sink of one source, 1 to `concurrency`, or `null` for `concurrency`. A sink never gets
     /// more than its tenant's share of the slots that others are not using.
     pub sink_concurrency: Option<usize>,
-    /// Consecutive failures, not counting permanent ones, that open a sink's circuit breaker; 0 disables the breaker.
+    /// The number of distinct hooks whose consecutive failures open a sink's circuit breaker. Permanent failures and
+    /// throttles do not count. 0 disables the breaker, and the pause after a throttle.
     pub breaker_failures: u32,
-    /// The first open period, in milliseconds, > 0. It doubles after each failed probe.
+    /// The wait between probes starts at one second and doubles up to this, in milliseconds, > 0.
     pub breaker_open_ms: u64,
-    /// The longest open period, in milliseconds, >= `breaker_open_ms`. Detecting a sink's recovery can take this long.
+    /// In a long outage the wait grows further, to a tenth of the outage, up to this, in milliseconds, >=
+    /// `breaker_open_ms`. Also the longest pause after a throttle.
     pub breaker_max_open_ms: u64,
     pub retry: RetryConfig,
     pub tenants: ShareConfig,
@@ -68,7 +70,7 @@ impl DispatchConfig {
         self.max_stalled.unwrap_or_else(|| self.concurrency.saturating_mul(STALLED_PER_SLOT)).max(1)
     }
 
-    /// The longest delay that backoff, `Retry-After` or a circuit breaker can give a row, in milliseconds.
+    /// The longest delay that `retry`, `Retry-After` or a circuit breaker can give a row, in milliseconds.
     pub(super) fn longest_wait_ms(&self) -> u64 {
         self.retry.max_ms.max(self.breaker_max_open_ms).max(RETRY_AFTER_MAX_MS)
     }

@@ -10,7 +10,7 @@
 //!   slow attempt is *stalled*: it releases its slot and keeps running.
 //! * **Settle** (`settle`): the result becomes an *outcome*, and outcomes are written in batches. A delivered
 //!   row is deleted; a failed one is scheduled for a retry or dead-lettered. If the sink's circuit breaker is open, the row
-//!   is *parked*: rescheduled without using an attempt.
+//!   is *parked*: rescheduled without using an attempt. So is a *deferred* row, for which a rate-limited sink has no capacity.
 //!
 //! Claims find rows through *active markers*, index keys that record that a tenant may have rows due in a given second. A
 //! *watermark* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.

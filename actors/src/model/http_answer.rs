@@ -1,5 +1,8 @@
 //! Maps a worker's HTTP response to the outcome of a delivery attempt.
 
+/// The default of a sink's `permanent_statuses`.
+pub const PERMANENT_STATUSES: [u16; 7] = [400, 401, 403, 404, 410, 413, 422];
+
 /// The outcome of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -17,9 +20,19 @@ impl Verdict {
     /// Classifies a status and the response's first `Retry-After`. Redirects are never followed, so they are retried like
     /// any other failure, as is every unlisted status.
     pub fn new(status: u16, retry_after: Option<&[u8]>, now_ms: u64) -> Self {
+        Self::with_permanent(&PERMANENT_STATUSES, status, retry_after, now_ms)
+    }
+
+    /// Like [`Verdict::new`], with a sink's own list of permanent statuses.
+    pub fn with_permanent(
+        permanent: &[u16],
+        status: u16,
+        retry_after: Option<&[u8]>,
+        now_ms: u64,
+    ) -> Self {
         match status {
             200..=299 => Self::Delivered,
-            400 | 401 | 403 | 404 | 410 | 413 | 422 => Self::Permanent,
+            _ if permanent.contains(&status) => Self::Permanent,
             408 | 429 | 500..=599 => {
                 match retry_after.and_then(|value| retry_after_ms(value, now_ms)) {
                     Some(ms) => Self::RetryAfter { ms },

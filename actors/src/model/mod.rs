@@ -33,6 +33,7 @@ pub mod retry;
 pub mod route;
 pub mod sink_binding;
 pub mod sink_change;
+pub mod sink_policy;
 pub mod sink_spec;
 pub mod source;
 pub mod standard_webhooks;

@@ -7,12 +7,14 @@ mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::secret::SinkSecret;
 pub use self::tls::SinkTls;
 use super::ordering::{self, OrderBy};
+use super::sink_policy::{MAX_COUNT, MAX_RETRY_MS, SinkPolicy, SinkRateLimit, SinkRetry};
 use super::standard_webhooks::Signer;
 
 /// The maximum number of signing secrets per sink. Each signs every delivery.
@@ -23,6 +25,8 @@ pub const MAX_HEADERS: usize = 64;
 pub const MAX_TIMEOUT_MS: u64 = 600_000;
 /// The maximum of a sink's `max_response_bytes`.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// The statuses that `permanent_statuses` may contain.
+pub const FAILURE_STATUSES: RangeInclusive<u16> = 300..=599;
 
 /// The module atom that delivery rows store for an `http` sink.
 pub const HTTP_MODULE: &str = "Elixir.Ankusa.Sink.Http";
@@ -32,6 +36,7 @@ pub const LOG_MODULE: &str = "Elixir.Ankusa.Sink.Log";
 /// A sink, by its `type`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "boxing would change the public API")]
 pub enum SinkSpec {
     Log(LogSinkSpec),
     Http(HttpSinkSpec),
@@ -134,6 +139,16 @@ pub struct HttpSinkSpec {
     /// A private certificate authority and a client certificate, for an `https://` URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<SinkTls>,
+    /// The limit of concurrent attempts, 1 to [`MAX_COUNT`]. The limits of the `dispatch` section also apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<SinkRateLimit>,
+    /// The statuses that dead-letter a delivery immediately, instead of [`super::http_answer::PERMANENT_STATUSES`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permanent_statuses: Option<Vec<u16>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry: Option<SinkRetry>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,6 +199,10 @@ impl HttpSinkSpec {
             max_response_bytes: default_max_response_bytes(),
             ordered: None,
             tls: None,
+            concurrency: None,
+            rate_limit: None,
+            permanent_statuses: None,
+            retry: None,
         }
     }
 
@@ -205,7 +224,49 @@ impl HttpSinkSpec {
         if self.headers.len() > MAX_HEADERS {
             return Err(SinkSpecError::new("headers", format!("must be at most {MAX_HEADERS}")));
         }
-        Ok(())
+        let statuses = self.permanent_statuses.as_deref().unwrap_or_default();
+        for (index, status) in statuses.iter().enumerate() {
+            let problem = if !FAILURE_STATUSES.contains(status) {
+                format!("must be 300 to 599, got {status}")
+            } else if statuses.iter().take(index).any(|earlier| earlier == status) {
+                format!("{status} is listed twice")
+            } else {
+                continue;
+            };
+            return Err(SinkSpecError::new(format!("permanent_statuses[{index}]"), problem));
+        }
+        self.policy().map(|_| ())
+    }
+
+    /// Builds the settings that dispatch applies.
+    ///
+    /// # Errors
+    ///
+    /// The first of their keys that is out of bounds.
+    pub fn policy(&self) -> Result<SinkPolicy, SinkSpecError> {
+        let retry = self.retry.unwrap_or_default();
+        for (key, value, min, max) in [
+            ("concurrency", self.concurrency.map(u64::from), 1, MAX_COUNT.into()),
+            ("retry.base_ms", retry.base_ms, 1, MAX_RETRY_MS),
+            ("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1), MAX_RETRY_MS),
+            ("retry.max_attempts", retry.max_attempts.map(u64::from), 1, MAX_COUNT.into()),
+        ] {
+            if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
+                return Err(SinkSpecError::new(
+                    key,
+                    format!("must be {min} to {max}, got {value}"),
+                ));
+            }
+        }
+        let rate_limit = self.rate_limit.map_or(Ok(None), SinkRateLimit::limiter);
+        Ok(SinkPolicy {
+            concurrency: self.concurrency.and_then(|limit| usize::try_from(limit).ok()),
+            rate_limit: rate_limit.map_err(|error| {
+                SinkSpecError::new(format!("rate_limit.{}", error.field), error.text)
+            })?,
+            retry,
+            timeout_ms: Some(self.timeout_ms),
+        })
     }
 
     /// Builds the signer for the sink's deliveries. Returns `None` if it has no secret and may send unsigned.

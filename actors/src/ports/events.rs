@@ -260,6 +260,11 @@ pub enum Event<'a> {
         result: DeliveryResult,
         took: Duration,
     },
+    /// A delivery waited for a limit of its sink, or was `deferred` because too many were waiting.
+    DeliveryLimited {
+        sink: &'static str,
+        reason: &'static str,
+    },
     /// A sink's circuit breaker changed to `closed`, `open` or `half_open`.
     BreakerMoved {
         sink: &'static str,

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::model::envelope::Envelope;
+use crate::model::sink_policy::SinkPolicy;
 
 /// One attempt to deliver one hook to one sink.
 #[derive(Clone, Debug)]
@@ -46,4 +47,15 @@ pub trait Sink: Send + Sync + 'static {
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome;
+
+    /// The limits and retry schedule that dispatch applies to this sink. Read once.
+    fn policy(&self) -> SinkPolicy {
+        SinkPolicy::default()
+    }
+
+    /// Whether this result of [`Sink::deliver`] is a throttle: the receiver is up and requests fewer deliveries. A throttle
+    /// slows the sink, and does not count as a failure for its circuit breaker.
+    fn is_throttle(&self, outcome: &Outcome) -> bool {
+        matches!(outcome, Outcome::RetryAfter { .. })
+    }
 }

@@ -381,7 +381,8 @@ async fn what_a_deleted_source_owes_is_dead_even_at_the_end_of_a_backlog_that_re
             world.accept(&node, id).await;
         }
     }
-    secs(10).await;
+    // By then, the probes of both sinks are 30 seconds apart.
+    secs(60).await;
     assert_eq!(node.handles().dispatch.snapshot().resting, 1);
     delete(&node, "b", None).await.unwrap();
     secs(2).await;

@@ -247,6 +247,7 @@ pub(super) struct DispatchSeries {
     attempts: Family<Histogram>,
     sinks: RwLock<SinkSeries>,
     breaker_transitions: Family<Counter>,
+    limited: Family<Counter>,
     pub(super) dead_lettered: Family<Counter>,
     purged: BTreeMap<&'static str, Counter>,
     pub(super) replayed: Counter,
@@ -265,6 +266,10 @@ impl DispatchSeries {
                 "ankusa_dispatch_breaker_transitions",
                 "Transitions of sink circuit breakers, by new state",
             ),
+            limited: to.counters(
+                "ankusa_dispatch_limited",
+                "Deliveries delayed by a limit of their sink, by reason",
+            ),
             dead_lettered: to.counters(
                 "ankusa_dispatch_dead_lettered",
                 "Deliveries moved to the dead-letter queue",
@@ -282,6 +287,10 @@ impl DispatchSeries {
                 Counter::default(),
             ),
         }
+    }
+
+    pub(super) fn limited(&self, sink: &str, reason: &str) {
+        self.limited.of([("sink", sink), ("reason", reason)]).inc();
     }
 
     pub(super) fn breaker_moved(&self, sink: &str, state: &str) {

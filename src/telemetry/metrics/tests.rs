@@ -69,6 +69,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::StoreReclaimed { bytes: 31 },
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
+        Event::DeliveryLimited { sink: "http", reason: "rate_limit" },
         Event::BreakerMoved { sink: "http", state: "open" },
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },

@@ -1,18 +1,34 @@
 //! The circuit breaker of a sink. No I/O: its state is in memory only, so a restart closes every breaker.
+//!
+//! The breaker has to distinguish a worker that is down from *poison hooks*, which fail on a healthy worker:
+//!
+//! * It opens on consecutive failures of distinct hooks. Once the sink has had a success, only first attempts count: a hook
+//!   that has failed before is expected to fail again.
+//! * While it is open, recent hooks and the backlog are probed on separate schedules. Probes that fail on a poisoned
+//!   backlog therefore do not delay a new hook, and a stream of new poison hooks does not starve the backlog.
+//! * The wait between probes starts short and doubles, so the time to recover is proportional to the outage.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::dispatch::config::DispatchConfig;
+use crate::model::ids::Seq;
 
-/// The failure threshold and open periods of a breaker.
+/// The wait before the first probe of the backlog. A recent hook may probe after half of it.
+const FIRST_WAIT: Duration = Duration::from_secs(1);
+
+/// The wait exceeds `breaker_open_ms` only while it is at most the outage divided by this.
+const OUTAGE_PER_WAIT: u32 = 10;
+
+/// The failure threshold and wait limits of a breaker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BreakerPolicy {
-    /// Consecutive failures that open the breaker; 0 disables it.
+    /// Distinct failing hooks that open the breaker; 0 disables it.
     failures: u32,
-    open: Duration,
-    max_open: Duration,
+    pub(super) open: Duration,
+    pub(super) max_open: Duration,
 }
 
 impl BreakerPolicy {
@@ -24,28 +40,29 @@ impl BreakerPolicy {
         }
     }
 
-    /// The open period for the `times`th consecutive opening, counted from 1.
-    fn open_for(&self, times: u32) -> Duration {
-        let doubled = 1_u32.checked_shl(times.saturating_sub(1)).unwrap_or(u32::MAX);
-        self.open.checked_mul(doubled).unwrap_or(self.max_open).min(self.max_open)
+    pub(super) fn is_enabled(&self) -> bool {
+        self.failures > 0
+    }
+
+    fn longest_wait(&self, outage: Duration) -> Duration {
+        (outage / OUTAGE_PER_WAIT).max(self.open).min(self.max_open)
     }
 }
 
+/// The properties of a row that predict whether its attempt succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Closed {
-        /// Consecutive failures, not counting permanent ones.
-        failures: u32,
-    },
-    Open {
-        until: Instant,
-        times: u32,
-    },
-    /// Half-open: the open period is over, and one attempt (the probe) decides the next state.
-    Probing {
-        times: u32,
-        running: bool,
-    },
+pub(crate) struct Candidate {
+    pub(crate) seq: Seq,
+    /// Its failed attempts so far.
+    pub(crate) attempts: u32,
+}
+
+/// The probe schedule that a row belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Never attempted, and accepted after the breaker opened and after the last failed probe of this class.
+    Recent,
+    Backlog,
 }
 
 /// The breaker's decision for a row.
@@ -58,89 +75,162 @@ pub(crate) enum Gate {
     Park(Instant),
 }
 
-/// The result of an attempt, as the breaker classifies it.
+/// The result of an attempt, classified by what it shows about the sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Ok,
-    /// The sink rejected this hook permanently, which shows that the sink is up.
+    /// The sink is up, and rejected this hook permanently.
     Permanent,
+    /// The sink is up, and requests fewer deliveries, for this long if it specified a time.
+    Throttled(Option<Duration>),
     Failed,
 }
 
-/// The circuit breaker of one sink.
-#[derive(Debug)]
-pub(crate) struct Breaker {
-    state: State,
+/// A finished attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Observation {
+    pub(crate) candidate: Candidate,
+    pub(crate) answer: Answer,
+    /// The seq of the newest accepted hook when the attempt ended.
+    pub(crate) mark: Seq,
 }
 
-impl Default for Breaker {
-    fn default() -> Self {
-        Self { state: State::Closed { failures: 0 } }
+/// A change of state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transition {
+    /// The breaker opened, or a probe failed. The next probe follows after this long.
+    Opened(Duration),
+    Closed,
+}
+
+/// The probe schedule of one class.
+#[derive(Debug)]
+struct Schedule {
+    wait: Duration,
+    until: Instant,
+    is_probing: bool,
+}
+
+impl Schedule {
+    fn after(wait: Duration, now: Instant) -> Self {
+        Self { wait, until: now + wait, is_probing: false }
     }
+}
+
+#[derive(Debug)]
+struct Outage {
+    since: Instant,
+    /// Hooks above this seq are recent.
+    mark: Seq,
+    recent: Schedule,
+    backlog: Schedule,
+}
+
+impl Outage {
+    fn schedule_mut(&mut self, class: Class) -> &mut Schedule {
+        match class {
+            Class::Recent => &mut self.recent,
+            Class::Backlog => &mut self.backlog,
+        }
+    }
+}
+
+/// The circuit breaker of one sink.
+#[derive(Debug, Default)]
+pub(super) struct Breaker {
+    /// The hooks whose failures count, since the last success.
+    failed: BTreeSet<Seq>,
+    has_succeeded: bool,
+    /// Present while the breaker is open or half-open.
+    outage: Option<Outage>,
 }
 
 impl Breaker {
-    pub(crate) fn gate(&self, now: Instant) -> Gate {
-        match self.state {
-            State::Closed { .. } | State::Probing { running: false, .. } => Gate::Run,
-            State::Probing { running: true, .. } => Gate::Wait,
-            State::Open { until, .. } if now < until => Gate::Park(until),
-            State::Open { .. } => Gate::Run,
+    /// The decision for a row, or with `None` for the backlog.
+    pub(super) fn gate(&self, candidate: Option<Candidate>, now: Instant) -> Gate {
+        let Some(outage) = &self.outage else { return Gate::Run };
+        let schedule = match candidate.map(|candidate| self.class_of(candidate)) {
+            Some(Class::Recent) => &outage.recent,
+            Some(Class::Backlog) | None => &outage.backlog,
+        };
+        if schedule.is_probing {
+            Gate::Wait
+        } else if now < schedule.until {
+            Gate::Park(schedule.until)
+        } else {
+            Gate::Run
         }
     }
 
-    /// Records the start of an attempt that [`Breaker::gate`] allowed. Returns whether it is the probe.
-    pub(crate) fn begin(&mut self) -> bool {
-        match self.state {
-            State::Closed { .. } => false,
-            State::Open { times, .. } | State::Probing { times, .. } => {
-                self.state = State::Probing { times, running: true };
-                true
-            }
-        }
+    fn class_of(&self, candidate: Candidate) -> Class {
+        let is_newer = self.outage.as_ref().is_some_and(|outage| candidate.seq > outage.mark);
+        if is_newer && candidate.attempts == 0 { Class::Recent } else { Class::Backlog }
     }
 
-    /// Records the end of an attempt. Once the breaker has opened, only the probe's result counts. If this call opens the
-    /// breaker, returns the end of the open period.
-    pub(crate) fn end(
+    /// Records the start of an attempt that [`Breaker::gate`] allowed. Returns its class if it is a probe.
+    pub(super) fn begin(&mut self, candidate: Candidate) -> Option<Class> {
+        let class = self.class_of(candidate);
+        self.outage.as_mut()?.schedule_mut(class).is_probing = true;
+        Some(class)
+    }
+
+    /// Records the end of an attempt. `probe` is the value that [`Breaker::begin`] returned for it.
+    pub(super) fn end(
         &mut self,
-        probe: bool,
-        answer: Answer,
+        probe: Option<Class>,
+        observed: Observation,
         policy: &BreakerPolicy,
         now: Instant,
-    ) -> Option<Instant> {
-        let times = match (self.state, answer) {
-            (State::Closed { .. }, Answer::Ok) => {
-                self.state = State::Closed { failures: 0 };
+    ) -> Option<Transition> {
+        let Observation { candidate, answer, mark } = observed;
+        self.has_succeeded |= answer == Answer::Ok;
+        if answer != Answer::Failed {
+            if answer != Answer::Ok && probe.is_none() {
                 return None;
             }
-            (State::Closed { failures }, Answer::Failed) => {
-                let failures = failures.saturating_add(1);
-                self.state = State::Closed { failures };
-                if policy.failures == 0 || failures < policy.failures {
-                    return None;
-                }
-                1
-            }
-            (State::Probing { .. }, Answer::Ok | Answer::Permanent) if probe => {
-                self.state = State::Closed { failures: 0 };
-                return None;
-            }
-            (State::Probing { times, .. }, Answer::Failed) if probe => times.saturating_add(1),
-            (State::Closed { .. }, Answer::Permanent)
-            | (State::Open { .. } | State::Probing { .. }, _) => return None,
+            self.failed.clear();
+            return self.outage.take().map(|_| Transition::Closed);
+        }
+        let Some(outage) = &mut self.outage else {
+            return self.count_failure(candidate, mark, policy, now);
         };
-        let until = now + policy.open_for(times);
-        self.state = State::Open { until, times };
-        Some(until)
+        let longest = policy.longest_wait(now.saturating_duration_since(outage.since));
+        let schedule = outage.schedule_mut(probe?);
+        if !schedule.is_probing {
+            // The probe belongs to an earlier outage.
+            return None;
+        }
+        let wait = schedule.wait.saturating_mul(2).min(longest);
+        *schedule = Schedule::after(wait, now);
+        if probe == Some(Class::Recent) {
+            outage.mark = mark;
+        }
+        Some(Transition::Opened(wait))
     }
 
-    /// True from the opening until a probe succeeds, including while a probe runs.
-    pub(crate) fn is_open(&self) -> bool {
-        match self.state {
-            State::Closed { .. } => false,
-            State::Open { .. } | State::Probing { .. } => true,
+    fn count_failure(
+        &mut self,
+        candidate: Candidate,
+        mark: Seq,
+        policy: &BreakerPolicy,
+        now: Instant,
+    ) -> Option<Transition> {
+        if !policy.is_enabled() || (candidate.attempts > 0 && self.has_succeeded) {
+            return None;
         }
+        self.failed.insert(candidate.seq);
+        if u32::try_from(self.failed.len()).is_ok_and(|failed| failed < policy.failures) {
+            return None;
+        }
+        let wait = FIRST_WAIT.min(policy.open);
+        let (recent, backlog) = (Schedule::after(wait / 2, now), Schedule::after(wait, now));
+        self.outage = Some(Outage { since: now, mark, recent, backlog });
+        Some(Transition::Opened(wait))
+    }
+
+    /// True from the opening until it closes, including while a probe runs.
+    pub(super) fn is_open(&self) -> bool {
+        self.outage.is_some()
     }
 }
 
@@ -148,60 +238,122 @@ impl Breaker {
 mod tests {
     use super::*;
 
-    fn policy(failures: u32) -> BreakerPolicy {
-        let config = DispatchConfig { breaker_failures: failures, ..DispatchConfig::default() };
-        BreakerPolicy::new(&config)
+    /// A breaker that opens on three hooks, with a clock. The newest accepted hook is always 100.
+    struct Bench {
+        breaker: Breaker,
+        policy: BreakerPolicy,
+        now: Instant,
     }
 
-    fn secs(secs: u64) -> Duration {
-        Duration::from_secs(secs)
+    fn hook(seq: u64, attempts: u32) -> Candidate {
+        Candidate { seq: Seq(seq), attempts }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn it_opens_after_so_many_failures_in_a_row_permanent_answers_aside() {
-        let (policy, now, mut breaker) = (policy(3), Instant::now(), Breaker::default());
-        let answers =
-            [Answer::Failed, Answer::Failed, Answer::Ok, Answer::Failed, Answer::Permanent];
-        for answer in answers.into_iter().chain([Answer::Failed]) {
-            assert_eq!(breaker.end(false, answer, &policy, now), None);
-            assert_eq!(breaker.gate(now), Gate::Run);
+    impl Bench {
+        fn closed() -> Self {
+            let config = DispatchConfig { breaker_failures: 3, ..DispatchConfig::default() };
+            Self {
+                breaker: Breaker::default(),
+                policy: BreakerPolicy::new(&config),
+                now: Instant::now(),
+            }
         }
-        assert_eq!(breaker.end(false, Answer::Failed, &policy, now), Some(now + secs(30)));
-        assert_eq!(breaker.gate(now + secs(29)), Gate::Park(now + secs(30)));
-        assert!(breaker.is_open());
+
+        fn open() -> Self {
+            let mut bench = Self::closed();
+            assert!(bench.fail(1..=3, 0));
+            bench
+        }
+
+        fn end(
+            &mut self,
+            probe: Option<Class>,
+            candidate: Candidate,
+            answer: Answer,
+        ) -> Option<Transition> {
+            let observed = Observation { candidate, answer, mark: Seq(100) };
+            self.breaker.end(probe, observed, &self.policy, self.now)
+        }
+
+        /// Fails these hooks, and returns whether the breaker is open.
+        fn fail(&mut self, seqs: impl IntoIterator<Item = u64>, attempts: u32) -> bool {
+            for seq in seqs {
+                self.end(None, hook(seq, attempts), Answer::Failed);
+            }
+            self.breaker.is_open()
+        }
+
+        /// Waits until the row may probe, runs the probe, and returns the wait.
+        fn probe(&mut self, candidate: Candidate, answer: Answer) -> Duration {
+            let before = self.now;
+            if let Gate::Park(until) = self.breaker.gate(Some(candidate), before) {
+                self.now = until;
+            }
+            assert_eq!(self.breaker.gate(Some(candidate), self.now), Gate::Run);
+            let probe = self.breaker.begin(candidate);
+            assert_eq!(self.breaker.gate(Some(candidate), self.now), Gate::Wait);
+            self.end(probe, candidate, answer);
+            self.now - before
+        }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_period_ends_with_one_probe_and_doubles_to_its_cap_while_that_fails() {
-        let (policy, mut now, mut breaker) = (policy(1), Instant::now(), Breaker::default());
-        assert_eq!(breaker.end(false, Answer::Failed, &policy, now), Some(now + secs(30)));
-        for open_secs in [60, 120, 240, 300, 300] {
-            now += secs(300);
-            assert_eq!(breaker.gate(now), Gate::Run);
-            assert!(breaker.begin());
-            assert_eq!(breaker.gate(now), Gate::Wait);
-            assert_eq!(breaker.end(false, Answer::Ok, &policy, now), None, "an old attempt");
-            assert_eq!(breaker.gate(now), Gate::Wait);
-            let until = now + secs(open_secs);
-            assert_eq!(breaker.end(true, Answer::Failed, &policy, now), Some(until));
-            assert_eq!(breaker.end(false, Answer::Failed, &policy, now), None, "open already");
-            assert_eq!(breaker.gate(now), Gate::Park(until));
-        }
-        now += secs(300);
-        assert!(breaker.begin());
-        assert_eq!(breaker.end(true, Answer::Permanent, &policy, now), None);
-        assert_eq!((breaker.gate(now), breaker.is_open()), (Gate::Run, false));
-        assert!(!breaker.begin());
-        let again = breaker.end(false, Answer::Failed, &policy, now);
-        assert_eq!(again, Some(now + secs(30)), "it starts over");
+    #[test]
+    fn it_opens_on_consecutive_failures_of_distinct_hooks() {
+        let mut bench = Bench::closed();
+        assert!(!bench.fail([1, 2, 1, 2, 1, 2], 0));
+        bench.end(None, hook(9, 0), Answer::Ok);
+        assert!(!bench.fail([3, 4], 0));
+        assert_eq!(bench.end(None, hook(5, 0), Answer::Permanent), None);
+        assert_eq!(bench.end(None, hook(6, 0), Answer::Throttled(None)), None);
+        assert!(bench.fail([7], 0));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn with_a_limit_of_0_it_never_opens() {
-        let (policy, now, mut breaker) = (policy(0), Instant::now(), Breaker::default());
-        for _ in 0..1_000 {
-            assert_eq!(breaker.end(false, Answer::Failed, &policy, now), None);
+    #[test]
+    fn retries_count_only_until_the_first_success() {
+        assert!(Bench::closed().fail(1..=3, 1));
+        let mut bench = Bench::closed();
+        bench.end(None, hook(9, 0), Answer::Ok);
+        assert!(!bench.fail(1..=8, 1));
+    }
+
+    #[test]
+    fn a_threshold_of_0_disables_it() {
+        let mut bench = Bench::closed();
+        bench.policy.failures = 0;
+        assert!(!bench.fail(1..=100, 0));
+    }
+
+    #[test]
+    fn the_wait_doubles_to_open_ms_and_then_follows_a_tenth_of_the_outage_to_max_open_ms() {
+        let mut bench = Bench::open();
+        let waits: Vec<_> =
+            (0..45).map(|_| bench.probe(hook(1, 1), Answer::Failed).as_secs()).collect();
+        assert_eq!(waits[..7], [1, 2, 4, 8, 16, 30, 30]);
+        assert_eq!(waits[13..17], [30, 30, 33, 36]);
+        assert_eq!(waits[43..], [300, 300]);
+    }
+
+    #[test]
+    fn failed_probes_of_one_class_do_not_delay_the_other() {
+        let mut bench = Bench::open();
+        assert_eq!(bench.probe(hook(101, 0), Answer::Failed), FIRST_WAIT / 2);
+        assert_eq!(bench.probe(hook(1, 1), Answer::Failed), FIRST_WAIT / 2);
+        for _ in 0..5 {
+            bench.probe(hook(1, 1), Answer::Failed);
         }
-        assert_eq!(breaker.gate(now), Gate::Run);
+        assert_eq!(bench.probe(hook(102, 0), Answer::Ok), Duration::ZERO);
+        assert!(!bench.breaker.is_open());
+    }
+
+    #[test]
+    fn any_success_closes_it_and_so_does_a_probe_that_shows_the_sink_is_up() {
+        for answer in [Answer::Ok, Answer::Permanent, Answer::Throttled(None)] {
+            let mut bench = Bench::open();
+            bench.probe(hook(1, 1), answer);
+            assert!(!bench.fail([4, 5], 0), "{answer:?}");
+            let late = Bench::open().end(None, hook(4, 0), answer);
+            assert_eq!(late.is_some(), answer == Answer::Ok);
+        }
+        assert_eq!(Bench::open().end(None, hook(4, 0), Answer::Failed), None);
     }
 }

@@ -4,50 +4,44 @@
 //! owns the tasks, so they are aborted when it stops or crashes. Results go into a list, and the mailbox carries a wake-up
 //! for the first result of a batch and for a full batch, not a message per row.
 
+mod task;
+
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
-use tracing::warn;
+use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
 
-use super::breaker::{Answer, Gate};
-use super::scheduler::{New, Parked, Permit, Scheduler, Started};
-use crate::dispatch::DispatchMsg;
-use crate::dispatch::canary;
+use super::breaker::{Candidate, Gate, Observation, Transition};
+use super::scheduler::{Effects, New, Parked, Permit, Scheduler, Started};
+use super::sink_queue::Item;
+use crate::dispatch::rows::inflight::Amount;
 use crate::dispatch::rows::job::{AttemptResult, FinishedAttempt, Job};
 use crate::dispatch::rows::outcome::BATCH;
 use crate::dispatch::rows::targets::Target;
+use crate::dispatch::{DispatchMsg, canary};
 use crate::model::keys::ClaimedKey;
-use crate::ports::{Clock, DeliveryResult, Event, Events, Outcome};
+use crate::model::sink_policy::SinkPolicy;
+use crate::ports::{Clock, Event, Events};
+use crate::queue::SyncedMark;
 
 /// Fixed, because operators filter logs by it.
 const LOG_TARGET: &str = "ankusa_actors::dispatch::attempts";
 
-/// An attempt that runs longer is stalled: it releases its slot and keeps running.
-const STALLED_AFTER: Duration = Duration::from_secs(1);
-
-impl AttemptResult {
-    fn answer(&self) -> Answer {
-        match self {
-            Self::Returned(Outcome::Ok) => Answer::Ok,
-            Self::Returned(Outcome::Permanent(_)) => Answer::Permanent,
-            Self::Returned(Outcome::RetryAfter { .. } | Outcome::Retry(_))
-            | Self::TimedOut
-            | Self::Panicked
-            | Self::Parked { .. } => Answer::Failed,
-        }
+impl Item for Job {
+    fn candidate(&self) -> Candidate {
+        Candidate { seq: self.claimed.seq, attempts: self.row.attempts }
     }
 
-    fn result(&self) -> DeliveryResult {
-        match self {
-            Self::Returned(Outcome::Ok) => DeliveryResult::Ok,
-            Self::TimedOut => DeliveryResult::Timeout,
-            Self::Returned(_) | Self::Panicked | Self::Parked { .. } => DeliveryResult::Error,
-        }
+    fn size(&self) -> u32 {
+        self.claimed.size
+    }
+
+    fn policy(&self) -> SinkPolicy {
+        self.target.policy
     }
 }
 
@@ -64,6 +58,7 @@ pub(crate) struct AttemptsArgs {
     pub(crate) attempt_timeout: Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) events: Arc<dyn Events>,
+    pub(crate) mark: SyncedMark,
     /// The actor to wake.
     pub(crate) owner: ActorRef<DispatchMsg>,
 }
@@ -84,6 +79,7 @@ struct Shared {
     attempt_timeout: Duration,
     clock: Arc<dyn Clock>,
     events: Arc<dyn Events>,
+    mark: SyncedMark,
     owner: ActorRef<DispatchMsg>,
 }
 
@@ -95,7 +91,7 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     pub(crate) fn new(args: AttemptsArgs) -> Self {
-        let AttemptsArgs { scheduler, attempt_timeout, clock, events, owner } = args;
+        let AttemptsArgs { scheduler, attempt_timeout, clock, events, mark, owner } = args;
         let inner = Inner {
             scheduler,
             done: Vec::new(),
@@ -104,29 +100,52 @@ impl Attempts {
             stopping: false,
         };
         let inner = Mutex::new(inner);
-        let shared = Arc::new(Shared { inner, attempt_timeout, clock, events, owner });
+        let shared = Arc::new(Shared { inner, attempt_timeout, clock, events, mark, owner });
         Self { shared, tasks: JoinSet::new() }
     }
 
-    /// The time until which a sink's circuit breaker is open, in Unix milliseconds, if it is open.
-    pub(crate) fn parked_until(&self, target: &Target) -> Option<u64> {
-        let until = self.shared.inner().scheduler.parked_until(&target.key, Instant::now())?;
-        Some(self.shared.wall_ms(until))
+    /// The time until which the sink's circuit breaker is open for this job, in Unix milliseconds, if it is.
+    pub(crate) fn parked_until(&self, job: &Job) -> Option<u64> {
+        self.shared.parked_until(&job.target, Some(job.candidate()))
     }
 
-    /// The earliest such time among these sinks, if all their circuit breakers are open.
+    /// The earliest time at which one of these sinks probes its backlog, if all their circuit breakers are open.
     pub(crate) fn all_parked_until<'a>(
         &self,
         mut targets: impl Iterator<Item = &'a Target>,
     ) -> Option<u64> {
-        let first = self.parked_until(targets.next()?)?;
-        targets.try_fold(first, |until_ms, target| Some(until_ms.min(self.parked_until(target)?)))
+        let until_ms = |target| self.shared.parked_until(target, None);
+        let first = until_ms(targets.next()?)?;
+        targets.try_fold(first, |earliest, target| Some(earliest.min(until_ms(target)?)))
+    }
+
+    /// The later due time for a job, in Unix milliseconds, if its sink is limited and has enough rows queued. `page`
+    /// contains the jobs that are about to be pushed.
+    pub(crate) fn deferred_until(&self, job: &Job, page: &[Job]) -> Option<u64> {
+        let (key, tenant) = (job.target.key, job.claimed.tenant);
+        let unqueued = || {
+            let mut amount = Amount::default();
+            let same = page
+                .iter()
+                .filter(|other| (other.target.key, other.claimed.tenant) == (key, tenant));
+            same.for_each(|other| amount.add(other.size()));
+            amount
+        };
+        let until =
+            self.shared.inner().scheduler.defer(&key, (tenant, job), unqueued, Instant::now())?;
+        self.shared.emit_limited(&job.target, "deferred");
+        Some(self.shared.wall_ms(until))
+    }
+
+    /// The time at which [`Attempts::fill`] can start a job that waits for a rate limit or a pause.
+    pub(crate) fn next_release(&self) -> Option<Instant> {
+        self.shared.inner().scheduler.next_release()
     }
 
     /// Whether one of these sinks is being probed, and none can be attempted.
     pub(crate) fn wait_for_probe(&self, keys: &[usize]) -> bool {
         let (inner, now) = (self.shared.inner(), Instant::now());
-        let any = |gate| keys.iter().any(|key| inner.scheduler.gate(key, now) == gate);
+        let any = |gate| keys.iter().any(|key| inner.scheduler.gate(key, None, now) == gate);
         !any(Gate::Run) && any(Gate::Wait)
     }
 
@@ -155,7 +174,7 @@ impl Attempts {
         while self.tasks.try_join_next().is_some() {}
         while let Some(first) = self.shared.start() {
             // The `JoinSet` aborts the task when the actor drops it.
-            self.tasks.spawn(run(Arc::clone(&self.shared), first));
+            self.tasks.spawn(task::run(Arc::clone(&self.shared), first));
         }
     }
 
@@ -234,6 +253,27 @@ impl Shared {
         if inner.stopping { None } else { inner.scheduler.start(Instant::now()) }
     }
 
+    /// Like `start`, for a task. Wakes the actor if it has to set an earlier timer.
+    fn start_next(&self) -> Option<Started<Job>> {
+        let mut inner = self.inner();
+        let before = inner.scheduler.next_release();
+        let started = if inner.stopping { None } else { inner.scheduler.start(Instant::now()) };
+        let after = inner.scheduler.next_release();
+        drop(inner);
+        if after.is_some_and(|after| before.is_none_or(|before| after < before)) {
+            let _ = self.owner.cast(DispatchMsg::Finished);
+        }
+        started
+    }
+
+    fn parked_until(&self, target: &Target, candidate: Option<Candidate>) -> Option<u64> {
+        let gate = self.inner().scheduler.gate(&target.key, candidate, Instant::now());
+        match gate {
+            Gate::Park(until) => Some(self.wall_ms(until)),
+            Gate::Run | Gate::Wait => None,
+        }
+    }
+
     /// Tries to release the slot of a slow attempt. Returns whether the attempt now runs without one.
     fn stall(&self, key: usize, permit: &mut Permit) -> bool {
         let stalled =
@@ -249,46 +289,57 @@ impl Shared {
         let (now, at_ms) = (Instant::now(), self.clock.now_ms());
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let target = Arc::clone(&job.target);
+        let answer = end.answer(target.sink.as_ref());
+        let observed = Observation { candidate: job.candidate(), answer, mark: self.mark.get() };
         let mut inner = self.inner();
         let before = inner.done.len();
         let is_first_urgent = job.lane.is_some() && !inner.urgent;
         inner.urgent |= is_first_urgent;
-        let parked = inner.scheduler.end(&target.key, permit, end.answer(), now);
-        let opened_until = parked.as_ref().map(|parked| parked.until);
+        let Effects { transition, parked, pause } =
+            inner.scheduler.end(&target.key, permit, observed, now);
         inner.done.push(FinishedAttempt { job, end, at_ms, took_ms });
-        if let Some(parked) = parked {
-            self.park(&mut inner, parked);
-        }
+        parked.into_iter().for_each(|parked| self.park(&mut inner, parked));
         let filled = before < BATCH && inner.done.len() >= BATCH;
         let wake = before == 0 || filled || is_first_urgent || inner.is_idle_with_backlog();
         drop(inner);
-        if let Some(until) = opened_until {
-            let (source, sink) = (&target.source.id, target.sink.kind());
-            let for_ms = until.duration_since(now).as_millis();
-            warn!(target: LOG_TARGET, %source, sink, for_ms, "circuit breaker opened; pausing deliveries to this sink");
-            self.emit_breaker_state(&target, "open");
-        } else if permit.probe {
-            self.emit_breaker_state(&target, "closed");
-        }
+        self.report(&target, transition, pause);
         if wake {
             // The cast fails if the actor is stopping; its drain then collects the results.
             let _ = self.owner.cast(DispatchMsg::Finished);
         }
     }
 
+    /// Logs and counts a change in a sink's state.
+    fn report(&self, target: &Target, transition: Option<Transition>, pause: Option<Duration>) {
+        let (source, sink) = (&target.source.id, target.sink.kind());
+        match transition {
+            Some(Transition::Opened(wait)) => {
+                let for_ms = wait.as_millis();
+                warn!(target: LOG_TARGET, %source, sink, for_ms, "circuit breaker opened; pausing deliveries to this sink");
+                self.emit_breaker_state(target, "open");
+            }
+            Some(Transition::Closed) => {
+                info!(target: LOG_TARGET, %source, sink, "circuit breaker closed; resuming deliveries to this sink");
+                self.emit_breaker_state(target, "closed");
+            }
+            None => {}
+        }
+        if let Some(for_ms) = pause.map(|pause| pause.as_millis()) {
+            info!(target: LOG_TARGET, %source, sink, for_ms, "worker is throttling; slowing deliveries to this sink");
+        }
+    }
+
+    fn emit_limited(&self, target: &Target, reason: &'static str) {
+        self.events.emit(&Event::DeliveryLimited { sink: target.sink.kind(), reason });
+    }
+
     fn emit_breaker_state(&self, target: &Target, state: &'static str) {
         self.events.emit(&Event::BreakerMoved { sink: target.sink.kind(), state });
     }
 
-    fn park(&self, inner: &mut Inner, parked: Parked<Job>) {
-        let (at_ms, until_ms) = (self.clock.now_ms(), self.wall_ms(parked.until));
-        let done = |job| FinishedAttempt {
-            job,
-            end: AttemptResult::Parked { until_ms },
-            at_ms,
-            took_ms: 0,
-        };
-        inner.done.extend(parked.items.into_iter().map(done));
+    fn park(&self, inner: &mut Inner, (job, until): Parked<Job>) {
+        let end = AttemptResult::Parked { until_ms: self.wall_ms(until) };
+        inner.done.push(FinishedAttempt { job, end, at_ms: self.clock.now_ms(), took_ms: 0 });
     }
 
     /// The wall-clock time of `at`, in Unix milliseconds, rounded up.
@@ -296,74 +347,5 @@ impl Shared {
         let wait = at.saturating_duration_since(Instant::now());
         let wait_ms = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
         self.clock.now_ms().saturating_add(wait_ms)
-    }
-}
-
-/// The task of one slot: runs jobs until none can start.
-async fn run(shared: Arc<Shared>, first: Started<Job>) {
-    let mut next = Some(first);
-    while let Some(started) = next {
-        attempt(&shared, started).await;
-        next = shared.start();
-    }
-}
-
-async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
-    let Started { item: job, permit } = started;
-    if permit.probe {
-        shared.emit_breaker_state(&job.target, "half_open");
-    }
-    let (delivery, sink) = (job.delivery(), Arc::clone(&job.target.sink));
-    let begun = Instant::now();
-    let mut running_attempt =
-        Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun };
-    let deadline = begun + shared.attempt_timeout;
-    let mut answer = pin!(sink.deliver(&delivery));
-    let mut until = begun + STALLED_AFTER;
-    let end = loop {
-        match timeout_at(until.min(deadline), &mut answer).await {
-            Ok(outcome) => break AttemptResult::Returned(outcome),
-            Err(_elapsed) if Instant::now() >= deadline => break AttemptResult::TimedOut,
-            Err(_elapsed) => {
-                // At the limit of stalled attempts, keep the slot and try again later.
-                until = if running_attempt.stall() { deadline } else { until + STALLED_AFTER };
-            }
-        }
-    };
-    running_attempt.ended(end);
-}
-
-/// An attempt in progress. If the sink panics, the task unwinds and `Drop` still reports the row.
-struct Attempt {
-    shared: Arc<Shared>,
-    job: Option<(Job, Permit)>,
-    begun: Instant,
-}
-
-impl Attempt {
-    fn stall(&mut self) -> bool {
-        let Self { shared, job, begun: _ } = self;
-        job.as_mut().is_some_and(|(job, permit)| shared.stall(job.target.key, permit))
-    }
-
-    fn ended(mut self, end: AttemptResult) {
-        self.report(end);
-    }
-
-    fn report(&mut self, end: AttemptResult) {
-        let Some((job, permit)) = self.job.take() else { return };
-        let (sink, result) = (job.target.sink.kind(), end.result());
-        let took = self.begun.elapsed();
-        self.shared.end(job, &permit, end, took);
-        self.shared.events.emit(&Event::Delivered { sink, result, took });
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        // Without a panic, the task was aborted with the actor, so there is no receiver for a result.
-        if std::thread::panicking() {
-            self.report(AttemptResult::Panicked);
-        }
     }
 }

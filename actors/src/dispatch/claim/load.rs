@@ -11,7 +11,7 @@ use crate::dispatch::rows::due::Due;
 use crate::dispatch::rows::job::Job;
 use crate::dispatch::rows::lane_index::lane_of_head;
 use crate::dispatch::rows::outcome::{
-    BREAKER_OPEN, Change, DeadLetter, OutcomeRules, Settled, truncate_reason,
+    BREAKER_OPEN, Change, DeadLetter, OutcomeRules, SINK_LIMITED, Settled, truncate_reason,
 };
 use crate::dispatch::rows::targets::{Target, Targets, Unbound};
 use crate::model::cf::Cf;
@@ -165,8 +165,8 @@ impl Claiming<'_> {
                 Err(Change::Dead(self.unreadable_row(row, hook.ok(), &error)))
             }
         };
-        match job {
-            Ok(job) => match self.attempts.parked_until(&job.target) {
+        match job.and_then(|job| self.admit(job, &into.jobs)) {
+            Ok(job) => match self.attempts.parked_until(&job) {
                 None => into.jobs.push(job),
                 Some(until_ms) => self.park(job, until_ms, ops, into),
             },
@@ -186,6 +186,17 @@ impl Claiming<'_> {
         }
     }
 
+    /// Defers a job that would only lengthen the queue of a limited sink. With a single sink, no other could be blocked.
+    fn admit(&self, job: Job, page: &[Job]) -> Result<Job, Change> {
+        let may_defer = self.targets.has_several_sinks();
+        match may_defer.then(|| self.attempts.deferred_until(&job, page)).flatten() {
+            Some(until_ms) => {
+                Err(self.rules.park(job.row, job.lane.is_some(), until_ms, SINK_LIMITED))
+            }
+            None => Ok(job),
+        }
+    }
+
     /// Returns the job for a row that can be attempted immediately. The caller writes the claim.
     pub(crate) fn ready(&self, loaded: Loaded) -> Option<Job> {
         let Loaded { due, row, lane, hook } = loaded;
@@ -193,7 +204,7 @@ impl Claiming<'_> {
         let (key, size) = (due.key, due.value.size);
         let claimed = Claimed { tenant: key.tenant, seq: key.seq, sink: key.sink, size };
         let job = self.bind(claimed, lane, row, envelope).ok()?;
-        self.attempts.parked_until(&job.target).is_none().then_some(job)
+        self.attempts.parked_until(&job).is_none().then_some(job)
     }
 
     fn bind(

@@ -23,7 +23,7 @@ impl Amount {
         self.bytes = self.bytes.saturating_add(bytes(size));
     }
 
-    fn take(&mut self, size: u32) {
+    pub(crate) fn subtract(&mut self, size: u32) {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes(size));
     }
@@ -75,9 +75,9 @@ impl InflightRows {
 
     pub(crate) fn remove(&mut self, claimed: &Claimed) {
         let Some(Claim { size, ticket: _ }) = self.rows.remove(&claimed.key()) else { return };
-        self.total.take(size);
+        self.total.subtract(size);
         if let Some(of_tenant) = self.by_tenant.get_mut(&claimed.tenant) {
-            of_tenant.amount.take(size);
+            of_tenant.amount.subtract(size);
         }
     }
 

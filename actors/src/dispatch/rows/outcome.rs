@@ -22,6 +22,9 @@ const MAX_REASON_CHARS: usize = 1_000;
 /// The reason stored for a row that is parked by an open circuit breaker.
 pub(crate) const BREAKER_OPEN: &str = "breaker open";
 
+/// The reason stored for a row that is deferred because its sink is rate limited or throttling.
+pub(crate) const SINK_LIMITED: &str = "sink at its limit";
+
 /// The settings that determine outcomes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutcomeRules {
@@ -82,6 +85,7 @@ impl OutcomeRules {
         let FinishedAttempt { job, end, at_ms, took_ms: _ } = done;
         let attempt = job.row.attempts.saturating_add(1);
         let (claimed, lane) = (job.claimed, job.lane);
+        let retry = job.target.policy.retry.over(self.retry);
         let (next, reason) = match end {
             AttemptResult::Returned(Outcome::Ok) => {
                 return Settled { claimed, lane, change: Change::Delivered };
@@ -92,18 +96,14 @@ impl OutcomeRules {
             }
             AttemptResult::Returned(Outcome::Permanent(reason)) => (Next::GiveUp, reason),
             AttemptResult::Returned(Outcome::RetryAfter { ms, reason }) => {
-                (self.retry.after_asked(attempt, unit, ms), reason)
+                (retry.after_asked(attempt, unit, ms), reason)
             }
-            AttemptResult::Returned(Outcome::Retry(reason)) => {
-                (self.retry.after(attempt, unit), reason)
-            }
+            AttemptResult::Returned(Outcome::Retry(reason)) => (retry.after(attempt, unit), reason),
             AttemptResult::TimedOut => {
                 let reason = format!("attempt timed out after {} ms", self.attempt_timeout_ms);
-                (self.retry.after(attempt, unit), reason)
+                (retry.after(attempt, unit), reason)
             }
-            AttemptResult::Panicked => {
-                (self.retry.after(attempt, unit), "the sink panicked".to_owned())
-            }
+            AttemptResult::Panicked => (retry.after(attempt, unit), "the sink panicked".to_owned()),
         };
         let reason = truncate_reason(reason);
         let change = match next {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::sink_binding::RowSink;
+use crate::model::sink_policy::{MAX_RETRY_MS, SinkPolicy};
 use crate::ports::Sink;
 use crate::sources::{Found, Source, SourceSet};
 
@@ -13,6 +14,7 @@ pub(crate) struct Target {
     pub(crate) key: usize,
     pub(crate) source: Arc<Source>,
     pub(crate) sink: Arc<dyn Sink>,
+    pub(crate) policy: SinkPolicy,
     /// The sink is disabled.
     is_off: bool,
 }
@@ -27,6 +29,8 @@ pub(crate) struct Targets {
     /// For each owner, the time at which one of its sources was last changed or deleted, in Unix milliseconds.
     changed_ms: BTreeMap<String, u64>,
     next_key: usize,
+    /// The first key that [`Targets::take_new_stored`] has not examined.
+    first_new_key: usize,
 }
 
 /// The reason that a row cannot be bound to a sink.
@@ -80,6 +84,7 @@ impl Targets {
                 key: first + at,
                 source: Arc::clone(source),
                 sink: Arc::clone(sink),
+                policy: sink.policy(),
                 is_off: source.switches.sinks_off.contains(&at),
             })
         };
@@ -98,9 +103,38 @@ impl Targets {
         changes.all(|changed_ms| *changed_ms < from_ms).then(|| targets.map(Arc::as_ref))
     }
 
+    fn all(&self) -> impl Iterator<Item = &Arc<Target>> {
+        self.by_source.values().flatten()
+    }
+
+    pub(crate) fn has_several_sinks(&self) -> bool {
+        self.all().nth(1).is_some()
+    }
+
+    /// The longest wait that a sink's own `retry` can give a row, in milliseconds. Assumes the maximum while a source is
+    /// unknown.
+    pub(crate) fn longest_retry_ms(&self) -> u64 {
+        if self.set.is_loading || !self.set.unreadable.is_empty() {
+            return MAX_RETRY_MS;
+        }
+        let waits = self
+            .all()
+            .filter_map(|target| target.policy.retry.max_ms.or(target.policy.retry.base_ms));
+        waits.max().unwrap_or(0)
+    }
+
+    /// The targets of API-managed sources that were created or changed since the last call.
+    pub(crate) fn take_new_stored(&mut self) -> impl Iterator<Item = &Arc<Target>> {
+        let first = std::mem::replace(&mut self.first_new_key, self.next_key);
+        let stored =
+            self.set.stored.values().take(if first < self.next_key { usize::MAX } else { 0 });
+        let targets = stored.filter_map(|stored| self.by_source.get(&stored.source.id)).flatten();
+        targets.filter(move |target| target.key >= first)
+    }
+
     /// The keys of all targets.
     pub(crate) fn keys(&self) -> BTreeSet<usize> {
-        self.by_source.values().flatten().map(|target| target.key).collect()
+        self.all().map(|target| target.key).collect()
     }
 
     /// Finds a row's sink, by the rules of [`RowSink::bind`].

@@ -25,7 +25,7 @@ use super::claim::load::Claiming;
 use super::claim::unclaimed::Unclaimed;
 use super::commits::Commits;
 use super::lanes::{Handover, Lanes};
-use super::rows::inflight::InflightRows;
+use super::rows::inflight::{Amount, InflightRows};
 use super::rows::job::AttemptResult;
 use super::rows::outcome::{Change, DeadLetter, OutcomeRules, Settled};
 use super::rows::targets::Targets;
@@ -46,6 +46,9 @@ const SWEEP_EVERY: u64 = 60;
 
 /// Pages claimed, or chunks swept, before the actor returns to its mailbox.
 const STEPS_PER_TURN: usize = 8;
+
+/// The queue of a limited sink holds at most the in-flight limits divided by this, per tenant.
+const LIMITED_SINKS: usize = 8;
 
 /// The most tenants that a gauge reports. Tenants are unbounded, and each is a time series.
 pub const TENANTS_SHOWN: usize = 32;
@@ -109,6 +112,15 @@ impl DispatchState {
             total: config.concurrency.max(1),
             per_key: config.sink_concurrency.unwrap_or(config.concurrency).max(1),
             stalled: config.stalled(),
+            queued: Amount {
+                rows: config
+                    .tenants
+                    .max_inflight
+                    .unwrap_or(usize::MAX)
+                    .min(config.max_inflight)
+                    .div_ceil(LIMITED_SINKS),
+                bytes: config.max_inflight_bytes.div_ceil(LIMITED_SINKS),
+            },
             percents: if canary::NO_SHARES {
                 Percents { share: 100, start: 100 }
             } else {
@@ -120,6 +132,7 @@ impl DispatchState {
             attempt_timeout: Duration::from_millis(config.attempt_timeout_ms),
             clock: Arc::clone(&clock),
             events: Arc::clone(&args.events),
+            mark: args.mark.clone(),
             owner: myself.clone(),
         });
         let claims = Claims::new(config, args.url_tenants);
@@ -183,6 +196,9 @@ impl DispatchState {
         self.attempts.set_has_backlog(self.page_was_full || self.unclaimed.exists());
         self.attempts.fill();
         self.publish_snapshot();
+        if let Some(release) = self.attempts.next_release() {
+            self.set_timer_at(release);
+        }
         match worked {
             Ok(TurnResult::Done) => self.set_timer(),
             // Let other messages in before continuing.
@@ -198,6 +214,7 @@ impl DispatchState {
         }
         self.next_housekeeping = now + HOUSEKEEPING;
         self.housekeepings += 1;
+        self.check_timeouts();
         self.scan_requested |= self.commits.check(self.args.mark.get());
         self.inflight.drop_idle_tenants(now);
         self.args.handle.tenants.send_replace(self.inflight.busiest_tenants(TENANTS_SHOWN).into());

@@ -1,7 +1,10 @@
 //! Handles changes to sources that have unfinished rows.
 
+use tracing::warn;
+
 use super::DispatchState;
 use crate::dispatch::claim::load::Claiming;
+use crate::model::sink_policy::timeout_conflict;
 
 impl DispatchState {
     /// Adopts the current sources. Queued rows of a changed sink are bound to its new definition; attempts in progress
@@ -31,5 +34,18 @@ impl DispatchState {
         }
         self.outcomes.extend(settled);
         self.scan_requested = true;
+    }
+
+    /// Warns about API-managed sinks whose timeout cannot take effect. The configuration warns about its own sinks.
+    pub(super) fn check_timeouts(&mut self) {
+        let attempt_timeout_ms = self.args.config.attempt_timeout_ms;
+        for target in self.targets.take_new_stored() {
+            let timeout_ms = target.policy.timeout_ms;
+            if let Some(conflict) =
+                timeout_ms.and_then(|ms| timeout_conflict(ms, attempt_timeout_ms))
+            {
+                warn!(source = %target.source.id, "a sink's {conflict}");
+            }
+        }
     }
 }

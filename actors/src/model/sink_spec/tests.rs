@@ -3,6 +3,7 @@
 use serde_json::{Value, from_value, json, to_value};
 
 use super::*;
+use crate::model::gcra::Rate;
 
 fn refused(spec: Value) -> String {
     from_value::<SinkSpec>(spec).unwrap_err().to_string()
@@ -41,7 +42,8 @@ fn the_defaults_are_the_documented_ones() {
 fn every_key_is_read_and_written_as_it_was() {
     let written = json!({"type": "http", "url": "http://w", "method": "patch", "headers": {"X-A": "b"},
         "timeout_ms": 1, "secret": ["new", "old"], "allow_unsigned": true, "max_response_bytes": 0,
-        "ordered": {"by": "source"}, "enabled": false, "name": "billing", "tls": {"ca_file": "/ca.pem"}});
+        "ordered": {"by": "source"}, "enabled": false, "name": "billing", "tls": {"ca_file": "/ca.pem"},
+        "concurrency": 4, "rate_limit": {"rate": 10}, "permanent_statuses": [], "retry": {"max_attempts": 3}});
     let spec: SinkSpec = from_value(written.clone()).unwrap();
     let expected = HttpSinkSpec {
         name: Some("billing".into()),
@@ -55,6 +57,10 @@ fn every_key_is_read_and_written_as_it_was() {
         max_response_bytes: 0,
         ordered: Some(OrderBy::Source),
         tls: Some(SinkTls { ca_file: Some("/ca.pem".into()), ..SinkTls::default() }),
+        concurrency: Some(4),
+        rate_limit: Rate::whole(10).map(|rate| SinkRateLimit { rate, burst: None }),
+        permanent_statuses: Some(Vec::new()),
+        retry: Some(SinkRetry { max_attempts: Some(3), ..SinkRetry::default() }),
     };
     assert_eq!(spec, SinkSpec::Http(expected));
     assert_eq!(to_value(&spec).unwrap(), written);
@@ -158,5 +164,28 @@ fn tls_files_of_an_api_source_must_be_below_the_directory() {
         for outside in ["/other/a.pem", "/tls2/a.pem", "/tls/../other/a.pem", "tls/a.pem", ""] {
             assert_eq!(denied_key(json!({key: outside}), Some("/tls")), denied, "{outside}");
         }
+    }
+}
+
+#[test]
+fn limits_statuses_and_retries_out_of_bounds_are_rejected_with_their_key() {
+    for (key, value, expected) in [
+        ("concurrency", json!(0), "concurrency: must be 1 to 1000000, got 0"),
+        (
+            "rate_limit",
+            json!({"rate": 1, "burst": 0}),
+            "rate_limit.burst: must be 1 to 1000000000, got 0",
+        ),
+        (
+            "permanent_statuses",
+            json!([400, 200]),
+            "permanent_statuses[1]: must be 300 to 599, got 200",
+        ),
+        ("permanent_statuses", json!([400, 400]), "permanent_statuses[1]: 400 is listed twice"),
+        ("retry", json!({"base_ms": 9, "max_ms": 8}), "retry.max_ms: must be 9 to 86400000, got 8"),
+        ("retry", json!({"max_attempts": 0}), "retry.max_attempts: must be 1 to 1000000, got 0"),
+    ] {
+        let spec: HttpSinkSpec = from_value(json!({"url": "https://w", key: value})).unwrap();
+        assert_eq!(error(&spec).as_deref(), Some(expected));
     }
 }

@@ -13,6 +13,9 @@ use crate::dispatch::world::{EPOCH_MS, HTTP, World, millis, retry, secs, stop};
 
 const BACKLOG: usize = 1_000;
 
+/// A time in an outage at which the next probe of the backlog is 25 seconds away.
+const BETWEEN_PROBES_S: u64 = 36;
+
 /// Starts a node where `s0` is down, with a backlog for `acme` of ten times the claim limit. `other_owner` owns `s1`.
 async fn down(other_owner: &str, routing: Routing) -> (World, Node) {
     let mut world = World::new(&[1, 1]);
@@ -22,7 +25,7 @@ async fn down(other_owner: &str, routing: Routing) -> (World, Node) {
     world.probe().script.answer_otherwise(retry("down"));
     let node = world.start().await;
     world.send_many(&node, 0, "acme", BACKLOG).await;
-    secs(5).await;
+    secs(BETWEEN_PROBES_S).await;
     assert_eq!(world.snapshot(&node).breakers_open, 1);
     (world, node)
 }
@@ -44,12 +47,12 @@ async fn a_backlog_rests_while_every_sink_of_its_tenant_is_left_alone_and_no_lon
         secs(2).await;
     }
     assert_eq!(rewritten(&world), at_first + 10, "what comes later is parked");
-    assert!(markers() <= markers_at_first + 1, "{}", markers());
+    assert!(markers() <= markers_at_first + 3, "{}", markers());
     assert_eq!(world.snapshot(&node).oldest_due_at_ms, Some(EPOCH_MS));
     world.is_sound();
 
     world.probe().script.answer_otherwise(Outcome::Ok);
-    secs(7).await;
+    secs(14).await;
     assert_eq!((world.hooks(), world.snapshot(&node).oldest_due_at_ms), (0, None));
     world.is_sound();
     stop(node).await;
@@ -184,7 +187,7 @@ async fn a_sink_that_works_again_does_not_wait_for_the_probe_of_another() {
     world.probes.iter().for_each(|probe| probe.script.answer_otherwise(retry("down")));
     let node = world.start().await;
     world.send_many(&node, 0, "acme", BACKLOG).await;
-    secs(5).await;
+    secs(BETWEEN_PROBES_S).await;
     assert_eq!(world.snapshot(&node).resting, 1);
     world.probes[0].script.slow(Duration::from_secs(20));
     world.probes[1].script.answer_otherwise(Outcome::Ok);

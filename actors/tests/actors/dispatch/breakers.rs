@@ -1,4 +1,4 @@
-//! Circuit breakers: deliveries to a sink that keeps failing are paused.
+//! Circuit breakers: opening, probing and closing.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ async fn a_sink_that_keeps_failing_is_left_alone_and_its_rows_spend_no_attempt()
     let node = world.start().await;
     world.probe().script.answer_otherwise(retry("down"));
     world.send_many(&node, 0, "acme", 20).await;
-    secs(1).await;
+    millis(900).await;
     assert_eq!(world.probe().attempts().len(), 5);
     assert_eq!(world.snapshot(&node).breakers_open, 1);
     let waiting: Vec<_> = world.rows().into_iter().map(|row| (row.attempts, row.error)).collect();
@@ -26,17 +26,17 @@ async fn a_sink_that_keeps_failing_is_left_alone_and_its_rows_spend_no_attempt()
     assert_eq!(world.count(Field::Inflight), 0);
     world.is_sound();
 
-    // The probes, at 30 s, 60 s later, 120 s later, and so on to 300 s.
-    secs(1_200).await;
+    secs(100).await;
     let probes: Vec<u64> = world.probe().times().into_iter().skip(5).collect();
-    assert_eq!(probes, [30_000, 90_000, 210_000, 450_000, 750_000, 1_050_000]);
+    assert_eq!(probes, [1_000, 3_000, 7_000, 15_000, 31_000, 61_000, 91_000]);
+    assert!(world.rows().iter().all(|row| row.attempts <= 1), "each probe uses an untried row");
     world.is_sound();
 
     world.probe().script.answer_otherwise(Outcome::Ok);
     secs(400).await;
     assert_eq!((world.hooks(), world.snapshot(&node).breakers_open), (0, 0));
-    let last: Vec<u64> = world.probe().times().into_iter().skip(11).collect();
-    assert_eq!((last.len(), last[0], last[19]), (20, 1_350_000, 1_350_000));
+    let last: Vec<u64> = world.probe().times().into_iter().skip(12).collect();
+    assert_eq!((last.len(), last[0], last[19]), (20, 121_000, 121_000));
     world.is_sound();
     stop(node).await;
 }
@@ -50,7 +50,7 @@ async fn a_permanent_answer_does_not_count_and_closes() {
     let no = || Outcome::Permanent("no".to_owned());
     world.probe().script.answer([no(), no(), no(), retry("a"), no(), retry("b"), no()]);
     world.send_many(&node, 0, "acme", 9).await;
-    secs(1).await;
+    millis(900).await;
     assert_eq!((world.probe().attempts().len(), world.snapshot(&node).breakers_open), (6, 1));
     secs(40).await;
     assert_eq!((world.count(Field::Dead), world.snapshot(&node).breakers_open), (5, 0));
@@ -84,13 +84,13 @@ async fn rows_that_come_while_a_sink_is_left_alone_are_parked_with_the_others() 
     let node = world.start().await;
     world.probe().script.answer([retry("down")]);
     world.send(&node, "first").await;
-    secs(10).await;
+    millis(200).await;
     world.send(&node, "late").await;
-    secs(19).await;
+    millis(200).await;
     assert_eq!(world.probe().asked(), ["0 first #1"]);
     world.is_sound();
     rest().await;
-    assert_eq!(world.probe().asked(), ["0 first #1", "30000 first #2", "30000 late #1"]);
+    assert_eq!(world.probe().asked(), ["0 first #1", "500 late #1", "1000 first #2"]);
     world.is_sound();
     stop(node).await;
 }
@@ -100,17 +100,15 @@ async fn while_the_probe_runs_the_others_wait_for_it() {
     let mut world = World::new(&[1]);
     world.dispatch.breaker_failures = 1;
     let node = world.start().await;
-    world.probe().script.answer([retry("down")]);
-    world.send(&node, "a").await;
-    secs(1).await;
-    world.send(&node, "b").await;
-    world.send(&node, "c").await;
+    world.probe().script.answer(vec![retry("down"); 3]);
+    world.send_many(&node, 0, "acme", 3).await;
+    millis(500).await;
     world.probe().script.slow(Duration::from_secs(10));
-    secs(35).await;
-    assert_eq!(world.probe().attempts().len(), 2, "the probe");
+    secs(5).await;
+    assert_eq!(world.probe().attempts().len(), 4, "three failures and the probe");
     assert_eq!(world.snapshot(&node).runnable, 2);
     secs(6).await;
-    assert_eq!(world.probe().times(), [0, 30_000, 40_000, 40_000]);
+    assert_eq!(world.probe().times(), [0, 0, 0, 1_000, 11_000, 11_000]);
     rest().await;
     assert_eq!(world.hooks(), 0);
     world.is_sound();
@@ -125,7 +123,7 @@ async fn a_restart_closes_every_breaker() {
     let node = world.start().await;
     world.probe().script.answer([retry("down")]);
     world.send_many(&node, 0, "acme", 3).await;
-    secs(1).await;
+    millis(200).await;
     assert!(node.handles().board.crash("dispatch"));
     millis(100).await;
     world.send(&node, "new").await;
@@ -140,11 +138,45 @@ async fn every_change_of_a_breaker_is_told() {
     world.dispatch.breaker_failures = 2;
     let node = world.start().await;
     world.probe().script.answer([retry("a"), retry("b"), retry("c")]);
-    world.send(&node, "one").await;
+    world.send_many(&node, 0, "acme", 2).await;
     secs(100).await;
     let mut told = world.events.lines();
     told.retain(|line| line.starts_with("BreakerMoved"));
     let moved = |state| format!("BreakerMoved {{ sink: \"http\", state: \"{state}\" }}");
     assert_eq!(told, ["open", "half_open", "open", "half_open", "closed"].map(moved));
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn poison_hooks_do_not_delay_a_good_hook() {
+    for (poison, quiet_s, is_open) in
+        [(1, 3, false), (1, 600, false), (8, 3, true), (1_000, 600, true)]
+    {
+        let world = World::new(&[1]);
+        *world.probe().poison.lock().unwrap() = Some(retry("500"));
+        let node = world.start().await;
+        world.send_many(&node, 0, "poison", poison).await;
+        secs(quiet_s).await;
+        assert_eq!(world.snapshot(&node).breakers_open, usize::from(is_open), "{poison}");
+        world.send_to(&node, 0, "poison", "good").await;
+        millis(100).await;
+        let good = world.probe().attempts().contains(&"good #1".to_owned());
+        assert!(good, "behind {poison} poison hooks, after {quiet_s} s");
+        stop(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_that_hangs_on_a_poison_hook_does_not_delay_a_good_hook() {
+    let world = World::new(&[1]);
+    *world.probe().poison.lock().unwrap() = Some(retry("500"));
+    let node = world.start().await;
+    world.send_many(&node, 0, "poison", 5).await;
+    millis(500).await;
+    world.probe().script.slow(Duration::from_secs(20));
+    secs(2).await;
+    world.send(&node, "good").await;
+    millis(100).await;
+    assert_eq!(world.probe().asked()[5..], ["1000 poison4 #2", "2500 good #1"]);
     stop(node).await;
 }

@@ -239,7 +239,8 @@ async fn a_clock_that_is_set_forward_brings_retries_forward() {
         .script
         .answer([Outcome::RetryAfter { ms: 3_600_000, reason: "later".to_owned() }]);
     world.send(&node, "one").await;
-    secs(1).await;
+    // The sink's own pause runs on the monotonic clock.
+    secs(6).await;
     world.clock.step_ms(3_600_000);
     secs(2).await;
     assert_eq!(world.probe().attempts(), ["one #1", "one #2"]);

@@ -16,6 +16,7 @@ mod faults;
 mod lane_crashes;
 mod lanes;
 mod markers;
+mod pacing;
 mod pressure;
 mod purge;
 mod reclaim;

@@ -18,6 +18,7 @@ use ankusa_actors::model::invariants::{Dump, check};
 use ankusa_actors::model::keys::{CounterKey, is_sentinel};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::rate_limit::Limits;
+use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::verify::Verifier;
 use ankusa_actors::node::{Node, NodeBuilder, NodeOptions, NodeSettings, Roles};
 use ankusa_actors::ports::sim::{
@@ -59,6 +60,10 @@ pub(crate) struct Probe {
     /// `<ms since the start> <body> #<attempt>`.
     asked: Mutex<Vec<String>>,
     panics: Mutex<Vec<String>>,
+    /// Read when the node starts.
+    pub(crate) policy: Mutex<SinkPolicy>,
+    /// The outcome of every hook whose body starts with `poison`.
+    pub(crate) poison: Mutex<Option<Outcome>>,
 }
 
 impl Probe {
@@ -92,6 +97,10 @@ impl Sink for Probe {
         self.script.kind()
     }
 
+    fn policy(&self) -> SinkPolicy {
+        *self.policy.lock().unwrap()
+    }
+
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
         let body = String::from_utf8(delivery.envelope.body.to_vec()).unwrap();
         let at_ms = self.clock.now_ms().saturating_sub(EPOCH_MS);
@@ -105,7 +114,13 @@ impl Sink for Probe {
             // Unwind without running the panic hook, which would print a report.
             std::panic::resume_unwind(Box::new("told to panic"));
         }
-        self.script.deliver(delivery).await
+        let outcome = self.script.deliver(delivery).await;
+        self.poison
+            .lock()
+            .unwrap()
+            .clone()
+            .filter(|_| body.starts_with("poison"))
+            .unwrap_or(outcome)
     }
 }
 
@@ -418,6 +433,8 @@ fn probe(clock: &Arc<SimClock>, module: &'static str) -> Arc<Probe> {
         clock: Arc::clone(clock),
         asked: Mutex::default(),
         panics: Mutex::default(),
+        policy: Mutex::default(),
+        poison: Mutex::default(),
     })
 }
 

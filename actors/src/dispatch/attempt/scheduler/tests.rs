@@ -1,18 +1,39 @@
-use std::time::Duration;
-
 use super::*;
 use crate::dispatch::DispatchConfig;
+use crate::dispatch::attempt::breaker::Answer;
 use crate::dispatch::shares::PROGRESS_WINDOW;
+use crate::model::ids::Seq;
+use crate::model::sink_policy::SinkPolicy;
 
 type Q = Scheduler<&'static str, u32>;
 
+/// An item is its own seq, and has failed once for each 10,000 in it.
+impl Item for u32 {
+    fn candidate(&self) -> Candidate {
+        Candidate { seq: Seq(u64::from(*self)), attempts: self / 10_000 }
+    }
+
+    fn size(&self) -> u32 {
+        1
+    }
+
+    fn policy(&self) -> SinkPolicy {
+        SinkPolicy::default()
+    }
+}
+
+fn observed(item: u32, answer: Answer) -> Observation {
+    Observation { candidate: item.candidate(), answer, mark: Seq(u64::MAX) }
+}
+
+const QUEUED: Amount = Amount { rows: 1, bytes: 1 };
 const ONE: TenantOrd = TenantOrd(1);
 const TWO: TenantOrd = TenantOrd(2);
 
 fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
     let config = DispatchConfig { breaker_failures: 2, ..DispatchConfig::default() };
     let percents = Percents { share: share_percent, start: share_percent };
-    let limits = Limits { total, stalled: 8 * total, per_key, percents };
+    let limits = Limits { total, stalled: 8 * total, per_key, percents, queued: QUEUED };
     Scheduler::new(limits, BreakerPolicy::new(&config))
 }
 
@@ -20,7 +41,7 @@ fn scheduler(total: usize, per_key: usize, share_percent: u32) -> Q {
 const PERCENTS: Percents = Percents { share: 87, start: 12 };
 
 fn scheduler_with(total: usize, stalled: usize) -> Q {
-    let limits = Limits { total, stalled, per_key: total, percents: PERCENTS };
+    let limits = Limits { total, stalled, per_key: total, percents: PERCENTS, queued: QUEUED };
     Scheduler::new(limits, BreakerPolicy::new(&DispatchConfig::default()))
 }
 
@@ -42,7 +63,7 @@ fn started(scheduler: &mut Q, now: Instant) -> Vec<u32> {
 }
 
 fn permit(tenant: TenantOrd) -> Permit {
-    Permit { tenant, probe: false, stalled: false, slow: false }
+    Permit { tenant, probe: None, limited_by: None, stalled: false, slow: false }
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,9 +104,9 @@ async fn no_more_run_than_allowed_in_all_and_to_one_sink() {
     scheduler.push(&"b", new(ONE, 11), now);
     scheduler.push(&"b", new(ONE, 12), now);
     assert_eq!(started(&mut scheduler, now), [1, 11, 2]);
-    scheduler.end(&"b", &permit(ONE), Answer::Ok, now);
+    scheduler.end(&"b", &permit(ONE), observed(0, Answer::Ok), now);
     assert_eq!(started(&mut scheduler, now), [12], "a is at its limit");
-    scheduler.end(&"a", &permit(ONE), Answer::Ok, now);
+    scheduler.end(&"a", &permit(ONE), observed(0, Answer::Ok), now);
     assert_eq!(started(&mut scheduler, now), [3]);
 }
 
@@ -102,7 +123,7 @@ async fn neither_a_sink_nor_a_tenant_takes_the_last_slots() {
         assert_eq!(start(&mut scheduler, now).len(), 28);
         scheduler.push(&"c", new(TWO, 1_001), now);
         assert_eq!(started(&mut scheduler, now), [1_001]);
-        scheduler.end(&"c", &permit(TWO), Answer::Ok, now);
+        scheduler.end(&"c", &permit(TWO), observed(0, Answer::Ok), now);
         assert!(started(&mut scheduler, now).is_empty());
     }
 }
@@ -118,7 +139,7 @@ async fn a_tenant_that_has_its_share_does_not_hold_up_another_of_the_same_sink()
     scheduler.push(&"b", new(TWO, 11), now);
     assert_eq!(started(&mut scheduler, now), [11]);
     assert_eq!(scheduler.waiting(), 1);
-    scheduler.end(&"a", &permit(ONE), Answer::Ok, now);
+    scheduler.end(&"a", &permit(ONE), observed(0, Answer::Ok), now);
     assert_eq!(started(&mut scheduler, now), [5]);
 }
 
@@ -143,7 +164,7 @@ async fn a_stalled_attempt_frees_its_slot_but_counts_against_its_sink() {
         scheduler.push(&"b", new(ONE, item), now);
     }
     assert_eq!(started(&mut scheduler, now), [11, 12, 13], "every slot is free again");
-    scheduler.end(&"a", &hanging[0].permit, Answer::Ok, now);
+    scheduler.end(&"a", &hanging[0].permit, observed(0, Answer::Ok), now);
     assert_eq!((scheduler.running(), scheduler.stalled()), (3, 2));
     assert_eq!(started(&mut scheduler, now), [4]);
 }
@@ -180,11 +201,11 @@ async fn a_sink_gets_its_full_share_once_it_makes_progress() {
         scheduler.push(&"b", new(TWO, item), now);
     }
     assert_eq!(start(&mut scheduler, now).len(), 3, "12 percent of the 24 that are left");
-    scheduler.end(&"b", &permit(TWO), Answer::Failed, now);
+    scheduler.end(&"b", &permit(TWO), observed(0, Answer::Failed), now);
     assert_eq!(start(&mut scheduler, now).len(), 19, "87 percent of them");
     let later = now + PROGRESS_WINDOW;
     for _ in 0..20 {
-        scheduler.end(&"b", &Permit { slow: true, ..permit(TWO) }, Answer::Ok, later);
+        scheduler.end(&"b", &Permit { slow: true, ..permit(TWO) }, observed(0, Answer::Ok), later);
     }
     assert_eq!(start(&mut scheduler, later).len(), 2, "it gets on no longer");
 }
@@ -199,9 +220,9 @@ async fn slow_attempts_do_not_count_as_progress() {
     let mut begun = start(&mut scheduler, now);
     assert_eq!(items(&begun), [1_001, 0, 1, 2, 3]);
     assert!(scheduler.stall(&"a", &mut begun[1].permit, now));
-    scheduler.end(&"a", &begun[1].permit, Answer::Ok, now);
+    scheduler.end(&"a", &begun[1].permit, observed(0, Answer::Ok), now);
     assert_eq!(started(&mut scheduler, now), [4]);
-    scheduler.end(&"a", &begun[2].permit, Answer::Ok, now);
+    scheduler.end(&"a", &begun[2].permit, observed(0, Answer::Ok), now);
     assert_eq!(start(&mut scheduler, now).len(), 24, "this one was quick");
 }
 
@@ -223,7 +244,7 @@ async fn a_sink_that_may_hang_runs_no_more_attempts_than_can_stall() {
     // A sink that makes progress is not limited by the stalled attempts of others.
     scheduler.push(&"e", new(ONE, 1), now);
     assert_eq!(started(&mut scheduler, now), [1]);
-    scheduler.end(&"e", &permit(ONE), Answer::Ok, now);
+    scheduler.end(&"e", &permit(ONE), observed(0, Answer::Ok), now);
     for item in 2..40 {
         scheduler.push(&"e", new(ONE, item), now);
     }
@@ -249,32 +270,6 @@ async fn at_the_stalled_limit_a_new_sink_still_gets_one_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sink_that_fails_is_handed_everything_back_and_tried_with_one_probe_later() {
-    let (mut scheduler, now) = (scheduler(10, 10, 100), Instant::now());
-    let until = now + Duration::from_secs(30);
-    for item in 1..=4 {
-        scheduler.push(&"a", new(ONE, item), now);
-    }
-    scheduler.start(now);
-    scheduler.start(now);
-    assert_eq!(scheduler.end(&"a", &permit(ONE), Answer::Failed, now), None);
-    let parked = scheduler.end(&"a", &permit(ONE), Answer::Failed, now);
-    assert_eq!(parked, Some(Parked { items: vec![3, 4], until }));
-    assert_eq!(scheduler.push(&"a", new(ONE, 5), now), Some(Parked { items: vec![5], until }));
-    assert_eq!((scheduler.waiting(), scheduler.running(), scheduler.breakers_open()), (0, 0, 1));
-    scheduler.push(&"a", new(ONE, 6), until);
-    scheduler.push(&"a", new(ONE, 7), until);
-    scheduler.push(&"a", new(ONE, 8), until);
-    let probe = Permit { tenant: ONE, probe: true, stalled: false, slow: false };
-    assert_eq!(scheduler.start(until), Some(Started { item: 6, permit: probe }));
-    assert_eq!(scheduler.start(until), None);
-    let probe = Permit { tenant: ONE, probe: true, stalled: false, slow: false };
-    assert_eq!(scheduler.end(&"a", &probe, Answer::Ok, until), None);
-    assert_eq!(started(&mut scheduler, until), [7, 8]);
-    assert_eq!(scheduler.breakers_open(), 0);
-}
-
-#[tokio::test(start_paused = true)]
 async fn forgotten_items_never_run_and_block_no_others() {
     let (mut scheduler, now) = (scheduler(10, 10, 100), Instant::now());
     for (key, tenant, item) in
@@ -292,21 +287,24 @@ async fn forgotten_items_never_run_and_block_no_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_probe_hands_back_what_waited_for_it() {
+async fn an_open_breaker_parks_the_queue_and_probes_with_the_newest_least_failed_item() {
     let (mut scheduler, now) = (scheduler(10, 10, 100), Instant::now());
-    scheduler.push(&"a", new(ONE, 1), now);
-    scheduler.push(&"a", new(TWO, 2), now);
-    scheduler.start(now);
-    scheduler.start(now);
-    scheduler.end(&"a", &permit(ONE), Answer::Failed, now);
-    scheduler.end(&"a", &permit(TWO), Answer::Failed, now);
-    let later = now + Duration::from_secs(30);
-    scheduler.push(&"a", new(ONE, 3), later);
-    scheduler.push(&"a", new(TWO, 4), later);
-    let probe = scheduler.start(later).unwrap();
-    assert_eq!(probe.item, 3);
-    let until = later + Duration::from_secs(60);
-    let parked = scheduler.end(&"a", &probe.permit, Answer::Failed, later);
-    assert_eq!(parked, Some(Parked { items: vec![4], until }));
-    assert_eq!(scheduler.start(later), None);
+    let at = |secs| now + Duration::from_secs(secs);
+    for item in 1..=3 {
+        scheduler.push(&"a", new(ONE, item), now);
+    }
+    let [first, second] = [(); 2].map(|()| scheduler.start(now).unwrap().permit);
+    assert_eq!(scheduler.end(&"a", &first, observed(1, Answer::Failed), now).parked, []);
+    assert_eq!(scheduler.end(&"a", &second, observed(2, Answer::Failed), now).parked, [(3, at(1))]);
+    assert_eq!(scheduler.push(&"a", new(ONE, 4), now), Some((4, at(1))));
+    assert_eq!((scheduler.waiting(), scheduler.running(), scheduler.breakers_open()), (0, 0, 1));
+
+    for (tenant, item) in [(ONE, 10_001), (ONE, 3), (TWO, 4)] {
+        scheduler.push(&"a", new(tenant, item), at(1));
+    }
+    let probes = start(&mut scheduler, at(1));
+    assert_eq!(items(&probes), [4]);
+    let effects = scheduler.end(&"a", &probes[0].permit, observed(4, Answer::Failed), at(1));
+    assert_eq!(effects.parked, [(10_001, at(3)), (3, at(3))]);
+    assert_eq!(scheduler.waiting(), 0);
 }

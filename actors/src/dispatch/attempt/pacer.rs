@@ -1,0 +1,223 @@
+//! Paces the attempts to one sink: its `concurrency` and `rate_limit`, the pause after a throttle, and the ramp-up after a
+//! pause or an outage. No I/O.
+//!
+//! Rows that wait for the pacer stay claimed. So that they cannot fill their tenant's in-flight share and block its other
+//! sinks, the excess is *deferred*: written back to the store with a later due time, without using an attempt.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::breaker::BreakerPolicy;
+use crate::model::ids::Seq;
+use crate::model::sink_policy::SinkPolicy;
+
+/// The first pause after a throttle without `Retry-After`. It doubles until an attempt succeeds.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+
+/// The longest pause that a single hook can cause, since the throttle may apply to that hook alone.
+const SINGLE_HOOK_PAUSE: Duration = Duration::from_secs(5);
+
+/// The concurrency at which a ramp-up starts after an outage.
+const RAMP_START: usize = 2;
+
+/// The shortest time in which a ramp-up doubles the concurrency.
+const RAMP_DOUBLING: Duration = Duration::from_millis(250);
+
+/// The shortest period over which deferred rows are spread.
+const MIN_SPREAD: Duration = Duration::from_secs(1);
+
+/// The reason that a sink cannot start an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Hold {
+    /// The label in metrics.
+    pub(super) limit: &'static str,
+    /// The end of the hold; `None` if it lasts until an attempt ends or stalls.
+    pub(super) until: Option<Instant>,
+}
+
+/// A concurrency limit that grows by one with each success, and at most doubles per `RAMP_DOUBLING`.
+#[derive(Clone, Copy, Debug)]
+struct Ramp {
+    /// No attempt starts before this time.
+    from: Instant,
+    start: usize,
+    successes: usize,
+    /// A throttle caused it, not an outage.
+    is_throttled: bool,
+}
+
+impl Ramp {
+    fn limit(&self, now: Instant) -> usize {
+        let doublings =
+            now.saturating_duration_since(self.from).as_millis() / RAMP_DOUBLING.as_millis();
+        let factor = 2_usize.saturating_pow(u32::try_from(doublings).unwrap_or(u32::MAX));
+        self.start.saturating_add(self.successes).min(self.start.saturating_mul(factor))
+    }
+}
+
+/// An unbroken period in which the sink has deferred rows.
+#[derive(Clone, Copy, Debug)]
+struct Overflow {
+    since: Instant,
+    /// All rows deferred so far are due by this time.
+    until: Instant,
+}
+
+#[derive(Debug)]
+pub(super) struct Pacer {
+    policy: SinkPolicy,
+    /// Time zero of `bucket`.
+    origin: Instant,
+    /// The state of the rate limit.
+    bucket: u64,
+    ramp: Option<Ramp>,
+    /// The last pause, or zero if an attempt has succeeded since.
+    last_pause: Duration,
+    overflow: Option<Overflow>,
+}
+
+impl Pacer {
+    pub(super) fn new(policy: SinkPolicy, now: Instant) -> Self {
+        Self {
+            policy,
+            origin: now,
+            bucket: 0,
+            ramp: None,
+            last_pause: Duration::ZERO,
+            overflow: None,
+        }
+    }
+
+    /// Returns the limit that prevents another attempt, if any. A ramp-up ignores stalled attempts, so that hooks that hang
+    /// cannot block it.
+    pub(super) fn hold(&self, running: usize, stalled: usize, now: Instant) -> Option<Hold> {
+        let (limit, until) = match self.ramp {
+            Some(ramp) if now < ramp.from => ("throttled", Some(ramp.from)),
+            Some(ramp) if running >= ramp.limit(now) => ("ramp_up", None),
+            _ if self.policy.concurrency.is_some_and(|limit| running + stalled >= limit) => {
+                ("concurrency", None)
+            }
+            _ => ("rate_limit", Some(now + Duration::from_nanos(self.charge(now).err()?))),
+        };
+        Some(Hold { limit, until })
+    }
+
+    /// The state of the rate limit after one more attempt, or the wait for it in nanoseconds.
+    fn charge(&self, now: Instant) -> Result<u64, u64> {
+        let Some(limit) = &self.policy.rate_limit else { return Ok(0) };
+        let now_ns = now.saturating_duration_since(self.origin).as_nanos();
+        limit.take(self.bucket, u64::try_from(now_ns).unwrap_or(u64::MAX), limit.one())
+    }
+
+    /// Records the start of an attempt that [`Pacer::hold`] allowed.
+    pub(super) fn begin(&mut self, now: Instant) {
+        self.bucket = self.charge(now).unwrap_or(self.bucket);
+    }
+
+    /// Records a success. A ramp-up ends when it reaches `slots`.
+    pub(super) fn succeeded(&mut self, slots: usize, now: Instant) {
+        self.last_pause = Duration::ZERO;
+        if let Some(ramp) = &mut self.ramp {
+            ramp.successes += 1;
+        }
+        self.ramp = self.ramp.filter(|ramp| now < ramp.from || ramp.limit(now) < slots);
+    }
+
+    /// Starts a ramp-up after an outage, unless the sink is paused.
+    pub(super) fn recovered(&mut self, now: Instant) {
+        let ramp = Ramp { from: now, start: RAMP_START, successes: 0, is_throttled: false };
+        self.ramp = self.ramp.filter(|paused| now < paused.from).or(Some(ramp));
+    }
+
+    /// Pauses the sink after a hook's first attempt was throttled, and halves the `concurrent` attempts that caused it.
+    /// Returns the pause if the sink was not throttled before.
+    pub(super) fn throttled(
+        &mut self,
+        requested: Option<Duration>,
+        concurrent: usize,
+        policy: &BreakerPolicy,
+        now: Instant,
+    ) -> Option<Duration> {
+        let is_new = !self.is_throttled();
+        let paused = self.ramp.filter(|ramp| now < ramp.from);
+        let is_single_hook = paused.is_none() && self.last_pause.is_zero();
+        let pause = match requested {
+            Some(pause) if is_single_hook => pause.min(SINGLE_HOOK_PAUSE),
+            Some(pause) => pause,
+            None if paused.is_some() => return None,
+            None => (self.last_pause * 2).max(FIRST_PAUSE).min(policy.open),
+        };
+        self.last_pause = pause.min(policy.max_open);
+        let from = paused.map_or(now, |ramp| ramp.from).max(now + self.last_pause);
+        let start = paused.map_or((concurrent / 2).max(1), |ramp| ramp.start);
+        self.ramp = Some(Ramp { from, start, successes: 0, is_throttled: true });
+        is_new.then_some(self.last_pause)
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.ramp.is_some_and(|ramp| ramp.is_throttled)
+    }
+
+    /// Whether the sink has a limit of its own, or has not yet ramped up after a throttle.
+    pub(super) fn is_limited(&self) -> bool {
+        self.policy.concurrency.is_some() || self.policy.rate_limit.is_some() || self.is_throttled()
+    }
+
+    /// Returns the due time for an excess row. Rows are spread evenly over half the duration of the overflow, up to
+    /// `max_spread`, so that a short overflow drains promptly and a long one rewrites each row rarely.
+    pub(super) fn defer(&mut self, seq: Seq, max_spread: Duration, now: Instant) -> Instant {
+        let current = self.overflow.filter(|overflow| now <= overflow.until);
+        let since = current.map_or(now, |overflow| overflow.since);
+        let spread = (now.saturating_duration_since(since) / 2).min(max_spread).max(MIN_SPREAD);
+        self.overflow = Some(Overflow { since, until: now + spread + MIN_SPREAD });
+        // Fibonacci hashing distributes consecutive seqs evenly. The elapsed time varies a row's slot between deferrals.
+        let elapsed_s = now.saturating_duration_since(since).as_secs();
+        let hash = seq.0.wrapping_add(elapsed_s).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
+        now + FIRST_PAUSE + spread * u32::try_from(hash).unwrap_or(0) / 1_024
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dispatch::config::DispatchConfig;
+
+    /// The pause after each of these throttles, in milliseconds. Each arrives when the previous pause has ended.
+    fn pauses<const N: usize>(requested_s: [Option<u64>; N]) -> [u128; N] {
+        let (policy, mut now) = (BreakerPolicy::new(&DispatchConfig::default()), Instant::now());
+        let mut pacer = Pacer::new(SinkPolicy::default(), now);
+        requested_s.map(|requested| {
+            pacer.throttled(requested.map(Duration::from_secs), 1, &policy, now);
+            let until = pacer.hold(0, 0, now).unwrap().until.unwrap();
+            (until - std::mem::replace(&mut now, until)).as_millis()
+        })
+    }
+
+    #[test]
+    fn a_long_pause_needs_a_second_hook_and_is_capped() {
+        assert_eq!(pauses([Some(60), Some(60), Some(u64::MAX)]), [5_000, 60_000, 300_000]);
+    }
+
+    #[test]
+    fn without_retry_after_the_pause_doubles_to_open_ms() {
+        let doubling = [100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 30_000];
+        assert_eq!(pauses([None; 10]), doubling);
+    }
+
+    #[test]
+    fn a_ramp_up_needs_both_successes_and_time() {
+        let now = Instant::now();
+        let mut pacer = Pacer::new(SinkPolicy::default(), now);
+        let limit = |pacer: &Pacer, doublings: u32| {
+            (0..100)
+                .find(|running| pacer.hold(*running, 9, now + RAMP_DOUBLING * doublings).is_some())
+        };
+        pacer.recovered(now);
+        assert_eq!(limit(&pacer, 1_000), Some(2));
+        (0..30).for_each(|_| pacer.succeeded(32, now));
+        assert_eq!([0, 1, 2].map(|doublings| limit(&pacer, doublings)), [2, 4, 8].map(Some));
+        pacer.succeeded(32, now + RAMP_DOUBLING * 4);
+        assert_eq!(limit(&pacer, 4), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! The task that calls a sink, with the attempt timeout and the handling of stalls and panics.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::Shared;
+use crate::dispatch::attempt::breaker::Answer;
+use crate::dispatch::attempt::scheduler::{Permit, Started};
+use crate::dispatch::rows::job::{AttemptResult, Job};
+use crate::ports::{DeliveryResult, Event, Outcome, Sink};
+
+/// An attempt that runs longer is stalled: it releases its slot and keeps running.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
+impl AttemptResult {
+    pub(super) fn answer(&self, sink: &dyn Sink) -> Answer {
+        match self {
+            Self::Returned(Outcome::Ok) => Answer::Ok,
+            Self::Returned(Outcome::Permanent(_)) => Answer::Permanent,
+            Self::Returned(outcome @ Outcome::RetryAfter { ms, .. })
+                if sink.is_throttle(outcome) =>
+            {
+                Answer::Throttled(Some(Duration::from_millis(*ms)))
+            }
+            Self::Returned(outcome) if sink.is_throttle(outcome) => Answer::Throttled(None),
+            Self::Returned(Outcome::RetryAfter { .. } | Outcome::Retry(_))
+            | Self::TimedOut
+            | Self::Panicked
+            | Self::Parked { .. } => Answer::Failed,
+        }
+    }
+
+    fn result(&self) -> DeliveryResult {
+        match self {
+            Self::Returned(Outcome::Ok) => DeliveryResult::Ok,
+            Self::TimedOut => DeliveryResult::Timeout,
+            Self::Returned(_) | Self::Panicked | Self::Parked { .. } => DeliveryResult::Error,
+        }
+    }
+}
+
+/// The task of one slot: runs jobs until none can start.
+pub(super) async fn run(shared: Arc<Shared>, first: Started<Job>) {
+    let mut next = Some(first);
+    while let Some(started) = next {
+        attempt(&shared, started).await;
+        next = shared.start_next();
+    }
+}
+
+async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
+    let Started { item: job, permit } = started;
+    if let Some(limit) = permit.limited_by {
+        shared.emit_limited(&job.target, limit);
+    }
+    if permit.probe.is_some() {
+        shared.emit_breaker_state(&job.target, "half_open");
+    }
+    let (delivery, sink) = (job.delivery(), Arc::clone(&job.target.sink));
+    let begun = Instant::now();
+    let mut running_attempt =
+        Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun };
+    let deadline = begun + shared.attempt_timeout;
+    let mut answer = pin!(sink.deliver(&delivery));
+    let mut until = begun + STALLED_AFTER;
+    let end = loop {
+        match timeout_at(until.min(deadline), &mut answer).await {
+            Ok(outcome) => break AttemptResult::Returned(outcome),
+            Err(_elapsed) if Instant::now() >= deadline => break AttemptResult::TimedOut,
+            Err(_elapsed) => {
+                // At the limit of stalled attempts, keep the slot and try again later.
+                until = if running_attempt.stall() { deadline } else { until + STALLED_AFTER };
+            }
+        }
+    };
+    running_attempt.ended(end);
+}
+
+/// An attempt in progress. If the sink panics, the task unwinds and `Drop` still reports the row.
+struct Attempt {
+    shared: Arc<Shared>,
+    job: Option<(Job, Permit)>,
+    begun: Instant,
+}
+
+impl Attempt {
+    fn stall(&mut self) -> bool {
+        let Self { shared, job, begun: _ } = self;
+        job.as_mut().is_some_and(|(job, permit)| shared.stall(job.target.key, permit))
+    }
+
+    fn ended(mut self, end: AttemptResult) {
+        self.report(end);
+    }
+
+    fn report(&mut self, end: AttemptResult) {
+        let Some((job, permit)) = self.job.take() else { return };
+        let (sink, result) = (job.target.sink.kind(), end.result());
+        let took = self.begun.elapsed();
+        self.shared.end(job, &permit, end, took);
+        self.shared.events.emit(&Event::Delivered { sink, result, took });
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        // Without a panic, the task was aborted with the actor, so there is no receiver for a result.
+        if std::thread::panicking() {
+            self.report(AttemptResult::Panicked);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The scheduler's state for one sink.
+
+use tokio::time::Instant;
+
+use super::{Effects, Limits, Permit, Started};
+use crate::dispatch::attempt::breaker::{
+    Answer, Breaker, BreakerPolicy, Gate, Observation, Transition,
+};
+use crate::dispatch::attempt::pacer::{Hold, Pacer};
+use crate::dispatch::attempt::sink_queue::{Item, SinkQueue};
+use crate::dispatch::shares::{is_recent, window};
+use crate::model::ids::TenantOrd;
+
+#[derive(Debug)]
+pub(super) struct SinkState<T> {
+    pub(super) queue: SinkQueue<T>,
+    /// Attempts in slots.
+    pub(super) running: usize,
+    /// Stalled attempts.
+    pub(super) stalled: usize,
+    /// The time at which a fast attempt last ended.
+    ended_at: Option<Instant>,
+    pub(super) breaker: Breaker,
+    pub(super) pacer: Pacer,
+    /// The limit that the next attempt has had to wait for.
+    pub(super) limited_by: Option<&'static str>,
+    /// The sink is in the ring.
+    pub(super) in_ring: bool,
+}
+
+impl<T: Item> SinkState<T> {
+    /// Creates the state of the sink that `item` targets.
+    pub(super) fn new(item: &T, now: Instant) -> Self {
+        Self {
+            queue: SinkQueue::new(),
+            running: 0,
+            stalled: 0,
+            ended_at: None,
+            breaker: Breaker::default(),
+            pacer: Pacer::new(item.policy(), now),
+            limited_by: None,
+            in_ring: false,
+        }
+    }
+
+    /// Whether `dispatch.sink_concurrency` and the circuit breaker allow one of the queued items to start.
+    pub(super) fn has_work(&self, limits: Limits, now: Instant) -> bool {
+        let may_run = |item: &T| self.breaker.gate(Some(item.candidate()), now) == Gate::Run;
+        self.queue.len() > 0
+            && self.running + self.stalled < limits.per_key
+            && (!self.breaker.is_open() || self.queue.items().any(may_run))
+    }
+
+    pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
+        self.pacer.hold(self.running, self.stalled, now)
+    }
+
+    /// Whether the sink may take another slot, given the totals of all sinks. A sink that may be hanging runs no more
+    /// attempts than can stall, so that it holds no slot for long, but at least one, so that it can show progress.
+    pub(super) fn may_start(
+        &self,
+        limits: Limits,
+        running: usize,
+        stalled: usize,
+        now: Instant,
+    ) -> bool {
+        let (others, is_progressing) =
+            (running.saturating_sub(self.running), is_recent(self.ended_at, now));
+        let percent = limits.percents.of(is_progressing, others);
+        let is_quick = is_progressing && self.stalled == 0;
+        let concurrent = self.running + self.stalled;
+        window(limits.total, others, self.running, percent) > 0
+            && (is_quick
+                || concurrent < limits.may_stall(stalled.saturating_sub(self.stalled)).max(1))
+    }
+
+    /// Starts an item of a tenant that may take a slot.
+    pub(super) fn start(
+        &mut self,
+        may: impl Fn(TenantOrd) -> bool,
+        now: Instant,
+    ) -> Option<Started<T>> {
+        let breaker = &self.breaker;
+        let (tenant, item) = if breaker.is_open() {
+            self.queue
+                .pop_probe(|tenant, row| may(tenant) && breaker.gate(Some(row), now) == Gate::Run)?
+        } else {
+            self.queue.pop(may)?
+        };
+        let (probe, limited_by) = (self.breaker.begin(item.candidate()), self.limited_by.take());
+        self.pacer.begin(now);
+        self.running += 1;
+        Some(Started {
+            item,
+            permit: Permit { tenant, probe, limited_by, stalled: false, slow: false },
+        })
+    }
+
+    pub(super) fn end(
+        &mut self,
+        permit: &Permit,
+        observed: Observation,
+        limits: Limits,
+        policy: &BreakerPolicy,
+        now: Instant,
+    ) -> Effects<T> {
+        let concurrent = self.running + self.stalled;
+        let count = if permit.stalled { &mut self.stalled } else { &mut self.running };
+        *count = count.saturating_sub(1);
+        if !permit.slow {
+            self.ended_at = Some(now);
+        }
+        let mut pause = None;
+        match observed.answer {
+            Answer::Ok => self.pacer.succeeded(limits.total, now),
+            // A throttled retry delays only itself. Otherwise one hook could pause the sink at each of its retries.
+            Answer::Throttled(requested)
+                if observed.candidate.attempts == 0 && policy.is_enabled() =>
+            {
+                pause = self.pacer.throttled(requested, concurrent, policy, now);
+            }
+            Answer::Throttled(_) | Answer::Permanent | Answer::Failed => {}
+        }
+        let transition = self.breaker.end(permit.probe, observed, policy, now);
+        let mut parked = Vec::new();
+        match transition {
+            Some(Transition::Opened(_)) => {
+                parked = self.queue.extract(|item| {
+                    match self.breaker.gate(Some(item.candidate()), now) {
+                        Gate::Park(until) => Some(until),
+                        Gate::Run | Gate::Wait => None,
+                    }
+                });
+            }
+            Some(Transition::Closed) if permit.probe.is_some() => self.pacer.recovered(now),
+            // A success that overlapped the failures shows that there was no outage to recover from.
+            Some(Transition::Closed) | None => {}
+        }
+        Effects { transition, parked, pause }
+    }
+}

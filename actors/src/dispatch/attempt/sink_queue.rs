@@ -1,0 +1,128 @@
+//! The claimed rows that wait for one sink. Tenants take turns. No I/O.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+
+use super::breaker::Candidate;
+use crate::dispatch::rows::inflight::Amount;
+use crate::model::ids::TenantOrd;
+use crate::model::sink_policy::SinkPolicy;
+
+/// A row, as the scheduler sees it.
+pub(crate) trait Item {
+    fn candidate(&self) -> Candidate;
+
+    /// The size of its hook, in bytes.
+    fn size(&self) -> u32;
+
+    /// The settings of its sink.
+    fn policy(&self) -> SinkPolicy;
+}
+
+/// A tenant's turn, and the number of items left in it.
+#[derive(Clone, Copy, Debug)]
+struct Turn {
+    tenant: TenantOrd,
+    left: u32,
+}
+
+/// The queued items of one tenant, in order, and its number of items per turn.
+#[derive(Debug)]
+struct OfTenant<T> {
+    items: VecDeque<T>,
+    amount: Amount,
+    weight: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct SinkQueue<T> {
+    by_tenant: BTreeMap<TenantOrd, OfTenant<T>>,
+    /// One entry for each tenant that has items.
+    turns: VecDeque<Turn>,
+    len: usize,
+}
+
+impl<T: Item> SinkQueue<T> {
+    pub(super) fn new() -> Self {
+        Self { by_tenant: BTreeMap::new(), turns: VecDeque::new(), len: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn of_tenant(&self, tenant: TenantOrd) -> Amount {
+        self.by_tenant.get(&tenant).map(|of_tenant| of_tenant.amount).unwrap_or_default()
+    }
+
+    pub(super) fn items(&self) -> impl Iterator<Item = &T> {
+        self.by_tenant.values().flat_map(|of_tenant| &of_tenant.items)
+    }
+
+    pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
+        let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
+            self.turns.push_back(Turn { tenant, left: weight });
+            OfTenant { items: VecDeque::new(), amount: Amount::default(), weight }
+        });
+        of_tenant.amount.add(item.size());
+        of_tenant.items.push_back(item);
+        self.len += 1;
+    }
+
+    /// Removes the next item of the first tenant in turn that may take a slot.
+    pub(super) fn pop(&mut self, may: impl Fn(TenantOrd) -> bool) -> Option<(TenantOrd, T)> {
+        let turn = self.turns.iter().position(|turn| may(turn.tenant))?;
+        self.remove(turn, 0)
+    }
+
+    /// Removes the eligible item that is most likely to succeed: the one with the fewest failures, and of those the newest.
+    pub(super) fn pop_probe(
+        &mut self,
+        is_eligible: impl Fn(TenantOrd, Candidate) -> bool,
+    ) -> Option<(TenantOrd, T)> {
+        let ranked = self.turns.iter().enumerate().flat_map(|(turn, &Turn { tenant, .. })| {
+            let items = self.by_tenant.get(&tenant).into_iter().flat_map(|of| &of.items);
+            items.enumerate().map(move |(index, item)| (tenant, item.candidate(), turn, index))
+        });
+        let (_, _, turn, index) = ranked
+            .filter(|(tenant, candidate, ..)| is_eligible(*tenant, *candidate))
+            .min_by_key(|(_, candidate, ..)| (candidate.attempts, Reverse(candidate.seq)))?;
+        self.remove(turn, index)
+    }
+
+    /// Removes an item of the tenant at this position in `turns`, and counts it against that turn.
+    fn remove(&mut self, turn: usize, index: usize) -> Option<(TenantOrd, T)> {
+        let Turn { tenant, left } = self.turns.remove(turn)?;
+        let of_tenant = self.by_tenant.get_mut(&tenant)?;
+        let item = of_tenant.items.remove(index)?;
+        of_tenant.amount.subtract(item.size());
+        if of_tenant.items.is_empty() {
+            self.by_tenant.remove(&tenant);
+        } else if left > 1 {
+            self.turns.push_front(Turn { tenant, left: left - 1 });
+        } else {
+            self.turns.push_back(Turn { tenant, left: of_tenant.weight });
+        }
+        self.len -= 1;
+        Some((tenant, item))
+    }
+
+    /// Removes the items for which `select` returns a value, and returns each with that value.
+    pub(super) fn extract<V>(&mut self, select: impl Fn(&T) -> Option<V>) -> Vec<(T, V)> {
+        let mut extracted = Vec::new();
+        self.by_tenant.retain(|_, of_tenant| {
+            for item in std::mem::take(&mut of_tenant.items) {
+                if let Some(value) = select(&item) {
+                    of_tenant.amount.subtract(item.size());
+                    extracted.push((item, value));
+                } else {
+                    of_tenant.items.push_back(item);
+                }
+            }
+            !of_tenant.items.is_empty()
+        });
+        self.turns.retain(|turn| self.by_tenant.contains_key(&turn.tenant));
+        self.len -= extracted.len();
+        extracted
+    }
+}

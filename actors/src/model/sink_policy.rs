@@ -1,0 +1,110 @@
+//! The per-sink settings that dispatch applies: concurrency, rate limit and retry schedule.
+
+use serde::{Deserialize, Serialize};
+
+use super::gcra::{Gcra, Rate};
+use super::rate_limit::{LimitError, RateLimit};
+use super::retry::RetryPolicy;
+
+/// The maximum of a sink's `concurrency` and `retry.max_attempts`.
+pub const MAX_COUNT: u32 = 1_000_000;
+/// The maximum of a sink's `retry.base_ms` and `retry.max_ms`: one day.
+pub const MAX_RETRY_MS: u64 = 86_400_000;
+
+/// The validated settings of one sink. The default leaves everything to the `dispatch` section.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SinkPolicy {
+    /// The limit of concurrent attempts, > 0.
+    pub concurrency: Option<usize>,
+    /// The limit of attempts per second.
+    pub rate_limit: Option<Gcra>,
+    pub retry: SinkRetry,
+    /// The sink's own timeout of an attempt, in milliseconds.
+    pub timeout_ms: Option<u64>,
+}
+
+/// A sink's `rate_limit`. Retries and probes count as attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SinkRateLimit {
+    /// Attempts per second.
+    pub rate: Rate,
+    /// Attempts that may start together. The default is a tenth of `rate`, rounded up, which absorbs timer delays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+}
+
+impl SinkRateLimit {
+    /// Builds the limiter.
+    ///
+    /// # Errors
+    /// The field that is out of range.
+    pub fn limiter(self) -> Result<Option<Gcra>, LimitError> {
+        let per_attempt_ns = Gcra::of_ones(self.rate, 1).map_or(u64::MAX, |limit| limit.one());
+        let burst = self.burst.unwrap_or(100_000_000_u64.div_ceil(per_attempt_ns));
+        let limit = RateLimit { rate: Some(self.rate), burst: Some(burst), ..RateLimit::default() };
+        Ok(limit.limits(0)?.hooks)
+    }
+}
+
+/// A sink's `retry`. Each key that is set replaces the same key of `dispatch.retry`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SinkRetry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<bool>,
+}
+
+impl SinkRetry {
+    /// The effective schedule. An inherited `max_ms` never shortens the sink's own `base_ms`.
+    pub fn over(self, node: RetryPolicy) -> RetryPolicy {
+        RetryPolicy {
+            base_ms: self.base_ms.unwrap_or(node.base_ms),
+            max_ms: self.max_ms.unwrap_or(node.max_ms.max(self.base_ms.unwrap_or(0))),
+            max_attempts: self.max_attempts.unwrap_or(node.max_attempts),
+            jitter: self.jitter.unwrap_or(node.jitter),
+        }
+    }
+}
+
+/// Describes the conflict if `dispatch.attempt_timeout_ms` ends a sink's attempts before its own `timeout_ms` does.
+pub fn timeout_conflict(timeout_ms: u64, attempt_timeout_ms: u64) -> Option<String> {
+    (timeout_ms > attempt_timeout_ms).then(|| {
+        format!(
+            "timeout_ms ({timeout_ms}) exceeds dispatch.attempt_timeout_ms ({attempt_timeout_ms}): a slower \
+             attempt is aborted and retried while the worker may still be processing it. Raise \
+             dispatch.attempt_timeout_ms or lower timeout_ms"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unset_retry_keys_are_inherited_and_a_long_base_raises_the_inherited_maximum() {
+        let node = RetryPolicy::default();
+        assert_eq!(SinkRetry::default().over(node), node);
+        let slow = SinkRetry { base_ms: Some(600_000), ..SinkRetry::default() };
+        assert_eq!(slow.over(node), RetryPolicy { base_ms: 600_000, max_ms: 600_000, ..node });
+    }
+
+    #[test]
+    fn the_default_burst_is_a_tenth_of_the_rate_rounded_up() {
+        for (rate, burst) in [(0.5, 1), (10.0, 1), (11.0, 2), (300.0, 30)] {
+            let rate = Rate::from_f64(rate).unwrap();
+            assert_eq!(
+                SinkRateLimit { rate, burst: None }.limiter(),
+                Ok(Gcra::of_ones(rate, burst))
+            );
+        }
+    }
+}
