@@ -667,6 +667,18 @@ mod connections {
     }
 
     #[tokio::test]
+    async fn a_response_is_read_although_writing_the_request_fails() {
+        let (listener, sink) = listening().await;
+        let stream = delivered(&listener, &sink, 10).await;
+        // No await until the delivery: the runtime has not seen the response, so the sink writes first.
+        stream.try_write(b"HTTP/1.1 413 x\r\ncontent-length: 0\r\n\r\n").unwrap();
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(stream);
+        let outcome = sink.deliver(&delivery(hook())).await;
+        assert_eq!(outcome, Outcome::Permanent("worker answered 413".into()));
+    }
+
+    #[tokio::test]
     async fn a_request_is_not_resent_once_its_response_has_begun() {
         let (listener, sink) = listening().await;
         let mut stream = delivered(&listener, &sink, 10).await;

@@ -64,8 +64,12 @@ async fn a_backlog_follows_its_named_sink_across_a_restart_and_keeps_its_order()
     node.configure(sinks([named("mail", &mail), ordered(&billing)]));
     node.boot().await;
     node.drained().await;
-    let bodies =
-        |worker: &Worker| worker.seen().into_iter().map(|seen| seen.body).collect::<Vec<_>>();
+    let bodies = |worker: &Worker| {
+        let mut bodies: Vec<_> = worker.seen().into_iter().map(|seen| seen.body).collect();
+        // A delivery that a stop interrupts is repeated.
+        bodies.dedup();
+        bodies
+    };
     assert_eq!([bodies(&billing), bodies(&mail)], [["1", "2"]; 2]);
 }
 

@@ -6,12 +6,13 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::common::in_time;
 
-/// Larger than the socket buffers, so the upload is still in progress when the worker responds.
-const BODY_BYTES: usize = 8 << 20;
+/// Larger than the worker's receive buffer, but small enough for a send buffer that has no limit on unsent bytes.
+const BODY_BYTES: usize = 1 << 20;
 
 /// Delivers a large hook to a worker that sends `response` after the first byte of the request and then runs `then`.
 async fn deliver<T>(response: &[u8], then: impl AsyncFnOnce(TcpStream) -> T) -> (Outcome, T) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    socket2::SockRef::from(&listener).set_recv_buffer_size(128 << 10).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let sink = sink(&spec_with(url, |spec| spec.timeout_ms = 600_000));
     let delivery = delivery(hook_with(|hook| hook.body = vec![0; BODY_BYTES].into()));
