@@ -98,7 +98,7 @@ impl SinkHeaders {
             let invalid = |problem: &str| SinkSpecError::new(format!("headers.{name}"), problem);
             let parsed: HeaderName = name.parse().map_err(|_| invalid("is not a header name"))?;
             if FRAMING.contains(&parsed.as_str()) {
-                return Err(invalid("cannot be set: it says how the message is framed"));
+                return Err(invalid("cannot be set: it controls message framing"));
             }
             if is_signature(&parsed) || parsed.as_str().starts_with("x-ankusa-") {
                 return Err(invalid("cannot be set: the node sets it itself"));

@@ -1085,7 +1085,7 @@ mod spec {
         ] {
             assert_eq!(
                 one(name, "1"),
-                format!("headers.{name}: cannot be set: it says how the message is framed")
+                format!("headers.{name}: cannot be set: it controls message framing")
             );
         }
         for name in
