@@ -1002,8 +1002,7 @@ mod egress {
         let (public, private) =
             (Worker::listen(first, answer.clone()), Worker::listen(second, answer));
         let url = format!("http://worker.example:{}/", public.address.port());
-        let mixed =
-            [SECOND, "10.0.0.1", FIRST, "::ffff:127.0.0.1", "169.254.169.254"].map(ip).to_vec();
+        let mixed = [SECOND, "::ffff:127.0.0.1", FIRST].map(ip).to_vec();
         let (sink, _) = resolving(&url, only(&[FIRST]), vec![Ok(mixed.clone()), Ok(mixed)]);
         for _ in 0..2 {
             assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Ok);
@@ -1013,11 +1012,14 @@ mod egress {
 
     #[tokio::test]
     async fn a_name_without_a_permitted_address_is_tried_again_since_the_dns_can_be_put_right() {
-        let many = ["10.0.0.1", "::1", "169.254.169.254", "fd00::1", "0.0.0.0"].map(ip).to_vec();
-        let (sink, _) = resolving("http://metadata.google.internal", only(&[]), vec![Ok(many)]);
-        let reason = "egress denied: metadata.google.internal resolves only to 10.0.0.1 (private), ::1 (loopback), \
-                      169.254.169.254 (cloud metadata) and 2 more";
-        assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Retry(reason.into()));
+        // Every address is the test's own worker, so a broken guard reaches nothing else.
+        let worker = Worker::start(Answer::status(200)).await;
+        let url = format!("http://worker.example:{}/", worker.address.port());
+        let (sink, _) = resolving(&url, only(&[]), vec![Ok(vec![ip(SECOND); 5])]);
+        let listed = ["127.0.0.1 (loopback)"; 3].join(", ");
+        let reason = format!("egress denied: worker.example resolves only to {listed} and 2 more");
+        assert_eq!(sink.deliver(&delivery(hook())).await, Outcome::Retry(reason));
+        assert_eq!(worker.connections(), 0);
     }
 
     #[tokio::test]
