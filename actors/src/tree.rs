@@ -6,16 +6,19 @@
 mod archive;
 mod backup;
 mod dlq;
+pub(crate) mod handles;
 mod keepers;
+pub(crate) mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::handles::Handles;
+use self::settings::{NodeSettings, Ports};
 use crate::dispatch::{Dispatch, DispatchArgs};
 use crate::edge::Routing;
 use crate::edge::quarantine::{Quarantine, QuarantineArgs};
 use crate::edge::rate_limiter::{RateLimiter, RateLimiterArgs};
-use crate::node::{Handles, NodeSettings, Ports};
 use crate::ports::Clock;
 use crate::queue::batcher::{Batcher, BatcherArgs};
 use crate::queue::syncer::{Syncer, SyncerArgs};
@@ -150,6 +153,7 @@ impl Tree {
                 .into_iter()
                 .chain(self.services_of_roles())
                 .chain([self.dedupe_sweeper(), self.scrubber(), self.recounter()])
+                .chain([self.handles.readiness.child()])
                 .collect(),
         )
     }

@@ -59,7 +59,7 @@ type Meters<'a> = SmallVec<[Meter<'a>; METERS]>;
 const METERS: usize = 8;
 
 impl Meter<'_> {
-    fn look(&self, now_ns: u64) -> Result<u64, u64> {
+    fn check(&self, now_ns: u64) -> Result<u64, u64> {
         self.limit.take(self.state.load(Ordering::Acquire), now_ns, self.cost_ns)
     }
 
@@ -99,7 +99,7 @@ pub(super) fn take_all<'a>(
 ) -> Result<(), u64> {
     let meters = meters(cells, bytes);
     let now = now_ns();
-    let longest = meters.iter().filter_map(|meter| meter.look(now).err()).max();
+    let longest = meters.iter().filter_map(|meter| meter.check(now).err()).max();
     longest.map_or_else(|| take_each(&meters, now, now_ns), Err)
 }
 

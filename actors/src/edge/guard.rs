@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use tracing::info;
 
 use super::answer::Answer;
-use super::ingest::RequestHead;
+use super::request_head::RequestHead;
 use crate::model::client_ip::client_ip;
 use crate::model::network::Network;
 use crate::model::route::{IpRules, Reason, RouteSet, RouteSpec};

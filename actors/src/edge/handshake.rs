@@ -3,7 +3,8 @@
 use tokio::time::Instant;
 
 use super::answer::Answer;
-use super::ingest::{Ingest, RequestHead};
+use super::ingest::Ingest;
+use super::request_head::RequestHead;
 use crate::model::handshake::{HandshakeRefusal, Reply};
 use crate::model::verify::Reason;
 use crate::ports::{Event, IngestOutcome, RefusedReason};

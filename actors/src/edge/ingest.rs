@@ -4,7 +4,6 @@
 //! the head, and [`Ingest::accept`] verifies the exact bytes and waits for the commit. An internal fault is always a 5xx
 //! with a Retry-After, because several senders never retry a 4xx.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,34 +16,16 @@ use super::guard::Guard;
 use super::handshake;
 use super::limits::LimitsHandle;
 use super::pen::{Promise, QuarantineHandle};
+use super::request_head::RequestHead;
 use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
 use crate::model::forward::DropReason;
 use crate::model::ids::{DEFAULT_TENANT, HookId, LIFECYCLE_SOURCE, is_name};
-use crate::model::peer_identity::PeerIdentity;
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::{Judge, Request};
 use crate::ports::{Clock, Entropy, Event, Events, IngestOutcome, RefusedReason};
 use crate::queue::{BatcherHandle, CommitAnswer, NewHook, Refusal};
 use crate::sources::{Found, Source, SourceTable};
-
-/// A request without its body.
-#[derive(Clone, Debug)]
-pub struct RequestHead {
-    pub method: String,
-    /// Without the query.
-    pub path: String,
-    /// Without the question mark.
-    pub query: Option<String>,
-    /// As received, names and values.
-    pub headers: Vec<(Bytes, Bytes)>,
-    /// The one parseable Content-Length, if there is one.
-    pub content_length: Option<u64>,
-    /// The address of the connection's peer, if it has one.
-    pub remote: Option<IpAddr>,
-    /// The identity in the connection's verified client certificate. Never taken from a header.
-    pub peer: Option<Arc<PeerIdentity>>,
-}
 
 /// The outcome of a request for the metrics, and its response.
 pub(super) type Decided = (IngestOutcome, Answer);

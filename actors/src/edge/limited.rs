@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 use super::answer::Answer;
-use super::ingest::{Decided, Ingest, RequestHead};
+use super::ingest::{Decided, Ingest};
 use super::limits::Sender;
 use super::pen::{PenRefusal, Promise};
+use super::request_head::RequestHead;
 use crate::model::client_ip::client_ip;
 use crate::model::envelope::{Envelope, VerificationTerm};
 use crate::model::ids::DEFAULT_TENANT;

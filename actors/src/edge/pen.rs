@@ -3,7 +3,7 @@
 //! Each source has a bucket for unverified hooks. A token is reserved before anything is written, and consumed only once
 //! the hook is stored, so a request that gets 503 has consumed nothing. Space in the pen is reserved in the same way.
 
-mod places;
+mod reservations;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,9 +13,9 @@ use ractor::rpc::CallResult;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(super) use self::places::Held;
-pub use self::places::{PenSize, Promise};
-use self::places::{SetAside, Shared};
+pub(super) use self::reservations::PendingHook;
+pub use self::reservations::{PenSize, Promise};
+use self::reservations::{Shared, SpaceReservation};
 use super::config::QuarantineConfig;
 use super::quarantine::QuarantineMsg;
 use crate::model::cf::Cf;
@@ -52,8 +52,8 @@ pub enum PenRefusal {
 #[derive(Clone)]
 pub struct QuarantineHandle {
     slot: Slot<QuarantineMsg>,
-    bell: Doorbell<QuarantineMsg>,
-    pub(super) inbox: Inbox<Held>,
+    wakeup: Doorbell<QuarantineMsg>,
+    pub(super) inbox: Inbox<PendingHook>,
     shared: Arc<Shared>,
     store: StoreHandle,
     version: ValueVersion,
@@ -78,7 +78,7 @@ impl QuarantineHandle {
             since: Instant::now(),
         };
         Self {
-            bell: Doorbell::new(&slot, || QuarantineMsg::Flush),
+            wakeup: Doorbell::new(&slot, || QuarantineMsg::Flush),
             slot,
             inbox: Inbox::default(),
             shared: Arc::new(shared),
@@ -145,12 +145,19 @@ impl QuarantineHandle {
         let room = self.set_aside(bytes)?;
         let (reply, waiting) = reply();
         let key = summary.key();
-        self.inbox.push(Held { key, summary: stored, envelope: value, reply, promise, room });
-        self.bell.ring();
+        self.inbox.push(PendingHook {
+            key,
+            summary: stored,
+            envelope: value,
+            reply,
+            promise,
+            room,
+        });
+        self.wakeup.ring();
         Ok((waiting, Instant::now() + self.start_deadline))
     }
 
-    fn set_aside(&self, bytes: u64) -> Result<SetAside, PenRefusal> {
+    fn set_aside(&self, bytes: u64) -> Result<SpaceReservation, PenRefusal> {
         let mut room = self.shared.room();
         if !room.is_counted {
             return Err(PenRefusal::Unavailable(Refusal::StoreUnavailable));
@@ -158,13 +165,13 @@ impl QuarantineHandle {
         if room.waiting >= MAX_WAITING {
             return Err(PenRefusal::Unavailable(Refusal::Overload));
         }
-        let set_aside = room.set_aside_bytes.saturating_add(bytes);
+        let set_aside = room.reserved_bytes.saturating_add(bytes);
         if room.held.bytes.saturating_add(set_aside) > self.shared.max_bytes {
             return Err(PenRefusal::Full);
         }
-        (room.set_aside_bytes, room.waiting) = (set_aside, room.waiting + 1);
+        (room.reserved_bytes, room.waiting) = (set_aside, room.waiting + 1);
         drop(room);
-        Ok(SetAside { shared: Arc::clone(&self.shared), bytes })
+        Ok(SpaceReservation { shared: Arc::clone(&self.shared), bytes })
     }
 
     /// Deletes up to `limit` quarantined hooks that match `filter`, oldest first, and returns their number and size. The
@@ -231,18 +238,18 @@ impl QuarantineHandle {
 
     /// Rearms the wake-up signal when the actor starts. Returns whether the actor has run before.
     pub(super) fn starts(&self) -> bool {
-        self.bell.answered();
+        self.wakeup.answered();
         let has_run = self.shared.status.borrow().has_run;
         self.shared.status.send_modify(|status| status.has_run = true);
         has_run
     }
 
     pub(super) fn awake(&self) {
-        self.bell.answered();
+        self.wakeup.answered();
     }
 
     pub(super) fn wake(&self) {
-        self.bell.ring();
+        self.wakeup.ring();
     }
 
     pub(super) fn block(&self, is_blocked: bool) {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use self::counting::Counting;
-use super::pen::{Held, PenSize, QuarantineHandle};
+use super::pen::{PenSize, PendingHook, QuarantineHandle};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
@@ -83,7 +83,7 @@ struct Fencing {
     since: Instant,
     keys: Vec<HeldKey>,
     /// Rejected once their keys are durably deleted.
-    callers: Vec<Held>,
+    callers: Vec<PendingHook>,
     /// The pen must be recounted, because the outcome of a delete is unknown.
     recount: bool,
 }
@@ -199,11 +199,12 @@ impl QuarantineState {
     }
 
     /// Takes waiting hooks up to the caps, and skips those whose callers have cancelled.
-    fn collect(&self) -> Vec<Held> {
+    fn collect(&self) -> Vec<PendingHook> {
         let mut bytes = 0;
-        let mut held: Vec<Held> = Vec::new();
+        let mut held: Vec<PendingHook> = Vec::new();
         while held.len() < BATCH_HOOKS {
-            let fits = |next: &Held| held.is_empty() || bytes + next.envelope.len() <= BATCH_BYTES;
+            let fits =
+                |next: &PendingHook| held.is_empty() || bytes + next.envelope.len() <= BATCH_BYTES;
             let Some(next) = self.args.handle.inbox.pop_if(fits) else { break };
             if next.reply.start() {
                 bytes += next.envelope.len();
@@ -213,7 +214,7 @@ impl QuarantineState {
         held
     }
 
-    async fn write(&mut self, held: Vec<Held>, myself: &ActorRef<QuarantineMsg>) {
+    async fn write(&mut self, held: Vec<PendingHook>, myself: &ActorRef<QuarantineMsg>) {
         let bytes = held.iter().map(|one| one.envelope.len()).sum();
         if self.space.grant(&self.args.store, bytes).await < bytes {
             let rejected = CommitAnswer::Refused(Refusal::StoreUnavailable);
@@ -230,7 +231,9 @@ impl QuarantineState {
             self.writer.apply_synced(batch, Lane::Commit).await
         };
         match written {
-            Ok(()) => held.into_iter().map(Held::into_reply).for_each(|reply| reply.send(HELD)),
+            Ok(()) => {
+                held.into_iter().map(PendingHook::into_reply).for_each(|reply| reply.send(HELD))
+            }
             Err(error) => {
                 warn!(%error, hooks = held.len(), "quarantine write failed; rolling it back (fence)");
                 let keys = held.iter().map(|one| one.key.clone()).collect();
@@ -242,7 +245,7 @@ impl QuarantineState {
     fn begin_fence(
         &mut self,
         keys: Vec<HeldKey>,
-        callers: Vec<Held>,
+        callers: Vec<PendingHook>,
         recount: bool,
         myself: &ActorRef<QuarantineMsg>,
     ) {

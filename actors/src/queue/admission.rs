@@ -47,7 +47,7 @@ impl Load {
 type Name = std::sync::Arc<str>;
 
 #[derive(Debug, Default)]
-struct Held {
+struct Usage {
     all: Load,
     /// Only tenants that hold a permit.
     tenants: BTreeMap<Name, Load>,
@@ -60,7 +60,7 @@ struct Held {
 #[derive(Debug)]
 pub struct Admission {
     max: Load,
-    held: Mutex<Held>,
+    usage: Mutex<Usage>,
 }
 
 /// Capacity for one hook, released on drop.
@@ -74,7 +74,7 @@ pub struct Permit {
 impl Admission {
     pub fn new(max_records: usize, max_bytes: usize) -> Arc<Self> {
         let max = Load { records: max_records, bytes: max_bytes };
-        Arc::new(Self { max, held: Mutex::default() })
+        Arc::new(Self { max, usage: Mutex::default() })
     }
 
     /// Returns a permit for one hook of `bytes`, or fails immediately. The tenant may use `share_percent` of the capacity
@@ -89,55 +89,55 @@ impl Admission {
         bytes: usize,
         share_percent: u32,
     ) -> Result<Permit, Refusal> {
-        let mut held = self.held();
-        if !held.is_shared {
-            held.is_shared = held.first.get_or_insert_with(|| tenant.into()).as_ref() != tenant;
+        let mut usage = self.usage();
+        if !usage.is_shared {
+            usage.is_shared = usage.first.get_or_insert_with(|| tenant.into()).as_ref() != tenant;
         }
-        let all = held.all.with_hook(bytes);
-        let is_alone = held.all.records == 0;
+        let all = usage.all.with_hook(bytes);
+        let is_alone = usage.all.records == 0;
         if all.records > self.max.records || !(is_alone || all.fits_in(self.max)) {
             return Err(Refusal::Overload);
         }
-        let known = held.tenants.get_key_value(tenant).map(|(name, load)| (name.clone(), *load));
+        let known = usage.tenants.get_key_value(tenant).map(|(name, load)| (name.clone(), *load));
         let (tenant, own) = known.unwrap_or_else(|| (tenant.into(), Load::default()));
-        let share = self.max.without(held.all.without(own)).percent(share_percent);
-        if held.is_shared && own.records > 0 && !own.with_hook(bytes).fits_in(share) {
+        let share = self.max.without(usage.all.without(own)).percent(share_percent);
+        if usage.is_shared && own.records > 0 && !own.with_hook(bytes).fits_in(share) {
             return Err(Refusal::TenantOverload);
         }
-        held.all = all;
-        held.tenants.insert(tenant.clone(), own.with_hook(bytes));
-        drop(held);
+        usage.all = all;
+        usage.tenants.insert(tenant.clone(), own.with_hook(bytes));
+        drop(usage);
         Ok(Permit { room: Arc::clone(self), tenant, bytes })
     }
 
     /// The number of admitted hooks that await a reply.
     pub fn records(&self) -> usize {
-        self.held().all.records
+        self.usage().all.records
     }
 
     pub fn bytes(&self) -> usize {
-        self.held().all.bytes
+        self.usage().all.bytes
     }
 
     /// The number of tenants that hold a permit.
     pub fn tenants(&self) -> usize {
-        self.held().tenants.len()
+        self.usage().tenants.len()
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let hook = Load::default().with_hook(self.bytes);
-        let mut held = self.room.held();
-        held.all = held.all.without(hook);
-        let Some(load) = held.tenants.get_mut(&self.tenant) else { return };
+        let mut usage = self.room.usage();
+        usage.all = usage.all.without(hook);
+        let Some(load) = usage.tenants.get_mut(&self.tenant) else { return };
         *load = load.without(hook);
         if load.records == 0 {
-            held.tenants.remove(&self.tenant);
+            usage.tenants.remove(&self.tenant);
         }
     }
 }
@@ -184,15 +184,15 @@ mod tests {
     fn a_tenant_that_is_not_alone_gets_its_share_of_what_the_others_leave() {
         let room = Admission::new(10, 1_000);
         let other = room.admit("blue", 0, 50).unwrap();
-        let mut held: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
+        let mut usage: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
         // Half of the nine that blue leaves.
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::TenantOverload));
-        held.push(room.admit("acme", 0, 60).unwrap());
+        usage.push(room.admit("acme", 0, 60).unwrap());
         assert_eq!(refusal(room.admit("acme", 0, 60)), Some(Refusal::TenantOverload));
         assert!(room.admit("blue", 0, 50).is_ok(), "the other is not touched by it");
-        drop((held.pop(), held.pop()));
+        drop((usage.pop(), usage.pop()));
         assert!(room.admit("acme", 0, 50).is_ok());
-        drop((other, held));
+        drop((other, usage));
         assert_eq!((room.records(), room.tenants()), (0, 0));
     }
 
@@ -211,10 +211,10 @@ mod tests {
     #[test]
     fn whoever_is_alone_may_have_everything_until_somebody_else_asks() {
         let room = Admission::new(4, 100);
-        let mut held: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
+        let mut usage: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::Overload));
         assert_eq!(refusal(room.admit("blue", 0, 50)), Some(Refusal::Overload));
-        held.pop();
+        usage.pop();
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::TenantOverload));
         assert!(room.admit("blue", 0, 50).is_ok());
     }
@@ -236,21 +236,21 @@ mod tests {
         ) {
             let room = Admission::new(50, 1_000);
             drop((room.admit("a", 0, percent), room.admit("b", 0, percent)));
-            let mut held: Vec<Permit> = Vec::new();
+            let mut usage: Vec<Permit> = Vec::new();
             for (tenant, bytes, comes) in steps {
                 let name = ["a", "b", "c", "d"][usize::from(tenant)];
-                if comes || held.is_empty() {
-                    held.extend(room.admit(name, bytes, percent));
+                if comes || usage.is_empty() {
+                    usage.extend(room.admit(name, bytes, percent));
                 } else {
-                    held.swap_remove(bytes % held.len());
+                    usage.swap_remove(bytes % usage.len());
                 }
                 prop_assert!(room.records() <= 50 && room.bytes() <= 1_000);
-                prop_assert_eq!(room.records(), held.len());
-                prop_assert_eq!(room.bytes(), held.iter().map(|permit| permit.bytes).sum::<usize>());
+                prop_assert_eq!(room.records(), usage.len());
+                prop_assert_eq!(room.bytes(), usage.iter().map(|permit| permit.bytes).sum::<usize>());
                 let newcomer = room.admit("newcomer", 0, percent);
                 prop_assert!(newcomer.is_ok(), "four tenants leave room for a fifth");
             }
-            drop(held);
+            drop(usage);
             prop_assert_eq!((room.records(), room.bytes(), room.tenants()), (0, 0, 0));
         }
     }

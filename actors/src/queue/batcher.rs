@@ -40,7 +40,7 @@ use crate::supervision::{Crash, Doorbell, Slot, told_to_crash};
 use crate::upkeep::DlqHandle;
 
 /// The interval at which a waiting batch is checked for being full.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub enum BatcherMsg {
     /// There are hooks in the inbox.
@@ -79,7 +79,7 @@ struct Buffered {
 #[derive(Clone)]
 pub struct BatcherHandle {
     slot: Slot<BatcherMsg>,
-    bell: Doorbell<BatcherMsg>,
+    wakeup: Doorbell<BatcherMsg>,
     inbox: Inbox<Buffered>,
     admission: Arc<Admission>,
     tenant_share_percent: u32,
@@ -94,7 +94,7 @@ impl BatcherHandle {
     pub fn new(config: &BatcherConfig, ledger: &Ledger, store: &StoreHandle) -> Self {
         let slot = Slot::default();
         Self {
-            bell: Doorbell::new(&slot, || BatcherMsg::Flush),
+            wakeup: Doorbell::new(&slot, || BatcherMsg::Flush),
             slot,
             inbox: Inbox::default(),
             admission: Admission::new(config.max_queue, config.max_queue_bytes),
@@ -165,7 +165,7 @@ impl BatcherHandle {
         let (reply, waiting) = reply();
         let deadline = now + self.start_deadline;
         self.inbox.push(Buffered { hook, sink_names, reply, permit, deadline });
-        self.bell.ring();
+        self.wakeup.ring();
         Ok((waiting, deadline))
     }
 }
@@ -188,7 +188,7 @@ impl Actor for Batcher {
         args: BatcherArgs,
     ) -> Result<BatcherState, ActorProcessingErr> {
         // Hooks left by a crashed predecessor need no cleanup: each caller has its own deadline.
-        args.handle.bell.answered();
+        args.handle.wakeup.answered();
         Ok(BatcherState { args })
     }
 
@@ -221,7 +221,7 @@ impl BatcherState {
         let BatcherArgs { config, version, handle, writer, .. } = &self.args;
         // Let runnable connections go first: their hooks enlarge this batch. If there are none, the yield costs nothing.
         yield_now().await;
-        handle.bell.answered();
+        handle.wakeup.answered();
         let now = Instant::now();
         let until = now + Duration::from_millis(config.max_delay_ms);
         let linger = self.args.linger_until(now);
@@ -229,7 +229,7 @@ impl BatcherState {
             sleep_until(linger).await;
         }
         while handle.inbox.len() < config.max_batch && Instant::now() < until {
-            sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;
+            sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
         }
         loop {
             let hooks = handle.inbox.take(config.max_batch);
@@ -238,7 +238,7 @@ impl BatcherState {
             }
             let mut entries: Vec<CommitEntry> =
                 hooks.into_iter().map(|hook| encode(hook, *version)).collect();
-            look_at_keys(&mut entries, &handle.store, writer).await;
+            prefetch_keys(&mut entries, &handle.store, writer).await;
             writer.commit(entries).await;
         }
     }
@@ -246,7 +246,7 @@ impl BatcherState {
 
 /// Looks up the dedupe keys of a batch in one read. If the read fails, the hooks with keys are dropped, which rejects
 /// them: a hook is never stored without its key.
-async fn look_at_keys(entries: &mut Vec<CommitEntry>, store: &StoreHandle, writer: &WriterHandle) {
+async fn prefetch_keys(entries: &mut Vec<CommitEntry>, store: &StoreHandle, writer: &WriterHandle) {
     let claims: Vec<&mut KeyClaim> =
         entries.iter_mut().filter_map(|entry| entry.key.as_deref_mut()).collect();
     if claims.is_empty() {

@@ -1,67 +1,29 @@
 //! Canaries: builds that deliberately break one rule of the commit path, for a drill to detect. Each is a Cargo feature
-//! that is never enabled in a release.
+//! that is never enabled in a release, so every constant here is false in production.
 
-use super::ledger::{Group, Ledger};
-use crate::model::batch::Batch;
-use crate::ports::{KvError, Lane};
-use crate::store::{RowWriter, StoreHandle};
+/// The Writer replies to a group's callers before it applies the group.
+pub(super) const ACK_BEFORE_APPLY: bool = cfg!(feature = "canary-ack-before-apply");
 
-/// Returns the group unchanged. The canary replies to its callers before the group is applied.
-pub(super) fn before_apply(mut group: Group) -> Group {
-    if cfg!(feature = "canary-ack-before-apply") {
-        for caller in group.callers.drain(..) {
-            caller.reply.send(caller.answer);
-        }
-    }
-    group
-}
+/// The Syncer replies before its fsync.
+pub(super) const ACK_BEFORE_SYNC: bool = cfg!(feature = "canary-ack-before-sync");
 
-/// Whether the Syncer replies before its fsync.
-pub(super) fn acks_before_sync() -> bool {
-    cfg!(feature = "canary-ack-before-sync")
-}
+/// The Writer applies a group's hooks and their obligations in separate batches.
+pub(super) const SPLIT_BATCH: bool = cfg!(feature = "canary-split-batch");
 
-/// Applies a group as one atomic batch. The canary writes the hooks first and their obligations in a second batch.
-pub(super) async fn apply(rows: &mut RowWriter, batch: Batch) -> Result<(), KvError> {
-    if cfg!(feature = "canary-split-batch") {
-        let [hooks, others] = batch.split_off_hooks();
-        rows.apply_on(hooks, Lane::Commit).await?;
-        return rows.apply_on(others, Lane::Commit).await;
-    }
-    rows.apply_on(batch, Lane::Commit).await
-}
+/// A failed write or fsync counts as a success.
+pub(super) const IGNORE_ERROR: bool = cfg!(feature = "canary-ignore-error");
 
-/// Fails until the store has been reopened after the failure. The canary does not wait for the reopen.
-pub(super) fn check_reopened(rows: &mut RowWriter) -> Result<(), KvError> {
-    if cfg!(feature = "canary-no-reopen-after-eio") {
-        rows.settled();
-    }
-    rows.check_reopened()
-}
+/// The Writer trusts a batcher's dedupe lookup and ignores later changes to the key.
+pub(super) const DEDUPE_UNCHECKED: bool = cfg!(feature = "canary-dedupe-unchecked");
 
-/// Does nothing. The canary rejects the callers before their groups are deleted.
-pub(super) fn before_fence(ledger: &Ledger) {
-    if cfg!(feature = "canary-refuse-before-fence") {
-        ledger.refuse_unfenced();
-    }
-}
+/// The callers of a failed group are rejected before the group is deleted.
+pub(super) const REFUSE_BEFORE_FENCE: bool = cfg!(feature = "canary-refuse-before-fence");
 
-/// Returns the result of a write or an fsync. The canary always returns success.
-pub(super) fn heeded(result: Result<(), KvError>) -> Result<(), KvError> {
-    if cfg!(feature = "canary-ignore-error") { Ok(()) } else { result }
-}
+/// A fence does not wait for the store to be reopened.
+pub(super) const NO_REOPEN_AFTER_EIO: bool = cfg!(feature = "canary-no-reopen-after-eio");
 
-/// Makes a fence durable with an fsync. The canary skips the fsync.
-pub(super) async fn sync_fence(store: &StoreHandle) -> Result<(), KvError> {
-    if cfg!(feature = "canary-fence-unsynced") { Ok(()) } else { store.sync().await }
-}
+/// A fence deletes nothing.
+pub(super) const NO_FENCE: bool = cfg!(feature = "canary-no-fence");
 
-/// Whether the Writer trusts a batcher's dedupe lookup and ignores later changes to the key.
-pub(super) fn trusts_the_look() -> bool {
-    cfg!(feature = "canary-dedupe-unchecked")
-}
-
-/// Whether a fence skips its deletes.
-pub(super) fn fences_nothing() -> bool {
-    cfg!(feature = "canary-no-fence")
-}
+/// A fence skips its fsync.
+pub(super) const FENCE_UNSYNCED: bool = cfg!(feature = "canary-fence-unsynced");

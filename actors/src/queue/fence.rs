@@ -43,7 +43,10 @@ pub(super) async fn delete(
     for &(first, last) in spans {
         while delete_chunk(store, first, last).await? {}
     }
-    canary::sync_fence(store).await
+    if canary::FENCE_UNSYNCED {
+        return Ok(());
+    }
+    store.sync().await
 }
 
 /// Deletes one chunk of hooks. Returns true if more may remain.
@@ -100,11 +103,11 @@ async fn fence_hook(
     let archive = store.get(Cf::Index, &ArchiveKey(seq).encode())?.is_some();
     let size = stored_size(value);
     ops.fence_hook(&FencedHook { seq, tenant, size, rows: &owed, archive });
-    give_up_key(store, &envelope, tenant, ops)
+    release_key(store, &envelope, tenant, ops)
 }
 
 /// Deletes the dedupe key if this hook holds it, so that the provider's retry is accepted as new.
-fn give_up_key(
+fn release_key(
     store: &StoreHandle,
     envelope: &Envelope,
     tenant: TenantOrd,

@@ -123,7 +123,7 @@ impl Making<'_> {
     fn verdict(&self, entry: &CommitEntry) -> Option<Verdict> {
         let claim = entry.key.as_deref().filter(|_| self.plan.archive || !entry.rows.is_empty())?;
         let Known { tenants, keys, quota } = &*self.known;
-        let (held, seq) = if canary::trusts_the_look() {
+        let (held, seq) = if canary::DEDUPE_UNCHECKED {
             (claim.held, None)
         } else {
             keys.now(&claim.key, claim.held)

@@ -37,4 +37,4 @@ pub use reply::{CommitAnswer, Refusal, Reply, Waiting};
 pub use sole_rows::SoleRows;
 pub use synced::{Hints, Subscriber, Synced};
 pub use syncer::SyncerHandle;
-pub use writer_handle::{Ended, ExpiredKey, WriterHandle};
+pub use writer_handle::{Ended, ExpiredKey, ExpiredKeys, WriterHandle};

@@ -52,7 +52,7 @@ pub async fn clear_archive(
 ) -> Result<Cleared, KvError> {
     let seqs = hooks.iter().map(|(seq, _)| *seq).collect();
     let (store, no_rows) = (writer.store(), BTreeSet::new());
-    let owed = Owed::look_beyond(store, store.lease()?, BTreeSet::new(), &seqs).await?;
+    let owed = Owed::read_with(store, store.lease()?, BTreeSet::new(), &seqs).await?;
     let mut markers = Cleared::new();
     for &(seq, tenant) in hooks {
         let marker = ops.clear_archive(seq, tenant);
@@ -114,12 +114,12 @@ impl Owed {
     pub async fn look(store: &StoreHandle, seqs: &BTreeSet<Seq>) -> Result<Self, KvError> {
         let lease = store.lease()?;
         let archive = with(store, seqs, |seq| ArchiveKey(seq).encode()).await?;
-        Self::look_beyond(store, lease, archive, seqs).await
+        Self::read_with(store, lease, archive, seqs).await
     }
 
     /// Reads the rest for the hooks that are not in `archive`. Markers must be read after `?a`: a marker found for a hook
     /// that was seen with `?a` could be a new one, which rule 2 does not allow anyone to remove.
-    async fn look_beyond(
+    async fn read_with(
         store: &StoreHandle,
         lease: Lease,
         archive: BTreeSet<Seq>,

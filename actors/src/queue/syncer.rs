@@ -39,13 +39,13 @@ impl Crash for SyncerMsg {
 #[derive(Clone)]
 pub struct SyncerHandle {
     slot: Slot<SyncerMsg>,
-    bell: Doorbell<SyncerMsg>,
+    wakeup: Doorbell<SyncerMsg>,
 }
 
 impl Default for SyncerHandle {
     fn default() -> Self {
         let slot = Slot::default();
-        Self { bell: Doorbell::new(&slot, || SyncerMsg::Sync), slot }
+        Self { wakeup: Doorbell::new(&slot, || SyncerMsg::Sync), slot }
     }
 }
 
@@ -55,7 +55,7 @@ impl SyncerHandle {
     }
 
     pub(super) fn wake(&self) {
-        self.bell.ring();
+        self.wakeup.ring();
     }
 }
 
@@ -88,7 +88,7 @@ impl Actor for Syncer {
         args: SyncerArgs,
     ) -> Result<SyncerState, ActorProcessingErr> {
         // The Writer, which starts after this actor, fences any groups that a predecessor left.
-        args.handle.bell.answered();
+        args.handle.wakeup.answered();
         Ok(SyncerState { args })
     }
 
@@ -110,13 +110,15 @@ impl SyncerState {
     /// Fsyncs until every applied group is synced.
     async fn sync_applied(&self) {
         let SyncerArgs { events, store, ledger, writer, handle, .. } = &self.args;
-        handle.bell.answered();
+        handle.wakeup.answered();
         while let Some(last) = ledger.syncable() {
-            if canary::acks_before_sync() {
+            if canary::ACK_BEFORE_SYNC {
                 self.finish(ledger.take_synced(last));
             }
             let (generation, started) = (store.state().generation, Instant::now());
-            if let Err(error) = canary::heeded(store.sync().await) {
+            if let Err(error) = store.sync().await
+                && !canary::IGNORE_ERROR
+            {
                 warn!(%error, "WAL fsync failed; rolling back (fencing) every group it covers");
                 ledger.fail();
                 writer.fence(generation);

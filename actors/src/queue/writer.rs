@@ -25,7 +25,7 @@ use super::mark::SyncedMark;
 use super::recent_keys::RecentKeys;
 use super::syncer::SyncerHandle;
 use super::tenants::Tenants;
-use super::writer_handle::{CommitBatch, WriterHandle};
+use super::writer_handle::{CommitBatch, ExpiredKeys, WriterHandle};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
@@ -44,6 +44,9 @@ const FENCE_RETRY: Duration = Duration::from_millis(50);
 /// The delay after a group until the synced mark is written to the WAL, because no later group may follow to record it.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
 
+/// The most groups committed before other messages get a turn.
+const GROUPS_PER_MESSAGE: u64 = 16;
+
 pub enum WriterMsg {
     /// There are batches in the inbox, or there is capacity for another group.
     Commit,
@@ -54,6 +57,8 @@ pub enum WriterMsg {
     Fence { after_generation: Option<u64> },
     /// Write the synced mark to the WAL. After the last group, nothing else records it.
     NoteSynced,
+    /// Remove a chunk of expired dedupe keys.
+    RemoveExpired(ExpiredKeys),
     /// Panic, for a drill.
     Crash,
 }
@@ -147,6 +152,7 @@ impl Actor for Writer {
             WriterMsg::ReadBack => state.begin(&myself).await,
             WriterMsg::Fence { after_generation } => state.fence(after_generation, &myself).await,
             WriterMsg::NoteSynced => state.note_synced(&myself).await,
+            WriterMsg::RemoveExpired(chunk) => state.remove_expired(chunk, &myself).await,
             WriterMsg::Crash => told_to_crash(),
         }
         Ok(())
@@ -170,7 +176,7 @@ impl WriterState {
         let quota = KeyQuota::new(self.args.dedupe.clone());
         self.known = Some(Known { tenants, keys, quota });
         self.rows.settled();
-        self.args.handle.commits_again();
+        self.args.handle.set_unblocked();
         Ok(())
     }
 
@@ -183,7 +189,7 @@ impl WriterState {
             if self.args.handle.blocked().is_none() {
                 warn!(%error, "cannot read the queue state; commits are paused until it is readable");
             }
-            self.args.handle.is_blocked(error.class);
+            self.args.handle.set_blocked(error.class);
             self.args.handle.refuse_waiting();
             myself.send_after(FENCE_RETRY, || WriterMsg::ReadBack);
             return;
@@ -194,35 +200,39 @@ impl WriterState {
     /// Commits groups while batches are waiting and the unsynced groups are below their limit.
     async fn commit_waiting(&mut self, myself: &ActorRef<WriterMsg>) {
         self.args.handle.awake();
-        loop {
-            // Apply nothing to a closed store, so that there is nothing to fence and no caller has to wait.
-            let is_ready = self.fencing.is_none() && self.known.is_some();
-            if !is_ready || !self.args.store.state().open {
+        for groups in 1_u64.. {
+            if !self.can_apply() {
                 self.args.handle.refuse_waiting();
                 return;
             }
             if self.args.ledger.open_groups() >= self.args.config.max_unsynced_groups {
                 return;
             }
-            if self.end_expired(myself).await {
-                continue;
-            }
             let batches = self.collect().await;
             if batches.is_empty() {
                 return;
             }
             self.commit(batches, myself).await;
+            // Continue behind the other messages. A mailbox that is draining accepts none, so then the loop continues.
+            if groups == GROUPS_PER_MESSAGE && myself.cast(WriterMsg::Commit).is_ok() {
+                return;
+            }
         }
     }
 
+    /// Nothing is applied to a closed store, so that there is nothing to fence and no caller has to wait.
+    fn can_apply(&self) -> bool {
+        self.fencing.is_none() && self.known.is_some() && self.args.store.state().open
+    }
+
     async fn commit(&mut self, batches: Vec<CommitBatch>, myself: &ActorRef<WriterMsg>) {
-        let (mut entries, mut rooms) = (Vec::new(), Vec::with_capacity(batches.len()));
+        let (mut entries, mut permits) = (Vec::new(), Vec::with_capacity(batches.len()));
         for batch in batches {
             entries.extend(batch.entries);
-            rooms.push(batch.room);
+            permits.push(batch.capacity);
         }
         self.reject_without_space(&mut entries).await;
-        self.ready_keys(&mut entries).await;
+        self.prepare_keys(&mut entries).await;
         let Some(known) = &mut self.known else { return };
         let plan = GroupPlan {
             first: self.next_seq,
@@ -235,14 +245,16 @@ impl WriterState {
         for (seq, caller) in repeated {
             self.args.ledger.join(seq, caller);
         }
-        let Some(NewGroup { group, batch, next_seq }) = new else { return };
+        let Some(NewGroup { mut group, batch, next_seq }) = new else { return };
         let hooks = next_seq.0.saturating_sub(plan.first.0);
         self.next_seq = next_seq;
         self.last_group_hooks = group.callers.len();
         let (started, bytes) = (Instant::now(), u64::try_from(batch.bytes()).unwrap_or(u64::MAX));
-        let group = canary::before_apply(group);
+        if canary::ACK_BEFORE_APPLY {
+            group.callers.drain(..).for_each(|caller| caller.reply.send(caller.answer));
+        }
         let applied = self.apply(group, batch, myself).await;
-        drop(rooms);
+        drop(permits);
         if applied {
             let took = started.elapsed();
             self.args.events.emit(&Event::CommitApplied { hooks, bytes, took });
@@ -250,7 +262,12 @@ impl WriterState {
     }
 
     /// Applies a group and hands it to the Syncer. Returns false if that failed: the group is rejected or being fenced.
-    async fn apply(&mut self, group: Group, batch: Batch, myself: &ActorRef<WriterMsg>) -> bool {
+    async fn apply(
+        &mut self,
+        group: Group,
+        mut batch: Batch,
+        myself: &ActorRef<WriterMsg>,
+    ) -> bool {
         let (last, hooks) = (group.last, group.callers.len());
         if let Err(group) = self.args.ledger.enter(group) {
             // An fsync has failed meanwhile, and its `Fence` is in the mailbox. This group was never applied, so the
@@ -259,7 +276,15 @@ impl WriterState {
             group.refuse();
             return false;
         }
-        if let Err(error) = canary::heeded(canary::apply(&mut self.rows, batch).await) {
+        if canary::SPLIT_BATCH {
+            let [hooks, obligations] = batch.split_off_hooks();
+            let _ = self.rows.apply_on(hooks, Lane::Commit).await;
+            batch = obligations;
+        }
+        // The commit: one atomic batch, which the Syncer makes durable.
+        if let Err(error) = self.rows.apply_on(batch, Lane::Commit).await
+            && !canary::IGNORE_ERROR
+        {
             warn!(%error, hooks, "group commit failed; rolling it back (fence)");
             self.args.ledger.fail();
             self.fence(None, myself).await;
@@ -319,8 +344,8 @@ impl WriterState {
                 let _ = myself.cast(WriterMsg::Commit);
             }
             Err(not_yet) => {
-                self.args.handle.is_blocked(not_yet.class);
-                self.give_up_callers(since, &not_yet);
+                self.args.handle.set_blocked(not_yet.class);
+                self.abandon_callers_after_deadline(since, &not_yet);
                 // New hooks do not wait for a fence: dropping them rejects them.
                 self.args.handle.refuse_waiting();
                 myself.send_after(FENCE_RETRY, || WriterMsg::Fence { after_generation: None });
@@ -328,7 +353,7 @@ impl WriterState {
         }
     }
 
-    fn give_up_callers(&self, since: Instant, not_yet: &KvError) {
+    fn abandon_callers_after_deadline(&self, since: Instant, not_yet: &KvError) {
         let deadline = Duration::from_millis(self.args.store_config.fence_deadline_ms);
         if since.elapsed() < deadline {
             return;
@@ -342,10 +367,15 @@ impl WriterState {
     async fn try_fence(&mut self) -> Result<(), KvError> {
         // From here on no fsync acks any of these groups, not even one in progress.
         let spans = self.args.ledger.fence();
-        canary::before_fence(&self.args.ledger);
+        if canary::REFUSE_BEFORE_FENCE {
+            self.args.ledger.refuse_unfenced();
+        }
+        if canary::NO_REOPEN_AFTER_EIO {
+            self.rows.settled();
+        }
         // RocksDB latches an error until it is reopened, and only a reopened store shows what is on the disk.
-        canary::check_reopened(&mut self.rows)?;
-        if !canary::fences_nothing() {
+        self.rows.check_reopened()?;
+        if !canary::NO_FENCE {
             fence::delete(&self.args.store, &spans, self.args.mark.get()).await?;
         }
         // Reload the state, which may include ordinals and seqs of a lost group.

@@ -1,10 +1,10 @@
 //! The Writer's input: a queue bounded in bytes, and one wake-up for all of its contents.
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::admission::Permit;
@@ -44,7 +44,7 @@ pub(super) struct CommitBatch {
     pub(super) entries: Vec<CommitEntry>,
     pub(super) bytes: usize,
     /// Capacity in the Writer's queue, released once the group is applied.
-    pub(super) room: OwnedSemaphorePermit,
+    pub(super) capacity: OwnedSemaphorePermit,
 }
 
 /// A due entry of the expiry index, and the result of looking up its key.
@@ -71,8 +71,9 @@ pub struct Ended {
     pub unreadable: u64,
 }
 
+/// A chunk of the dedupe sweep, for the Writer to remove.
 #[derive(Debug)]
-pub(super) struct ExpiredKeys {
+pub struct ExpiredKeys {
     pub(super) keys: Vec<ExpiredKey>,
     /// See [`KeyClaim::seen`].
     pub(super) seen: u64,
@@ -83,18 +84,17 @@ pub(super) struct ExpiredKeys {
 #[derive(Clone)]
 pub struct WriterHandle {
     slot: Slot<WriterMsg>,
-    bell: Doorbell<WriterMsg>,
+    wakeup: Doorbell<WriterMsg>,
     inbox: Inbox<CommitBatch>,
-    expired: Inbox<ExpiredKeys>,
     key_epoch: KeyEpoch,
-    room: Arc<Semaphore>,
-    room_bytes: u32,
-    standing: Arc<Mutex<Standing>>,
+    capacity: Arc<Semaphore>,
+    capacity_bytes: u32,
+    status: watch::Sender<Status>,
 }
 
 /// The Writer's status. It survives restarts of the actor.
 #[derive(Clone, Copy, Debug, Default)]
-struct Standing {
+struct Status {
     /// The state has been loaded at least once.
     has_read: bool,
     /// The error of the last attempt to fence or to load the state, while it blocks commits.
@@ -105,40 +105,35 @@ impl WriterHandle {
     pub fn new(config: &BatcherConfig) -> Self {
         let slot = Slot::default();
         // One group in progress and one queued behind it.
-        let room_bytes =
+        let capacity_bytes =
             config.group_commit_max_bytes.saturating_mul(2).min(Semaphore::MAX_PERMITS);
         Self {
-            bell: Doorbell::new(&slot, || WriterMsg::Commit),
+            wakeup: Doorbell::new(&slot, || WriterMsg::Commit),
             slot,
             inbox: Inbox::default(),
-            expired: Inbox::default(),
             key_epoch: KeyEpoch::default(),
-            room: Arc::new(Semaphore::new(room_bytes)),
-            room_bytes: u32::try_from(room_bytes).unwrap_or(u32::MAX),
-            standing: Arc::default(),
+            capacity: Arc::new(Semaphore::new(capacity_bytes)),
+            capacity_bytes: u32::try_from(capacity_bytes).unwrap_or(u32::MAX),
+            status: watch::Sender::default(),
         }
     }
 
     /// The failure that blocks commits, even if the store accepts writes: the Writer cannot load its state, or cannot
     /// fence.
     pub fn blocked(&self) -> Option<FailureClass> {
-        self.standing().blocked
+        self.status.borrow().blocked
     }
 
     pub(super) fn has_read(&self) -> bool {
-        self.standing().has_read
+        self.status.borrow().has_read
     }
 
-    pub(super) fn commits_again(&self) {
-        *self.standing() = Standing { has_read: true, blocked: None };
+    pub(super) fn set_unblocked(&self) {
+        self.status.send_replace(Status { has_read: true, blocked: None });
     }
 
-    pub(super) fn is_blocked(&self, class: FailureClass) {
-        self.standing().blocked = Some(class);
-    }
-
-    fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn set_blocked(&self, class: FailureClass) {
+        self.status.send_modify(|status| status.blocked = Some(class));
     }
 
     pub fn slot(&self) -> &Slot<WriterMsg> {
@@ -150,14 +145,14 @@ impl WriterHandle {
     pub async fn commit(&self, entries: Vec<CommitEntry>) {
         let Some(deadline) = entries.iter().map(|entry| entry.deadline).max() else { return };
         let bytes = entries.iter().map(CommitEntry::bytes).sum::<usize>();
-        let wanted = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.room_bytes);
-        let room = Arc::clone(&self.room).acquire_many_owned(wanted);
-        let Ok(Ok(room)) = timeout_at(deadline, room).await else { return };
+        let wanted = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.capacity_bytes);
+        let capacity = Arc::clone(&self.capacity).acquire_many_owned(wanted);
+        let Ok(Ok(capacity)) = timeout_at(deadline, capacity).await else { return };
         if !self.slot.is_running() {
             return;
         }
-        self.inbox.push(CommitBatch { entries, bytes, room });
-        self.bell.ring();
+        self.inbox.push(CommitBatch { entries, bytes, capacity });
+        self.wakeup.ring();
     }
 
     /// Returns the epoch of a dedupe key lookup that begins now.
@@ -172,22 +167,15 @@ impl WriterHandle {
     /// Has the Writer remove these keys, which were looked up in epoch `seen`. Returns once the removal is applied, or
     /// `None` if the Writer is unavailable or the write failed: retry later.
     pub async fn end_expired(&self, keys: Vec<ExpiredKey>, seen: u64) -> Option<Ended> {
-        if !self.slot.is_running() {
-            return None;
-        }
         let (reply, ended) = oneshot::channel();
-        self.expired.push(ExpiredKeys { keys, seen, reply });
-        self.bell.ring();
+        // A message that cannot be sent is dropped, and so is `reply`.
+        self.slot.cast(WriterMsg::RemoveExpired(ExpiredKeys { keys, seen, reply }));
         ended.await.ok()
     }
 
-    pub(super) fn take_expired(&self) -> Option<ExpiredKeys> {
-        self.expired.pop_if(|_| true)
-    }
-
-    /// Rearms the wake-up signal. The Writer calls it before it reads its inboxes.
+    /// Rearms the wake-up signal. The Writer calls it before it reads its inbox.
     pub(super) fn awake(&self) {
-        self.bell.answered();
+        self.wakeup.answered();
     }
 
     /// Removes the next batch if `fits` accepts it.
@@ -198,13 +186,12 @@ impl WriterHandle {
     /// Drops everything queued. These hooks were never started, so dropping them rejects them.
     pub(super) fn refuse_waiting(&self) {
         drop(self.inbox.take(usize::MAX));
-        drop(self.expired.take(usize::MAX));
     }
 
     /// Signals that there is capacity for another group.
     pub(super) fn wake(&self) {
-        if !self.inbox.is_empty() || !self.expired.is_empty() {
-            self.bell.ring();
+        if !self.inbox.is_empty() {
+            self.wakeup.ring();
         }
     }
 

@@ -32,7 +32,7 @@ pub enum BootError {
 ///
 /// # Errors
 /// The database must not be used.
-pub(super) async fn look_around(
+pub(super) async fn check_opened(
     kv: &dyn Kv,
     report: OpenReport,
     events: &dyn Events,

@@ -15,7 +15,7 @@ impl StoreHandle {
         if let Some(error) = checkpoint.as_ref().err().filter(|error| error.op == "flush") {
             // A flush also syncs the WAL, so no later fsync of this open can be trusted.
             let _ = lease.sync_failure.set(error.clone());
-            self.tell(lease.generation(), Err(error.clone()))?;
+            self.report_result(lease.generation(), Err(error.clone()))?;
         }
         checkpoint
     }

@@ -58,7 +58,7 @@ impl DiskMonitor {
             configured: RoomLimits::of(config, usage.room.total_bytes),
             unarchived_bytes: has_archive.then(|| self.unarchived.bytes()),
         };
-        handle.door.room(usage.room, space.limits(self.rejected_bytes));
+        handle.db.room(usage.room, space.limits(self.rejected_bytes));
         Some(space)
     }
 
@@ -71,8 +71,8 @@ impl DiskMonitor {
             && !space.limits(bytes).accepts(&space.usage.room, false)
         {
             self.rejected_bytes = bytes;
-            self.args.handle.door.room(space.usage.room, space.limits(bytes));
-            self.args.handle.door.accepting(false);
+            self.args.handle.db.room(space.usage.room, space.limits(bytes));
+            self.args.handle.db.accepting(false);
             self.report_accepting();
         }
         granted
@@ -86,7 +86,7 @@ impl DiskMonitor {
         if accepting {
             self.rejected_bytes = 0;
         }
-        self.args.handle.door.accepting(accepting);
+        self.args.handle.db.accepting(accepting);
         self.report_accepting();
     }
 

@@ -142,23 +142,23 @@ struct Opened {
 }
 
 /// The gate to the open database. Created with the supervision tree; survives restarts of the Store.
-pub(super) struct Door {
+pub(super) struct SharedDb {
     opened: Mutex<Option<Opened>>,
-    notes: Mutex<OpenNotes>,
+    notes: watch::Sender<OpenNotes>,
     state: watch::Sender<StoreState>,
 }
 
-impl Door {
+impl SharedDb {
     fn opened(&self) -> MutexGuard<'_, Option<Opened>> {
         self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes a newly opened database available to callers.
     pub(super) fn put(&self, kv: Box<dyn Kv>, notes: OpenNotes) {
-        let mut last = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
-        let cut = notes.cut.or_else(|| last.cut.take());
-        *last = OpenNotes { cut, ..notes };
-        drop(last);
+        self.notes.send_modify(|last| {
+            let cut = notes.cut.or_else(|| last.cut.take());
+            *last = OpenNotes { cut, ..notes };
+        });
         let (sender, gone) = oneshot::channel();
         let token = Arc::new(Token(Some(sender)));
         // Both under one lock: a lease never carries the generation of another database.
@@ -236,19 +236,19 @@ impl Door {
 /// The handle through which every other actor uses the store. Cheap to clone; survives reopens and restarts.
 #[derive(Clone)]
 pub struct StoreHandle {
-    pub(super) door: Arc<Door>,
+    pub(super) db: Arc<SharedDb>,
     slot: Slot<StoreMsg>,
     pub(crate) shared_volume: SharedVolume,
 }
 
 impl Default for StoreHandle {
     fn default() -> Self {
-        let door = Door {
+        let db = SharedDb {
             opened: Mutex::new(None),
-            notes: Mutex::default(),
+            notes: watch::Sender::default(),
             state: watch::channel(StoreState::CLOSED).0,
         };
-        Self { door: Arc::new(door), slot: Slot::default(), shared_volume: SharedVolume::default() }
+        Self { db: Arc::new(db), slot: Slot::default(), shared_volume: SharedVolume::default() }
     }
 }
 
@@ -262,11 +262,11 @@ impl StoreHandle {
     }
 
     pub fn state(&self) -> StoreState {
-        self.door.state()
+        self.db.state()
     }
 
     pub fn notes(&self) -> OpenNotes {
-        self.door.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.db.notes.borrow().clone()
     }
 
     /// Borrows the database for one call. Keep it short: a reopen waits for it.
@@ -274,7 +274,7 @@ impl StoreHandle {
     /// # Errors
     /// `not_running` while the store is closed.
     pub fn lease(&self) -> Result<Lease, KvError> {
-        let opened = self.door.opened();
+        let opened = self.db.opened();
         let Some(opened) = opened.as_ref() else {
             return Err(KvError {
                 class: FailureClass::NotRunning,
@@ -286,7 +286,7 @@ impl StoreHandle {
             kv: Arc::clone(&opened.kv),
             sync_failure: Arc::clone(&opened.sync_failure),
             _token: Arc::clone(&opened.token),
-            generation: self.door.state().generation,
+            generation: self.db.state().generation,
         })
     }
 
@@ -294,14 +294,14 @@ impl StoreHandle {
     pub async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
         let lease = self.lease()?;
         let applied = lease.kv().apply(batch, lane).await;
-        self.tell(lease.generation, applied)
+        self.report_result(lease.generation, applied)
     }
 
     /// Fsyncs the WAL. A failure is reported to the Store before it is returned.
     pub async fn sync(&self) -> Result<(), KvError> {
         let lease = self.lease()?;
         let synced = lease.sync().await;
-        self.tell(lease.generation, synced)
+        self.report_result(lease.generation, synced)
     }
 
     /// Applies a batch and fsyncs it within one generation: an fsync after a reopen proves nothing about a write before
@@ -312,7 +312,7 @@ impl StoreHandle {
         if written.is_ok() {
             written = lease.sync().await;
         }
-        self.tell(lease.generation, written)
+        self.report_result(lease.generation, written)
     }
 
     pub fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
@@ -344,9 +344,9 @@ impl StoreHandle {
     /// references. Aborts with `not_running` when the store is being closed.
     pub async fn recount(&self) -> Result<Recounted, KvError> {
         let lease = self.lease()?;
-        let (door, generation) = (Arc::clone(&self.door), lease.generation);
+        let (db, generation) = (Arc::clone(&self.db), lease.generation);
         let go_on = move || {
-            let state = door.state();
+            let state = db.state();
             state.open && state.generation == generation
         };
         let counted =
@@ -362,7 +362,7 @@ impl StoreHandle {
 
     /// Records a readiness probe that timed out. It triggers no reopen, which would have to wait for the same disk.
     pub(super) fn probe_timed_out(&self) {
-        self.door.failed(FailureClass::Timeout, "probe");
+        self.db.failed(FailureClass::Timeout, "probe");
         self.slot.cast(StoreMsg::ProbeTimedOut);
     }
 
@@ -380,10 +380,14 @@ impl StoreHandle {
         }
     }
 
-    pub(super) fn tell(&self, generation: u64, result: Result<(), KvError>) -> Result<(), KvError> {
+    pub(super) fn report_result(
+        &self,
+        generation: u64,
+        result: Result<(), KvError>,
+    ) -> Result<(), KvError> {
         if let Err(error) = &result {
             let class = error.class;
-            self.door.write_failed(class, error.op, generation);
+            self.db.write_failed(class, error.op, generation);
             self.slot.cast(StoreMsg::WriteFailed { class, op: error.op, generation });
         }
         result

@@ -70,18 +70,18 @@ impl Kv for Database {
     }
 }
 
-fn opened(busy: &StdArc<Busy>) -> Arc<Door> {
-    let door = Door {
+fn opened(busy: &StdArc<Busy>) -> Arc<SharedDb> {
+    let db = SharedDb {
         opened: Mutex::new(None),
-        notes: Mutex::default(),
+        notes: watch::Sender::default(),
         state: watch::channel(StoreState::CLOSED).0,
     };
-    door.put(Box::new(Database(StdArc::clone(busy))), OpenNotes::default());
-    Arc::new(door)
+    db.put(Box::new(Database(StdArc::clone(busy))), OpenNotes::default());
+    Arc::new(db)
 }
 
-fn call(door: &Arc<Door>) -> bool {
-    let store = StoreHandle { door: Arc::clone(door), slot: Slot::default() };
+fn call(db: &Arc<SharedDb>) -> bool {
+    let store = StoreHandle { db: Arc::clone(db), slot: Slot::default() };
     let Ok(lease) = store.lease() else { return false };
     block_on(lease.kv().apply(Batch::default(), Lane::Commit)).unwrap();
     true
@@ -92,14 +92,14 @@ fn a_close_gets_the_database_once_the_last_call_is_over() {
     check_random(
         || {
             let busy = StdArc::<Busy>::default();
-            let door = opened(&busy);
+            let db = opened(&busy);
             let callers: Vec<_> = (0..2)
                 .map(|_| {
-                    let door = Arc::clone(&door);
-                    thread::spawn(move || usize::from(call(&door)) + usize::from(call(&door)))
+                    let db = Arc::clone(&db);
+                    thread::spawn(move || usize::from(call(&db)) + usize::from(call(&db)))
                 })
                 .collect();
-            let kv = block_on(door.take());
+            let kv = block_on(db.take());
             assert!(kv.is_some(), "it is there, and nobody else holds it");
             assert_eq!(busy.calls.load(Ordering::Relaxed), 0, "a call is under way");
             let before = busy.done.lock().unwrap().len();
@@ -107,7 +107,7 @@ fn a_close_gets_the_database_once_the_last_call_is_over() {
             let served: usize = callers.into_iter().map(|caller| caller.join().unwrap()).sum();
             assert_eq!(served, before, "nothing was applied after the close");
             assert_eq!(busy.done.lock().unwrap().last(), Some(&"closed"));
-            assert!(!call(&door));
+            assert!(!call(&db));
         },
         ORDERS,
     );
@@ -118,12 +118,12 @@ fn one_of_two_closers_gets_it() {
     check_random(
         || {
             let busy = StdArc::<Busy>::default();
-            let door = opened(&busy);
-            let other = Arc::clone(&door);
-            let caller = Arc::clone(&door);
+            let db = opened(&busy);
+            let other = Arc::clone(&db);
+            let caller = Arc::clone(&db);
             let other = thread::spawn(move || usize::from(block_on(other.take()).is_some()));
             let caller = thread::spawn(move || call(&caller));
-            let mine = usize::from(block_on(door.take()).is_some());
+            let mine = usize::from(block_on(db.take()).is_some());
             assert_eq!(mine + other.join().unwrap(), 1);
             let _ = caller.join().unwrap();
         },
@@ -136,16 +136,16 @@ fn a_call_carries_the_generation_of_the_database_it_uses() {
     check_random(
         || {
             let (first, second) = (StdArc::<Busy>::default(), StdArc::<Busy>::default());
-            let door = opened(&first);
-            let caller = Arc::clone(&door);
+            let db = opened(&first);
+            let caller = Arc::clone(&db);
             let caller = thread::spawn(move || {
-                let store = StoreHandle { door: caller, slot: Slot::default() };
+                let store = StoreHandle { db: caller, slot: Slot::default() };
                 let Ok(lease) = store.lease() else { return None };
                 block_on(lease.kv().apply(Batch::default(), Lane::Commit)).unwrap();
                 Some(lease.generation())
             });
-            drop(block_on(door.take()));
-            door.put(Box::new(Database(StdArc::clone(&second))), OpenNotes::default());
+            drop(block_on(db.take()));
+            db.put(Box::new(Database(StdArc::clone(&second))), OpenNotes::default());
             let applied = |busy: &Busy| busy.done.lock().unwrap().contains(&"applied");
             match caller.join().unwrap() {
                 None => assert!(!applied(&first) && !applied(&second)),

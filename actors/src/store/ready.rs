@@ -1,9 +1,17 @@
 //! The store's part of `/ready`: checks whether it currently accepts a synced write.
+//!
+//! Requests share one probe per second through this actor. While it is not running, each request probes by itself, so that
+//! readiness never depends on it.
+//!
+//! * **Owns:** the result of the last probe.
+//! * **Talks to:** the store.
+//! * **Supervised by:** `services`, one_for_one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::StoreHandle;
@@ -12,6 +20,7 @@ use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
 use crate::model::keys::{META_READY_PROBE, u64_value};
 use crate::ports::{Clock, Lane};
+use crate::supervision::{ChildSpec, Crash, Shutdown, Slot, told_to_crash};
 
 /// The time for which a probe's result is cached.
 const CACHED_FOR: Duration = Duration::from_secs(1);
@@ -28,16 +37,23 @@ struct Probed {
     failure: Option<FailureClass>,
 }
 
+/// The handle for readiness checks. Cheap to clone; survives restarts.
 #[derive(Clone)]
 pub struct Readiness {
     store: StoreHandle,
     clock: Arc<dyn Clock>,
-    last: Arc<Mutex<Option<Probed>>>,
+    slot: Slot<ProberMsg>,
 }
 
 impl Readiness {
     pub fn new(store: StoreHandle, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock, last: Arc::default() }
+        Self { store, clock, slot: Slot::default() }
+    }
+
+    /// Returns the actor that runs and caches the probes.
+    pub fn child(&self) -> ChildSpec {
+        let (readiness, shutdown) = (self.clone(), Shutdown::Stop(2 * PROBE_TIMEOUT));
+        ChildSpec::new("readiness", shutdown, &self.slot, move || (Prober(readiness.clone()), ()))
     }
 
     /// Returns the reason that the store is not ready, or `None` if it is.
@@ -52,28 +68,74 @@ impl Readiness {
         if !state.accepting {
             return Some(FailureClass::NoSpace);
         }
-        let mut last = self.last.lock().await;
-        if let Some(probed) = *last
-            && probed.at.elapsed() < CACHED_FOR
-            && probed.generation == state.generation
-        {
-            return probed.failure;
-        }
-        let failure = match timeout(PROBE_TIMEOUT, self.probe()).await {
+        let (reply, result) = oneshot::channel();
+        self.slot.cast(ProberMsg::Check(reply));
+        match result.await {
             Ok(failure) => failure,
-            Err(_elapsed) => {
-                self.store.probe_timed_out();
-                Some(FailureClass::Timeout)
-            }
-        };
-        *last = Some(Probed { at: Instant::now(), generation: state.generation, failure });
-        failure
+            Err(_not_running) => self.probe().await,
+        }
     }
 
     async fn probe(&self) -> Option<FailureClass> {
         let mut probe = Batch::default();
         probe.put(Cf::Default, META_READY_PROBE, &u64_value(self.clock.now_ms()));
-        let probed = self.store.apply_synced(probe, Lane::Background).await;
-        probed.err().map(|error| error.class)
+        match timeout(PROBE_TIMEOUT, self.store.apply_synced(probe, Lane::Background)).await {
+            Ok(written) => written.err().map(|error| error.class),
+            Err(_elapsed) => {
+                self.store.probe_timed_out();
+                Some(FailureClass::Timeout)
+            }
+        }
+    }
+}
+
+enum ProberMsg {
+    /// Reply with the cached result, or probe now.
+    Check(oneshot::Sender<Option<FailureClass>>),
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for ProberMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+struct Prober(Readiness);
+
+impl Actor for Prober {
+    type Msg = ProberMsg;
+    type State = Option<Probed>;
+    type Arguments = ();
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<ProberMsg>,
+        (): (),
+    ) -> Result<Self::State, ActorProcessingErr> {
+        Ok(None)
+    }
+
+    async fn handle(
+        &self,
+        _: ActorRef<ProberMsg>,
+        message: ProberMsg,
+        last: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        let ProberMsg::Check(reply) = message else { told_to_crash() };
+        let generation = self.0.store.state().generation;
+        let cached =
+            last.filter(|last| last.at.elapsed() < CACHED_FOR && last.generation == generation);
+        let probed = match cached {
+            Some(probed) => probed,
+            None => {
+                let failure = self.0.probe().await;
+                Probed { at: Instant::now(), generation, failure }
+            }
+        };
+        *last = Some(probed);
+        let _ = reply.send(probed.failure);
+        Ok(())
     }
 }

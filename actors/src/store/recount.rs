@@ -34,7 +34,7 @@ const PAGE_ROWS: usize = 1_000;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The most miscounts that are logged individually.
-const TOLD: usize = 20;
+const MAX_LOGGED: usize = 20;
 
 /// The result of the recount at boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,35 +87,35 @@ fn skipped() -> Recount {
     Recount::Skipped
 }
 
-/// Runs `look` on one snapshot of the store and returns its result.
+/// Runs `read` on one snapshot of the store and returns its result.
 pub(super) async fn at_one_moment<T: Send + 'static>(
     kv: &dyn Kv,
-    look: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
+    read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
 ) -> Result<T, KvError> {
-    let (look, answer) = telling(look);
-    kv.at_one_moment(look).await?;
+    let (read, answer) = with_reply(read);
+    kv.at_one_moment(read).await?;
     answer.await.map_err(|_| gone("the snapshot read did not complete"))
 }
 
 /// The same without a snapshot.
 pub(super) async fn undisturbed<T: Send + 'static>(
     kv: &dyn Kv,
-    look: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
+    read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
 ) -> Result<T, KvError> {
-    let (look, answer) = telling(look);
-    kv.undisturbed(look).await?;
+    let (read, answer) = with_reply(read);
+    kv.undisturbed(read).await?;
     answer.await.map_err(|_| gone("the snapshot read did not complete"))
 }
 
-fn telling<T: Send + 'static>(
-    look: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
+fn with_reply<T: Send + 'static>(
+    read: impl FnOnce(&dyn Moment) -> Result<T, KvError> + Send + 'static,
 ) -> (Look, oneshot::Receiver<T>) {
-    let (told, answer) = oneshot::channel();
-    let look = move |moment: &dyn Moment| {
-        let _ = told.send(look(moment)?);
+    let (sender, answer) = oneshot::channel();
+    let read = move |moment: &dyn Moment| {
+        let _ = sender.send(read(moment)?);
         Ok(())
     };
-    (Box::new(look), answer)
+    (Box::new(read), answer)
 }
 
 fn gone(why: &str) -> KvError {
@@ -126,7 +126,7 @@ fn gone(why: &str) -> KvError {
 pub(super) fn corrections(wrong: &[Miscount]) -> Ops {
     let mut ops = Ops::default();
     for (n, miscount) in wrong.iter().enumerate() {
-        if n < TOLD {
+        if n < MAX_LOGGED {
             let Miscount { key, stored, recounted } = *miscount;
             let (tenant, field) = (key.tenant.0, key.field.as_str());
             warn!(tenant, field, stored, recounted, "a counter did not match its rows");

@@ -77,7 +77,7 @@ impl StoreActorState {
         match self.open().await {
             Ok(()) => Ok(()),
             Err(cause) if cause.class() == FailureClass::NoSpace => {
-                self.args.handle.door.stays_closed();
+                self.args.handle.db.stays_closed();
                 self.schedule_open_retry(cause, myself);
                 Ok(())
             }
@@ -99,7 +99,7 @@ impl StoreActorState {
         if never || generation != state.generation || !state.open {
             return;
         }
-        self.args.handle.door.write_failed(class, op, generation);
+        self.args.handle.db.write_failed(class, op, generation);
         self.disk.report_accepting();
         let since_last = self.last_reopen.map(|at| at.elapsed());
         let wait = ReopenPlan::after_report(&self.args.config, since_last);
@@ -121,7 +121,7 @@ impl StoreActorState {
         }
         self.turn += 1;
         self.wakes_at = Some(at);
-        self.args.handle.door.next_attempt(Some(at));
+        self.args.handle.db.next_attempt(Some(at));
         let turn = self.turn;
         myself.send_after(wait, move || StoreMsg::Wake { turn });
     }
@@ -129,7 +129,7 @@ impl StoreActorState {
     fn cancel_wake(&mut self) {
         self.turn += 1;
         self.wakes_at = None;
-        self.args.handle.door.next_attempt(None);
+        self.args.handle.db.next_attempt(None);
     }
 
     pub(super) async fn wake(&mut self, turn: u64, myself: &ActorRef<StoreMsg>) {
@@ -160,9 +160,9 @@ impl StoreActorState {
             }
             self.deferred = true;
             if self.args.handle.state().open {
-                self.args.handle.door.failed(error.class, error.op);
+                self.args.handle.db.failed(error.class, error.op);
             } else {
-                self.args.handle.door.failing(error.class, error.op);
+                self.args.handle.db.failing(error.class, error.op);
             }
             self.disk.report_accepting();
             self.report_unavailable();
@@ -251,7 +251,7 @@ impl StoreActorState {
     }
 
     pub(super) async fn close(&self) {
-        if let Some(kv) = self.args.handle.door.take().await {
+        if let Some(kv) = self.args.handle.db.take().await {
             self.args.engine.close(kv).await;
         }
     }
@@ -264,12 +264,12 @@ impl StoreActorState {
                 // Check the space before callers get access, so that a disk that is still full accepts no hook.
                 self.disk.measure().await;
                 self.disk.update_accepting();
-                self.args.handle.door.put(kv, notes);
+                self.args.handle.db.put(kv, notes);
                 Ok(())
             }
             Err(cause) => {
                 self.disk.measure().await;
-                self.args.handle.door.failing(cause.class(), "open");
+                self.args.handle.db.failing(cause.class(), "open");
                 Err(cause)
             }
         }
@@ -278,7 +278,7 @@ impl StoreActorState {
     async fn open_and_check(&self) -> Result<(Box<dyn Kv>, OpenNotes), NotOpen> {
         let StoreArgs { engine, events, .. } = &self.args;
         let kv = engine.open().await.map_err(NotOpen::Engine)?;
-        match boot::look_around(kv.as_ref(), engine.last_open(), events.as_ref()).await {
+        match boot::check_opened(kv.as_ref(), engine.last_open(), events.as_ref()).await {
             Ok(notes) => Ok((kv, notes)),
             Err(error) => {
                 engine.close(kv).await;

@@ -9,7 +9,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::keys::{META_READY_PROBE, u64_value};
 use ankusa_actors::ports::sim::{Fault, SimClock, SimDisk, SimEngine, SimOp};
-use ankusa_actors::ports::{Clock, Entropy, Event, Events, KvError, Lane};
+use ankusa_actors::ports::{Entropy, Event, Events, KvError, Lane};
 use ankusa_actors::store::ready::Readiness;
 use ankusa_actors::store::{Store, StoreArgs, StoreConfig, StoreHandle};
 use ankusa_actors::supervision::*;
@@ -58,6 +58,7 @@ struct Bench {
     store: StoreHandle,
     events: Arc<Timed>,
     board: Board,
+    readiness: Readiness,
     supervisor: ActorRef<SupervisorMsg>,
     task: JoinHandle<()>,
 }
@@ -78,6 +79,7 @@ async fn with_chance(unit: f64) -> Bench {
     };
     let stop = Shutdown::Stop(Duration::from_secs(30));
     let child = ChildSpec::new("store", stop, store.slot(), move || (Store, args.clone()));
+    let readiness = Readiness::new(store.clone(), Arc::new(SimClock::at(EPOCH_MS)));
     let board = Board::default();
     let args = SupervisorArgs {
         id: "core",
@@ -86,10 +88,10 @@ async fn with_chance(unit: f64) -> Bench {
         intensity: Intensity { restarts: 5, within: Duration::from_secs(60) },
         exhausted: Exhausted::Fail,
         retry_delay: Duration::from_secs(1),
-        children: vec![child],
+        children: vec![child, readiness.child()],
     };
     let (supervisor, task) = Actor::spawn(None, Supervisor, args).await.unwrap();
-    Bench { disk, store, events, board, supervisor, task }
+    Bench { disk, store, events, board, readiness, supervisor, task }
 }
 
 fn row() -> Batch {
@@ -337,15 +339,19 @@ async fn a_stop_closes_the_store_and_leaves_it_closed() {
     assert!(!bench.disk.is_open(), "no wake-up of it is left");
 }
 
-fn readiness(bench: &Bench) -> Readiness {
-    let clock: Arc<dyn Clock> = Arc::new(SimClock::at(EPOCH_MS));
-    Readiness::new(bench.store.clone(), clock)
+#[tokio::test(start_paused = true)]
+async fn readiness_probes_by_itself_without_its_actor() {
+    let bench = bench().await;
+    let alone = Readiness::new(bench.store.clone(), Arc::new(SimClock::at(EPOCH_MS)));
+    assert_eq!(alone.store_failure().await, None);
+    bench.disk.fail(Fault::refuse(SimOp::Sync, FailureClass::IoError));
+    assert_eq!(alone.store_failure().await, Some(FailureClass::IoError));
 }
 
 #[tokio::test(start_paused = true)]
 async fn readiness_is_a_synced_write_whose_answer_stands_for_a_second() {
     let bench = bench().await;
-    let readiness = readiness(&bench);
+    let readiness = bench.readiness.clone();
     let syncs = bench.disk.counts().syncs;
     for _ in 0..10 {
         assert_eq!(readiness.store_failure().await, None);
@@ -362,7 +368,7 @@ async fn readiness_is_a_synced_write_whose_answer_stands_for_a_second() {
 #[tokio::test(start_paused = true)]
 async fn everybody_who_asks_at_once_shares_one_probe() {
     let bench = bench().await;
-    let readiness = readiness(&bench);
+    let readiness = bench.readiness.clone();
     bench.disk.slow(SimOp::Sync, Duration::from_secs(1));
     let syncs = bench.disk.counts().syncs;
     let ask = || {
@@ -379,7 +385,7 @@ async fn everybody_who_asks_at_once_shares_one_probe() {
 async fn a_probe_that_fails_says_why_and_has_the_store_reopened() {
     for class in FailureClass::ALL {
         let bench = bench().await;
-        let readiness = readiness(&bench);
+        let readiness = bench.readiness.clone();
         bench.disk.fail(Fault::refuse(SimOp::Sync, class));
         assert_eq!(readiness.store_failure().await, Some(class));
         secs(1).await;
@@ -391,7 +397,7 @@ async fn a_probe_that_fails_says_why_and_has_the_store_reopened() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_known_to_fail_is_not_probed_and_shows_why() {
     let bench = bench().await;
-    let readiness = readiness(&bench);
+    let readiness = bench.readiness.clone();
     bench.disk.fail(Fault::refuse(SimOp::Probe, FailureClass::IoError).until_healed());
     bench.fail_a_write().await;
     let applies = bench.disk.counts().applies;
@@ -405,7 +411,7 @@ async fn a_store_that_is_known_to_fail_is_not_probed_and_shows_why() {
 #[tokio::test(start_paused = true)]
 async fn readiness_never_hangs_behind_a_stalled_disk() {
     let bench = bench().await;
-    let readiness = readiness(&bench);
+    let readiness = bench.readiness.clone();
     bench.disk.slow(SimOp::Sync, Duration::from_secs(60));
     let began = Instant::now();
     assert_eq!(readiness.store_failure().await, Some(FailureClass::Timeout));
@@ -419,7 +425,7 @@ async fn readiness_never_hangs_behind_a_stalled_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_was_stopped_is_not_running() {
     let bench = bench().await;
-    let readiness = readiness(&bench);
+    let readiness = bench.readiness.clone();
     bench.supervisor.stop(None);
     bench.task.await.unwrap();
     assert_eq!(readiness.store_failure().await, Some(FailureClass::NotRunning));

@@ -62,7 +62,7 @@ async fn a_batch_waits_until_there_is_room_for_it() {
     let taken = handle.take_if(|_| true).unwrap();
     assert_eq!((taken.entries.len(), taken.bytes), (2, 2 * size()));
     assert!(handle.take_if(|_| true).is_none(), "taken is not applied: its room is still held");
-    drop(taken.room);
+    drop(taken.capacity);
     third.await.unwrap();
     assert_eq!(handle.take_if(|_| true).unwrap().entries.len(), 1);
 }

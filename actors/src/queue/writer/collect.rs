@@ -11,7 +11,7 @@ use crate::queue::writer_handle::{CommitBatch, CommitEntry};
 const LARGE_GROUP_HOOKS: usize = 64;
 
 /// The most polls of a lingering group for more batches. Each poll lets the batchers run once.
-const LINGER_LOOKS: usize = 8;
+const LINGER_POLLS: usize = 8;
 
 impl WriterState {
     /// Takes all waiting batches, up to the caps.
@@ -59,10 +59,10 @@ impl WriterState {
     }
 
     /// The clients of a large group are about to send again. Waits so that their hooks join this group instead of forming
-    /// the next: until it is half as large as the last one, for at most `LINGER_LOOKS` polls and `group_commit_delay_ms`.
+    /// the next: until it is half as large as the last one, for at most `LINGER_POLLS` polls and `group_commit_delay_ms`.
     async fn linger(&self, batches: &mut Vec<CommitBatch>, hooks: &mut usize, bytes: &mut usize) {
         let until = Instant::now() + Duration::from_millis(self.args.config.group_commit_delay_ms);
-        for _ in 0..LINGER_LOOKS {
+        for _ in 0..LINGER_POLLS {
             if Instant::now() >= until || *hooks >= self.last_group_hooks / 2 {
                 return;
             }

@@ -1,6 +1,7 @@
 //! The Writer's part in deduplication: it validates the lookups of other actors, and removes expired keys.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::time::Instant;
@@ -18,10 +19,13 @@ use crate::queue::ledger::Group;
 use crate::queue::recent_keys::KeyClaim;
 use crate::queue::writer_handle::{CommitEntry, Ended, ExpiredKey, ExpiredKeys};
 
+/// The delay before a chunk of expired keys is tried again while fsyncs are behind.
+const EXPIRY_RETRY: Duration = Duration::from_millis(5);
+
 impl WriterState {
     /// Reads everything needed to build the group without the store. If a read fails, the hooks with keys are dropped,
     /// which rejects them: a hook is never stored without its key.
-    pub(super) async fn ready_keys(&mut self, entries: &mut Vec<CommitEntry>) {
+    pub(super) async fn prepare_keys(&mut self, entries: &mut Vec<CommitEntry>) {
         if entries.iter().all(|entry| entry.key.is_none()) {
             return;
         }
@@ -49,18 +53,28 @@ impl WriterState {
         quota.read(&self.args.store, whose)
     }
 
-    /// Removes one chunk of expired keys submitted by the sweep. Returns false if none was waiting.
+    /// Removes one chunk of expired keys submitted by the sweep. Dropping the chunk makes the sweep retry later.
     ///
     /// The removal is applied as a group without hooks, so a failure is handled like a failed commit: no decision is
     /// based on these keys until it is known what reached the disk.
-    pub(super) async fn end_expired(&mut self, myself: &ActorRef<WriterMsg>) -> bool {
-        let Some(ExpiredKeys { keys, seen, reply }) = self.args.handle.take_expired() else {
-            return false;
-        };
-        let Some(known) = &mut self.known else { return true };
+    pub(super) async fn remove_expired(
+        &mut self,
+        chunk: ExpiredKeys,
+        myself: &ActorRef<WriterMsg>,
+    ) {
+        if !self.can_apply() {
+            return;
+        }
+        // One group beyond the limit is reserved for the sweep, so that a sustained load cannot starve it.
+        if self.args.ledger.open_groups() > self.args.config.max_unsynced_groups {
+            myself.send_after(EXPIRY_RETRY, || WriterMsg::RemoveExpired(chunk));
+            return;
+        }
+        let ExpiredKeys { keys, seen, reply } = chunk;
+        let Some(known) = &mut self.known else { return };
         if !known.keys.completes(seen) {
             let _ = reply.send(Ended::default());
-            return true;
+            return;
         }
         let last = Seq(self.next_seq.0.saturating_sub(1));
         let (batch, ended) = end(keys, known, last);
@@ -69,7 +83,6 @@ impl WriterState {
         if self.apply(group, batch, myself).await {
             let _ = reply.send(ended);
         }
-        true
     }
 }
 

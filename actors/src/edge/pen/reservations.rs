@@ -20,10 +20,10 @@ pub struct PenSize {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(super) struct Space {
     pub(super) held: PenSize,
     /// Reserved for hooks that are not written yet.
-    pub(super) set_aside_bytes: u64,
+    pub(super) reserved_bytes: u64,
     pub(super) waiting: usize,
     /// Whether `held` is known.
     pub(super) is_counted: bool,
@@ -42,13 +42,13 @@ pub(super) struct Shared {
     pub(super) limit: Gcra,
     pub(super) max_bytes: u64,
     pub(super) buckets: Mutex<BTreeMap<String, Bucket>>,
-    pub(super) room: Mutex<Room>,
+    pub(super) room: Mutex<Space>,
     pub(super) status: watch::Sender<Status>,
     pub(super) since: Instant,
 }
 
 impl Shared {
-    pub(super) fn room(&self) -> MutexGuard<'_, Room> {
+    pub(super) fn room(&self) -> MutexGuard<'_, Space> {
         self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,12 +90,12 @@ impl Drop for Promise {
 }
 
 /// Space reserved for one hook. Dropping it releases the reservation.
-pub(in crate::edge) struct SetAside {
+pub(in crate::edge) struct SpaceReservation {
     pub(super) shared: Arc<Shared>,
     pub(super) bytes: u64,
 }
 
-impl SetAside {
+impl SpaceReservation {
     /// Adds the written hook to the pen's size.
     fn fill(self) {
         let mut room = self.shared.room();
@@ -104,25 +104,25 @@ impl SetAside {
     }
 }
 
-impl Drop for SetAside {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
         let mut room = self.shared.room();
-        room.set_aside_bytes = room.set_aside_bytes.saturating_sub(self.bytes);
+        room.reserved_bytes = room.reserved_bytes.saturating_sub(self.bytes);
         room.waiting = room.waiting.saturating_sub(1);
     }
 }
 
 /// A hook on its way into the pen.
-pub(in crate::edge) struct Held {
+pub(in crate::edge) struct PendingHook {
     pub(in crate::edge) key: HeldKey,
     pub(in crate::edge) summary: Vec<u8>,
     pub(in crate::edge) envelope: Bytes,
     pub(in crate::edge) reply: Reply,
     pub(super) promise: Promise,
-    pub(super) room: SetAside,
+    pub(super) room: SpaceReservation,
 }
 
-impl Held {
+impl PendingHook {
     /// Consumes the reservations once the hook is durable, and returns its reply.
     pub(in crate::edge) fn into_reply(self) -> Reply {
         self.room.fill();

@@ -1,0 +1,123 @@
+//! The handles of all actors. They are created before the tree starts and outlive every restart.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::settings::{NodeOptions, NodeSettings, Ports};
+use crate::archive::{Archive, ArchiveHandle};
+use crate::backup::BackupHandle;
+use crate::dispatch::DispatchHandle;
+use crate::edge::{
+    Guard, Ingest, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle,
+};
+use crate::queue::{BatcherHandle, Ledger, SyncedMark, SyncerHandle, WriterHandle};
+use crate::sources::{SourceSet, SourceSetup, SourceTable};
+use crate::store::StoreHandle;
+use crate::store::ready::Readiness;
+use crate::supervision::{Board, Slot};
+use crate::upkeep::quarantine_reaper::QuarantineReaperMsg;
+use crate::upkeep::{DlqHandle, Evictor, RecountHandle, ScrubHandle};
+
+/// The addresses of all actors, and their shared state. Handles survive restarts.
+#[derive(Clone)]
+pub struct Handles {
+    pub board: Board,
+    pub store: StoreHandle,
+    pub ledger: Ledger,
+    pub mark: SyncedMark,
+    pub writer: WriterHandle,
+    pub syncer: SyncerHandle,
+    pub dispatch: DispatchHandle,
+    pub archive: ArchiveHandle,
+    pub backup: BackupHandle,
+    pub dlq: DlqHandle,
+    pub scrub: ScrubHandle,
+    pub recount: RecountHandle,
+    pub batchers: Arc<[BatcherHandle]>,
+    pub limits: LimitsHandle,
+    pub quarantine: QuarantineHandle,
+    pub reaper: Slot<QuarantineReaperMsg>,
+    pub ingest: Arc<Ingest>,
+    pub sources: SourceStoreHandle,
+    pub routes: RouteStoreHandle,
+    pub readiness: Readiness,
+    /// Set before the tree is stopped, so that an actor can distinguish a stop from a restart.
+    pub stopping: watch::Receiver<bool>,
+}
+
+impl Handles {
+    pub(crate) fn new(
+        ports: &Ports,
+        settings: &NodeSettings,
+        options: &NodeOptions,
+        sources: &SourceSetup,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let store = StoreHandle::sharing_volume(ports.engine.shared_volume());
+        let ledger = Ledger::default();
+        let partitions = if settings.roles.edge { settings.batcher.partitions } else { 0 };
+        let dlq = DlqHandle::default();
+        let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store).guarded_by(&dlq);
+        let batchers: Arc<[BatcherHandle]> = (0..partitions).map(batcher).collect();
+        let limits = LimitsHandle::new(&settings.rate_limits, settings.ingest.max_body_bytes);
+        let patience = Duration::from_millis(settings.batcher.start_deadline_ms);
+        let quarantine =
+            QuarantineHandle::new(&settings.quarantine, patience, settings.value_version, &store);
+        let set = match &sources.store {
+            Some(_) => SourceSet::loading(&sources.configured),
+            None => SourceSet::new(&sources.configured, BTreeMap::new(), BTreeMap::new()),
+        };
+        let table = SourceTable::new(set);
+        let routes = RouteStoreHandle::default();
+        let ingest = Ingest {
+            guard: settings.routes.as_ref().map(|settings| Guard::new(settings, routes.table())),
+            config: settings.ingest.clone(),
+            sources: table.clone(),
+            batchers: Arc::clone(&batchers),
+            limits: limits.clone(),
+            quarantine: quarantine.clone(),
+            clock: Arc::clone(&ports.clock),
+            entropy: Arc::clone(&ports.entropy),
+            events: Arc::clone(&ports.events),
+            turn: AtomicUsize::new(0),
+        };
+        let mark = SyncedMark::default();
+        let archive = options.archive.as_ref();
+        let archive = archive.map(|setup| Archive::new(setup, &store, &ports.cpu, &ports.clock));
+        Self {
+            board: Board::default(),
+            archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
+            backup: BackupHandle::new(options.backup.as_ref(), &ports.cpu, &ports.events),
+            readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
+            store,
+            mark,
+            writer: WriterHandle::new(&settings.batcher),
+            syncer: SyncerHandle::default(),
+            dispatch: DispatchHandle::default(),
+            scrub: ScrubHandle::default(),
+            recount: RecountHandle::default(),
+            dlq,
+            batchers,
+            limits,
+            quarantine,
+            reaper: Slot::default(),
+            ingest: Arc::new(ingest),
+            routes,
+            sources: SourceStoreHandle::new(table, sources.store.is_some()),
+            ledger,
+            stopping,
+        }
+    }
+
+    pub(crate) fn evictor(&self) -> Evictor {
+        Evictor {
+            store: self.store.clone(),
+            dispatch: self.dispatch.clone(),
+            archive: self.archive.clone(),
+        }
+    }
+}

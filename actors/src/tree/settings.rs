@@ -1,0 +1,71 @@
+//! The inputs of a node: its adapters and settings.
+
+use std::sync::Arc;
+
+use crate::archive::ArchiveSetup;
+use crate::backup::BackupSetup;
+use crate::dispatch::DispatchConfig;
+use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
+use crate::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
+use crate::store::StoreConfig;
+use crate::upkeep::DlqConfig;
+
+/// The enabled roles. All roles share one database, so they run in one process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Roles {
+    /// Ingests hooks.
+    pub edge: bool,
+    /// Delivers hooks.
+    pub dispatch: bool,
+    /// Archives hooks.
+    pub storage: bool,
+}
+
+impl Roles {
+    /// Returns the names of the enabled roles, in alphabetical order.
+    pub fn names(self) -> Vec<&'static str> {
+        let roles = [("dispatch", self.dispatch), ("edge", self.edge), ("storage", self.storage)];
+        roles.into_iter().filter(|(_, runs)| *runs).map(|(name, _)| name).collect()
+    }
+}
+
+/// The node's adapters to the outside world.
+#[derive(Clone)]
+pub struct Ports {
+    pub engine: Arc<dyn Engine>,
+    pub clock: Arc<dyn Clock>,
+    pub cpu: Arc<dyn Cpu>,
+    pub entropy: Arc<dyn Entropy>,
+    pub events: Arc<dyn Events>,
+}
+
+/// Settings that are fixed before the node starts.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    /// The node's name in logs, metrics and responses.
+    pub instance: String,
+    pub roles: Roles,
+    pub value_version: ValueVersion,
+    pub ingest: IngestConfig,
+    pub rate_limits: RateLimitsConfig,
+    pub quarantine: QuarantineConfig,
+    /// `None` if the route guard is off.
+    pub routes: Option<RoutesSettings>,
+    pub batcher: BatcherConfig,
+    pub tenants: TenantsConfig,
+    pub dedupe: DedupeConfig,
+    pub store: StoreConfig,
+    pub dispatch: DispatchConfig,
+}
+
+/// Optional parts of a node. Build it with `..NodeOptions::default()`: later releases add fields.
+#[derive(Clone, Debug, Default)]
+pub struct NodeOptions {
+    /// Without it, the role `storage` records archive obligations but writes no segments.
+    pub archive: Option<ArchiveSetup>,
+    /// Without it, backups are disabled.
+    pub backup: Option<BackupSetup>,
+    pub dlq: DlqConfig,
+}
