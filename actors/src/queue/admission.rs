@@ -184,15 +184,15 @@ mod tests {
     fn a_tenant_that_is_not_alone_gets_its_share_of_what_the_others_leave() {
         let room = Admission::new(10, 1_000);
         let other = room.admit("blue", 0, 50).unwrap();
-        let mut usage: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
+        let mut permits: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
         // Half of the nine that blue leaves.
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::TenantOverload));
-        usage.push(room.admit("acme", 0, 60).unwrap());
+        permits.push(room.admit("acme", 0, 60).unwrap());
         assert_eq!(refusal(room.admit("acme", 0, 60)), Some(Refusal::TenantOverload));
         assert!(room.admit("blue", 0, 50).is_ok(), "the other is not touched by it");
-        drop((usage.pop(), usage.pop()));
+        drop((permits.pop(), permits.pop()));
         assert!(room.admit("acme", 0, 50).is_ok());
-        drop((other, usage));
+        drop((other, permits));
         assert_eq!((room.records(), room.tenants()), (0, 0));
     }
 
@@ -211,10 +211,10 @@ mod tests {
     #[test]
     fn whoever_is_alone_may_have_everything_until_somebody_else_asks() {
         let room = Admission::new(4, 100);
-        let mut usage: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
+        let mut permits: Vec<_> = (0..4).map(|_| room.admit("acme", 0, 50).unwrap()).collect();
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::Overload));
         assert_eq!(refusal(room.admit("blue", 0, 50)), Some(Refusal::Overload));
-        usage.pop();
+        permits.pop();
         assert_eq!(refusal(room.admit("acme", 0, 50)), Some(Refusal::TenantOverload));
         assert!(room.admit("blue", 0, 50).is_ok());
     }
@@ -236,21 +236,21 @@ mod tests {
         ) {
             let room = Admission::new(50, 1_000);
             drop((room.admit("a", 0, percent), room.admit("b", 0, percent)));
-            let mut usage: Vec<Permit> = Vec::new();
+            let mut permits: Vec<Permit> = Vec::new();
             for (tenant, bytes, comes) in steps {
                 let name = ["a", "b", "c", "d"][usize::from(tenant)];
-                if comes || usage.is_empty() {
-                    usage.extend(room.admit(name, bytes, percent));
+                if comes || permits.is_empty() {
+                    permits.extend(room.admit(name, bytes, percent));
                 } else {
-                    usage.swap_remove(bytes % usage.len());
+                    permits.swap_remove(bytes % permits.len());
                 }
                 prop_assert!(room.records() <= 50 && room.bytes() <= 1_000);
-                prop_assert_eq!(room.records(), usage.len());
-                prop_assert_eq!(room.bytes(), usage.iter().map(|permit| permit.bytes).sum::<usize>());
+                prop_assert_eq!(room.records(), permits.len());
+                prop_assert_eq!(room.bytes(), permits.iter().map(|permit| permit.bytes).sum::<usize>());
                 let newcomer = room.admit("newcomer", 0, percent);
                 prop_assert!(newcomer.is_ok(), "four tenants leave room for a fifth");
             }
-            drop(usage);
+            drop(permits);
             prop_assert_eq!((room.records(), room.bytes(), room.tenants()), (0, 0, 0));
         }
     }

@@ -423,3 +423,21 @@ async fn a_key_without_its_expiry_is_no_sound_store() {
     let is_told = |violation: &Violation| matches!(violation, Violation::KeyWithoutExpiry { .. });
     assert!(check(&dump).iter().any(is_told));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sustained_load_does_not_starve_the_sweep() {
+    // With slow applies the Writer always has another group; with slow fsyncs it is always at its limit.
+    for slow in [SimOp::Apply, SimOp::Sync] {
+        let mut bench = bench();
+        bench.settings.dedupe.sweep_interval_ms = 1_000;
+        let node = bench.start().await;
+        acked(&bench, &node, "k", "expires").await;
+        millis(TTL_MS - 500).await;
+        bench.disk.slow(slow, Duration::from_millis(20));
+        for n in 0..600 {
+            drop(sending(&node, n % 2, bench.hook("acme", "load")));
+            millis(5).await;
+        }
+        assert_eq!(pruned(&bench), ["DedupePruned { keys: 1 }"], "{slow:?}");
+    }
+}
