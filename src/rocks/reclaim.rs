@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::ports::{Event, Events};
+use ankusa_actors::ports::{Event, Events, StoreEvent};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
 use tracing::{debug, error, warn};
 
@@ -244,7 +244,9 @@ impl Reclaimer {
                     took_ms = started.elapsed().as_millis(),
                     "reclaimed disk space"
                 );
-                self.events.iter().for_each(|events| events.emit(&Event::StoreReclaimed { bytes }));
+                self.events
+                    .iter()
+                    .for_each(|events| events.emit(&Event::Store(StoreEvent::Reclaimed { bytes })));
             }
             Err(error) if class_of(error.as_ref()) == FailureClass::NotRunning => {}
             Err(error) => warn!(step, %error, "cannot reclaim disk space"),

@@ -16,7 +16,7 @@ use ankusa_actors::model::forward::{self, DropReason};
 use ankusa_actors::model::idempotency::{dedupe_key, header_form, idempotency_key_header};
 use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpecError};
 use ankusa_actors::model::standard_webhooks::Signer;
-use ankusa_actors::ports::{Delivery, Event, Events};
+use ankusa_actors::ports::{Delivery, DispatchEvent, Event, Events};
 
 static X_ID: HeaderName = HeaderName::from_static("x-ankusa-id");
 static X_IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("x-ankusa-idempotency-key");
@@ -160,7 +160,7 @@ impl SinkHeaders {
     fn forward(&self, delivery: &Delivery, headers: &mut HeaderMap) {
         let report = |reason| {
             if let Some(events) = &self.events {
-                events.emit(&Event::HeadersDropped { reason, headers: 1 });
+                events.emit(&Event::Dispatch(DispatchEvent::HeadersDropped { reason, headers: 1 }));
             }
         };
         forward::dropped(&delivery.envelope, &delivery.forwarded).for_each(report);

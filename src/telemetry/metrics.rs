@@ -6,18 +6,20 @@
 mod archive;
 mod backup;
 mod blob;
+mod dispatch;
 mod dlq;
 mod gauges;
+mod ingest;
 mod limits;
 mod listeners;
-mod parts;
 mod series;
-mod sinks;
 mod source_series;
 mod sources;
+mod store;
 mod store_gauges;
 #[cfg(test)]
 mod tests;
+mod wal;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -36,16 +38,18 @@ use crate::config::schema::{KEYS, Kind};
 pub use archive::ArchiveSeries;
 pub use backup::BackupSeries;
 use blob::BlobSeries;
+use dispatch::DispatchSeries;
 pub use dlq::DlqGauges;
 pub use gauges::{DispatchGauges, Gauges, QueueGauges};
+use ingest::IngestSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
 pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
-use parts::{DispatchSeries, IngestSeries, StoreSeries, WalSeries, count};
-use series::{Family, SumCounter};
-use sinks::SinkHeaderSeries;
+use series::{Family, SumCounter, count};
 use sources::SourceStoreSeries;
+use store::StoreSeries;
 pub use store_gauges::RoomGauges;
+use wal::WalSeries;
 
 /// The content type of the `GET /metrics` response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
@@ -71,7 +75,6 @@ pub struct Metrics {
     wal: WalSeries,
     store: StoreSeries,
     dispatch: DispatchSeries,
-    sink_headers: SinkHeaderSeries,
     sources: SourceStoreSeries,
     blob: BlobSeries,
     restarts: Family<Counter>,
@@ -130,7 +133,6 @@ impl Metrics {
             wal: WalSeries::new(to),
             store: StoreSeries::new(to),
             dispatch: DispatchSeries::new(to),
-            sink_headers: SinkHeaderSeries::new(to),
             sources: SourceStoreSeries::new(to),
             blob: BlobSeries::new(to),
             archive: ArchiveSeries::new(to),
@@ -258,14 +260,13 @@ impl Events for Metrics {
             }
             Event::DedupePruned { keys } => _ = store.dedupe_pruned.inc_by(keys),
             Event::ScrubRead { bytes } => _ = store.scrub_bytes.inc_by(bytes),
-            Event::StoreReclaimed { bytes } => store.reclaimed(bytes),
+            Event::Store(event) => store.emit(event),
+            Event::Dispatch(event) => dispatch.emit(event),
             Event::ScrubFound => _ = store.scrub_findings.inc(),
             Event::ScrubFinished => _ = store.scrub_rounds.inc(),
             Event::StoreAccepting { accepting } => self.gauges.set_accepting(accepting),
             Event::Delivered { sink, result, took } => dispatch.delivered(sink, result, took),
-            Event::DeliveryLimited { sink, reason } => dispatch.limited(sink, reason),
             Event::BreakerMoved { sink, state } => dispatch.breaker_moved(sink, state),
-            Event::HeadersDropped { reason, headers } => self.sink_headers.dropped(reason, headers),
             Event::DeadLettered { source_id, sink } => {
                 let labels = [("source_id", ingest.label(source_id)), ("sink", sink)];
                 dispatch.dead_lettered.of(labels).inc();

@@ -23,7 +23,7 @@ use crate::model::forward::DropReason;
 use crate::model::ids::{DEFAULT_TENANT, HookId, LIFECYCLE_SOURCE, is_name};
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::{Judge, Request};
-use crate::ports::{Clock, Entropy, Event, Events, IngestOutcome, RefusedReason};
+use crate::ports::{Clock, DispatchEvent, Entropy, Event, Events, IngestOutcome, RefusedReason};
 use crate::queue::{BatcherHandle, CommitAnswer, NewHook, Refusal};
 use crate::sources::{Found, Source, SourceTable};
 
@@ -237,7 +237,10 @@ impl Ingest {
         let count = received.len();
         let stored = source.stored_headers.headers(received);
         if let headers @ 1.. = count.saturating_sub(stored.len()) as u64 {
-            self.events.emit(&Event::HeadersDropped { reason: DropReason::NotStored, headers });
+            self.events.emit(&Event::Dispatch(DispatchEvent::HeadersDropped {
+                reason: DropReason::NotStored,
+                headers,
+            }));
         }
         stored
     }

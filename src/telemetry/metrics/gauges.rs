@@ -7,7 +7,7 @@ use ankusa_actors::ports::StoreStats;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
-use super::parts::OTHER;
+use super::series::OTHER;
 use super::series::{Family, Sampled, SampledAge};
 use super::store_gauges::{RoomGauges, RoomSeries, StoreGauges};
 

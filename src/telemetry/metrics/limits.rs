@@ -12,8 +12,8 @@ use ankusa_actors::ports::{DlqEviction, QuarantineDeletion};
 use prometheus_client::metrics::counter::Counter;
 
 use super::Registrar;
-use super::parts::OTHER;
 use super::series::Family;
+use super::series::OTHER;
 use crate::config::Config;
 
 /// The limit on tenants that get their own series, applied separately to `Tenants::fixed` and to owners of API sources.

@@ -7,8 +7,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
-use super::parts::count;
 use super::series::Family;
+use super::series::count;
 
 /// The reason that a request head was rejected: the `kind` label of `ankusa_http_parse_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

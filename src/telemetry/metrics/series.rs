@@ -166,3 +166,13 @@ impl EncodeMetric for SumCounter {
         MetricType::Unknown
     }
 }
+
+/// The label value for a source or tenant without its own series. It keeps label cardinality bounded.
+pub(super) const OTHER: &str = "other";
+
+pub(super) fn count<K: Ord>(counters: &BTreeMap<K, Counter>, key: &K) {
+    // The maps hold every variant.
+    if let Some(counter) = counters.get(key) {
+        counter.inc();
+    }
+}

@@ -8,8 +8,8 @@ use ankusa_actors::ports::IngestOutcome;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::parts::count;
 use super::series::Family;
+use super::series::count;
 use super::{Registrar, histogram};
 
 const OUTCOMES: [IngestOutcome; 15] = [

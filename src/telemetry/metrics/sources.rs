@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
-use super::parts::count;
+use super::series::count;
 
 /// The values of the `change` label.
 const CHANGES: [&str; 3] = ["created", "updated", "deleted"];

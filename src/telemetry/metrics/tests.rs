@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{
-    ArchiveEvent, BackupEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult, DlqEviction,
-    IngestOutcome, QuarantineDeletion, RefusedReason, ReopenResult, StoreStats,
+    ArchiveEvent, BackupEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult, DispatchEvent,
+    DlqEviction, IngestOutcome, QuarantineDeletion, RefusedReason, ReopenResult, StoreEvent,
+    StoreStats,
 };
 
 use super::*;
@@ -66,10 +67,10 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::ScrubRead { bytes: 5 },
         Event::ScrubFound,
         Event::ScrubFinished,
-        Event::StoreReclaimed { bytes: 31 },
+        Event::Store(StoreEvent::Reclaimed { bytes: 31 }),
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
-        Event::DeliveryLimited { sink: "http", reason: "rate_limit" },
+        Event::Dispatch(DispatchEvent::Limited { sink: "http", reason: "rate_limit" }),
         Event::BreakerMoved { sink: "http", state: "open" },
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },

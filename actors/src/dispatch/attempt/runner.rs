@@ -25,7 +25,7 @@ use crate::dispatch::rows::targets::Target;
 use crate::dispatch::{DispatchMsg, canary};
 use crate::model::keys::ClaimedKey;
 use crate::model::sink_policy::SinkPolicy;
-use crate::ports::{Clock, Event, Events};
+use crate::ports::{Clock, DispatchEvent, Event, Events};
 use crate::queue::SyncedMark;
 
 /// Fixed, because operators filter logs by it.
@@ -330,7 +330,8 @@ impl Shared {
     }
 
     fn emit_limited(&self, target: &Target, reason: &'static str) {
-        self.events.emit(&Event::DeliveryLimited { sink: target.sink.kind(), reason });
+        self.events
+            .emit(&Event::Dispatch(DispatchEvent::Limited { sink: target.sink.kind(), reason }));
     }
 
     fn emit_breaker_state(&self, target: &Target, state: &'static str) {

@@ -18,7 +18,7 @@ fn limit_rate(world: &World, rate: u64, burst: u64) {
 }
 
 fn limited(world: &World, reason: &str) -> usize {
-    let event = format!("DeliveryLimited {{ sink: \"http\", reason: \"{reason}\" }}");
+    let event = format!("Dispatch(Limited {{ sink: \"http\", reason: \"{reason}\" }})");
     world.events.lines().iter().filter(|line| **line == event).count()
 }
 

@@ -1,0 +1,42 @@
+//! Events of deliveries and dead letters.
+
+use crate::model::forward::DropReason;
+
+/// The result of one delivery attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum DeliveryResult {
+    Ok,
+    Error,
+    Timeout,
+}
+
+/// The reason that dead letters were evicted: the `reason` label of `ankusa_dlq_evicted_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum DlqEviction {
+    Retention,
+    MaxRows,
+    MaxBytes,
+    Purge,
+}
+
+impl DlqEviction {
+    pub const ALL: [Self; 4] = [Self::Retention, Self::MaxRows, Self::MaxBytes, Self::Purge];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Retention => "retention",
+            Self::MaxRows => "max_rows",
+            Self::MaxBytes => "max_bytes",
+            Self::Purge => "purge",
+        }
+    }
+}
+
+/// An event of a delivery.
+#[derive(Clone, Copy, Debug)]
+pub enum DispatchEvent {
+    /// A delivery waited for a limit of its sink, or was `deferred` because too many were waiting.
+    Limited { sink: &'static str, reason: &'static str },
+    /// Headers of a provider's request do not reach the worker.
+    HeadersDropped { reason: DropReason, headers: u64 },
+}

@@ -1,0 +1,95 @@
+//! The label values of ingest events.
+
+/// The outcome of an ingest request for a known source: the `outcome` label of `ankusa_ingest_requests_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum IngestOutcome {
+    Committed,
+    /// The request repeats a hook that is or was stored.
+    Duplicate,
+    Rejected,
+    Overload,
+    StoreUnavailable,
+    /// The connection was closed without a response, because the fence could not be made durable.
+    Unknown,
+    TenantLimit,
+    RateLimited,
+    TenantOverload,
+    Quarantined,
+    QuarantineRateLimited,
+    QuarantineFull,
+    /// The node responded to a provider's handshake and stored nothing.
+    Handshake,
+    DedupeQuota,
+    DlqFull,
+}
+
+impl IngestOutcome {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Committed => "committed",
+            Self::Duplicate => "duplicate",
+            Self::Rejected => "rejected",
+            Self::Overload => "overload",
+            Self::StoreUnavailable => "store_unavailable",
+            Self::Unknown => "unknown",
+            Self::TenantLimit => "tenant_limit",
+            Self::RateLimited => "rate_limited",
+            Self::TenantOverload => "tenant_overload",
+            Self::Quarantined => "quarantined",
+            Self::QuarantineRateLimited => "quarantine_rate_limited",
+            Self::QuarantineFull => "quarantine_full",
+            Self::Handshake => "handshake",
+            Self::DedupeQuota => "dedupe_quota",
+            Self::DlqFull => "dlq_full",
+        }
+    }
+}
+
+/// The reason that a request was rejected before its source was known. Never a per-source series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum RefusedReason {
+    UnknownSource,
+    PayloadTooLarge,
+    BodyReadFailed,
+    InvalidHeader,
+    StoreUnavailable,
+    /// The route guard has no route for this path.
+    NoRoute,
+    /// The route guard does not allow this method on the path.
+    RouteMethod,
+    /// The route guard does not allow this client address.
+    IpDenied,
+}
+
+impl RefusedReason {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::UnknownSource => "unknown_source",
+            Self::PayloadTooLarge => "payload_too_large",
+            Self::BodyReadFailed => "body_read_failed",
+            Self::InvalidHeader => "invalid_header",
+            Self::StoreUnavailable => "store_unavailable",
+            Self::NoRoute => "no_route",
+            Self::RouteMethod => "method",
+            Self::IpDenied => "ip_denied",
+        }
+    }
+}
+
+/// The reason that quarantined hooks were deleted: the `reason` label of `ankusa_quarantine_deleted_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum QuarantineDeletion {
+    Retention,
+    Purge,
+}
+
+impl QuarantineDeletion {
+    pub const ALL: [Self; 2] = [Self::Retention, Self::Purge];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Retention => "retention",
+            Self::Purge => "purge",
+        }
+    }
+}

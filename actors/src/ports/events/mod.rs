@@ -1,0 +1,147 @@
+//! Events for the metrics. An adapter counts them; no behaviour of the node depends on them.
+//!
+//! Each area has a module. New events belong in the enum of their area, not directly in [`Event`].
+
+mod archive;
+mod backup;
+mod blob;
+mod dispatch;
+mod ingest;
+mod store;
+
+use std::time::Duration;
+
+use crate::model::failure::FailureClass;
+
+pub use archive::ArchiveEvent;
+pub use backup::BackupEvent;
+pub use blob::BlobEvent;
+pub use dispatch::{DeliveryResult, DispatchEvent, DlqEviction};
+pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason};
+pub use store::{ReopenResult, StoreEvent};
+
+/// An event of the node.
+#[derive(Clone, Debug)]
+pub enum Event<'a> {
+    IngestAnswered {
+        source_id: &'a str,
+        outcome: IngestOutcome,
+        took: Duration,
+    },
+    IngestRefused {
+        reason: RefusedReason,
+    },
+    VerifyFailed {
+        source_id: &'a str,
+        provider: &'a str,
+        scheme: &'a str,
+    },
+    LoadShed,
+    /// A verified hook exceeded one of its rate limits.
+    RateLimited {
+        tenant_id: &'a str,
+    },
+    /// An operator's rate limit is active for this tenant.
+    TenantLimited {
+        tenant_id: &'a str,
+    },
+    /// Quarantined hooks were deleted, by a purge or by retention.
+    QuarantineDeleted {
+        reason: QuarantineDeletion,
+        entries: u64,
+    },
+    CommitApplied {
+        hooks: u64,
+        bytes: u64,
+        took: Duration,
+    },
+    WalSynced {
+        groups: u64,
+        took: Duration,
+    },
+    StoreWriteFailed {
+        class: FailureClass,
+    },
+    StoreReopened {
+        result: ReopenResult,
+        took: Duration,
+    },
+    /// The time that the store has been closed; zero once it is open.
+    StoreUnavailable {
+        for_: Duration,
+    },
+    /// Counters that did not match their rows after an unclean stop were repaired.
+    CountersRepaired {
+        counters: u64,
+    },
+    /// The scrub read this many bytes of keys and values.
+    ScrubRead {
+        bytes: u64,
+    },
+    /// The scrub found a corrupt file.
+    ScrubFound,
+    /// The scrub finished reading the entire store.
+    ScrubFinished,
+    /// The store began rejecting new hooks for lack of disk space, or accepts them again.
+    StoreAccepting {
+        accepting: bool,
+    },
+    Delivered {
+        sink: &'static str,
+        result: DeliveryResult,
+        took: Duration,
+    },
+    /// A sink's circuit breaker changed to `closed`, `open` or `half_open`.
+    BreakerMoved {
+        sink: &'static str,
+        state: &'static str,
+    },
+    DeadLettered {
+        source_id: &'a str,
+        sink: &'static str,
+    },
+    /// An operator purged delivery rows that were in this state.
+    Purged {
+        state: &'static str,
+        rows: u64,
+    },
+    /// An operator replayed dead letters, which are pending again.
+    Replayed {
+        rows: u64,
+    },
+    /// Dead letters of archived hooks were deleted.
+    DlqEvicted {
+        tenant_id: &'a str,
+        reason: DlqEviction,
+        rows: u64,
+    },
+    /// The current API-managed sources, and the number of unreadable source rows.
+    Sources {
+        ids: &'a [String],
+        unreadable: usize,
+    },
+    /// An API-managed source was `created`, `updated` or `deleted`.
+    SourceChanged {
+        source_id: &'a str,
+        what: &'static str,
+    },
+    /// Expired dedupe keys were deleted.
+    DedupePruned {
+        keys: u64,
+    },
+    Store(StoreEvent),
+    Dispatch(DispatchEvent),
+    Archive(ArchiveEvent),
+    Backup(BackupEvent),
+    Blob(BlobEvent<'a>),
+    ChildRestarted {
+        child: &'a str,
+    },
+    SubtreeDown {
+        domain: &'a str,
+    },
+}
+
+pub trait Events: Send + Sync + 'static {
+    fn emit(&self, event: &Event<'_>);
+}

@@ -1,0 +1,128 @@
+//! The series of deliveries.
+
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock};
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+
+use ankusa_actors::model::forward::DropReason;
+use ankusa_actors::ports::{DeliveryResult, DispatchEvent};
+
+use super::Registrar;
+use super::series::Family;
+
+/// The states of rows that can be purged.
+const PURGED: [&str; 3] = ["pending", "inflight", "dead"];
+
+/// Cached series for each sink type and result, added at the first attempt with that result.
+type SinkSeries = BTreeMap<(&'static str, DeliveryResult), (Counter, Histogram)>;
+
+#[derive(Debug)]
+pub(super) struct DispatchSeries {
+    deliveries: Family<Counter>,
+    attempts: Family<Histogram>,
+    sinks: RwLock<SinkSeries>,
+    breaker_transitions: Family<Counter>,
+    limited: Family<Counter>,
+    pub(super) dead_lettered: Family<Counter>,
+    purged: BTreeMap<&'static str, Counter>,
+    pub(super) replayed: Counter,
+    headers_dropped: BTreeMap<DropReason, Counter>,
+}
+
+impl DispatchSeries {
+    pub(super) fn new(to: &mut Registrar) -> Self {
+        Self {
+            deliveries: to.counters("ankusa_dispatch_deliveries", "Delivery attempts, by result"),
+            attempts: to.histograms(
+                "ankusa_dispatch_attempt_duration_seconds",
+                "Duration of delivery attempts, by sink type and result",
+            ),
+            sinks: RwLock::default(),
+            breaker_transitions: to.counters(
+                "ankusa_dispatch_breaker_transitions",
+                "Transitions of sink circuit breakers, by new state",
+            ),
+            limited: to.counters(
+                "ankusa_dispatch_limited",
+                "Deliveries delayed by a limit of their sink, by reason",
+            ),
+            dead_lettered: to.counters(
+                "ankusa_dispatch_dead_lettered",
+                "Deliveries moved to the dead-letter queue",
+            ),
+            purged: {
+                let purged = to.counters(
+                    "ankusa_dispatch_purged",
+                    "Deliveries deleted by an operator's purge, by state",
+                );
+                PURGED.map(|state| (state, purged.of([("state", state)]))).into()
+            },
+            replayed: to.add(
+                "ankusa_dispatch_replayed",
+                "Dead letters replayed by an operator",
+                Counter::default(),
+            ),
+            headers_dropped: {
+                let dropped = to.counters(
+                    "ankusa_sink_headers_dropped",
+                    "Provider headers that were not forwarded to a worker, by reason",
+                );
+                DropReason::ALL
+                    .map(|reason| (reason, dropped.of([("reason", reason.as_str())])))
+                    .into()
+            },
+        }
+    }
+
+    pub(super) fn emit(&self, event: DispatchEvent) {
+        match event {
+            DispatchEvent::Limited { sink, reason } => {
+                self.limited.of([("sink", sink), ("reason", reason)]).inc();
+            }
+            DispatchEvent::HeadersDropped { reason, headers } => {
+                if let Some(dropped) = self.headers_dropped.get(&reason) {
+                    dropped.inc_by(headers);
+                }
+            }
+        }
+    }
+
+    pub(super) fn breaker_moved(&self, sink: &str, state: &str) {
+        self.breaker_transitions.of([("sink", sink), ("state", state)]).inc();
+    }
+
+    pub(super) fn purged(&self, state: &str, rows: u64) {
+        // The map holds every state.
+        if let Some(purged) = self.purged.get(state) {
+            purged.inc_by(rows);
+        }
+    }
+
+    pub(super) fn delivered(&self, sink: &'static str, result: DeliveryResult, took: Duration) {
+        let known = self.sinks.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some((deliveries, attempts)) = known.get(&(sink, result)) {
+            deliveries.inc();
+            attempts.observe(took.as_secs_f64());
+            return;
+        }
+        drop(known);
+        let label = delivery_result(result);
+        let deliveries = self.deliveries.of([("result", label), ("sink", sink)]);
+        let attempts = self.attempts.of([("sink", sink), ("result", label)]);
+        deliveries.inc();
+        attempts.observe(took.as_secs_f64());
+        let mut known = self.sinks.write().unwrap_or_else(PoisonError::into_inner);
+        known.insert((sink, result), (deliveries, attempts));
+    }
+}
+
+const fn delivery_result(result: DeliveryResult) -> &'static str {
+    match result {
+        DeliveryResult::Ok => "ok",
+        DeliveryResult::Error => "error",
+        DeliveryResult::Timeout => "timeout",
+    }
+}

@@ -1,0 +1,93 @@
+//! The series of ingest requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use prometheus_client::metrics::counter::Counter;
+
+use ankusa_actors::ports::{IngestOutcome, RefusedReason};
+
+use super::Registrar;
+use super::series::{Family, OTHER};
+use super::source_series::{SourceFamilies, SourceSeries};
+use crate::config::Config;
+
+const REASONS: [RefusedReason; 8] = [
+    RefusedReason::UnknownSource,
+    RefusedReason::PayloadTooLarge,
+    RefusedReason::BodyReadFailed,
+    RefusedReason::InvalidHeader,
+    RefusedReason::StoreUnavailable,
+    RefusedReason::NoRoute,
+    RefusedReason::RouteMethod,
+    RefusedReason::IpDenied,
+];
+
+/// The series of ingest requests.
+#[derive(Debug)]
+pub(super) struct IngestSeries {
+    families: SourceFamilies,
+    configured: BTreeMap<String, Arc<SourceSeries>>,
+    /// The sources of the configuration and of the API.
+    sources: ArcSwap<BTreeMap<String, Arc<SourceSeries>>>,
+    /// Absorbs the events of unknown sources. It is not exported.
+    other_source: Arc<SourceSeries>,
+    pub(super) refused: BTreeMap<RefusedReason, Counter>,
+    pub(super) verify_failures: Family<Counter>,
+    pub(super) load_shed: Counter,
+}
+
+impl IngestSeries {
+    pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
+        let families = SourceFamilies::new(to);
+        let refused = to
+            .counters("ankusa_ingest_refused", "Requests rejected before verification, by reason");
+        let source = |id: &String| (id.clone(), families.of(id));
+        let configured: BTreeMap<_, _> = config.sources.keys().map(source).collect();
+        Self {
+            families,
+            sources: ArcSwap::from_pointee(configured.clone()),
+            configured,
+            other_source: Arc::new(SourceSeries::hidden()),
+            refused: REASONS
+                .map(|reason| (reason, refused.of([("reason", reason.as_str())])))
+                .into(),
+            verify_failures: to
+                .counters("ankusa_verify_failures", "Hooks that failed verification"),
+            load_shed: to.add(
+                "ankusa_load_shed",
+                "Hooks rejected with 503 overload",
+                Counter::default(),
+            ),
+        }
+    }
+
+    pub(super) fn answered(&self, source_id: &str, outcome: IngestOutcome, took: Duration) {
+        let sources = self.sources.load();
+        let source = sources.get(source_id).map_or(&self.other_source, |source| source);
+        source.answered(outcome, took);
+    }
+
+    /// Returns the label value of a source: its id if it is known, otherwise `other`.
+    pub(super) fn label<'a>(&self, source_id: &'a str) -> &'a str {
+        if self.sources.load().contains_key(source_id) { source_id } else { OTHER }
+    }
+
+    /// Replaces the set of API sources with `ids`, and drops the series of sources that no longer exist.
+    pub(super) fn keep(&self, ids: &[String]) {
+        let before = self.sources.load_full();
+        let mut now = self.configured.clone();
+        for id in ids {
+            let known = before.get(id).map(Arc::clone);
+            let series = known.unwrap_or_else(|| self.families.of(id));
+            now.insert(id.clone(), series);
+        }
+        for gone in before.keys().filter(|id| !now.contains_key(*id)) {
+            self.families.forget(gone);
+            self.verify_failures.forget("source_id", gone);
+        }
+        self.sources.store(Arc::new(now));
+    }
+}

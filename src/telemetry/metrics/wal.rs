@@ -1,0 +1,48 @@
+//! The series of group commits and WAL fsyncs.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+
+use super::series::{self, SumCounter};
+use super::{Registrar, histogram};
+
+#[derive(Debug)]
+pub(super) struct WalSeries {
+    pub(super) commit_duration: Histogram,
+    pub(super) commit_batch_size: SumCounter,
+    pub(super) commit_bytes: Counter,
+    pub(super) sync_duration: Histogram,
+    pub(super) synced_groups: Counter,
+}
+
+impl WalSeries {
+    pub(super) fn new(to: &mut Registrar) -> Self {
+        Self {
+            commit_duration: to.add(
+                "ankusa_wal_commit_duration_seconds",
+                "Time to write a group to the WAL, without its fsync",
+                histogram(),
+            ),
+            commit_batch_size: to.add(
+                series::BATCH_SIZE,
+                "Total hooks committed",
+                SumCounter::default(),
+            ),
+            commit_bytes: to.add(
+                "ankusa_wal_commit_bytes",
+                "Bytes of hooks committed",
+                Counter::default(),
+            ),
+            sync_duration: to.add(
+                "ankusa_wal_sync_duration_seconds",
+                "Duration of each WAL fsync",
+                histogram(),
+            ),
+            synced_groups: to.add(
+                "ankusa_wal_synced_groups",
+                "Groups made durable by an fsync",
+                Counter::default(),
+            ),
+        }
+    }
+}
