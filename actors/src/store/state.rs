@@ -74,7 +74,15 @@ impl StoreActorState {
         {
             self.disk.delete_reserve().await;
         }
-        match self.open().await {
+        let mut opened = self.open().await;
+        // The estimate counts WAL data that is already in tables, so the reserve may suffice although it seemed too small.
+        if opened.as_ref().is_err_and(|cause| cause.class() == FailureClass::NoSpace)
+            && self.args.handle.state().room.is_some_and(|room| room.reserve_bytes > 0)
+        {
+            self.disk.delete_reserve().await;
+            opened = self.open().await;
+        }
+        match opened {
             Ok(()) => Ok(()),
             Err(cause) if cause.class() == FailureClass::NoSpace => {
                 self.args.handle.db.stays_closed();
@@ -206,13 +214,14 @@ impl StoreActorState {
     /// The reason that a reopen would fail now.
     async fn check_disk_for_reopen(&mut self) -> Result<(), KvError> {
         if let Some(room) = self.disk.measure().await {
-            match Recovery::on(&room) {
+            let recovery = Recovery::on(&room);
+            match recovery {
                 Recovery::Fits => {}
-                Recovery::FitsWithReserve => {
-                    self.wait_before_reserve(&room)?;
-                    self.disk.delete_reserve().await;
-                }
+                Recovery::FitsWithReserve => self.wait_before_reserve(&room)?,
                 Recovery::Needs(bytes) => self.wait_for_space(&room, bytes)?,
+            }
+            if recovery != Recovery::Fits && room.reserve_bytes > 0 {
+                self.disk.delete_reserve().await;
             }
         }
         self.args.engine.probe_disk().await

@@ -178,3 +178,24 @@ async fn a_failed_compaction_reopens_the_store_only_while_the_disk_is_full() {
     secs(60).await;
     assert_eq!(generation(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_reserve_is_used_for_a_recovery_that_was_estimated_not_to_fit() {
+    for is_boot in [true, false] {
+        let bench = Bench::default();
+        let mut node = start(&bench, 200).await;
+        bench.acked(&node, "acme", &body().repeat(33)).await;
+        // The recovery needs 33 MiB and is estimated at 41; with the reserve, 34 are available.
+        resize(&bench, 2).await;
+        if is_boot {
+            assert!(node.stop(Duration::from_secs(60)).await);
+            node = bench.start().await;
+        } else {
+            node.handles().store.reopen().await.unwrap_err();
+            secs(61).await;
+            node.handles().store.reopen().await.unwrap();
+        }
+        assert!(node.handles().store.state().open);
+        assert_eq!(bench.disk.room().reserve_bytes, 0);
+    }
+}
