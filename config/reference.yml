@@ -216,7 +216,8 @@ queue:
     max_open_files: 1024
     # Memtable size of the hooks column family, in bytes, 65536 to 68719476736. index and deliveries use a quarter of it,
     # and the others a sixteenth. Small memtables cause many small files and write stalls; large ones cost memory and
-    # lengthen WAL replay after a crash. All memtables together are limited to 256 MiB.
+    # lengthen WAL replay after a crash. All memtables together are limited to 256 MiB, and are flushed early when the
+    # WAL reaches a thirty-second of the disk.
     write_buffer_bytes: 67108864
     # Memtable sizes of individual column families. null uses the column family's share of write_buffer_bytes.
     write_buffers:
@@ -275,11 +276,13 @@ store:
   # recover the WAL after a crash under load; a large one takes space from hooks. Capped at an eighth of the disk.
   reserve_bytes: 67108864
   # Below this much free space, not counting the reserve, new hooks get 503 store_unavailable. In bytes,
-  # 0 to 1099511627776, capped at a sixteenth of the disk. A low value leaves no space for deliveries and compactions; a
-  # high one wastes space.
+  # 0 to 1099511627776, capped at a sixteenth of the disk. The node raises this floor to the space that flushes,
+  # compactions and a local archive need; see docs/disk-space.md. With 0 there is no floor, and a full disk can stop
+  # deliveries. A high value wastes space.
   min_free_bytes: 67108864
   # Free space at which new hooks are accepted again, in bytes, 0 to 1099511627776, >= min_free_bytes, capped at an eighth
-  # of the disk. If the two are close, a nearly full disk flaps between accepting and rejecting.
+  # of the disk, and raised along with the floor. If the two are close, a nearly full disk flaps between accepting and
+  # rejecting.
   resume_free_bytes: 134217728
 
 dedupe:
