@@ -374,15 +374,20 @@ async fn what_a_deleted_source_owes_is_dead_even_at_the_end_of_a_backlog_that_re
     let node = world.bench.start().await;
     create(&node, "a", "broken").await.unwrap();
     create(&node, "b", "broken").await.unwrap();
-    world.sink("broken").slow(std::time::Duration::from_secs(2));
     world.sink("broken").answer_otherwise(Outcome::Retry("no".to_owned()));
-    for (id, hooks) in [("acme.b", 5), ("acme.a", 100), ("acme.b", 1)] {
+    for _ in 0..5 {
+        world.accept(&node, "acme.b").await;
+    }
+    // The next probe of `b` is now 29 seconds away.
+    secs(32).await;
+    world.sink("broken").slow(std::time::Duration::from_secs(2));
+    for (id, hooks) in [("acme.a", 100), ("acme.b", 1)] {
         for _ in 0..hooks {
             world.accept(&node, id).await;
         }
     }
-    // By then, the probes of both sinks are 30 seconds apart.
-    secs(60).await;
+    // Between the third and fourth probes of `a`.
+    secs(18).await;
     assert_eq!(node.handles().dispatch.snapshot().resting, 1);
     delete(&node, "b", None).await.unwrap();
     secs(2).await;

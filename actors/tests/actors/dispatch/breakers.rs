@@ -8,7 +8,7 @@ use ankusa_actors::ports::Outcome;
 use crate::dispatch::world::{World, millis, rest, retry, secs, stop};
 
 #[tokio::test(start_paused = true)]
-async fn a_sink_that_keeps_failing_is_left_alone_and_its_rows_spend_no_attempt() {
+async fn an_open_breaker_probes_with_backoff_and_its_rows_use_no_attempts() {
     let mut world = World::new(&[1]);
     world.dispatch.concurrency = 1;
     world.dispatch.retry.jitter = false;
@@ -60,7 +60,7 @@ async fn a_permanent_answer_does_not_count_and_closes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_sink_that_fails_is_left_alone() {
+async fn only_the_failing_sink_is_paused() {
     let world = World::new(&[2]);
     let node = world.start().await;
     world.probes[0].script.answer_otherwise(retry("down"));
@@ -78,7 +78,7 @@ async fn only_the_sink_that_fails_is_left_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_that_come_while_a_sink_is_left_alone_are_parked_with_the_others() {
+async fn a_new_hook_is_parked_and_probes_before_the_backlog() {
     let mut world = World::new(&[1]);
     world.dispatch.breaker_failures = 1;
     let node = world.start().await;
@@ -133,7 +133,7 @@ async fn a_restart_closes_every_breaker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_change_of_a_breaker_is_told() {
+async fn every_transition_emits_an_event() {
     let mut world = World::new(&[1]);
     world.dispatch.breaker_failures = 2;
     let node = world.start().await;

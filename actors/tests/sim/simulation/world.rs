@@ -11,10 +11,12 @@ use ankusa_actors::dispatch::{Purgeable, ReplayStep};
 use ankusa_actors::edge::RequestHead;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::gcra::Gcra;
 use ankusa_actors::model::gcra::Rate;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::rate_limit::{RateLimit, TenantLimit};
+use ankusa_actors::model::sink_policy::SinkPolicy;
 use ankusa_actors::model::source::OnVerifyFailure;
 use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::node::{Node, NodeBuilder, NodeOptions};
@@ -69,6 +71,16 @@ impl Sink for JudgedSink {
 
     fn kind(&self) -> &'static str {
         "http"
+    }
+
+    /// Some sinks have limits, so that held and deferred rows also meet crashes and disk faults.
+    fn policy(&self) -> SinkPolicy {
+        let (mut chance, mut policy) =
+            (Chance(self.seed ^ ((self.ix as u64) << 32)), SinkPolicy::default());
+        policy.concurrency = chance.pick(&[None, None, None, Some(2)]);
+        policy.rate_limit =
+            Rate::whole(chance.pick(&[0, 0, 0, 50])).and_then(|rate| Gcra::of_ones(rate, 2));
+        policy
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
