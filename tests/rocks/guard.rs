@@ -416,3 +416,22 @@ async fn nothing_says_that_a_store_is_closed_while_it_is_being_opened() {
     fs::write(&table, bytes).unwrap();
     assert_eq!(store.opened().await, (vec![1, 2], 3, OpenReport::default()));
 }
+
+#[tokio::test]
+async fn wrong_row_counts_fail_every_open_until_the_seal_is_removed() {
+    let store = Store::of(&[0, 1], End::Closed).await;
+    // Same length and valid checksums, but the first group's hook is now a row of `deliveries`.
+    edit(&store.wal(), |bytes| {
+        let end = 7 + usize::from(u16::from_le_bytes([bytes[4], bytes[5]]));
+        assert_eq!(bytes[19..21], [0x05, 1], "a put into column family 1");
+        bytes[20] = 2;
+        let checksum = crc32c::crc32c(&bytes[6..end]).rotate_right(15).wrapping_add(0xa282_ead8);
+        bytes[..4].copy_from_slice(&checksum.to_le_bytes());
+    });
+    for attempt in 1..=3 {
+        let Err(refused) = store.engine.open().await else { panic!("open {attempt} succeeded") };
+        assert!(refused.detail.starts_with("deliveries has 1 rows, and it had 0"), "{refused}");
+    }
+    fs::remove_file(store.path("SEAL")).unwrap();
+    assert_eq!(store.opened().await.0, [2]);
+}

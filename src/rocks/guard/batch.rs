@@ -1,4 +1,4 @@
-//! Parses a WAL record, which is one write batch, far enough to extract its seq metadata.
+//! Parses a WAL record, which is one write batch.
 
 use ankusa_actors::model::keys::{META_NEXT_SEQ, META_SYNCED_THROUGH, read_u64};
 
@@ -16,51 +16,69 @@ pub(super) struct BatchFacts {
     pub(super) synced_through: Option<u64>,
 }
 
-/// Parses `record`, or returns `None` if it is shorter than a batch header. Stops at the first change it cannot parse.
-pub(super) fn read(record: &[u8]) -> Option<BatchFacts> {
+/// One change of a write batch. Each has its own RocksDB sequence number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Change<'a> {
+    /// The column family's id.
+    pub(crate) family: u64,
+    pub(crate) key: &'a [u8],
+    /// The value of a put or the operand of a merge; `None` for a delete.
+    pub(crate) value: Option<&'a [u8]>,
+}
+
+/// Returns the first sequence number, the declared number of changes, and the changes up to the first that cannot be
+/// parsed. Returns `None` if `record` is shorter than a batch header.
+pub(crate) fn parse(record: &[u8]) -> Option<(u64, u32, impl Iterator<Item = Change<'_>>)> {
     let mut bytes = Bytes(record);
     let sequence = u64::from_le_bytes(bytes.array()?);
-    let changes = u32::from_le_bytes(bytes.array()?);
-    let mut facts = BatchFacts { sequence, changes, ..BatchFacts::default() };
-    while !bytes.is_empty() {
-        if change(&mut bytes, &mut facts).is_none() {
-            break;
+    let count = u32::from_le_bytes(bytes.array()?);
+    Some((sequence, count, std::iter::from_fn(move || next_change(&mut bytes))))
+}
+
+/// Extracts the metadata of `record`.
+pub(super) fn read(record: &[u8]) -> Option<BatchFacts> {
+    let (sequence, count, changes) = parse(record)?;
+    let mut facts = BatchFacts { sequence, changes: count, ..BatchFacts::default() };
+    for Change { key, value, .. } in changes.filter(|change| change.family == 0) {
+        if key == META_NEXT_SEQ {
+            facts.next_seq = value.and_then(read_u64);
+        } else if key == META_SYNCED_THROUGH {
+            facts.synced_through = value.and_then(read_u64);
         }
     }
     Some(facts)
 }
 
 /// Parses one change: a tag, a column family id unless it is the default column family, and up to two slices.
-fn change(bytes: &mut Bytes<'_>, facts: &mut BatchFacts) -> Option<()> {
-    let tag = bytes.u8()?;
-    if matches!(tag, 0x04 | 0x05 | 0x06 | 0x08 | 0x0e | 0x10 | 0x17 | 0x19) {
-        bytes.varint()?;
-    }
-    match tag {
-        // A put into the default column family.
-        0x01 => {
-            let (key, value) = (bytes.slice()?, bytes.slice()?);
-            if key == META_NEXT_SEQ {
-                facts.next_seq = read_u64(value);
-            } else if key == META_SYNCED_THROUGH {
-                facts.synced_through = read_u64(value);
+fn next_change<'a>(bytes: &mut Bytes<'a>) -> Option<Change<'a>> {
+    loop {
+        let tag = bytes.u8()?;
+        let has_family = matches!(tag, 0x04 | 0x05 | 0x06 | 0x08 | 0x0e | 0x10 | 0x17 | 0x19);
+        let family = if has_family { bytes.varint()? } else { 0 };
+        match tag {
+            // Puts and merges.
+            0x01 | 0x02 | 0x05 | 0x06 => {
+                return Some(Change { family, key: bytes.slice()?, value: Some(bytes.slice()?) });
             }
+            // Deletes and single deletes.
+            0x00 | 0x04 | 0x07 | 0x08 => {
+                return Some(Change { family, key: bytes.slice()?, value: None });
+            }
+            // Range deletions, blob references and other changes that the store never writes.
+            0x0e | 0x0f | 0x10 | 0x11 | 0x16 | 0x17 | 0x18 | 0x19 => {
+                bytes.slice()?;
+                bytes.slice()?;
+            }
+            // Log data.
+            0x03 => {
+                bytes.slice()?;
+            }
+            // A no-op marker without payload.
+            0x0d => {}
+            // Transaction records, which the store never writes.
+            _other => return None,
         }
-        // Puts, merges, range deletions and blob references: a key and a value.
-        0x02 | 0x05 | 0x06 | 0x0e | 0x0f | 0x10 | 0x11 | 0x16 | 0x17 | 0x18 | 0x19 => {
-            bytes.slice()?;
-            bytes.slice()?;
-        }
-        // Deletes and log data: one slice.
-        0x00 | 0x03 | 0x04 | 0x07 | 0x08 => {
-            bytes.slice()?;
-        }
-        // A no-op marker without payload.
-        0x0d => {}
-        // Transaction records, which the store never writes.
-        _other => return None,
     }
-    Some(())
 }
 
 #[cfg(test)]
@@ -93,7 +111,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_group_says_how_far_the_log_was_synced() {
+    fn a_group_records_the_synced_mark() {
         let facts = read(&group(77, 12, 9)).unwrap();
         let expected =
             BatchFacts { sequence: 77, changes: 4, next_seq: Some(12), synced_through: Some(9) };
@@ -103,7 +121,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_batch_that_ends_early_says_what_was_read_and_never_panics() {
+    fn a_truncated_or_corrupt_batch_causes_no_panic() {
         let whole = group(1, 12, 9);
         for len in 0..whole.len() {
             let facts = read(&whole[..len]);

@@ -4,12 +4,12 @@
 const MASK_DELTA: u32 = 0xa282_ead8;
 
 /// Computes the CRC-32C of the concatenation of `parts`.
-pub(super) fn of(parts: &[&[u8]]) -> u32 {
+pub(crate) fn of(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part))
 }
 
 /// Converts a CRC to its stored form.
-pub(super) const fn masked(crc: u32) -> u32 {
+pub(crate) const fn masked(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(MASK_DELTA)
 }
 
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_published_vectors_come_out() {
+    fn matches_the_published_vectors() {
         assert_eq!(of(&[b"123456789"]), 0xe306_9283);
         assert_eq!(of(&[b""]), 0);
         assert_eq!(of(&[&[0; 32]]), 0x8a91_36aa);

@@ -8,14 +8,14 @@ use std::io::{self, Read};
 
 use super::checksum;
 
-const BLOCK_BYTES: usize = 32_768;
+pub(crate) const BLOCK_BYTES: usize = 32_768;
 
 /// Size of a fragment header: checksum, length and type.
-const HEADER_BYTES: usize = 7;
+pub(crate) const HEADER_BYTES: usize = 7;
 
 /// One item of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(crate) enum LogItem {
     /// An intact record. `start` is the offset of its first header.
     Record {
         start: u64,
@@ -27,12 +27,12 @@ pub(super) enum Piece {
 
 /// A range of bytes that is not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Damage {
+pub(crate) struct Damage {
     /// The start offset. If a later fragment of a record is corrupt, this is the offset of the record's first header.
-    pub(super) at: u64,
+    pub(crate) at: u64,
     /// The rest of the file is only the prefix of one record. RocksDB drops such a torn tail by itself.
-    pub(super) cut_short: bool,
-    pub(super) why: &'static str,
+    pub(crate) is_torn_tail: bool,
+    pub(crate) why: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,20 +69,20 @@ struct Fragment<'a> {
 }
 
 /// The reason that no fragment could be parsed.
-enum NoFragment {
+enum FragmentError {
     /// The fragment may be valid, but the file ends inside it.
-    CutShort,
-    Bad(&'static str),
+    Truncated,
+    Invalid(&'static str),
 }
 
 /// A record whose last fragment has not been read yet.
-struct Begun {
+struct PartialRecord {
     start: u64,
     bytes: Vec<u8>,
 }
 
 /// Reads one log file, buffering one block and one record.
-pub(super) struct LogReader<R> {
+pub(crate) struct LogReader<R> {
     source: R,
     /// Number of bytes not yet read from `source`.
     unread: u64,
@@ -90,105 +90,111 @@ pub(super) struct LogReader<R> {
     /// File offset of `block`.
     base: u64,
     at: usize,
-    begun: Option<Begun>,
+    partial: Option<PartialRecord>,
     /// Set after corruption: fragments of a record whose first fragment was lost are skipped.
-    lost: bool,
+    skips_orphans: bool,
 }
 
 impl<R: Read> LogReader<R> {
     /// Reads the first `len` bytes of `source`.
-    pub(super) fn new(source: R, len: u64) -> Self {
+    pub(crate) fn new(source: R, len: u64) -> Self {
         let block = Vec::with_capacity(BLOCK_BYTES);
-        Self { source, unread: len, block, base: 0, at: 0, begun: None, lost: false }
+        Self { source, unread: len, block, base: 0, at: 0, partial: None, skips_orphans: false }
     }
 
-    /// Returns the next piece, or `None` at the end of the file.
-    pub(super) fn next(&mut self) -> io::Result<Option<Piece>> {
+    /// Returns the next item, or `None` at the end of the file.
+    pub(crate) fn next(&mut self) -> io::Result<Option<LogItem>> {
         loop {
             if self.block.len().saturating_sub(self.at) < HEADER_BYTES {
                 if self.at < self.block.len() && self.block.len() < BLOCK_BYTES {
-                    return Ok(Some(self.damaged(NoFragment::CutShort)));
+                    return Ok(Some(self.skip_damage(FragmentError::Truncated)));
                 }
                 if !self.next_block()? {
-                    return Ok(self.begun.take().map(|begun| {
-                        Piece::Damage(Damage { at: begun.start, cut_short: true, why: NO_END })
+                    return Ok(self.partial.take().map(|partial| {
+                        LogItem::Damage(Damage {
+                            at: partial.start,
+                            is_torn_tail: true,
+                            why: MISSING_LAST_FRAGMENT,
+                        })
                     }));
                 }
                 continue;
             }
-            let piece = match fragment(&self.block, self.at) {
+            let item = match fragment(&self.block, self.at) {
                 Ok(Fragment { kind, bytes, end }) => {
                     let start = self.base + as_offset(self.at);
                     let bytes = bytes.to_vec();
                     let next = self.base + as_offset(end);
                     let misplaced =
-                        self.begun.is_some() && matches!(kind, Kind::Full | Kind::First);
+                        self.partial.is_some() && matches!(kind, Kind::Full | Kind::First);
                     if misplaced {
                         // `self.at` does not advance: the next call parses this fragment again, as the start of a new
                         // record.
-                        self.begun.take().map(|begun| {
-                            let why = NO_END;
-                            Piece::Damage(Damage { at: begun.start, cut_short: false, why })
+                        self.partial.take().map(|partial| {
+                            let why = MISSING_LAST_FRAGMENT;
+                            LogItem::Damage(Damage { at: partial.start, is_torn_tail: false, why })
                         })
                     } else {
                         self.at = end;
-                        self.take(kind, start, next, bytes)
+                        self.assemble(kind, start, next, bytes)
                     }
                 }
-                Err(bad) => Some(self.damaged(bad)),
+                Err(bad) => Some(self.skip_damage(bad)),
             };
-            if piece.is_some() {
-                return Ok(piece);
+            if item.is_some() {
+                return Ok(item);
             }
         }
     }
 
-    fn take(&mut self, kind: Kind, start: u64, end: u64, bytes: Vec<u8>) -> Option<Piece> {
-        match (kind, self.begun.take()) {
+    fn assemble(&mut self, kind: Kind, start: u64, end: u64, bytes: Vec<u8>) -> Option<LogItem> {
+        match (kind, self.partial.take()) {
             (Kind::Full, _) => {
-                self.lost = false;
-                Some(Piece::Record { start, end, bytes })
+                self.skips_orphans = false;
+                Some(LogItem::Record { start, end, bytes })
             }
             (Kind::First, _) => {
-                self.lost = false;
-                self.begun = Some(Begun { start, bytes });
+                self.skips_orphans = false;
+                self.partial = Some(PartialRecord { start, bytes });
                 None
             }
-            (Kind::Middle, Some(mut begun)) => {
-                begun.bytes.extend_from_slice(&bytes);
-                self.begun = Some(begun);
+            (Kind::Middle, Some(mut partial)) => {
+                partial.bytes.extend_from_slice(&bytes);
+                self.partial = Some(partial);
                 None
             }
-            (Kind::Last, Some(mut begun)) => {
-                begun.bytes.extend_from_slice(&bytes);
-                Some(Piece::Record { start: begun.start, end, bytes: begun.bytes })
+            (Kind::Last, Some(mut partial)) => {
+                partial.bytes.extend_from_slice(&bytes);
+                Some(LogItem::Record { start: partial.start, end, bytes: partial.bytes })
             }
-            (Kind::Middle | Kind::Last, None) if self.lost => None,
+            (Kind::Middle | Kind::Last, None) if self.skips_orphans => None,
             (Kind::Middle | Kind::Last, None) => {
-                self.lost = true;
+                self.skips_orphans = true;
                 let why = "missing first record fragment";
-                Some(Piece::Damage(Damage { at: start, cut_short: false, why }))
+                Some(LogItem::Damage(Damage { at: start, is_torn_tail: false, why }))
             }
-            (Kind::Ignorable, begun) => {
-                self.begun = begun;
+            (Kind::Ignorable, partial) => {
+                self.partial = partial;
                 None
             }
         }
     }
 
     /// Reports corruption and skips to the next intact fragment of this block, or to the end of the block.
-    fn damaged(&mut self, how: NoFragment) -> Piece {
+    fn skip_damage(&mut self, how: FragmentError) -> LogItem {
         let at = self.base + as_offset(self.at);
-        let start = self.begun.take().map_or(at, |begun| begun.start);
-        self.lost = true;
+        let start = self.partial.take().map_or(at, |partial| partial.start);
+        self.skips_orphans = true;
         let is_last = self.unread == 0;
-        let whole = next_whole(&self.block, self.at);
-        self.at = whole.unwrap_or(self.block.len());
-        let (cut_short, why) = match how {
-            NoFragment::CutShort => (is_last && whole.is_none(), "a record longer than its file"),
-            NoFragment::Bad(why) => (false, why),
+        let intact = next_intact(&self.block, self.at);
+        self.at = intact.unwrap_or(self.block.len());
+        let (is_torn_tail, why) = match how {
+            FragmentError::Truncated => {
+                (is_last && intact.is_none(), "a record longer than its file")
+            }
+            FragmentError::Invalid(why) => (false, why),
         };
-        Piece::Damage(Damage { at: start, cut_short, why })
+        LogItem::Damage(Damage { at: start, is_torn_tail, why })
     }
 
     fn next_block(&mut self) -> io::Result<bool> {
@@ -203,69 +209,70 @@ impl<R: Read> LogReader<R> {
     }
 }
 
-const NO_END: &str = "missing last record fragment";
+const MISSING_LAST_FRAGMENT: &str = "missing last record fragment";
 
 fn as_offset(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-fn fragment(block: &[u8], at: usize) -> Result<Fragment<'_>, NoFragment> {
+fn fragment(block: &[u8], at: usize) -> Result<Fragment<'_>, FragmentError> {
     let here = block.get(at..).unwrap_or_default();
     let Some(([c0, c1, c2, c3, l0, l1, kind], rest)) = here.split_first_chunk::<HEADER_BYTES>()
     else {
-        return Err(NoFragment::CutShort);
+        return Err(FragmentError::Truncated);
     };
     let stored = u32::from_le_bytes([*c0, *c1, *c2, *c3]);
     let len = usize::from(u16::from_le_bytes([*l0, *l1]));
     let end = at + HEADER_BYTES + len;
     let known = Kind::of(*kind);
     let Some(bytes) = rest.get(..len) else {
-        let could_be = end <= BLOCK_BYTES && known.is_some();
-        return Err(if could_be {
-            NoFragment::CutShort
+        let is_plausible = end <= BLOCK_BYTES && known.is_some();
+        return Err(if is_plausible {
+            FragmentError::Truncated
         } else {
-            NoFragment::Bad("record length exceeds its block")
+            FragmentError::Invalid("record length exceeds its block")
         });
     };
     if checksum::masked(checksum::of(&[&[*kind], bytes])) != stored {
-        return Err(NoFragment::Bad("checksum mismatch"));
+        return Err(FragmentError::Invalid("checksum mismatch"));
     }
-    let Some(kind) = known else { return Err(NoFragment::Bad("unknown record type")) };
+    let Some(kind) = known else { return Err(FragmentError::Invalid("unknown record type")) };
     Ok(Fragment { kind, bytes, end })
 }
 
 /// Finds the next intact fragment after the corrupt one at `at`. The end given by the corrupt header is tried first: it is
 /// the likeliest offset, and the only one at which the corrupt payload cannot be mistaken for a fragment.
-fn next_whole(block: &[u8], at: usize) -> Option<usize> {
-    let is_whole = |at: &usize| {
+fn next_intact(block: &[u8], at: usize) -> Option<usize> {
+    let is_intact = |at: &usize| {
         let header = block.get(*at..at + HEADER_BYTES);
         // Most bytes are not a valid type, and an empty fragment is no evidence.
-        let may_be = header
+        let is_plausible = header
             .is_some_and(|header| matches!(header, [.., l0, l1, 1..=4] if (*l0, *l1) != (0, 0)));
-        may_be && fragment(block, *at).is_ok()
+        is_plausible && fragment(block, *at).is_ok()
     };
     let length = block.get(at + 4..at + 6).and_then(|length| <[u8; 2]>::try_from(length).ok());
-    let told = length.map(|length| at + HEADER_BYTES + usize::from(u16::from_le_bytes(length)));
-    told.filter(is_whole).or_else(|| (at + 1..block.len()).find(is_whole))
+    let declared_end =
+        length.map(|length| at + HEADER_BYTES + usize::from(u16::from_le_bytes(length)));
+    declared_end.filter(is_intact).or_else(|| (at + 1..block.len()).find(is_intact))
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// Encodes these records as a log file.
-    pub(in crate::rocks::guard) fn file_of(records: &[&[u8]]) -> Vec<u8> {
+    pub(crate) fn file_of(records: &[&[u8]]) -> Vec<u8> {
         let mut file = Vec::new();
         for record in records {
             let mut rest = *record;
             let mut first = true;
             loop {
-                let room = BLOCK_BYTES - file.len() % BLOCK_BYTES;
-                if room < HEADER_BYTES {
-                    file.resize(file.len() + room, 0);
+                let free = BLOCK_BYTES - file.len() % BLOCK_BYTES;
+                if free < HEADER_BYTES {
+                    file.resize(file.len() + free, 0);
                     continue;
                 }
-                let (bytes, more) = rest.split_at(rest.len().min(room - HEADER_BYTES));
+                let (bytes, more) = rest.split_at(rest.len().min(free - HEADER_BYTES));
                 let kind = match (first, more.is_empty()) {
                     (true, true) => 1,
                     (true, false) => 2,
@@ -286,20 +293,20 @@ pub(super) mod tests {
         file
     }
 
-    fn pieces(file: &[u8]) -> Vec<Piece> {
+    fn items(file: &[u8]) -> Vec<LogItem> {
         let mut reader = LogReader::new(file, file.len() as u64);
         std::iter::from_fn(|| reader.next().unwrap()).collect()
     }
 
     /// Summarizes a file in order: the length and first byte of each record, and each corrupt range.
     fn outline(file: &[u8]) -> Vec<String> {
-        let told = pieces(file).into_iter().map(|piece| match piece {
-            Piece::Record { bytes, .. } => format!("{} of {}", bytes.len(), bytes[0]),
-            Piece::Damage(Damage { at, cut_short, why }) => {
-                format!("{}{at}: {why}", if cut_short { "cut short at " } else { "" })
+        let lines = items(file).into_iter().map(|item| match item {
+            LogItem::Record { bytes, .. } => format!("{} of {}", bytes.len(), bytes[0]),
+            LogItem::Damage(Damage { at, is_torn_tail, why }) => {
+                format!("{}{at}: {why}", if is_torn_tail { "cut short at " } else { "" })
             }
         });
-        told.collect()
+        lines.collect()
     }
 
     const A: &[u8] = &[1; 10];
@@ -307,23 +314,23 @@ pub(super) mod tests {
     const C: &[u8] = &[3; 30];
 
     #[test]
-    fn records_of_every_size_come_out_as_they_went_in() {
+    fn records_of_every_size_round_trip() {
         let sizes = [1, 100, 32_768 - 7, 32_768 - 8, 32_768 - 14, 40_000, 100_000, 5, 32_740];
         let records: Vec<Vec<u8>> = sizes.map(|size| vec![7; size]).into();
         let slices: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
         let file = file_of(&slices);
         let mut end_before = 0;
-        for (piece, record) in pieces(&file).into_iter().zip(&records) {
-            let Piece::Record { start, end, bytes } = piece else { panic!("{piece:?}") };
+        for (item, record) in items(&file).into_iter().zip(&records) {
+            let LogItem::Record { start, end, bytes } = item else { panic!("{item:?}") };
             assert!(start - end_before < 7, "{start} after {end_before}");
             assert!(bytes == *record);
             end_before = end;
         }
-        assert_eq!((pieces(&file).len(), end_before), (sizes.len(), file.len() as u64));
+        assert_eq!((items(&file).len(), end_before), (sizes.len(), file.len() as u64));
     }
 
     #[test]
-    fn a_file_may_end_anywhere_and_what_is_whole_is_read() {
+    fn complete_records_are_read_wherever_the_file_ends() {
         let file = file_of(&[A, B]);
         for len in 0..file.len() {
             let cut = &file[..len];
@@ -352,14 +359,14 @@ pub(super) mod tests {
                 [0..17, 17..44, 44..81].iter().position(|range| range.contains(&(bit / 8)));
             let damaged = damaged.unwrap();
             for (n, record) in ["10 of 1", "20 of 2", "30 of 3"].into_iter().enumerate() {
-                let is_there = found.iter().any(|piece| piece == record);
+                let is_there = found.iter().any(|item| item == record);
                 assert_eq!(is_there, n != damaged, "bit {bit}: {found:?}");
             }
         }
     }
 
     #[test]
-    fn damage_of_a_record_in_parts_takes_all_of_it() {
+    fn a_corrupt_fragment_loses_its_entire_record() {
         let file = file_of(&[A, &[9; 80_000], B]);
         // Zero the middle fragment.
         let mut zeros = file.clone();
@@ -396,7 +403,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic() {
+    fn random_bytes_cause_no_panic() {
         let mut state = 1_u64;
         for len in 0..40_usize {
             let noise: Vec<u8> = (0..len * 300)
@@ -405,7 +412,7 @@ pub(super) mod tests {
                     state.to_le_bytes()[5] % 8
                 })
                 .collect();
-            let _ = pieces(&noise);
+            let _ = items(&noise);
         }
     }
 }

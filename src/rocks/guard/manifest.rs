@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::path::Path;
 
 use super::bytes::Bytes;
-use super::log::{Damage, LogReader, Piece};
+use super::log::{Damage, LogItem, LogReader};
 
 /// Tags with this bit carry a length, so that readers can skip those they do not know.
 const IGNORABLE: u64 = 1 << 13;
@@ -18,7 +19,7 @@ pub(super) struct Manifest {
     pub(super) bytes: u64,
     pub(super) damage: Option<Damage>,
     /// Number of intact records after the corruption.
-    pub(super) whole_behind: u64,
+    pub(super) intact_after_damage: u64,
     /// For each column family, the number of the oldest WAL file that has rows not yet flushed to a table.
     families: BTreeMap<u64, u64>,
     min_log: u64,
@@ -33,13 +34,24 @@ impl Manifest {
     }
 
     /// Returns the highest WAL number up to which (exclusive) any column family has been flushed.
-    pub(super) fn written_past(&self) -> u64 {
+    pub(super) fn flushed_below(&self) -> u64 {
         self.families.values().copied().max().unwrap_or(0)
+    }
+
+    fn apply(&mut self, edit: &Edit) {
+        if edit.created.is_some() || edit.log.is_some() {
+            self.families.insert(edit.family, edit.log.unwrap_or(0));
+        }
+        if edit.is_dropped {
+            self.families.remove(&edit.family);
+        }
+        self.min_log = self.min_log.max(edit.min_log.unwrap_or(0));
+        self.last_sequence = self.last_sequence.max(edit.last_sequence.unwrap_or(0));
     }
 }
 
 /// Returns the manifest name in `CURRENT`: `None` if that file is missing, and an empty string if it is malformed.
-pub(super) fn current(store: &Path) -> io::Result<Option<String>> {
+pub(crate) fn current(store: &Path) -> io::Result<Option<String>> {
     let text = match fs::read_to_string(store.join("CURRENT")) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -51,27 +63,31 @@ pub(super) fn current(store: &Path) -> io::Result<Option<String>> {
 }
 
 /// Parses the number in a manifest's file name.
-pub(super) fn number(name: &str) -> Option<u64> {
+pub(crate) fn number(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("MANIFEST-")?;
     let is_plain = digits.len() >= 6 && digits.bytes().all(|byte| byte.is_ascii_digit());
     digits.parse().ok().filter(|_| is_plain)
 }
 
-pub(super) fn read(path: &PathBuf) -> io::Result<Manifest> {
+pub(super) fn read(path: &Path) -> io::Result<Manifest> {
     let file = File::open(path)?;
     let bytes = file.metadata()?.len();
     let mut manifest = Manifest { bytes, ..Manifest::default() };
     let mut reader = LogReader::new(io::BufReader::new(file), bytes);
-    while let Some(piece) = reader.next()? {
-        match piece {
-            Piece::Damage(damage) => {
+    while let Some(item) = reader.next()? {
+        match item {
+            LogItem::Damage(damage) => {
                 manifest.damage.get_or_insert(damage);
             }
-            Piece::Record { .. } if manifest.damage.is_some() => manifest.whole_behind += 1,
-            Piece::Record { start, bytes, .. } => {
-                if edit(&bytes, &mut manifest).is_none() {
+            LogItem::Record { .. } if manifest.damage.is_some() => {
+                manifest.intact_after_damage += 1
+            }
+            LogItem::Record { start, bytes, .. } => {
+                if let Some(edit) = Edit::parse(&bytes) {
+                    manifest.apply(&edit);
+                } else {
                     let why = "invalid version edit record";
-                    manifest.damage = Some(Damage { at: start, cut_short: false, why });
+                    manifest.damage = Some(Damage { at: start, is_torn_tail: false, why });
                 }
             }
         }
@@ -79,42 +95,70 @@ pub(super) fn read(path: &PathBuf) -> io::Result<Manifest> {
     Ok(manifest)
 }
 
-/// Applies one version edit. Returns `None` and applies nothing if the edit cannot be parsed completely.
-fn edit(record: &[u8], manifest: &mut Manifest) -> Option<()> {
-    let mut bytes = Bytes(record);
-    let mut family = 0;
-    let (mut log, mut dropped, mut added) = (None, false, false);
-    let (mut min_log, mut last_sequence) = (None, None);
-    while !bytes.is_empty() {
-        match bytes.varint()? {
-            2 => log = Some(bytes.varint()?),
-            4 => last_sequence = Some(bytes.varint()?),
-            10 => min_log = Some(bytes.varint()?),
-            200 => family = bytes.varint()?,
-            201 => {
-                bytes.slice()?;
-                added = true;
+/// One record of the manifest: a change to one column family.
+#[derive(Debug, Default)]
+pub(crate) struct Edit {
+    /// The column family's id.
+    pub(crate) family: u64,
+    /// The column family's name, if this edit creates it.
+    pub(crate) created: Option<Vec<u8>>,
+    is_dropped: bool,
+    /// The oldest WAL file that the column family still needs.
+    pub(crate) log: Option<u64>,
+    /// The oldest WAL file that any column family still needs.
+    pub(crate) min_log: Option<u64>,
+    /// The highest sequence number in any table so far.
+    pub(crate) last_sequence: Option<u64>,
+    /// A table that moves to another level is both deleted and added.
+    pub(crate) deleted_tables: Vec<u64>,
+    pub(crate) added_tables: Vec<TableEntry>,
+}
+
+/// The manifest's description of a table file.
+#[derive(Clone, Debug)]
+pub(crate) struct TableEntry {
+    pub(crate) number: u64,
+    pub(crate) first_key: Vec<u8>,
+    pub(crate) last_key: Vec<u8>,
+    /// The RocksDB sequence numbers of its rows.
+    pub(crate) sequences: Range<u64>,
+}
+
+impl Edit {
+    pub(crate) fn parse(record: &[u8]) -> Option<Self> {
+        let (mut bytes, mut edit) = (Bytes(record), Self::default());
+        while !bytes.is_empty() {
+            match bytes.varint()? {
+                2 => edit.log = Some(bytes.varint()?),
+                4 => edit.last_sequence = Some(bytes.varint()?),
+                6 => {
+                    let _level = bytes.varint()?;
+                    edit.deleted_tables.push(bytes.varint()?);
+                }
+                10 => edit.min_log = Some(bytes.varint()?),
+                103 => edit.added_tables.push(table_entry(&mut bytes)?),
+                200 => edit.family = bytes.varint()?,
+                201 => edit.created = Some(bytes.slice()?.to_vec()),
+                202 => edit.is_dropped = true,
+                other => skip_field(other, &mut bytes)?,
             }
-            202 => dropped = true,
-            other => pass_over(other, &mut bytes)?,
         }
+        Some(edit)
     }
-    if added {
-        manifest.families.insert(family, 0);
-    }
-    if let Some(log) = log {
-        manifest.families.insert(family, log);
-    }
-    if dropped {
-        manifest.families.remove(&family);
-    }
-    manifest.min_log = manifest.min_log.max(min_log.unwrap_or(0));
-    manifest.last_sequence = manifest.last_sequence.max(last_sequence.unwrap_or(0));
-    Some(())
+}
+
+fn table_entry(bytes: &mut Bytes<'_>) -> Option<TableEntry> {
+    let (_level, number, _size) = (bytes.varint()?, bytes.varint()?, bytes.varint()?);
+    // Each key ends with eight bytes of sequence number and type.
+    let mut key = || bytes.slice().map(|key| key[..key.len().saturating_sub(8)].to_vec());
+    let (first_key, last_key) = (key()?, key()?);
+    let sequences = bytes.varint()?..bytes.varint()?.saturating_add(1);
+    fields_until(1, bytes)?;
+    Some(TableEntry { number, first_key, last_key, sequences })
 }
 
 /// Skips a field that the checks do not need.
-fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
+fn skip_field(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
     match tag {
         // File numbers, the highest column family id, or the position in an atomic group.
         3 | 9 | 203 | 300 => {
@@ -128,22 +172,6 @@ fn pass_over(tag: u64, bytes: &mut Bytes<'_>) -> Option<()> {
         5 => {
             bytes.varint()?;
             bytes.slice()?;
-        }
-        // A deleted file: level and number.
-        6 => {
-            bytes.varint()?;
-            bytes.varint()?;
-        }
-        // A new table: level, number, size, first and last key, first and last sequence number, and custom fields.
-        103 => {
-            for _ in 0..3 {
-                bytes.varint()?;
-            }
-            bytes.slice()?;
-            bytes.slice()?;
-            bytes.varint()?;
-            bytes.varint()?;
-            fields_until(1, bytes)?;
         }
         // A new blob file: number, blob count, bytes, checksum method and value, and custom fields.
         400 => {
@@ -191,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_a_manifest_s_or_none() {
+    fn only_a_manifest_name_has_a_number() {
         assert_eq!(number("MANIFEST-000012"), Some(12));
         assert_eq!(number("MANIFEST-1234567"), Some(1_234_567));
         for name in ["MANIFEST-12", "MANIFEST-00001x", "MANIFEST-+00001", "LANIFEST-000012", ""] {
@@ -200,16 +228,16 @@ mod tests {
     }
 
     #[test]
-    fn the_logs_that_count_are_those_no_family_has_been_written_past() {
+    fn a_wal_file_is_live_until_every_column_family_has_flushed_it() {
         let first = [1, 1, b'c', 2, 7, 3, 9, 4, 50].as_slice();
         // Add a column family by id and name, then set its WAL number.
         let added = [200, 1, 3, 201, 1, 1, b'x'].as_slice();
         let later = [200, 1, 3, 2, 12, 4, 90].as_slice();
         assert_eq!(of(&[first]).first_log(), 7);
         let manifest = of(&[first, added]);
-        assert_eq!((manifest.first_log(), manifest.written_past()), (0, 7));
+        assert_eq!((manifest.first_log(), manifest.flushed_below()), (0, 7));
         let manifest = of(&[first, added, later]);
-        assert_eq!((manifest.first_log(), manifest.written_past()), (7, 12));
+        assert_eq!((manifest.first_log(), manifest.flushed_below()), (7, 12));
         assert_eq!((manifest.last_sequence, manifest.damage), (90, None));
         assert_eq!(of(&[first, added, later, &[10, 9]]).first_log(), 9);
         assert_eq!(of(&[first, added, later, &[200, 1, 3, 202, 1]]).first_log(), 7);
@@ -222,15 +250,15 @@ mod tests {
             let manifest = of(&[first, bad, first]);
             let why = "invalid version edit record";
             let at = file_of(&[first]).len() as u64;
-            assert_eq!(manifest.damage, Some(Damage { at, cut_short: false, why }), "{bad:?}");
-            assert_eq!(manifest.whole_behind, 1);
+            assert_eq!(manifest.damage, Some(Damage { at, is_torn_tail: false, why }), "{bad:?}");
+            assert_eq!(manifest.intact_after_damage, 1);
         }
         // A tag that readers may skip.
         assert_eq!(of(&[&[0xff, 0x7f, 2, 1, 2]]).damage, None);
     }
 
     #[test]
-    fn what_rocksdb_writes_is_read_to_its_end() {
+    fn a_real_manifest_is_parsed_completely() {
         let dir = tempfile::tempdir().unwrap();
         let mut options = Options::default();
         options.create_if_missing(true);
@@ -258,11 +286,11 @@ mod tests {
         db.put([1], [1]).unwrap();
         let name = current(dir.path()).unwrap().unwrap();
         let manifest = read(&dir.path().join(name)).unwrap();
-        assert_eq!((manifest.damage, manifest.whole_behind), (None, 0));
+        assert_eq!((manifest.damage, manifest.intact_after_damage), (None, 0));
         assert_eq!(manifest.families.len(), 2);
         let logs = super::super::wal::files(dir.path()).unwrap();
         let newest = logs.last().unwrap().number;
-        assert!(manifest.first_log() <= newest && manifest.written_past() <= newest);
+        assert!(manifest.first_log() <= newest && manifest.flushed_below() <= newest);
         assert!(manifest.last_sequence > 0);
         drop(db);
         assert_eq!(current(&dir.path().join("nothing")).unwrap(), None);

@@ -12,15 +12,15 @@
 //!   cover it, but the sealed next seq was durable at the time and still must not decrease.
 //!
 //! `CURRENT` never validly names a manifest older than the sealed one. A seal that records a clean close is replaced by one
-//! that does not before the database is opened.
+//! that does not before the database is opened. The replacement keeps the row counts until an open has confirmed them.
 
-mod aside;
-mod batch;
-mod bytes;
-mod checksum;
-mod log;
-mod manifest;
-mod seal;
+pub(super) mod batch;
+pub(super) mod bytes;
+pub(super) mod checksum;
+pub(super) mod log;
+pub(super) mod manifest;
+mod preserve;
+pub(super) mod seal;
 mod wal;
 
 use std::fs;
@@ -35,23 +35,28 @@ use rocksdb::{DB, IteratorMode};
 use tracing::{error, info, warn};
 
 use self::manifest::Manifest;
-use self::seal::{Closed, Found, Seal};
-use self::wal::{Known, LogFile, Verdict, WalDamage};
+use self::seal::{RowCounts, Seal, SealFile, State};
+use self::wal::{Evidence, LogFile, Verdict, WalDamage};
 use super::error::{class_of, class_of_io};
 
 /// The reason that a store may not be opened.
 pub(super) type Refusal = (FailureClass, String);
 
 /// Maximum attempts to read the current manifest, which RocksDB may be replacing concurrently.
-const LOOKS: usize = 3;
+const MANIFEST_READ_ATTEMPTS: usize = 3;
+
+/// A build that ignores the seal and manifest corruption, for a drill to catch.
+const CANARY_NO_SEAL: bool = cfg!(feature = "canary-no-seal");
 
 /// The findings of the checks before the open.
 #[derive(Debug, Default)]
-pub(super) struct Before {
+pub(super) struct Expected {
     /// Lower bound for the next seq of the opened store.
     next_seq: u64,
-    /// Set if the store was closed cleanly and has not been modified since.
-    closed: Option<Closed>,
+    /// The row counts of the last clean close, if no row has changed since.
+    rows: Option<RowCounts>,
+    /// The store was closed cleanly, and no file has changed since.
+    is_closed: bool,
     cut: Option<StoreCut>,
 }
 
@@ -59,34 +64,20 @@ pub(super) struct Before {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CloseFacts {
     next_seq: u64,
-    rows: [u64; Cf::ALL.len()],
+    rows: RowCounts,
 }
 
 /// Checks the files of a closed store, and truncates a WAL or manifest tail that a power cut has torn.
 ///
 /// # Errors
 /// The store is corrupt, in which case nothing has been modified, or a file operation failed.
-pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
-    let found = if cfg!(feature = "canary-no-seal") {
-        Found::Nothing
-    } else {
-        seal::read(store).map_err(|error| refused_by_io(store, seal::NAME, &error))?
-    };
-    let seal = match found {
-        Found::Nothing => None,
-        Found::Sealed(seal) => Some(seal),
-        Found::Damaged => {
-            return Err(corrupt(
-                "SEAL is corrupt, so the database cannot be verified; if you know that the database is intact, remove \
-                 the file SEAL, and the next start opens the existing files and seals them",
-            ));
-        }
-    };
+pub(super) fn before_open(store: &Path) -> Result<Expected, Refusal> {
+    let seal = read_seal(store)?;
     let Some(name) =
         manifest::current(store).map_err(|error| refused_by_io(store, "CURRENT", &error))?
     else {
         return match seal {
-            None => Ok(Before::default()),
+            None => Ok(Expected::default()),
             Some(seal) => Err(corrupt(format!(
                 "CURRENT is missing, but SEAL names {}: this is not a new store",
                 seal.manifest
@@ -108,33 +99,51 @@ pub(super) fn before_open(store: &Path) -> Result<Before, Refusal> {
     let mut logs = wal::files(store).map_err(|error| by_io("the WAL", error))?;
     logs.retain(|log| log.number >= manifest.first_log());
     let wal = wal::read(&logs).map_err(|error| by_io("the WAL", error))?;
-    let starts = wal.before.first_sequence.or(wal.behind.first_sequence);
+    let starts = wal.before.first_sequence.or(wal.after.first_sequence);
     let manifest_end = check_manifest(&name, &manifest, starts)?;
-    let is_untouched =
-        |seal: &&Seal| seal.manifest == name && seal.manifest_bytes == manifest.bytes;
-    let closed = seal.as_ref().filter(is_untouched).and_then(|seal| seal.closed.clone());
-    if let Some(closed) = &closed {
-        check_closed_logs(closed, &logs)?;
-    }
-    let sealed_next_seq = seal.as_ref().map_or(0, |seal| seal.next_seq);
-    let known = Known {
-        next_seq: sealed_next_seq,
-        written_past: manifest.written_past(),
-        closed: closed.is_some(),
+    let is_untouched = |seal: &Seal| seal.manifest == name && seal.manifest_bytes == manifest.bytes;
+    let (rows, is_closed) = match seal.as_ref().map(|seal| (&seal.state, is_untouched(seal))) {
+        Some((State::Closed { rows, logs: sealed }, true)) => {
+            check_closed_logs(sealed, &logs)?;
+            (Some(*rows), true)
+        }
+        Some((State::Opening { rows }, _)) => (Some(*rows), false),
+        // After a clean close, a changed manifest means that another program has opened the database.
+        Some((State::Closed { .. } | State::Open, _)) | None => (None, false),
     };
-    let found = match wal::judge(&wal, known) {
+    let sealed_next_seq = seal.as_ref().map_or(0, |seal| seal.next_seq);
+    let evidence = Evidence {
+        next_seq: sealed_next_seq,
+        flushed_below: manifest.flushed_below(),
+        closed: is_closed,
+    };
+    let found = match wal::classify(&wal, evidence) {
         Verdict::Open => None,
-        Verdict::Cut(found) => Some(found),
+        Verdict::Truncate(found) => Some(found),
         Verdict::Refuse(why) => return Err(corrupt(why)),
     };
-    let cut = cut(store, &path, manifest_end, &logs, found, wal.behind.records)
+    let cut = truncate_torn_tails(store, &path, manifest_end, &logs, found, wal.after.records)
         .map_err(|error| by_io("truncating a torn write", error))?;
-    if let Some(seal) = seal.filter(|seal| seal.closed.is_some()) {
-        let reopened = Seal { closed: None, ..seal };
-        seal::write(store, &reopened).map_err(|error| by_io(seal::NAME, error))?;
+    if let Some(seal) = seal.filter(|seal| matches!(seal.state, State::Closed { .. })) {
+        let state = rows.map_or(State::Open, |rows| State::Opening { rows });
+        seal::write(store, &Seal { state, ..seal }).map_err(|error| by_io(seal::NAME, error))?;
     }
     let next_seq = sealed_next_seq.max(wal.before.next_seq.unwrap_or(0));
-    Ok(Before { next_seq, closed, cut })
+    Ok(Expected { next_seq, rows, is_closed, cut })
+}
+
+fn read_seal(store: &Path) -> Result<Option<Seal>, Refusal> {
+    if CANARY_NO_SEAL {
+        return Ok(None);
+    }
+    match seal::read(store).map_err(|error| refused_by_io(store, seal::NAME, &error))? {
+        SealFile::Missing => Ok(None),
+        SealFile::Valid(seal) => Ok(Some(seal)),
+        SealFile::Corrupt => Err(corrupt(
+            "SEAL is corrupt, so the database cannot be verified; if you know that the database is intact, remove \
+             the file SEAL, and the next start opens the existing files and seals them",
+        )),
+    }
 }
 
 fn corrupt(detail: impl Into<String>) -> Refusal {
@@ -161,7 +170,7 @@ fn check_name(name: &str, seal: Option<&Seal>) -> Result<(), Refusal> {
 
 fn check_prefix(path: &Path, seal: &Seal) -> io::Result<Result<(), Refusal>> {
     let Seal { manifest, manifest_bytes, manifest_sha256, .. } = seal;
-    let (bytes, sha256) = seal::sealed_prefix(path, Some(*manifest_bytes))?;
+    let (bytes, sha256) = seal::hash_prefix(path, Some(*manifest_bytes))?;
     let why = if bytes < *manifest_bytes {
         format!("{manifest} has {bytes} bytes of the {manifest_bytes} that were sealed")
     } else if sha256 != *manifest_sha256 {
@@ -178,11 +187,11 @@ fn check_manifest(
     manifest: &Manifest,
     log_starts: Option<u64>,
 ) -> Result<Option<u64>, Refusal> {
-    let Some(damage) = manifest.damage.filter(|_| !cfg!(feature = "canary-no-seal")) else {
+    let Some(damage) = manifest.damage.filter(|_| !CANARY_NO_SEAL) else {
         return Ok(None);
     };
     let what = format!("{name} is corrupt at byte {} ({})", damage.at, damage.why);
-    if manifest.whole_behind > 0 {
+    if manifest.intact_after_damage > 0 {
         return Err(corrupt(format!("{what}, and later records are intact")));
     }
     // The last manifest write may be torn. But if it had completed, the WAL it made obsolete is deleted, leaving a gap.
@@ -191,16 +200,16 @@ fn check_manifest(
             "{what}, and there is a gap between its last record and the WAL"
         )));
     }
-    Ok((!damage.cut_short).then_some(damage.at))
+    Ok((!damage.is_torn_tail).then_some(damage.at))
 }
 
-fn check_closed_logs(closed: &Closed, logs: &[LogFile]) -> Result<(), Refusal> {
-    for (number, bytes) in &closed.logs {
-        let there = logs.iter().find(|log| log.number == *number);
-        let there = there.map_or(0, |log| log.bytes);
-        if there != *bytes {
+fn check_closed_logs(sealed: &[(u64, u64)], logs: &[LogFile]) -> Result<(), Refusal> {
+    for (number, bytes) in sealed {
+        let actual = logs.iter().find(|log| log.number == *number);
+        let actual = actual.map_or(0, |log| log.bytes);
+        if actual != *bytes {
             return Err(corrupt(format!(
-                "the WAL file {number:06}.log has {there} bytes; it had {bytes} when the store was closed"
+                "the WAL file {number:06}.log has {actual} bytes; it had {bytes} when the store was closed"
             )));
         }
     }
@@ -208,7 +217,7 @@ fn check_closed_logs(closed: &Closed, logs: &[LogFile]) -> Result<(), Refusal> {
 }
 
 /// Preserves the store's files, then truncates the WAL, the manifest or both.
-fn cut(
+fn truncate_torn_tails(
     store: &Path,
     manifest: &Path,
     manifest_end: Option<u64>,
@@ -219,17 +228,17 @@ fn cut(
     if manifest_end.is_none() && found.is_none() {
         return Ok(None);
     }
-    let kept_in = aside::keep(store)?;
+    let kept_in = preserve::link_files(store)?;
     if let Some(end) = manifest_end {
         warn!(path = %manifest.display(), at = end, kept_in = %kept_in.display(), "truncated the torn end of the manifest");
-        aside::shorten(manifest, end)?;
+        preserve::truncate(manifest, end)?;
     }
     let Some(WalDamage { file, damage, .. }) = found else { return Ok(None) };
     // Delete the newest first, so that after an interruption at any point the remaining files get the same verdict.
     for later in logs.iter().rev().take_while(|log| log.number > file.number) {
         fs::remove_file(&later.path)?;
     }
-    aside::shorten(&file.path, damage.at)?;
+    preserve::truncate(&file.path, damage.at)?;
     let bytes: u64 = logs.iter().filter(|log| log.number >= file.number).map(|log| log.bytes).sum();
     let cut = StoreCut {
         file: format!("{:06}.log", file.number),
@@ -257,26 +266,26 @@ pub(super) fn unseal(store: &Path) {
 ///
 /// # Errors
 /// Rows are missing, or the seal cannot be written.
-pub(super) fn after_open(store: &Path, db: &DB, before: Before) -> Result<OpenReport, Refusal> {
+pub(super) fn after_open(store: &Path, db: &DB, expected: Expected) -> Result<OpenReport, Refusal> {
     let next_seq = next_seq(db).map_err(corrupt)?;
-    if next_seq < before.next_seq && !cfg!(feature = "canary-no-seal") {
+    if next_seq < expected.next_seq && !CANARY_NO_SEAL {
         return Err(corrupt(format!(
             "the next seq is {next_seq}, and it was {} before: hooks are missing",
-            before.next_seq
+            expected.next_seq
         )));
     }
-    if let Some(closed) = &before.closed {
-        check_rows(db, closed)?;
+    if let Some(sealed) = &expected.rows {
+        check_rows(db, sealed)?;
     }
     let was_sealed = store.join(seal::NAME).exists();
     reseal(store, next_seq, None).map_err(|error| refused_by_io(store, seal::NAME, &error))?;
     if !was_sealed {
         info!(path = %store.display(), next_seq, "the store had no seal; it has one now");
     }
-    Ok(OpenReport { closed_cleanly: before.closed.is_some(), cut: before.cut })
+    Ok(OpenReport { closed_cleanly: expected.is_closed, cut: expected.cut })
 }
 
-fn check_rows(db: &DB, closed: &Closed) -> Result<(), Refusal> {
+fn check_rows(db: &DB, sealed: &RowCounts) -> Result<(), Refusal> {
     let rows = match count_rows(db) {
         Ok(rows) => rows,
         Err(error) => {
@@ -285,13 +294,13 @@ fn check_rows(db: &DB, closed: &Closed) -> Result<(), Refusal> {
             return Ok(());
         }
     };
-    let mut families = Cf::ALL.into_iter().zip(rows.iter().zip(&closed.rows));
+    let mut families = Cf::ALL.into_iter().zip(rows.iter().zip(sealed));
     let differs = families.find(|(_, (rows, sealed))| rows != sealed);
     differs.map_or(Ok(()), |(cf, (rows, sealed))| {
         Err(corrupt(format!(
             "{} has {rows} rows, and it had {sealed} when the store was closed (counted up to {})",
             cf.name(),
-            seal::counted_up_to(cf)
+            seal::row_count_cap(cf)
         )))
     })
 }
@@ -303,11 +312,11 @@ fn next_seq(db: &DB) -> Result<u64, String> {
     }
 }
 
-fn count_rows(db: &DB) -> Result<[u64; Cf::ALL.len()], String> {
+fn count_rows(db: &DB) -> Result<RowCounts, String> {
     let mut counts = [0; Cf::ALL.len()];
     for (cf, count) in Cf::ALL.into_iter().zip(&mut counts) {
         let family = db.cf_handle(cf.name()).ok_or_else(|| format!("{} is missing", cf.name()))?;
-        let limit = usize::try_from(seal::counted_up_to(cf)).unwrap_or(usize::MAX);
+        let limit = usize::try_from(seal::row_count_cap(cf)).unwrap_or(usize::MAX);
         for row in db.iterator_cf(family, IteratorMode::Start).take(limit) {
             row.map_err(rocksdb::Error::into_string)?;
             *count += 1;
@@ -335,34 +344,38 @@ pub(super) fn after_close(store: &Path, facts: CloseFacts) {
 /// Seals a manifest that RocksDB has started since the open. The checkpoint has a copy of its synced bytes.
 pub(super) fn after_checkpoint(store: &Path, checkpoint: &Path) -> io::Result<()> {
     match (seal::read(store)?, manifest::current(checkpoint)?) {
-        (Found::Sealed(seal), Some(manifest)) if manifest != seal.manifest => {
+        (SealFile::Valid(seal), Some(manifest)) if manifest != seal.manifest => {
             let (manifest_bytes, manifest_sha256) =
-                seal::sealed_prefix(&checkpoint.join(&manifest), None)?;
+                seal::hash_prefix(&checkpoint.join(&manifest), None)?;
             seal::write(store, &Seal { manifest, manifest_bytes, manifest_sha256, ..seal })
         }
         _unchanged => Ok(()),
     }
 }
 
-fn reseal(store: &Path, next_seq: u64, closed: Option<[u64; Cf::ALL.len()]>) -> io::Result<()> {
-    let mut looks = 1;
+fn reseal(store: &Path, next_seq: u64, closed: Option<RowCounts>) -> io::Result<()> {
+    let mut attempts = 1;
     let (manifest, (manifest_bytes, manifest_sha256)) = loop {
         let name = manifest::current(store)?.unwrap_or_default();
-        match seal::sealed_prefix(&store.join(&name), None) {
+        match seal::hash_prefix(&store.join(&name), None) {
             // RocksDB has just replaced this manifest with a newer one.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && looks < LOOKS => looks += 1,
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound && attempts < MANIFEST_READ_ATTEMPTS =>
+            {
+                attempts += 1
+            }
             sealed => break (name, sealed?),
         }
     };
-    let closed = match closed {
-        None => None,
+    let state = match closed {
+        None => State::Open,
         Some(rows) => {
             let first_log = manifest::read(&store.join(&manifest))?.first_log();
             let logs = wal::files(store)?.into_iter().filter(|log| log.number >= first_log);
-            Some(Closed { rows, logs: logs.map(|log| (log.number, log.bytes)).collect() })
+            State::Closed { rows, logs: logs.map(|log| (log.number, log.bytes)).collect() }
         }
     };
-    seal::write(store, &Seal { manifest, manifest_bytes, manifest_sha256, next_seq, closed })
+    seal::write(store, &Seal { manifest, manifest_bytes, manifest_sha256, next_seq, state })
 }
 
 /// Converts a RocksDB error to a [`Refusal`].

@@ -16,7 +16,7 @@ use std::path::Path;
 use ankusa_actors::model::cf::Cf;
 use sha2::{Digest, Sha256};
 
-pub(super) const NAME: &str = "SEAL";
+pub(crate) const NAME: &str = "SEAL";
 const TEMPORARY: &str = "SEAL.tmp";
 const FORMAT: &str = "ankusa-seal 1";
 
@@ -25,31 +25,44 @@ const MAX_BYTES: u64 = 1 << 20;
 
 /// The state of a store when it was sealed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seal {
+pub(crate) struct Seal {
     /// The manifest's file name, such as `MANIFEST-000012`.
-    pub(super) manifest: String,
+    pub(crate) manifest: String,
     /// Length of the sealed prefix. An open database appends to the manifest.
-    pub(super) manifest_bytes: u64,
+    pub(crate) manifest_bytes: u64,
     /// SHA-256 of the sealed prefix, in lowercase hexadecimal.
-    pub(super) manifest_sha256: String,
+    pub(crate) manifest_sha256: String,
     /// The seq of the next hook. It never decreases.
-    pub(super) next_seq: u64,
-    /// Present only after a clean close, and removed before the next open.
-    pub(super) closed: Option<Closed>,
+    pub(crate) next_seq: u64,
+    pub(crate) state: State,
 }
 
-/// The state of a cleanly closed store, valid until the next open.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Closed {
-    /// Row count of each column family, in the order of `Cf::ALL`, capped at [`counted_up_to`].
-    pub(super) rows: [u64; Cf::ALL.len()],
-    /// Number and length of each WAL file. All of them are fully synced.
-    pub(super) logs: Vec<(u64, u64)>,
+/// Row count of each column family, in the order of `Cf::ALL`, capped at [`row_count_cap`].
+pub(crate) type RowCounts = [u64; Cf::ALL.len()];
+
+/// The phase of the store when it was sealed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Rows may have changed since.
+    Open,
+    /// Closed cleanly. `logs` has the number and length of each WAL file; all of them are fully synced.
+    Closed { rows: RowCounts, logs: Vec<(u64, u64)> },
+    /// An open of a cleanly closed store has not passed its checks yet. The files may have changed, but no row has.
+    Opening { rows: RowCounts },
+}
+
+impl State {
+    pub(crate) const fn rows(&self) -> Option<RowCounts> {
+        match self {
+            Self::Open => None,
+            Self::Closed { rows, .. } | Self::Opening { rows } => Some(*rows),
+        }
+    }
 }
 
 /// Returns the cap on a row count. Counting reads each row, and a close must be fast. In column families with blob files,
 /// it also reads each value, so for those the seal records only whether any row exists.
-pub(super) const fn counted_up_to(cf: Cf) -> u64 {
+pub(crate) const fn row_count_cap(cf: Cf) -> u64 {
     match cf {
         Cf::Hooks | Cf::Quarantine => 1,
         Cf::Default
@@ -64,17 +77,17 @@ pub(super) const fn counted_up_to(cf: Cf) -> u64 {
 
 impl Seal {
     /// Serializes the seal. The last line is the SHA-256 of the preceding lines.
-    pub(super) fn encode(&self) -> String {
-        let Self { manifest, manifest_bytes, manifest_sha256, next_seq, closed } = self;
+    pub(crate) fn encode(&self) -> String {
+        let Self { manifest, manifest_bytes, manifest_sha256, next_seq, state } = self;
         let mut text = format!(
             "{FORMAT}\nmanifest {manifest}\nmanifest_bytes {manifest_bytes}\nmanifest_sha256 {manifest_sha256}\n\
              next_seq {next_seq}\n"
         );
-        if let Some(Closed { rows, logs }) = closed {
-            // Writing to a string cannot fail.
-            for (cf, rows) in Cf::ALL.into_iter().zip(rows) {
-                let _ = writeln!(text, "rows.{} {rows}", cf.name());
-            }
+        // Writing to a string cannot fail.
+        for (cf, rows) in Cf::ALL.into_iter().zip(state.rows().into_iter().flatten()) {
+            let _ = writeln!(text, "rows.{} {rows}", cf.name());
+        }
+        if let State::Closed { logs, .. } = state {
             for (number, bytes) in logs {
                 let _ = writeln!(text, "log.{number:06} {bytes}");
             }
@@ -86,7 +99,7 @@ impl Seal {
     }
 
     /// Parses exactly the output of [`Seal::encode`]. Returns `None` for a corrupt seal.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let seal = Self::parse(std::str::from_utf8(bytes).ok()?)?;
         // The encoding is canonical, so a difference in a single bit means corruption.
         (seal.encode().as_bytes() == bytes).then_some(seal)
@@ -101,44 +114,47 @@ impl Seal {
         let manifest_bytes = value("manifest_bytes")?.parse().ok()?;
         let manifest_sha256 = value("manifest_sha256")?.to_owned();
         let next_seq = value("next_seq")?.parse().ok()?;
-        let mut closed = Closed::default();
-        let mut is_closed = false;
+        let (mut rows, mut logs, mut is_closed) = (None::<RowCounts>, Vec::new(), false);
         for (name, value) in lines {
             if let Some(family) = name.strip_prefix("rows.") {
                 let cf = Cf::ALL.into_iter().find(|cf| cf.name() == family)?;
-                *closed.rows.get_mut(cf.index())? = value.parse().ok()?;
+                *rows.get_or_insert_default().get_mut(cf.index())? = value.parse().ok()?;
             } else if let Some(number) = name.strip_prefix("log.") {
-                closed.logs.push((number.parse().ok()?, value.parse().ok()?));
+                logs.push((number.parse().ok()?, value.parse().ok()?));
             } else if name == "closed" {
                 is_closed = true;
             }
         }
-        let closed = is_closed.then_some(closed);
-        Some(Self { manifest, manifest_bytes, manifest_sha256, next_seq, closed })
+        let state = match rows {
+            None => State::Open,
+            Some(rows) if is_closed => State::Closed { rows, logs },
+            Some(rows) => State::Opening { rows },
+        };
+        Some(Self { manifest, manifest_bytes, manifest_sha256, next_seq, state })
     }
 }
 
 /// The result of reading a store's seal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    Nothing,
-    Damaged,
-    Sealed(Seal),
+pub(crate) enum SealFile {
+    Missing,
+    Corrupt,
+    Valid(Seal),
 }
 
-pub(super) fn read(store: &Path) -> io::Result<Found> {
+pub(crate) fn read(store: &Path) -> io::Result<SealFile> {
     let file = match File::open(store.join(NAME)) {
         Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SealFile::Missing),
         Err(error) => return Err(error),
     };
     let mut bytes = Vec::new();
     file.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    Ok(Seal::decode(&bytes).map_or(Found::Damaged, Found::Sealed))
+    Ok(Seal::decode(&bytes).map_or(SealFile::Corrupt, SealFile::Valid))
 }
 
 /// Replaces the seal atomically and durably. No partial seal is ever visible, even after a power cut.
-pub(super) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
+pub(crate) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
     let temporary = store.join(TEMPORARY);
     let mut file = File::create(&temporary)?;
     file.write_all(seal.encode().as_bytes())?;
@@ -150,7 +166,7 @@ pub(super) fn write(store: &Path, seal: &Seal) -> io::Result<()> {
 
 /// Hashes up to `len` bytes of a file, and returns the number of bytes read and their SHA-256. With `None`, which is used
 /// for sealing, hashes the entire file and then fsyncs it. Otherwise a power cut could lose bytes that the seal covers.
-pub(super) fn sealed_prefix(path: &Path, len: Option<u64>) -> io::Result<(u64, String)> {
+pub(crate) fn hash_prefix(path: &Path, len: Option<u64>) -> io::Result<(u64, String)> {
     let file = File::open(path)?;
     let mut sha = Sha256::new();
     let bytes = io::copy(&mut (&file).take(len.unwrap_or(u64::MAX)), &mut Hasher(&mut sha))?;
@@ -190,24 +206,30 @@ mod tests {
             manifest_bytes: 1_334,
             manifest_sha256: hex(&Sha256::digest(b"a manifest")),
             next_seq: 1_501,
-            closed: None,
+            state: State::Open,
         }
     }
 
+    const ROWS: RowCounts = [5, 1, 1_000, 1_000, 0, 0, 0, 4, 12];
+
     fn closed() -> Seal {
-        let rows = [5, 1, 1_000, 1_000, 0, 0, 0, 4, 12];
-        Seal { closed: Some(Closed { rows, logs: vec![(9, 70_000), (13, 0)] }), ..open() }
+        Seal { state: State::Closed { rows: ROWS, logs: vec![(9, 70_000), (13, 0)] }, ..open() }
+    }
+
+    fn opening() -> Seal {
+        Seal { state: State::Opening { rows: ROWS }, ..open() }
     }
 
     #[test]
-    fn the_bytes_of_a_seal_are_these_for_ever() {
+    fn the_format_is_stable() {
         let golden = include_str!("../../../tests/golden/seals.txt");
         assert_eq!(format!("{}\n{}", open().encode(), closed().encode()), golden);
+        assert_eq!(opening().encode(), include_str!("../../../tests/golden/seal_opening.txt"));
     }
 
     #[test]
-    fn a_seal_is_read_back_and_with_any_bit_flipped_or_any_end_missing_it_is_none() {
-        for seal in [open(), closed()] {
+    fn a_seal_round_trips_and_any_flip_or_truncation_is_detected() {
+        for seal in [open(), closed(), opening()] {
             let bytes = seal.encode().into_bytes();
             assert_eq!(Seal::decode(&bytes), Some(seal));
             for bit in 0..bytes.len() * 8 {
@@ -223,25 +245,25 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_takes_the_place_of_the_one_before() {
+    fn a_write_replaces_the_previous_seal() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(read(dir.path()).unwrap(), Found::Nothing);
+        assert_eq!(read(dir.path()).unwrap(), SealFile::Missing);
         write(dir.path(), &open()).unwrap();
         write(dir.path(), &closed()).unwrap();
-        assert_eq!(read(dir.path()).unwrap(), Found::Sealed(closed()));
+        assert_eq!(read(dir.path()).unwrap(), SealFile::Valid(closed()));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         fs::write(dir.path().join(NAME), b"").unwrap();
-        assert_eq!(read(dir.path()).unwrap(), Found::Damaged);
+        assert_eq!(read(dir.path()).unwrap(), SealFile::Corrupt);
     }
 
     #[test]
-    fn a_prefix_is_as_long_as_asked_or_as_long_as_the_file() {
+    fn a_prefix_ends_at_the_requested_length_or_the_end_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         fs::write(&path, b"abcdef").unwrap();
         let sum = |bytes: &[u8]| hex(&Sha256::digest(bytes));
-        assert_eq!(sealed_prefix(&path, None).unwrap(), (6, sum(b"abcdef")));
-        assert_eq!(sealed_prefix(&path, Some(3)).unwrap(), (3, sum(b"abc")));
-        assert_eq!(sealed_prefix(&path, Some(9)).unwrap(), (6, sum(b"abcdef")));
+        assert_eq!(hash_prefix(&path, None).unwrap(), (6, sum(b"abcdef")));
+        assert_eq!(hash_prefix(&path, Some(3)).unwrap(), (3, sum(b"abc")));
+        assert_eq!(hash_prefix(&path, Some(9)).unwrap(), (6, sum(b"abcdef")));
     }
 }

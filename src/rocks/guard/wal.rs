@@ -13,7 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::batch;
-use super::log::{Damage, LogReader, Piece};
+use super::log::{Damage, LogItem, LogReader};
 
 /// A WAL file, ordered by its number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ pub(super) fn files(store: &Path) -> io::Result<Vec<LogFile>> {
 
 /// A summary of a range of WAL records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct Summary {
     pub(super) records: u64,
     /// The seq after the last hook.
     pub(super) next_seq: Option<u64>,
@@ -52,7 +52,7 @@ pub(super) struct Told {
     pub(super) next_sequence: Option<u64>,
 }
 
-impl Told {
+impl Summary {
     fn add(&mut self, facts: batch::BatchFacts) {
         self.records += 1;
         self.next_seq = self.next_seq.max(facts.next_seq);
@@ -75,47 +75,49 @@ pub(super) struct WalDamage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wal {
     /// The records before the first corruption, or all records if there is none.
-    pub(super) before: Told,
+    pub(super) before: Summary,
     pub(super) damage: Option<WalDamage>,
     /// The intact records after the first corruption.
-    pub(super) behind: Told,
+    pub(super) after: Summary,
 }
 
 /// Reads `files` completely. They must be sorted oldest first.
 pub(super) fn read(files: &[LogFile]) -> io::Result<Wal> {
     let mut wal = Wal::default();
     for (n, file) in files.iter().enumerate() {
-        let mut starts_here = true;
+        let mut is_first_record = true;
         let mut reader = LogReader::new(File::open(&file.path)?, file.bytes);
-        while let Some(piece) = reader.next()? {
-            match piece {
-                Piece::Damage(damage) => {
+        while let Some(item) = reader.next()? {
+            match item {
+                LogItem::Damage(damage) => {
                     let in_an_older_file = n + 1 < files.len();
                     let found = || WalDamage { file: file.clone(), damage, in_an_older_file };
                     wal.damage.get_or_insert_with(found);
                 }
-                Piece::Record { bytes, start, .. } => {
+                LogItem::Record { bytes, start, .. } => {
                     let Some(facts) = batch::read(&bytes) else {
                         let why = "invalid write batch record";
-                        let damage = Damage { at: start, cut_short: false, why };
+                        let damage = Damage { at: start, is_torn_tail: false, why };
                         let in_an_older_file = n + 1 < files.len();
                         let found = || WalDamage { file: file.clone(), damage, in_an_older_file };
                         wal.damage.get_or_insert_with(found);
                         continue;
                     };
                     let previous = n.checked_sub(1).and_then(|n| files.get(n));
-                    if let Some(previous) = previous.filter(|_| starts_here && wal.damage.is_none())
+                    if let Some(previous) =
+                        previous.filter(|_| is_first_record && wal.damage.is_none())
                         && wal.before.next_sequence.is_some_and(|next| facts.sequence > next)
                     {
                         // A gap in the sequence numbers: complete records are missing from the end of the previous file.
                         let why = "records missing from its end";
-                        let damage = Damage { at: previous.bytes, cut_short: false, why };
+                        let damage = Damage { at: previous.bytes, is_torn_tail: false, why };
                         let file = previous.clone();
                         wal.damage = Some(WalDamage { file, damage, in_an_older_file: true });
                     }
-                    starts_here = false;
-                    let told = if wal.damage.is_none() { &mut wal.before } else { &mut wal.behind };
-                    told.add(facts);
+                    is_first_record = false;
+                    let summary =
+                        if wal.damage.is_none() { &mut wal.before } else { &mut wal.after };
+                    summary.add(facts);
                 }
             }
         }
@@ -129,50 +131,50 @@ pub(super) enum Verdict {
     /// Open: there is no corruption, or only a torn tail that RocksDB drops by itself.
     Open,
     /// Truncate at the corruption: nothing from there on is known to have been synced or acked.
-    Cut(WalDamage),
+    Truncate(WalDamage),
     /// Fail without modifying anything: acked hooks are corrupt, or may be.
     Refuse(String),
 }
 
 /// Facts about a store from its seal and manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct Evidence {
     /// The next seq when the store was last opened or closed. All lower seqs were durable then (after an open, in tables).
     pub(super) next_seq: u64,
     /// The highest WAL number up to which any column family has been flushed. All older WAL files have been synced.
-    pub(super) written_past: u64,
+    pub(super) flushed_below: u64,
     /// The store was closed cleanly, so its entire WAL was synced.
     pub(super) closed: bool,
 }
 
-/// Classifies the first corruption, using `known` and the records that follow it.
-pub(super) fn judge(wal: &Wal, known: Known) -> Verdict {
+/// Classifies the first corruption, using `evidence` and the records that follow it.
+pub(super) fn classify(wal: &Wal, evidence: Evidence) -> Verdict {
     let Some(found) = &wal.damage else { return Verdict::Open };
-    let WalDamage { file, damage: Damage { at, why, cut_short }, in_an_older_file } = found;
-    let first = wal.before.next_seq.unwrap_or(0).max(known.next_seq).max(1);
+    let WalDamage { file, damage: Damage { at, why, is_torn_tail }, in_an_older_file } = found;
+    let first = wal.before.next_seq.unwrap_or(0).max(evidence.next_seq).max(1);
     let what = format!("{} is corrupt at byte {at} ({why})", file.path.display());
-    if known.closed {
+    if evidence.closed {
         return Verdict::Refuse(format!(
             "{what}, and the store was closed cleanly, with its entire WAL synced; seqs from {first} on may be \
              corrupt"
         ));
     }
-    if known.written_past > file.number {
+    if evidence.flushed_below > file.number {
         return Verdict::Refuse(format!(
             "{what}, and tables were flushed from later records, so it had been synced; seqs from {first} on may be \
              corrupt"
         ));
     }
-    if let Some(synced) = wal.behind.synced_through.filter(|synced| *synced >= first) {
+    if let Some(synced) = wal.after.synced_through.filter(|synced| *synced >= first) {
         return Verdict::Refuse(format!(
             "{what}, and a later WAL record proves that it had been synced: acked hooks with seqs {first} to {synced} \
              are corrupt"
         ));
     }
-    if *cut_short && !in_an_older_file {
+    if *is_torn_tail && !in_an_older_file {
         return Verdict::Open;
     }
-    Verdict::Cut(found.clone())
+    Verdict::Truncate(found.clone())
 }
 
 #[cfg(test)]
@@ -196,11 +198,11 @@ mod tests {
     }
 
     /// Returns the verdict on WAL files with these contents.
-    fn verdict(files: &[&[u8]], known: Known) -> String {
+    fn verdict(files: &[&[u8]], evidence: Evidence) -> String {
         let (dir, files) = written(files);
-        let verdict = match judge(&read(&files).unwrap(), known) {
+        let verdict = match classify(&read(&files).unwrap(), evidence) {
             Verdict::Open => "open".to_owned(),
-            Verdict::Cut(found) => format!("cut {} at {}", found.file.number, found.damage.at),
+            Verdict::Truncate(found) => format!("cut {} at {}", found.file.number, found.damage.at),
             Verdict::Refuse(why) => why,
         };
         verdict.replace(&format!("{}/", dir.path().display()), "")
@@ -221,7 +223,7 @@ mod tests {
             written(&[&file_of(&[&group(1, 11, 0)]), &file_of(&[&group(5, 21, 10)])]);
         assert_eq!(files.iter().map(|file| file.number).collect::<Vec<_>>(), [9, 10]);
         let wal = read(&files).unwrap();
-        let expected = Told {
+        let expected = Summary {
             records: 2,
             next_seq: Some(21),
             synced_through: Some(10),
@@ -232,108 +234,108 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_log_and_one_with_a_torn_end_are_opened() {
+    fn an_intact_wal_and_one_with_a_torn_tail_open() {
         let (file, starts) = four_groups();
-        assert_eq!(verdict(&[], Known::default()), "open");
-        assert_eq!(verdict(&[&file], Known::default()), "open");
+        assert_eq!(verdict(&[], Evidence::default()), "open");
+        assert_eq!(verdict(&[&file], Evidence::default()), "open");
         for len in 0..file.len() {
-            assert_eq!(verdict(&[&file[..len]], Known::default()), "open", "{len} bytes");
+            assert_eq!(verdict(&[&file[..len]], Evidence::default()), "open", "{len} bytes");
         }
         // After a clean close the entire WAL was synced, so a short file has lost data.
-        let closed = Known { closed: true, ..Known::default() };
+        let closed = Evidence { closed: true, ..Evidence::default() };
         let why = verdict(&[&file[..starts[3] + 9]], closed);
         assert!(why.contains("closed cleanly"), "{why}");
         assert!(why.contains("seqs from 31 on"), "{why}");
     }
 
     #[test]
-    fn pages_that_came_out_of_order_are_cut_off() {
+    fn pages_written_out_of_order_are_truncated() {
         let (file, starts) = four_groups();
         // The third group's page never reached the disk. The fourth was built before the third was known to be synced.
         let mut zeros = file.clone();
         zeros[starts[2]..starts[3]].fill(0);
-        assert_eq!(verdict(&[&zeros], Known::default()), format!("cut 9 at {}", starts[2]));
+        assert_eq!(verdict(&[&zeros], Evidence::default()), format!("cut 9 at {}", starts[2]));
         // Trailing zeros, as when the file size reached the disk but the data did not.
         let mut tail = file;
         tail[starts[3]..].fill(0);
         tail.extend_from_slice(&[0; 5_000]);
-        assert_eq!(verdict(&[&tail], Known::default()), format!("cut 9 at {}", starts[3]));
+        assert_eq!(verdict(&[&tail], Evidence::default()), format!("cut 9 at {}", starts[3]));
     }
 
     #[test]
-    fn damage_that_a_later_group_knows_was_synced_refuses_and_names_the_seqs() {
+    fn corruption_below_a_later_synced_mark_fails_and_names_the_seqs() {
         let (file, starts) = four_groups();
         for bit in 0..starts[1] * 8 {
             let mut rotten = file.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
-            let why = verdict(&[&rotten], Known::default());
+            let why = verdict(&[&rotten], Evidence::default());
             assert!(why.starts_with("000009.log is corrupt at byte 0 ("), "bit {bit}: {why}");
             assert!(why.ends_with("acked hooks with seqs 1 to 20 are corrupt"), "bit {bit}: {why}");
         }
         let mut rotten = file.clone();
         rotten[starts[1] + 30] ^= 1;
-        let why = verdict(&[&rotten], Known::default());
+        let why = verdict(&[&rotten], Evidence::default());
         assert!(why.ends_with("acked hooks with seqs 11 to 20 are corrupt"), "{why}");
         // Seqs that were already in tables at the last open are not affected.
-        let known = Known { next_seq: 15, ..Known::default() };
-        assert!(verdict(&[&rotten], known).ends_with("seqs 15 to 20 are corrupt"));
-        let known = Known { next_seq: 21, ..Known::default() };
-        assert_eq!(verdict(&[&rotten], known), format!("cut 9 at {}", starts[1]));
+        let evidence = Evidence { next_seq: 15, ..Evidence::default() };
+        assert!(verdict(&[&rotten], evidence).ends_with("seqs 15 to 20 are corrupt"));
+        let evidence = Evidence { next_seq: 21, ..Evidence::default() };
+        assert_eq!(verdict(&[&rotten], evidence), format!("cut 9 at {}", starts[1]));
     }
 
     #[test]
-    fn a_type_of_a_recycled_file_is_judged_like_any_damage() {
+    fn a_recycled_record_type_is_ordinary_corruption() {
         let (file, starts) = four_groups();
         for kind in [5, 6, 7, 8, 11, 131] {
             let mut rotten = file.clone();
             rotten[starts[1] + 6] = kind;
-            assert!(verdict(&[&rotten], Known::default()).ends_with("11 to 20 are corrupt"));
+            assert!(verdict(&[&rotten], Evidence::default()).ends_with("11 to 20 are corrupt"));
             let mut tail = file.clone();
             tail[starts[3] + 6] = kind;
-            assert_eq!(verdict(&[&tail], Known::default()), format!("cut 9 at {}", starts[3]));
+            assert_eq!(verdict(&[&tail], Evidence::default()), format!("cut 9 at {}", starts[3]));
         }
     }
 
     #[test]
-    fn a_batch_without_seqs_proves_nothing_and_a_mark_behind_it_does() {
+    fn only_a_later_synced_mark_proves_durability() {
         let records = [group(1, 11, 0), other(5), group(6, 11, 10)];
         let slices: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
         let file = file_of(&slices);
         let second = file_of(&slices[..1]).len();
         let mut rotten = file.clone();
         rotten[10] ^= 1;
-        assert!(verdict(&[&rotten], Known::default()).ends_with("1 to 10 are corrupt"));
+        assert!(verdict(&[&rotten], Evidence::default()).ends_with("1 to 10 are corrupt"));
         rotten = file;
         rotten[second + 8] ^= 1;
-        assert_eq!(verdict(&[&rotten], Known::default()), format!("cut 9 at {second}"));
+        assert_eq!(verdict(&[&rotten], Evidence::default()), format!("cut 9 at {second}"));
     }
 
     #[test]
-    fn an_older_file_with_a_damaged_end_is_judged_by_the_files_behind_it() {
+    fn a_corrupt_tail_of_an_older_file_is_classified_by_the_newer_files() {
         let older = file_of(&[&group(1, 11, 0), &group(5, 21, 0)]);
         let torn = &older[..older.len() - 3];
         let at = file_of(&[&group(1, 11, 0)]).len();
         let unsynced = file_of(&[&group(9, 31, 10)]);
-        assert_eq!(verdict(&[torn, &unsynced], Known::default()), format!("cut 9 at {at}"));
+        assert_eq!(verdict(&[torn, &unsynced], Evidence::default()), format!("cut 9 at {at}"));
         // RocksDB would treat this as the end of the older file and continue with the newer one.
-        assert_eq!(verdict(&[torn, b""], Known::default()), format!("cut 9 at {at}"));
+        assert_eq!(verdict(&[torn, b""], Evidence::default()), format!("cut 9 at {at}"));
         let synced = file_of(&[&group(9, 31, 20)]);
-        assert!(verdict(&[torn, &synced], Known::default()).ends_with("11 to 20 are corrupt"));
-        let written_past = Known { written_past: 10, ..Known::default() };
-        let why = verdict(&[torn, &unsynced], written_past);
+        assert!(verdict(&[torn, &synced], Evidence::default()).ends_with("11 to 20 are corrupt"));
+        let flushed_below = Evidence { flushed_below: 10, ..Evidence::default() };
+        let why = verdict(&[torn, &unsynced], flushed_below);
         assert!(why.contains("tables were flushed from later records"), "{why}");
-        assert_eq!(verdict(&[torn], Known { written_past: 9, ..Known::default() }), "open");
+        assert_eq!(verdict(&[torn], Evidence { flushed_below: 9, ..Evidence::default() }), "open");
     }
 
     #[test]
     fn records_that_are_missing_between_two_files_are_damage() {
         let older = file_of(&[&group(1, 11, 0)]);
         let whole = file_of(&[&group(5, 21, 10)]);
-        assert_eq!(verdict(&[&older, &whole], Known::default()), "open");
+        assert_eq!(verdict(&[&older, &whole], Evidence::default()), "open");
         let gap = file_of(&[&group(9, 31, 10)]);
         let at = older.len();
-        assert_eq!(verdict(&[&older, &gap], Known::default()), format!("cut 9 at {at}"));
+        assert_eq!(verdict(&[&older, &gap], Evidence::default()), format!("cut 9 at {at}"));
         let synced = file_of(&[&group(9, 31, 20)]);
-        assert!(verdict(&[&older, &synced], Known::default()).ends_with("11 to 20 are corrupt"));
+        assert!(verdict(&[&older, &synced], Evidence::default()).ends_with("11 to 20 are corrupt"));
     }
 }
