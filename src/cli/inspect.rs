@@ -1,4 +1,4 @@
-//! `ankusa inspect`: reads archive objects and backup manifests from disk, without a node or a configuration.
+//! `ankusa inspect`: reads archive objects and backup manifests from disk, without a node. [`salvage`] reads a store.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,12 +16,18 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{complain, ctl};
+use super::salvage::{self, Output};
+use super::{ConfigFile, complain, ctl};
+use crate::rocks::StoreReader;
 
 #[derive(Debug, Args)]
 pub(super) struct InspectArgs {
-    /// A segment (.seg), an index (.idx), a day manifest, a backup's manifest.json, or a directory of them at any depth
-    path: PathBuf,
+    /// A segment (.seg), an index (.idx), a day manifest, a backup's manifest.json, a directory of them at any depth, or the directory of a store
+    #[arg(required_unless_present = "config")]
+    path: Option<PathBuf>,
+    /// Read the store of this configuration, if no path is given
+    #[arg(long, env = "ANKUSA_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
     /// Print one JSON line per hook instead of a summary
     #[arg(long, conflicts_with = "body")]
     json: bool,
@@ -67,14 +73,33 @@ impl Kind {
 }
 
 pub(super) fn run(args: &InspectArgs) -> ExitCode {
-    let out = BufWriter::new(io::stdout().lock());
-    let mut inspection = Inspection { args, out, summary: Vec::new(), errors: 0, found: false };
+    let Some(path) = &args.path else {
+        let file = ConfigFile { path: args.config.clone().unwrap_or_default() };
+        return match file.load() {
+            Ok(config) => inspect_store(&config.instance_dir().join("store"), args),
+            Err(code) => code,
+        };
+    };
+    let out = BufWriter::new(io::stdout());
+    let mut inspection =
+        Inspection { args, path, out, summary: Vec::new(), errors: 0, found: false };
     // Only a write to standard output fails here, typically a closed pipe.
     inspection.run().unwrap_or(ExitCode::FAILURE)
 }
 
+fn inspect_store(store: &Path, args: &InspectArgs) -> ExitCode {
+    let output = match args.id {
+        Some(id) if args.body => Output::Body(id),
+        Some(id) => Output::Hook(id),
+        None if args.json => Output::Json,
+        None => Output::Table,
+    };
+    salvage::inspect(store, output)
+}
+
 struct Inspection<'a, W> {
     args: &'a InspectArgs,
+    path: &'a Path,
     out: W,
     summary: Vec<Value>,
     errors: usize,
@@ -84,18 +109,22 @@ struct Inspection<'a, W> {
 
 impl<W: Write> Inspection<'_, W> {
     fn run(&mut self) -> io::Result<ExitCode> {
-        let InspectArgs { path, json, id, .. } = self.args;
+        let (InspectArgs { json, id, .. }, path) = (self.args, self.path);
         let mut files = Vec::new();
         if path.is_dir() {
             self.collect(path, &mut files);
             files.sort();
         } else {
-            files.push(path.clone());
+            files.push(path.to_owned());
+        }
+        // A backup's directory has database files too, so a directory is a store only if it has nothing else to inspect.
+        if files.is_empty() && StoreReader::is_store(path) {
+            return Ok(inspect_store(path, self.args));
         }
         if files.is_empty() && self.errors == 0 {
             self.fail(
                 path,
-                "the directory has no .seg, .idx, _manifest.json or manifest.json file",
+                "the directory has no .seg, .idx, _manifest.json or manifest.json file, and is not a store",
             );
         }
         for file in &files {
@@ -233,7 +262,7 @@ impl<W: Write> Inspection<'_, W> {
     fn manifest(&mut self, path: &Path, object: &Bytes) -> io::Result<()> {
         let Some(manifest) = self.check(path, DayManifest::decode(object)) else { return Ok(()) };
         // For a directory, every JSON line is a hook, so the manifest is left out.
-        if self.args.json && self.args.id.is_none() && path == self.args.path {
+        if self.args.json && self.args.id.is_none() && path == self.path {
             writeln!(self.out, "{}", json!(manifest))?;
         }
         let kind = format!("manifest of {} segments", manifest.segments);
@@ -252,7 +281,7 @@ impl<W: Write> Inspection<'_, W> {
             return Ok(());
         };
         let backup = &parsed.manifest;
-        if path != self.args.path || self.args.id.is_some() {
+        if path != self.path || self.args.id.is_some() {
             let kind = format!("backup of {} files", backup.files.len());
             self.summarize(path, &kind, None, backup.bytes(), None, None);
             return Ok(());
@@ -280,7 +309,7 @@ impl<W: Write> Inspection<'_, W> {
         seqs: Option<(u64, u64)>,
         ids: Option<(&str, &str)>,
     ) {
-        let name = path.strip_prefix(&self.args.path).ok().filter(|_| path != self.args.path);
+        let name = path.strip_prefix(self.path).ok().filter(|_| path != self.path);
         self.summary.push(json!({
             "object": name.unwrap_or(path).to_string_lossy(),
             "kind": kind,

@@ -20,6 +20,7 @@ mod http;
 mod inspect;
 mod print_config;
 mod recount;
+mod salvage;
 mod start;
 mod version;
 
@@ -63,8 +64,10 @@ enum Command {
     Recount(recount::RecountArgs),
     /// Test each configured object store, including conditional writes. Needs no running node. Exits 0 if all pass
     BlobCheck(ConfigFile),
-    /// Summarize or extract hooks from archive files on disk, or summarize backup manifests. Needs no running node. Exits 1 if a file is corrupt
+    /// List or extract the hooks in a stopped node's store or in archive files, or summarize backup manifests. Changes nothing. Exits 1 if a file is corrupt
     Inspect(inspect::InspectArgs),
+    /// Build a new store from the readable contents of a corrupt one, and report the lost seqs. Does not change the old store
+    Salvage(salvage::SalvageArgs),
     /// List, verify or rehearse the configured backups. Needs no running node
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -111,6 +114,7 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
         Command::BlobCheck(file) => blob_check::run(&file),
         Command::Recount(args) => recount::run(&args),
         Command::Inspect(args) => inspect::run(&args),
+        Command::Salvage(args) => salvage::run(&args),
         Command::Backup(command) => backup::run(&command),
         Command::Restore(args) => backup::restore(&args),
         Command::Ctl(args) => ctl::run(&args),

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use ankusa_actors::admin::recounted;
-use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::store::{OfflineError, OfflineRecount, recount_offline};
 use clap::Args;
 
@@ -66,6 +66,9 @@ fn why_not(error: &OfflineError, store: &Path) -> String {
             "a node has the store at {} open: stop it first, or use `ankusa ctl recount`",
             store.display()
         ),
+        OfflineError::Open(open) if open.class == FailureClass::Corruption => {
+            format!("{error}. {SALVAGE_ADVICE}")
+        }
         OfflineError::Open(_) | OfflineError::Refused(_) => error.to_string(),
     }
 }

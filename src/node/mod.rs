@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::BlobScope;
 use rustix::process::{getpid, kill_process};
@@ -93,7 +94,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Err(error) => {
-            error!("cannot start: {error}");
+            error!("cannot start: {}", with_salvage_advice(error.to_string()));
             return ExitCode::FAILURE;
         }
     };
@@ -211,5 +212,15 @@ impl Signals {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
         }
+    }
+}
+
+/// Adds the advice if a store opened, but an actor then read a corrupt block. The supervisor passes on only the text.
+fn with_salvage_advice(error: String) -> String {
+    let is_corrupt = error.contains(&format!("failed ({})", FailureClass::Corruption.as_str()));
+    if is_corrupt && !error.contains(SALVAGE_ADVICE) {
+        format!("{error}. {SALVAGE_ADVICE}")
+    } else {
+        error
     }
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use ankusa_actors::backup::{BackupError, Progress, Target, TargetName};
 use ankusa_actors::model::backup::{BackupId, CURRENT, Manifest};
+use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::node::{
     NodeOptions, NodeSettings, Ports, PrepareError, StoreOrigin, prepare_store,
 };
@@ -31,7 +32,7 @@ pub(crate) enum RestoreError {
     Directory(#[from] io::Error),
     #[error(
         "unrecognized_store_files: {}: the directory has database files but no CURRENT. Nothing was changed; \
-         move them away to restore the backup",
+         move them away to restore the backup. {SALVAGE_ADVICE}",
         .0.iter().take(5).map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ")
     )]
     Unrecognized(Vec<String>),

@@ -26,6 +26,7 @@ mod queue_operations;
 mod released_store;
 mod routes;
 mod rust_sdk;
+mod salvage;
 mod sink_limits;
 mod sink_settings;
 mod sources_api;

@@ -6,6 +6,7 @@ mod contract;
 mod guard;
 mod model_based;
 mod reclaim;
+mod salvage;
 
 #[path = "../../actors/tests/actors/machine/mod.rs"]
 mod machine;

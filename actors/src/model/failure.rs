@@ -1,5 +1,9 @@
 //! The eight classes of store failure.
 
+/// The advice that follows the reason why a corrupt store cannot be opened.
+pub const SALVAGE_ADVICE: &str = "Run `ankusa inspect --config FILE` to list the hooks that can still be read, and \
+                                  `ankusa salvage --config FILE --to DIR` to build a new store from them";
+
 /// The closed set that `/ready`, the metrics and the logs share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FailureClass {

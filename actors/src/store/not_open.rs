@@ -3,7 +3,7 @@
 use ractor::ActorProcessingErr;
 
 use super::BootError;
-use crate::model::failure::FailureClass;
+use crate::model::failure::{FailureClass, SALVAGE_ADVICE};
 use crate::ports::OpenError;
 
 /// The reason that the database is not open.
@@ -27,9 +27,12 @@ impl NotOpen {
 
 impl From<NotOpen> for ActorProcessingErr {
     fn from(why: NotOpen) -> Self {
-        match why {
+        let is_corrupt = why.class() == FailureClass::Corruption
+            || matches!(why, NotOpen::Boot(BootError::Unstamped));
+        let error: Self = match why {
             NotOpen::Engine(error) => error.into(),
             NotOpen::Boot(error) => error.into(),
-        }
+        };
+        if is_corrupt { format!("{error}. {SALVAGE_ADVICE}").into() } else { error }
     }
 }

@@ -23,6 +23,7 @@ mod lanes;
 mod purge;
 mod reclaim;
 mod replay;
+mod restore;
 
 pub use commit::{FencedHook, FencedRow, NewHook, NewRow, STORE_FORMAT, stored_size};
 pub use lanes::{LaneWas, Member};

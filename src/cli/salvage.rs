@@ -1,0 +1,154 @@
+//! `ankusa salvage`, and the form of `ankusa inspect` that reads a store. Both work on a store that a node cannot open.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use ankusa_actors::admin::describe_hook;
+use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::ids::{HookId, Seq};
+use clap::Args;
+use serde_json::json;
+
+use super::{ConfigFile, complain, print};
+use crate::node;
+use crate::rocks::{HookState, RocksOptions, SalvageReport, StoreReader};
+
+#[derive(Debug, Args)]
+pub(super) struct SalvageArgs {
+    /// The store's directory. Defaults to the store of the configuration
+    #[arg(value_name = "PATH")]
+    store: Option<PathBuf>,
+    #[command(flatten)]
+    config: ConfigFile,
+    /// An empty or missing directory for the new store
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    /// Also copy the undecided hooks, which the node may have rejected with 503
+    #[arg(long)]
+    keep_undecided: bool,
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &SalvageArgs) -> ExitCode {
+    let (store, options) = match &args.store {
+        Some(path) => (path.clone(), RocksOptions::default()),
+        None => match args.config.load() {
+            Ok(config) => (config.instance_dir().join("store"), node::rocks_options(&config)),
+            Err(code) => return code,
+        },
+    };
+    let salvaged = StoreReader::open(&store)
+        .and_then(|reader| reader.salvage(&args.to, options, args.keep_undecided));
+    let report = match salvaged {
+        Ok(report) => report,
+        Err(error) => {
+            complain(format_args!("cannot salvage {}: {error}", store.display()));
+            return ExitCode::FAILURE;
+        }
+    };
+    if args.json {
+        return print(&format!("{}\n", json!(report)));
+    }
+    let mut text = summary(&report);
+    if !report.undecided.is_empty() && !args.keep_undecided {
+        text.push_str("The undecided hooks were not copied; --keep-undecided copies them.\n");
+    }
+    let (to, store) = (args.to.display(), store.display());
+    print(&format!(
+        "{text}next seq: {}\nThe new store is in {to}. To use it, move {store} elsewhere and move {to} to its place.\n",
+        report.next_seq
+    ))
+}
+
+/// The output of `inspect`.
+#[derive(Clone, Copy)]
+pub(super) enum Output {
+    Table,
+    Json,
+    Hook(HookId),
+    Body(HookId),
+}
+
+pub(super) fn inspect(store: &Path, output: Output) -> ExitCode {
+    match list(store, output, &mut BufWriter::new(io::stdout().lock())) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            if error.kind() != io::ErrorKind::BrokenPipe {
+                complain(format_args!("cannot inspect {}: {error}", store.display()));
+            }
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns whether the requested hook was found or, without one, whether the store is intact.
+fn list(store: &Path, output: Output, out: &mut impl Write) -> io::Result<bool> {
+    let reader = StoreReader::open(store)?;
+    if matches!(output, Output::Table) {
+        writeln!(out, "{}", table_row(["SEQ", "ID", "STATE", "BYTES", "TENANT", "SOURCE"]))?;
+    }
+    let mut found = false;
+    let report = reader.list(|hook, seq, state| match output {
+        Output::Hook(id) | Output::Body(id) if id != hook.id => Ok(()),
+        Output::Table => writeln!(out, "{}", hook_row(hook, seq, state)),
+        Output::Body(_) => {
+            found = true;
+            out.write_all(&hook.body)
+        }
+        Output::Json | Output::Hook(_) => {
+            found = true;
+            let mut line = describe_hook(hook, seq);
+            line["state"] = json!(state.as_str());
+            writeln!(out, "{line}")
+        }
+    })?;
+    if matches!(output, Output::Table) {
+        write!(out, "\n{}", summary(&report))?;
+    }
+    out.flush()?;
+    match output {
+        Output::Hook(id) | Output::Body(id) if !found => {
+            complain(format_args!("{}: no readable hook {id}", store.display()));
+            Ok(false)
+        }
+        Output::Hook(_) | Output::Body(_) => Ok(true),
+        Output::Json if !report.damage.is_empty() => {
+            complain(summary(&report).trim_end());
+            Ok(false)
+        }
+        Output::Json | Output::Table => Ok(report.damage.is_empty()),
+    }
+}
+
+fn hook_row(hook: &Envelope, seq: Option<Seq>, state: HookState) -> String {
+    let seq = seq.map_or_else(|| "-".to_owned(), |seq| seq.to_string());
+    let [tenant, source] = [hook.tenant(), &hook.source_id].map(|it| it.escape_debug().to_string());
+    let bytes = hook.body.len().to_string();
+    table_row([&seq, hook.id.as_str(), state.as_str(), &bytes, &tenant, &source])
+}
+
+/// The columns have fixed widths, so that a listing of any length can be streamed.
+fn table_row([seq, id, state, bytes, tenant, source]: [&str; 6]) -> String {
+    format!("{seq:<10}  {id:<36}  {state:<11}  {bytes:<8}  {tenant:<12}  {source}")
+}
+
+fn summary(report: &SalvageReport) -> String {
+    let mut lines: Vec<String> = report.damage.iter().map(|it| format!("damage: {it}")).collect();
+    lines.extend([
+        format!("hooks: {}", report.hooks),
+        format!("lost seqs: {}", report.lost),
+        format!("possibly lost seqs: {}", report.possibly_lost),
+        format!("undecided seqs: {}", report.undecided),
+        format!("rebuilt seqs: {}", report.rebuilt),
+        format!("quarantined hooks: {}, and {} lost", report.quarantined, report.quarantined_lost),
+        format!(
+            "dedupe keys: {}, and {} dropped\n",
+            report.dedupe_keys, report.dedupe_keys_dropped
+        ),
+    ]);
+    lines.join("\n")
+}

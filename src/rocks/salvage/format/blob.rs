@@ -1,0 +1,61 @@
+//! A blob file, which stores the large values of a column family: a file header, then records of a header, a key and a
+//! value. A record header has both lengths, an unused expiry time, its own checksum, and the checksum of key and value.
+
+use super::{ReadAt, block};
+use crate::rocks::guard::bytes::Bytes;
+use crate::rocks::guard::checksum;
+
+const FILE_HEADER_BYTES: u64 = 30;
+const RECORD_HEADER_BYTES: u64 = 32;
+
+/// The offset of the compression type in the file header.
+const COMPRESSION_AT: u64 = 13;
+
+/// The location of a value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BlobRef {
+    pub(crate) file: u64,
+    offset: u64,
+    len: u64,
+    compression: u8,
+}
+
+impl BlobRef {
+    /// Decodes the reference that a table stores in place of the value.
+    pub(super) fn decode(value: &[u8]) -> Option<Self> {
+        let mut bytes = Bytes(value.strip_prefix(&[1])?);
+        let (file, offset, len) = (bytes.varint()?, bytes.varint()?, bytes.varint()?);
+        Some(Self { file, offset, len, compression: bytes.u8()? })
+    }
+
+    /// Reads the value, if its record is intact and belongs to `key`.
+    pub(crate) fn read(self, file: &impl ReadAt, key: &[u8]) -> Option<Vec<u8>> {
+        let prefix = 4 + key.len() as u64;
+        let record = file.range(self.offset.checked_sub(prefix)?, self.len.checked_add(prefix)?)?;
+        let (stored, covered) = record.split_first_chunk::<4>()?;
+        is_checksum(*stored, covered).then_some(())?;
+        block::decompress(covered.strip_prefix(key)?, self.compression)
+    }
+}
+
+fn is_checksum(stored: [u8; 4], covered: &[u8]) -> bool {
+    checksum::masked(checksum::of(&[covered])) == u32::from_le_bytes(stored)
+}
+
+/// Lists the keys in the blob file `number`, up to its first corrupt record header.
+pub(crate) fn scan(file: &impl ReadAt, number: u64) -> impl Iterator<Item = (Vec<u8>, BlobRef)> {
+    let compression = file.range(COMPRESSION_AT, 1).and_then(|byte| byte.first().copied());
+    let mut at = FILE_HEADER_BYTES;
+    std::iter::from_fn(move || {
+        let header = file.range(at, RECORD_HEADER_BYTES)?;
+        let (covered, rest) = header.split_at_checked(24)?;
+        is_checksum(Bytes(rest).array()?, covered).then_some(())?;
+        let mut fields = Bytes(covered);
+        let mut field = || fields.array().map(u64::from_le_bytes);
+        let (key_len, len) = (field()?, field()?);
+        let key = file.range(at + RECORD_HEADER_BYTES, key_len)?;
+        let offset = at + RECORD_HEADER_BYTES + key_len;
+        at = offset.checked_add(len)?;
+        Some((key, BlobRef { file: number, offset, len, compression: compression? }))
+    })
+}
