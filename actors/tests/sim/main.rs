@@ -7,6 +7,7 @@
     clippy::disallowed_methods
 )]
 
+mod breaker;
 mod determinism;
 mod scripts;
 mod seeds;

@@ -11,6 +11,7 @@ pub mod plan;
 mod shrink;
 mod world;
 
+pub use draw::Chance;
 pub use plan::Plan;
 pub use shrink::shrink;
 pub use world::Plugged;
