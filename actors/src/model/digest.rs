@@ -9,16 +9,7 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 
 /// Encodes each byte as two lowercase hex digits.
 pub fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        text.push(hex_digit(byte >> 4));
-        text.push(hex_digit(byte & 0xf));
-    }
-    text
-}
-
-fn hex_digit(nibble: u8) -> char {
-    char::from(if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 })
+    hex::encode(bytes)
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Maps a worker's HTTP response to the outcome of a delivery attempt.
 
+use super::date::imf_date_s;
+
 /// The default of a sink's `permanent_statuses`.
 pub const PERMANENT_STATUSES: [u16; 7] = [400, 401, 403, 404, 410, 413, 422];
 
@@ -55,65 +57,6 @@ pub fn retry_after_ms(value: &[u8], now_ms: u64) -> Option<u64> {
         imf_date_s(text)?.saturating_mul(1_000).saturating_sub(now_ms)
     };
     (ms > 0).then_some(ms)
-}
-
-const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-
-/// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into Unix seconds, from 1970 on. The weekday is not checked against the date.
-fn imf_date_s(text: &str) -> Option<u64> {
-    let (day_name, rest) = text.split_once(", ")?;
-    if !DAYS.contains(&day_name) || rest.len() != "06 Nov 1994 08:49:37 GMT".len() {
-        return None;
-    }
-    let mut parts = rest.split(' ');
-    let day = number(parts.next()?, 2)?;
-    let month_name = parts.next()?;
-    let month = u64::try_from(MONTHS.iter().position(|name| *name == month_name)?).ok()?;
-    let year = number(parts.next()?, 4)?;
-    let mut time = parts.next()?.split(':').map(|part| number(part, 2));
-    let (hour, minute, second) = (time.next()??, time.next()??, time.next()??);
-    // 60 is a leap second.
-    let in_range =
-        (1..=days_in(year, month)).contains(&day) && hour < 24 && minute < 60 && second <= 60;
-    if time.next().is_some()
-        || parts.next() != Some("GMT")
-        || parts.next().is_some()
-        || year < 1970
-        || !in_range
-    {
-        return None;
-    }
-    let days = days_before_year(year) + (0..month).map(|m| days_in(year, m)).sum::<u64>() + day - 1;
-    Some(days * 86_400 + hour * 3_600 + minute * 60 + second)
-}
-
-/// Parses a number of exactly `digits` digits.
-fn number(text: &str, digits: usize) -> Option<u64> {
-    (text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit()))
-        .then(|| text.parse().ok())?
-}
-
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-}
-
-/// Returns the number of days in a month; January is 0.
-fn days_in(year: u64, month: u64) -> u64 {
-    match month {
-        1 if is_leap(year) => 29,
-        1 => 28,
-        3 | 5 | 8 | 10 => 30,
-        _longest => 31,
-    }
-}
-
-/// Days from 1970-01-01 to the first of January of `year`, which is 1970 or later.
-fn days_before_year(year: u64) -> u64 {
-    let leaps_until = |year: u64| year / 4 - year / 100 + year / 400;
-    let last = year - 1;
-    (year - 1970) * 365 + leaps_until(last) - leaps_until(1969)
 }
 
 #[cfg(test)]

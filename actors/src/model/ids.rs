@@ -61,17 +61,12 @@ impl HookId {
     }
 
     fn from_bits(bits: u128) -> Self {
-        const HEX: &[u8; 16] = b"0123456789abcdef";
+        let mut digits = [0; 32];
+        // Cannot fail: 16 bytes are 32 digits.
+        let _ = hex::encode_to_slice(bits.to_be_bytes(), &mut digits);
         let mut text = [b'-'; Self::SIZE];
-        let mut nibble = 32_u32;
-        for (at, byte) in text.iter_mut().enumerate() {
-            if matches!(at, 8 | 13 | 18 | 23) {
-                continue;
-            }
-            nibble -= 1;
-            let value = (bits >> (nibble * 4) & 0xf) as usize;
-            *byte = HEX[value];
-        }
+        let slots = text.iter_mut().enumerate().filter(|(at, _)| !matches!(at, 8 | 13 | 18 | 23));
+        slots.zip(digits).for_each(|((_, slot), digit)| *slot = digit);
         Self(text)
     }
 

@@ -8,11 +8,20 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::header_name::is_header_name;
+use super::json_lookup::Lookup;
 use super::sink_spec::{SinkSpec, SinkSpecError};
+
+const LOOKUP: Lookup = Lookup {
+    enters_arrays: true,
+    first_duplicate_wins: false,
+    allows_invalid_names: false,
+    allows_trailing_text: false,
+};
 
 /// The value that hooks must share to be delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,8 +117,8 @@ impl OrderBy {
             Self::Source => Cow::default(),
             Self::Header(name) => header(headers, name),
             Self::Json(pointer) => {
-                let scalar = tokens(pointer).and_then(|tokens| scalar_at(body, &tokens));
-                Cow::Owned(scalar.unwrap_or_default().into_bytes())
+                let scalar = tokens(pointer).and_then(|tokens| LOOKUP.scalar(body, &tokens));
+                scalar.map(|value| Cow::Owned(value.to_string().into_bytes())).unwrap_or_default()
             }
         }
     }
@@ -175,11 +184,6 @@ fn hash(parts: &[&[u8]]) -> u128 {
     digest.iter().take(16).fold(0, |lane, byte| lane << 8 | u128::from(*byte))
 }
 
-pub(super) fn is_header_name(name: &str) -> bool {
-    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    !name.is_empty() && name.bytes().all(is_token)
-}
-
 /// Returns a header's value. Repeated values are joined as they are when forwarded to a sink.
 fn header<'h>(headers: &'h [(Bytes, Bytes)], name: &str) -> Cow<'h, [u8]> {
     let mut found = headers.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name.as_bytes()));
@@ -213,106 +217,6 @@ fn token(escaped: &str) -> Option<String> {
         token.push_str(rest);
     }
     Some(token)
-}
-
-/// Returns the string, number or boolean at `tokens`, as JSON text. The rest of the body is not kept in memory.
-fn scalar_at(body: &[u8], tokens: &[String]) -> Option<String> {
-    let mut json = serde_json::Deserializer::from_slice(body);
-    let found = At(tokens).deserialize(&mut json).ok()?;
-    json.end().ok()?;
-    found
-}
-
-/// Finds the value at the remaining tokens of a pointer.
-struct At<'t>(&'t [String]);
-
-impl<'de> DeserializeSeed<'de> for At<'_> {
-    type Value = Option<String>;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
-        json.deserialize_any(self)
-    }
-}
-
-impl At<'_> {
-    fn scalar<E: Error>(&self, scalar: impl Serialize) -> Result<Option<String>, E> {
-        if self.0.is_empty() {
-            serde_json::to_string(&scalar).map(Some).map_err(E::custom)
-        } else {
-            Ok(None)
-        }
-    }
-}
-
-impl<'de> Visitor<'de> for At<'_> {
-    type Value = Option<String>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
-    }
-
-    fn visit_bool<E: Error>(self, value: bool) -> Result<Self::Value, E> {
-        self.scalar(value)
-    }
-
-    fn visit_i64<E: Error>(self, value: i64) -> Result<Self::Value, E> {
-        self.scalar(value)
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Self::Value, E> {
-        self.scalar(value)
-    }
-
-    fn visit_f64<E: Error>(self, value: f64) -> Result<Self::Value, E> {
-        self.scalar(value)
-    }
-
-    fn visit_str<E: Error>(self, value: &str) -> Result<Self::Value, E> {
-        self.scalar(value)
-    }
-
-    fn visit_unit<E>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    /// If an object has duplicate names, the last wins, as in most JSON parsers.
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        while let Some(name) = map.next_key::<Cow<'_, str>>()? {
-            match self.0.split_first() {
-                Some((wanted, rest)) if **wanted == *name => {
-                    found = map.next_value_seed(At(rest))?
-                }
-                Some(_) | None => drop(map.next_value::<IgnoredAny>()?),
-            }
-        }
-        Ok(found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        let wanted = self.0.split_first().and_then(|(index, rest)| Some((place(index)?, rest)));
-        let mut found = None;
-        for at in 0.. {
-            let is_there = match wanted {
-                Some((wanted, rest)) if wanted == at => {
-                    let value = seq.next_element_seed(At(rest))?;
-                    found = value.clone().flatten();
-                    value.is_some()
-                }
-                Some(_) | None => seq.next_element::<IgnoredAny>()?.is_some(),
-            };
-            if !is_there {
-                break;
-            }
-        }
-        Ok(found)
-    }
-}
-
-/// Parses an array index: digits without a leading zero.
-fn place(token: &str) -> Option<usize> {
-    let is_plain = token == "0" || !token.starts_with(['0', '+']);
-    token.parse().ok().filter(|_| is_plain)
 }
 
 #[cfg(test)]
@@ -422,7 +326,7 @@ mod tests {
 
     #[test]
     fn what_is_no_json_has_no_value() {
-        for body in ["", "{", r#"{"a": 1"#, r#"{"a": 1} x"#, "\u{ff}"] {
+        for body in ["", "{", r#"{"a": 1"#, r#"{"a": 1} x"#, r#"{"\ud800": 0, "a": 1}"#, "\u{ff}"] {
             assert_eq!(json_key("/a", body), "", "{body}");
         }
         let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));

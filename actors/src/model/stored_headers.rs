@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::sha256_hex;
 use super::forward::CONTENT_ENCODING;
-use super::ordering::{OrderBy, is_header_name};
+use super::header_name::is_header_name;
+use super::ordering::OrderBy;
 use super::source::SourceSpec;
 use super::verify::{Tokens, Verifier, fields};
 

@@ -14,6 +14,7 @@ use std::io::{self, Read, Write as _};
 use std::path::Path;
 
 use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::digest::hex;
 use sha2::{Digest, Sha256};
 
 pub(crate) const NAME: &str = "SEAL";
@@ -187,13 +188,6 @@ impl io::Write for Hasher<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,11 @@
 //! Formats a distinguished name per RFC 4514, as `openssl x509 -noout -subject -nameopt RFC2253` prints it.
+//!
+//! Configurations compare this text, so it must not change. `x509-parser` formats names in another order and without
+//! escapes.
 
-use super::BadCertificate;
-use super::der::{Der, Element, Tag};
+use x509_parser::asn1_rs::{Any, Class, Tag};
+
+use super::{BadCertificate, der};
 
 /// The attributes that have a short name, by the content bytes of their identifier.
 const SHORT_NAMES: [(&[u8], &str); 11] = [
@@ -23,23 +27,25 @@ const COMMON_NAME: &str = "CN";
 /// Returns the full name, most specific part first, and its common names in certificate order.
 ///
 /// # Errors
-/// The content is not a valid distinguished name.
-pub(super) fn texts(content: &[u8]) -> Result<(String, Vec<String>), BadCertificate> {
+/// The bytes are not a valid distinguished name.
+pub(super) fn texts(name: &[u8]) -> Result<(String, Vec<String>), BadCertificate> {
     let (mut parts, mut common_names) = (Vec::new(), Vec::new());
-    let mut sets = Der::new(content);
-    while !sets.is_empty() {
-        let mut set = Der::new(sets.expect(Tag::SET)?.content);
+    for set in der::children(name, Tag::Sequence)? {
         let mut of_set = Vec::new();
-        while !set.is_empty() {
-            let mut pair = Der::new(set.expect(Tag::SEQUENCE)?.content);
-            let (id, value) = (pair.expect(Tag::OBJECT_IDENTIFIER)?, pair.next()?);
-            pair.end()?;
-            let short = SHORT_NAMES.iter().find(|(bytes, _)| *bytes == id.content);
-            let text = string(value);
+        for attribute in der::children(set, Tag::Set)? {
+            let [id, value] = der::children(attribute, Tag::Sequence)?[..] else {
+                return Err(BadCertificate::Structure);
+            };
+            let id = der::element(id)?;
+            if der::primitive_tag(&id, Class::Universal) != Some(Tag::Oid) {
+                return Err(BadCertificate::Structure);
+            }
+            let short = SHORT_NAMES.iter().find(|(bytes, _)| *bytes == id.data);
+            let text = string(&der::element(value)?);
             of_set.push(match (short, &text) {
                 (Some((_, short)), Some(text)) => format!("{short}={}", escaped(text)),
-                (Some((_, short)), None) => format!("{short}=#{}", hex(value.whole)),
-                (None, _) => format!("{}=#{}", dotted(id.content)?, hex(value.whole)),
+                (Some((_, short)), None) => format!("{short}=#{}", hex::encode_upper(value)),
+                (None, _) => format!("{}=#{}", dotted(id.data)?, hex::encode_upper(value)),
             });
             if short.is_some_and(|(_, short)| *short == COMMON_NAME) {
                 common_names.extend(text);
@@ -54,10 +60,11 @@ pub(super) fn texts(content: &[u8]) -> Result<(String, Vec<String>), BadCertific
 }
 
 /// Returns the text of a commonly used string type, or `None` for any other type.
-fn string(value: Element<'_>) -> Option<String> {
-    let is_text = [Tag::UTF8_STRING, Tag::PRINTABLE_STRING, Tag::IA5_STRING].contains(&value.tag);
-    let text = std::str::from_utf8(value.content).ok().filter(|_| is_text)?;
-    (value.tag == Tag::UTF8_STRING || text.is_ascii()).then(|| text.to_owned())
+fn string(value: &Any<'_>) -> Option<String> {
+    let tag = der::primitive_tag(value, Class::Universal)?;
+    let text = std::str::from_utf8(value.data).ok()?;
+    let is_ascii_type = [Tag::PrintableString, Tag::Ia5String].contains(&tag);
+    (tag == Tag::Utf8String || (is_ascii_type && text.is_ascii())).then(|| text.to_owned())
 }
 
 /// Escapes special characters with a backslash, and control characters as hex.
@@ -81,11 +88,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02X}")).collect()
-}
-
-/// Formats an object identifier in dotted notation.
+/// Formats an object identifier in dotted notation. `x509-parser` misreads identifiers from 2.40 on.
 fn dotted(content: &[u8]) -> Result<String, BadCertificate> {
     let (mut numbers, mut number) = (Vec::new(), 0_u64);
     let mut is_between = true;

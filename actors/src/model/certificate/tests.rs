@@ -72,11 +72,36 @@ fn a_certificate_that_ends_early_or_goes_on_is_refused() {
     assert_eq!(Certificate::from_der(&longer), Err(BadCertificate::Structure));
 }
 
+/// Encodes one element.
+fn element(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, low @ ..0x80] => vec![low],
+        [0, low] => vec![0x81, low],
+        [high, low] => vec![0x82, high, low],
+    };
+    [&[tag], &length[..], content].concat()
+}
+
+/// Positions in the signed part of the certificate.
+const VALIDITY: usize = 4;
+const SUBJECT: usize = 5;
+const EXTENSIONS: usize = 7;
+
+/// Parses the sample certificate with one field replaced.
+fn parse_with(field: usize, replacement: &[u8]) -> Result<Certificate, BadCertificate> {
+    let whole = whole();
+    let outer = der::children(&whole, Tag::Sequence).unwrap();
+    let mut fields = der::children(outer[0], Tag::Sequence).unwrap();
+    fields[field] = replacement;
+    let signed = element(0x30, &fields.concat());
+    Certificate::from_der(&element(0x30, &[&signed[..], outer[1], outer[2]].concat()))
+}
+
 #[test]
-fn dates_are_dates() {
+fn dates_must_exist_in_the_calendar() {
     let read = |tag: u8, text: &str| {
-        let bytes = [&[tag, u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
-        time(&mut Der::new(&bytes))
+        let validity = element(0x30, &element(tag, text.as_bytes()).repeat(2));
+        parse_with(VALIDITY, &validity).map(|certificate| certificate.not_after_s)
     };
     for (tag, text, expected) in [
         (0x17, "700101000000Z", Ok(0)),
@@ -85,7 +110,9 @@ fn dates_are_dates() {
         (0x18, "20000229000000Z", Ok(951_782_400)),
         (0x18, "20000301000001Z", Ok(951_868_801)),
         (0x18, "99991231235959Z", Ok(253_402_300_799)),
-        (0x17, "7001010000Z", Err(BadCertificate::Date)),
+        (0x17, "000229000000Z", Ok(951_782_400)),
+        (0x17, "700231000000Z", Err(BadCertificate::Date)),
+        (0x18, "21000229000000Z", Err(BadCertificate::Date)),
         (0x17, "700101000000", Err(BadCertificate::Date)),
         (0x17, "701301000000Z", Err(BadCertificate::Date)),
         (0x17, "700001000000Z", Err(BadCertificate::Date)),
@@ -99,30 +126,43 @@ fn dates_are_dates() {
     }
 }
 
+/// Builds a set with one attribute, from the content bytes of its identifier and its value element.
+fn set_of(id: &[u8], value: &[u8]) -> Vec<u8> {
+    element(0x31, &element(0x30, &[element(0x06, id), value.to_vec()].concat()))
+}
+
 #[test]
-fn lengths_have_one_form_and_bounds() {
-    let next = |bytes: &[u8]| Der::new(bytes).next().map(|element| element.content.len());
-    assert_eq!(next(b"\x04\x01a"), Ok(1));
-    assert_eq!(next(&[&b"\x04\x81\x80"[..], &[0; 128]].concat()), Ok(128));
-    for bad in [
-        &b"\x04\x80"[..],
-        b"\x04\x81\x01a",
-        b"\x04\x82\0\x80a",
-        b"\x04\x85\x01\0\0\0\0",
-        b"\x1f\x01\x01a",
+fn a_subject_with_a_malformed_part_is_rejected_rather_than_shortened() {
+    let valid = set_of(&[0x55, 4, 3], b"\x0c\x01a");
+    let attribute = &valid[2..];
+    for malformed in [
+        [&valid[..], b"\x05\0"].concat(),
+        [&valid[..], b"\x31\x02\x05\0"].concat(),
+        [&valid[..], b"\x31\x80\0\0"].concat(),
+        element(0x31, &[attribute, b"\x05\0"].concat()),
+        set_of(&[0x55, 4, 3], b"\x0c\x01a\x0c\x01b"),
+        set_of(&[0x55, 4, 3], b"\x0c\x84\xff\xff\xff\xffa"),
+        set_of(&[0x55, 4, 3], b"\x1f\x0c\x01a"),
     ] {
-        assert_eq!(next(bad), Err(BadCertificate::Encoding), "{bad:?}");
-    }
-    for short in [&b""[..], b"\x04", b"\x04\x01", b"\x04\x84\xff\xff\xff\xffa"] {
-        assert_eq!(next(short), Err(BadCertificate::Short), "{short:?}");
+        let parsed = parse_with(SUBJECT, &element(0x30, &malformed));
+        assert!(parsed.is_err(), "{malformed:02x?}: {parsed:?}");
     }
 }
 
-/// Builds a name with one attribute, from the content bytes of its identifier and its value element.
-fn name_of(id: &[u8], value: &[u8]) -> Vec<u8> {
-    let element =
-        |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
-    element(0x31, &element(0x30, &[element(0x06, id), value.to_vec()].concat()))
+#[test]
+fn alternative_names_are_validated_and_limited() {
+    let count = |names: &[u8]| {
+        let value = element(0x04, &element(0x30, names));
+        let extension = element(0x30, &[element(0x06, &[0x55, 0x1d, 0x11]), value].concat());
+        let parsed = parse_with(EXTENSIONS, &element(0xa3, &element(0x30, &extension)));
+        parsed.map(|certificate| certificate.alt_names.len())
+    };
+    assert_eq!(count(&b"\x82\x01a".repeat(MAX_NAMES)), Ok(MAX_NAMES));
+    assert_eq!(count(&b"\x82\x01a".repeat(MAX_NAMES + 1)), Err(BadCertificate::Names));
+    assert_eq!(count(b"\x82\x03a\0b"), Err(BadCertificate::Encoding));
+    assert_eq!(count(b"\x87\x03abc"), Err(BadCertificate::Encoding));
+    // Tag number 2, but constructed or of another class.
+    assert_eq!(count(b"\xa2\x01a\x02\x01a"), Ok(0));
 }
 
 #[test]
@@ -148,7 +188,7 @@ fn names_are_texts_that_cannot_be_mistaken() {
         ),
         (&[], b"\x0c\x01a", Err(BadCertificate::Encoding)),
     ] {
-        let text = name::texts(&name_of(id, value)).map(|(text, _)| text);
+        let text = parse_with(SUBJECT, &element(0x30, &set_of(id, value))).map(|read| read.subject);
         assert_eq!(text, expected.map(str::to_owned), "{id:?} {value:?}");
     }
 }

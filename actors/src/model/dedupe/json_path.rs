@@ -1,8 +1,13 @@
 //! Extracts one string or integer from a JSON body without building a tree.
 
-use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use crate::model::json_lookup::Lookup;
+
+const LOOKUP: Lookup = Lookup {
+    enters_arrays: false,
+    first_duplicate_wins: false,
+    allows_invalid_names: true,
+    allows_trailing_text: false,
+};
 
 /// The maximum number of steps in a path. Recursion depth is bounded by the path, regardless of the body.
 const MAX_STEPS: usize = 32;
@@ -39,10 +44,7 @@ impl JsonPath {
     /// The body must be exactly one JSON value. If an object has duplicate names, the last wins, as in most JSON parsers,
     /// even if the rest of the path is not found in it. Arrays are not entered. Safe to call on arbitrary bytes.
     pub fn find(&self, body: &[u8]) -> Option<String> {
-        let mut json = serde_json::Deserializer::from_slice(body);
-        let found = Walk(&self.0).deserialize(&mut json).ok()?;
-        json.end().ok()?;
-        scalar(found?.get())
+        scalar(LOOKUP.raw(body, &self.0)?)
     }
 }
 
@@ -57,95 +59,4 @@ fn scalar(raw: &str) -> Option<String> {
         _other => return None,
     };
     (!text.is_empty()).then_some(text)
-}
-
-/// Finds the value at the remaining steps of a path.
-struct Walk<'p>(&'p [String]);
-
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
-    type Value = Option<&'de RawValue>;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
-        if self.0.is_empty() {
-            return <&RawValue>::deserialize(json).map(Some);
-        }
-        json.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Walk<'_> {
-    type Value = Option<&'de RawValue>;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("JSON")
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_unit<E>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        let Some((wanted, rest)) = self.0.split_first() else { return Ok(None) };
-        while let Some(is_wanted) = map.next_key_seed(Name(wanted))? {
-            if is_wanted {
-                found = map.next_value_seed(Walk(rest))?;
-            } else {
-                map.next_value::<IgnoredAny>()?;
-            }
-        }
-        Ok(found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-        while seq.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(None)
-    }
-}
-
-/// Compares a member's name with this one. It compares bytes, so a name with invalid UTF-8 is not an error.
-struct Name<'p>(&'p str);
-
-impl<'de> DeserializeSeed<'de> for Name<'_> {
-    type Value = bool;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
-        json.deserialize_bytes(self)
-    }
-}
-
-impl Visitor<'_> for Name<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_bytes<E: Error>(self, name: &[u8]) -> Result<bool, E> {
-        Ok(name == self.0.as_bytes())
-    }
-
-    fn visit_str<E: Error>(self, name: &str) -> Result<bool, E> {
-        Ok(name == self.0)
-    }
 }

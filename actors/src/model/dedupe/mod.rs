@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use json_path::{JsonPath, PATH_EXPECTED};
 
 use super::digest::sha256_hex;
+use super::header_name::is_header_name;
 
 /// The default TTL of a key: three days, the retry period of most providers.
 pub const DEFAULT_TTL_SECONDS: u64 = 259_200;
@@ -186,11 +187,6 @@ impl DedupeSpec {
         };
         Ok(DedupeRule { place, ttl_ms: self.ttl_seconds * 1_000 })
     }
-}
-
-fn is_header_name(name: &str) -> bool {
-    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    !name.is_empty() && name.bytes().all(is_token)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

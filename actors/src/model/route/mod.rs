@@ -9,11 +9,12 @@ mod path;
 mod set;
 mod spec;
 mod stored;
-mod utc;
 
 use std::net::IpAddr;
 
 use serde_json::{Map, Value, json};
+
+use super::date::rfc3339_of_ms;
 
 pub use ip_rules::{Access, IpRule, IpRuleFields, IpRules, MAX_GLOBAL_RULES, MAX_RULES};
 pub use path::{MAX_PATH_BYTES, MAX_SEGMENTS, PathPattern, segments};
@@ -47,8 +48,8 @@ impl Route {
             "ip_rules": ip_rules,
             "metadata": metadata,
             "revision": self.revision,
-            "inserted_at": utc::text(self.inserted_at_ms),
-            "updated_at": utc::text(self.updated_at_ms),
+            "inserted_at": rfc3339_of_ms(self.inserted_at_ms),
+            "updated_at": rfc3339_of_ms(self.updated_at_ms),
         })
     }
 }

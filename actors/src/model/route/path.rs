@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 
+use crate::model::percent;
+
 /// The maximum number of segments in a pattern.
 pub const MAX_SEGMENTS: usize = 32;
 /// The maximum length of a pattern, in bytes.
@@ -108,27 +110,8 @@ pub fn segments(path: &str) -> Option<Vec<Cow<'_, str>>> {
 }
 
 fn segment(raw: &str) -> Option<Cow<'_, str>> {
-    let decoded = if raw.contains('%') { Cow::Owned(decoded(raw)?) } else { Cow::Borrowed(raw) };
+    let decoded = percent::decode(raw)?;
     let is_control = |c: char| c.is_control() || c == '/';
     let is_segment = !matches!(decoded.as_ref(), "" | "." | "..") && !decoded.contains(is_control);
     is_segment.then_some(decoded)
-}
-
-fn decoded(raw: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(raw.len());
-    let mut rest = raw.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        if *first == b'%' {
-            let (digits, after) = after.split_at_checked(2)?;
-            let digit =
-                |byte: &u8| char::from(*byte).to_digit(16).and_then(|d| u8::try_from(d).ok());
-            let [high, low] = digits else { return None };
-            bytes.push(digit(high)? << 4 | digit(low)?);
-            rest = after;
-        } else {
-            bytes.push(*first);
-            rest = after;
-        }
-    }
-    String::from_utf8(bytes).ok()
 }

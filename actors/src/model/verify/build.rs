@@ -10,8 +10,9 @@ use super::presets::{Preset, Signer};
 use super::public_key::{Algorithm, MAX_PUBLIC_KEYS, PublicKeys};
 use super::secrets::{MAX_SECRETS, Secrets};
 use super::spec::{ParseName, SecretSpec, VerifySpec, VerifySpecError, VerifyType};
-use super::template::{Piece, Template, is_header_name};
+use super::template::{Piece, Template};
 use super::{CUSTOM_SCHEME, DEFAULT_TOLERANCE_SECONDS, Keys, SignatureVerifier, Verifier};
+use crate::model::header_name::is_header_name;
 
 /// The maximum number of clients that a source may list.
 const MAX_PEERS: usize = 64;

@@ -7,7 +7,7 @@ use subtle::{Choice, ConstantTimeEq};
 use super::super::peer_identity::PeerIdentity;
 use super::Reason;
 use super::request::Request;
-use super::secrets::{SecretError, from_base64, from_hex};
+use super::secrets::{SecretError, from_base64};
 
 /// The case-insensitive prefix of a token in the `Authorization` header.
 const BEARER: &[u8] = b"bearer ";
@@ -152,6 +152,6 @@ impl Peer {
 
 /// Parses a SHA-256 in hex or base64. Hex may have colons between the bytes, as tools print it.
 fn digest(text: &str) -> Result<[u8; 32], PeerError> {
-    let bytes = from_hex(&text.replace(':', "")).or_else(|| from_base64(text));
+    let bytes = hex::decode(text.replace(':', "")).ok().or_else(|| from_base64(text));
     bytes.and_then(|bytes| bytes.try_into().ok()).ok_or(PeerError::NotADigest)
 }

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 
-use sha2::{Digest, Sha256};
+use hex::FromHex;
+use percent_encoding::percent_decode;
 use subtle::ConstantTimeEq;
 
 use super::Reason;
 use super::request::Request;
-use super::secrets::write_hex;
+use crate::model::digest::sha256_hex;
 
 /// The maximum number of fields in a signed form. The field list is the only allocation that can be larger than the request
 /// itself.
@@ -29,7 +30,7 @@ pub(super) fn signed_fields<N: AsRef<[u8]>, V: AsRef<[u8]>>(
 ) -> Result<Vec<u8>, Reason> {
     let query = request.query.unwrap_or_default().as_bytes();
     if let Some((_, digest)) = fields(query).find(|(name, _)| name.as_ref() == BODY_DIGEST) {
-        let expected = write_hex(&Sha256::digest(body));
+        let expected = sha256_hex(body);
         let is_right: bool = digest.ct_eq(expected.as_bytes()).into();
         return if is_right { Ok(Vec::new()) } else { Err(Reason::NoMatch) };
     }
@@ -70,46 +71,29 @@ pub(in super::super) fn fields(text: &[u8]) -> impl Iterator<Item = Field<'_>> {
 
 /// Decodes `+` as a space and `%41` as a byte. An invalid escape is kept unchanged.
 fn decoded(text: &[u8]) -> Cow<'_, [u8]> {
-    if !text.iter().any(|byte| matches!(byte, b'+' | b'%')) {
-        return Cow::Borrowed(text);
+    if !text.contains(&b'+') {
+        return percent_decode(text).into();
     }
-    let spaced = |byte: u8| if byte == b'+' { b' ' } else { byte };
-    Cow::Owned(unescaped(text, spaced, |_| true))
+    let spaced: Vec<u8> = text.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
+    percent_decode(&spaced).collect()
 }
 
 /// Decodes the escapes of a few characters only, which is how HubSpot signs the query.
 pub(super) fn partly_unescaped(query: &str) -> Cow<'_, [u8]> {
-    if !query.contains('%') {
+    let Some((first, escapes)) = query.split_once('%') else {
         return Cow::Borrowed(query.as_bytes());
-    }
-    Cow::Owned(unescaped(query.as_bytes(), |byte| byte, |byte| b":/?@!$'()*,;".contains(&byte)))
-}
-
-fn unescaped(text: &[u8], plain: impl Fn(u8) -> u8, undone: impl Fn(u8) -> bool) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let [first, tail @ ..] = rest {
-        let escape = match tail {
-            [high, low, after @ ..] if *first == b'%' => {
-                let byte = nibble(*high).zip(nibble(*low)).map(|(high, low)| high << 4 | low);
-                byte.filter(|byte| undone(*byte)).map(|byte| (byte, after))
-            }
-            _ => None,
-        };
-        let (byte, after) = escape.unwrap_or((plain(*first), tail));
+    };
+    let mut bytes = first.as_bytes().to_vec();
+    for part in escapes.split('%').map(str::as_bytes) {
+        let decoded = part.split_at_checked(2).and_then(|(digits, rest)| {
+            let [byte] = <[u8; 1]>::from_hex(digits).ok()?;
+            b":/?@!$'()*,;".contains(&byte).then_some((byte, rest))
+        });
+        let (byte, rest) = decoded.unwrap_or((b'%', part));
         bytes.push(byte);
-        rest = after;
+        bytes.extend_from_slice(rest);
     }
-    bytes
-}
-
-pub(super) const fn nibble(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        b'A'..=b'F' => Some(digit - b'A' + 10),
-        _ => None,
-    }
+    Cow::Owned(bytes)
 }
 
 #[cfg(test)]

@@ -42,8 +42,8 @@ pub use secrets::{MAX_SECRETS, SecretError, Secrets};
 pub use signature::MAX_CANDIDATES;
 pub use spec::{ParseName, SecretSpec, TextsSpec, VerifySpec, VerifySpecError, VerifyType};
 pub use template::{Piece, Template, TemplateError};
-pub use timestamp::rfc3339_unix_s;
 
+pub use super::date::rfc3339_unix_s;
 use super::envelope::{VerificationStatus, VerificationTerm};
 
 /// The HMAC verifier's name in stored hooks. It is the module atom of Ankusa's Elixir implementation, for compatibility.

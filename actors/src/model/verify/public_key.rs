@@ -19,7 +19,6 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde::{Deserialize, Serialize};
 
 use super::descriptor::Encoding;
-use super::secrets::from_hex;
 
 /// The maximum number of public keys per source.
 pub const MAX_PUBLIC_KEYS: usize = 8;
@@ -164,7 +163,7 @@ impl fmt::Debug for PublicKeys {
 pub(super) fn signatures(candidates: &[&[u8]], encoding: Encoding) -> Vec<Vec<u8>> {
     let short = candidates.iter().filter(|text| text.len() <= MAX_SIGNATURE_TEXT_BYTES);
     let decoded = short.filter_map(|text| match encoding {
-        Encoding::Hex => from_hex(std::str::from_utf8(text).ok()?),
+        Encoding::Hex => hex::decode(text).ok(),
         Encoding::Base64 => BASE64.decode(text).ok(),
     });
     decoded.filter(|signature| !signature.is_empty()).take(MAX_SIGNATURES).collect()
@@ -178,7 +177,7 @@ fn key_bytes(text: &str) -> Result<Vec<u8>, PublicKeyError> {
     }
     let bytes = match text.strip_prefix("-----BEGIN ") {
         Some(pem) => pem_bytes(pem)?,
-        None => from_hex(text).or_else(|| BASE64.decode(text).ok()),
+        None => hex::decode(text).ok().or_else(|| BASE64.decode(text).ok()),
     };
     bytes.ok_or(PublicKeyError::NotEncoded)
 }

@@ -10,7 +10,6 @@ use sha1::Sha1;
 use sha2::{Sha256, Sha512};
 
 use super::descriptor::{Encoding, HashFunction, SecretDecode};
-use super::form::nibble;
 
 /// The maximum number of secrets per source. Each secret is tried for every hook that the earlier ones do not match.
 pub const MAX_SECRETS: usize = 8;
@@ -107,7 +106,7 @@ impl Key {
                 decoded.as_slice()
             }
             SecretDecode::Hex => {
-                decoded = from_hex(secret).ok_or(SecretError::NotHex)?;
+                decoded = hex::decode(secret).map_err(|_| SecretError::NotHex)?;
                 decoded.as_slice()
             }
         };
@@ -156,12 +155,11 @@ pub(super) struct Written {
 
 impl Written {
     fn hex(digest: &[u8]) -> Self {
-        let digit = |nibble: u8| if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };
         let mut text = [0; MAX_WRITTEN_BYTES];
-        for (pair, byte) in text.chunks_exact_mut(2).zip(digest) {
-            pair.copy_from_slice(&[digit(byte >> 4), digit(byte & 0xf)]);
-        }
-        Self { text, len: (digest.len() * 2).min(MAX_WRITTEN_BYTES) }
+        let len = digest.len() * 2;
+        // The buffer fits every digest: see `MAX_WRITTEN_BYTES`.
+        let encoded = text.get_mut(..len).and_then(|text| hex::encode_to_slice(digest, text).ok());
+        Self { text, len: encoded.map_or(0, |()| len) }
     }
 
     fn base64(digest: &[u8]) -> Self {
@@ -176,19 +174,7 @@ impl Written {
     }
 }
 
-/// A SHA-256 in lower-case hex.
-pub(super) fn write_hex(digest: &[u8]) -> Written {
-    Written::hex(digest)
-}
-
 /// Decodes base64 with the standard alphabet and canonical padding.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
-}
-
-/// Decodes upper- or lower-case hex.
-pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let (pairs, rest) = text.as_bytes().as_chunks();
-    let byte = |[high, low]: &[u8; 2]| Some(nibble(*high)? << 4 | nibble(*low)?);
-    if rest.is_empty() { pairs.iter().map(byte).collect() } else { None }
 }

@@ -1,5 +1,7 @@
 //! The signed text, as a template that each request fills in.
 
+use crate::model::header_name::is_header_name;
+
 /// The maximum number of parts in a signed text. The bound lets them be collected without a heap allocation.
 pub(super) const MAX_PARTS: usize = 32;
 
@@ -138,10 +140,4 @@ impl Piece {
             | Self::Form => 1,
         }
     }
-}
-
-/// Whether a request can carry a header of this name (a token of RFC 9110).
-pub(super) fn is_header_name(name: &str) -> bool {
-    !name.is_empty()
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }

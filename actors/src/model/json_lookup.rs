@@ -1,0 +1,153 @@
+//! Finds one value in a JSON body without building a tree. Recursion depth is bounded by the path, regardless of the body.
+
+use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+/// The rules of a lookup. Dedupe keys and lanes are stored, so a caller's rules must not change between releases.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lookup {
+    /// Whether a step can be an array index: digits without a leading zero.
+    pub(super) enters_arrays: bool,
+    /// Whether the first of several members with one name is used. Otherwise the last is, as in most JSON parsers. The
+    /// member is chosen even if it does not contain the rest of the path.
+    pub(super) first_duplicate_wins: bool,
+    /// Whether an object on the path may have member names that are not valid Unicode.
+    pub(super) allows_invalid_names: bool,
+    /// Whether text may follow the body's first JSON value.
+    pub(super) allows_trailing_text: bool,
+}
+
+impl Lookup {
+    /// Returns the JSON text at `path`, or `None` if there is none or the body is not JSON. Safe on arbitrary bytes.
+    pub(super) fn raw<'b>(self, body: &'b [u8], path: &[impl AsRef<str>]) -> Option<&'b str> {
+        let mut json = serde_json::Deserializer::from_slice(body);
+        let found = Walk { lookup: self, path }.deserialize(&mut json).ok()??;
+        (self.allows_trailing_text || json.end().is_ok()).then_some(found.get())
+    }
+
+    /// Returns the string, number or boolean at `path`.
+    pub(super) fn scalar(self, body: &[u8], path: &[impl AsRef<str>]) -> Option<Value> {
+        let raw = self.raw(body, path).filter(|raw| !raw.starts_with(['{', '[', 'n']))?;
+        serde_json::from_str(raw).ok()
+    }
+}
+
+/// Finds the value at the remaining steps of a path.
+struct Walk<'p, S> {
+    lookup: Lookup,
+    path: &'p [S],
+}
+
+impl<'de, S: AsRef<str>> DeserializeSeed<'de> for Walk<'_, S> {
+    type Value = Option<&'de RawValue>;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
+        if self.path.is_empty() {
+            return <&RawValue>::deserialize(json).map(Some);
+        }
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de, S: AsRef<str>> Visitor<'de> for Walk<'_, S> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_unit<E>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let Self { lookup, path } = self;
+        let Some((step, path)) = path.split_first() else { return Ok(None) };
+        let mut found = None;
+        while let Some(is_match) = map.next_key_seed(NameEquals { lookup, name: step.as_ref() })? {
+            if is_match && !(lookup.first_duplicate_wins && found.is_some()) {
+                found = Some(map.next_value_seed(Walk { lookup, path })?);
+            } else {
+                map.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(found.flatten())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+        let Self { lookup, path } = self;
+        let Some((step, path)) = path.split_first() else { return Ok(None) };
+        let mut found = None;
+        if let Some(index) = array_index(step.as_ref()).filter(|_| lookup.enters_arrays) {
+            for _ in 0..index {
+                if seq.next_element::<IgnoredAny>()?.is_none() {
+                    return Ok(None);
+                }
+            }
+            found = seq.next_element_seed(Walk { lookup, path })?.flatten();
+        }
+        while seq.next_element::<IgnoredAny>()?.is_some() {}
+        Ok(found)
+    }
+}
+
+fn array_index(step: &str) -> Option<usize> {
+    let is_canonical = step == "0" || !step.starts_with(['0', '+']);
+    step.parse().ok().filter(|_| is_canonical)
+}
+
+/// Compares a member's name with `name` without copying it.
+struct NameEquals<'p> {
+    lookup: Lookup,
+    name: &'p str,
+}
+
+impl<'de> DeserializeSeed<'de> for NameEquals<'_> {
+    type Value = bool;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
+        if self.lookup.allows_invalid_names {
+            json.deserialize_bytes(self)
+        } else {
+            json.deserialize_str(self)
+        }
+    }
+}
+
+impl Visitor<'_> for NameEquals<'_> {
+    type Value = bool;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a name")
+    }
+
+    fn visit_bytes<E: Error>(self, name: &[u8]) -> Result<bool, E> {
+        Ok(name == self.name.as_bytes())
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<bool, E> {
+        Ok(name == self.name)
+    }
+}
