@@ -38,7 +38,7 @@ impl Archive {
     }
 
     /// Whether a segment that starts at `first_seq` is catalogued or being uploaded, and whether it has this key.
-    pub(super) fn known_as(
+    pub(super) fn lookup_segment(
         &self,
         first_seq: Seq,
         key: &str,

@@ -12,7 +12,7 @@ use crate::model::archive::{Day, Directory, SegmentName, decode_hook};
 use crate::model::ids::HookId;
 
 /// Requests in flight together commit in any order. Segments with ids this close in time are searched too.
-const DISORDER_MS: u64 = 3_000;
+const MAX_REORDER_MS: u64 = 3_000;
 
 /// The most segments searched on each side of the likeliest one.
 const MAX_NEIGHBOURS: usize = 32;
@@ -85,8 +85,8 @@ impl Archive {
                 match probe {
                     Probe::Found(hook) => return Ok(Some(*hook)),
                     Probe::Absent(min, max)
-                        if min.at_ms() > id.at_ms() + DISORDER_MS
-                            || id.at_ms() > max.at_ms() + DISORDER_MS =>
+                        if min.at_ms() > id.at_ms() + MAX_REORDER_MS
+                            || id.at_ms() > max.at_ms() + MAX_REORDER_MS =>
                     {
                         break;
                     }

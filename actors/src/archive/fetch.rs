@@ -103,7 +103,8 @@ impl ArchiveHandle {
             return found(hook);
         }
         if let Some(archive) = &self.archive
-            && let Some(Some(hook)) = errors.ok(in_time(archive.catalogued(id, usize::MAX)).await)
+            && let Some(Some(hook)) =
+                errors.ok(with_deadline(archive.catalogued(id, usize::MAX)).await)
         {
             return found(hook);
         }
@@ -112,7 +113,7 @@ impl ArchiveHandle {
             return found(hook);
         }
         if let Some(archive) = &self.archive
-            && let Some(Some(hook)) = errors.ok(in_time(archive.scan_days(id)).await)
+            && let Some(Some(hook)) = errors.ok(with_deadline(archive.scan_days(id)).await)
         {
             return found(hook);
         }
@@ -193,7 +194,7 @@ fn find_in(page: &[(Seq, Bytes)], id: HookId) -> Result<Option<FoundHook>, Archi
     errors.not_found()
 }
 
-async fn in_time<T>(
+async fn with_deadline<T>(
     search: impl Future<Output = Result<T, ArchiveError>>,
 ) -> Result<T, ArchiveError> {
     let timed_out = ArchiveError::Interrupted("the search in the object store timed out");

@@ -106,7 +106,7 @@ impl Archive {
         Listed { name, bytes }: &Listed,
     ) -> Result<Adopted, ArchiveError> {
         let (key, index_key) = (name.key(), name.index_key());
-        if let Some(known) = self.known_as(name.first, &key)? {
+        if let Some(known) = self.lookup_segment(name.first, &key)? {
             return Ok(known);
         }
         let mut index = self.bucket.index(&index_key).await?;
@@ -119,7 +119,7 @@ impl Archive {
             return Err(ArchiveError::corrupt(&key, FormatError::Truncated));
         }
         let settles =
-            self.settled_by(&index, name.first, name.last.min(compactor.mark.get())).await?;
+            self.hooks_archived_in(&index, name.first, name.last.min(compactor.mark.get())).await?;
         if !settles.is_empty() {
             // Clearing these obligations may delete the only other copy, so every byte is verified first.
             index = self.bucket.check_index(name, self.bucket.segment(&key).await?, index).await?;
@@ -131,7 +131,7 @@ impl Archive {
 
     /// Returns the unarchived local hooks that `index` lists under the same seq and id. Another node's segment has the same
     /// seqs with other ids, and settles nothing.
-    async fn settled_by(
+    async fn hooks_archived_in(
         &self,
         index: &Index,
         first: Seq,

@@ -67,7 +67,7 @@ impl Archive {
         self.bucket.delete(&row.key).await?;
         self.bucket.delete(&row.idx_key).await?;
         match SegmentName::parse(&row.key).and_then(|name| name.directory()) {
-            Some(directory) if self.was_last(row, &directory).await? => {
+            Some(directory) if self.is_directory_empty(row, &directory).await? => {
                 self.bucket.delete(&directory.manifest_key()).await
             }
             Some(_) | None => Ok(()),
@@ -75,7 +75,7 @@ impl Archive {
     }
 
     /// Whether the directory has no segment left. The listing is skipped while the next catalogue row proves otherwise.
-    async fn was_last(
+    async fn is_directory_empty(
         &self,
         row: &SegmentRow,
         directory: &Directory,

@@ -77,13 +77,13 @@ impl Verifier<'_> {
     /// Records a corrupt object, and passes any other error on.
     fn check<T>(&self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
         if let Err(ArchiveError::Corrupt { key, reason }) = result {
-            self.bad(key, reason);
+            self.report_bad(key, reason);
             return Ok(None);
         }
         result.map(Some)
     }
 
-    fn bad(&self, key: String, reason: FormatError) {
+    fn report_bad(&self, key: String, reason: FormatError) {
         self.report
             .send_modify(|report| report.bad.push(BadObject { key, reason: reason.as_str() }));
     }
@@ -128,7 +128,7 @@ impl Verifier<'_> {
                 self.check(bucket.manifest(directory).await)?;
             }
         } else if self.check(manifest)?.is_some_and(|found| all_intact && found != expected) {
-            self.bad(directory.manifest_key(), FormatError::ManifestMismatch);
+            self.report_bad(directory.manifest_key(), FormatError::ManifestMismatch);
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Verifier<'_> {
         // An object that was replaced by another valid segment differs from the digest in the catalogue.
         let recorded = row.and_then(|row| row.sha256);
         if recorded.is_some() && recorded != segment.sha256 {
-            self.bad(key, FormatError::ShaMismatch);
+            self.report_bad(key, FormatError::ShaMismatch);
             return Ok(None);
         }
         let (hooks, format) = (segment.frames.len() as u64, segment.format);

@@ -56,25 +56,25 @@ impl Batch {
     }
 
     pub fn put(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
-        let (key, value) = (self.keep(key), self.keep(value));
+        let (key, value) = (self.copy_to_arena(key), self.copy_to_arena(value));
         self.ops.push(Op::Put { cf, key, value: Value::Inline(value) });
     }
 
     /// Puts an encoded value without copying it.
     pub fn put_shared(&mut self, cf: Cf, key: &[u8], value: Bytes) {
-        let key = self.keep(key);
+        let key = self.copy_to_arena(key);
         self.shared_bytes += value.len();
         self.ops.push(Op::Put { cf, key, value: Value::Shared(value) });
     }
 
     /// Puts a value that `write` appends directly to the arena, to save a copy.
-    pub(in crate::model) fn put_written(
+    pub(in crate::model) fn put_with(
         &mut self,
         cf: Cf,
         key: &[u8],
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        let key = self.keep(key);
+        let key = self.copy_to_arena(key);
         let start = self.arena.len();
         write(&mut self.arena);
         let value = start..self.arena.len();
@@ -82,17 +82,17 @@ impl Batch {
     }
 
     pub fn delete(&mut self, cf: Cf, key: &[u8]) {
-        let key = self.keep(key);
+        let key = self.copy_to_arena(key);
         self.ops.push(Op::Delete { cf, key });
     }
 
     /// Adds a merge operand. Counters change only through the op builders of [`super::ops`].
     pub(in crate::model) fn merge(&mut self, cf: Cf, key: &[u8], operand: &[u8]) {
-        let (key, operand) = (self.keep(key), self.keep(operand));
+        let (key, operand) = (self.copy_to_arena(key), self.copy_to_arena(operand));
         self.ops.push(Op::Merge { cf, key, operand });
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> Range<usize> {
+    fn copy_to_arena(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.arena.len();
         self.arena.extend_from_slice(bytes);
         start..self.arena.len()
@@ -120,7 +120,7 @@ impl Batch {
     }
 
     pub fn changes(&self) -> impl Iterator<Item = Change<'_>> {
-        // `keep` created these ranges in this arena, which only grows, so they are in bounds.
+        // `copy_to_arena` created these ranges in this arena, which only grows, so they are in bounds.
         let at = |range: &Range<usize>| self.arena.get(range.clone()).unwrap_or_default();
         self.ops.iter().map(move |op| match op {
             Op::Put { cf, key, value: Value::Inline(value) } => {
@@ -147,7 +147,7 @@ mod tests {
         batch.put(Cf::Default, b"k", b"v");
         batch.put_shared(Cf::Hooks, b"h", Bytes::from_static(b"hook"));
         batch.merge(Cf::Counters, b"c", b"1");
-        batch.put_written(Cf::Deliveries, b"r", |out| out.extend_from_slice(b"row"));
+        batch.put_with(Cf::Deliveries, b"r", |out| out.extend_from_slice(b"row"));
         batch.delete(Cf::Index, b"d");
         let changes: Vec<_> = batch.changes().collect();
         assert_eq!(

@@ -150,7 +150,7 @@ struct RowFields<'a> {
 
 impl RowFields<'_> {
     fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
-        version.begin(KIND, out);
+        version.write_prefix(KIND, out);
         let optional = [self.lane.is_some(), self.replay.is_some(), self.source_id.is_some()];
         let optional = optional.into_iter().filter(|is_there| *is_there).count();
         TermWriter::versioned(out).map(6 + optional + self.unknown.len(), |map| {

@@ -82,7 +82,7 @@ impl Envelope {
 
     /// Appends the encoded envelope to `out`.
     pub fn encode_into(&self, version: ValueVersion, out: &mut Vec<u8>) {
-        version.begin(KIND, out);
+        version.write_prefix(KIND, out);
         TermWriter::versioned(out).map(13 + usize::from(self.query.is_some()), |map| {
             map.key("body").binary(&self.body);
             map.key("content_type").optional_binary(self.content_type.as_deref());

@@ -174,19 +174,19 @@ fn le_u64(bytes: &[u8]) -> Option<u64> {
 fn has_duplicates<'k, 'a: 'k>(keys: impl Iterator<Item = &'k Term<'a>> + Clone) -> bool {
     let atom = |key: &'k Term<'a>| key.as_atom().map(str::as_bytes);
     let binary = |key: &'k Term<'a>| key.as_binary();
-    if rising(keys.clone().map(atom)) || rising(keys.clone().map(binary)) {
+    if is_ascending(keys.clone().map(atom)) || is_ascending(keys.clone().map(binary)) {
         return false;
     }
     let names: Option<Vec<_>> = keys.clone().map(atom).collect();
     if let Some(mut names) = names.or_else(|| keys.clone().map(binary).collect()) {
         names.sort_unstable();
-        return !rising(names.into_iter().map(Some));
+        return !is_ascending(names.into_iter().map(Some));
     }
     let mut seen = BTreeSet::new();
     !keys.map(Term::canonical).all(|key| seen.insert(key))
 }
 
 /// Whether all names are `Some` and strictly ascending. Always true for a single item.
-fn rising<'k>(names: impl Iterator<Item = Option<&'k [u8]>>) -> bool {
+fn is_ascending<'k>(names: impl Iterator<Item = Option<&'k [u8]>>) -> bool {
     names.is_sorted_by(|one, next| one.is_some() && one < next)
 }

@@ -20,7 +20,7 @@ pub const MAX_FILL_NS: u64 = 366 * 86_400 * SECOND_NS;
 pub struct Rate(NonZeroU64);
 
 impl Rate {
-    const PARTS: u64 = 1_000_000;
+    const MILLIONTHS: u64 = 1_000_000;
 
     /// One millionth per second.
     pub const MIN: Self = Self(NonZeroU64::MIN);
@@ -41,24 +41,24 @@ impl Rate {
     }
 
     pub fn whole(per_second: u64) -> Option<Self> {
-        per_second.checked_mul(Self::PARTS).and_then(Self::from_millionths)
+        per_second.checked_mul(Self::MILLIONTHS).and_then(Self::from_millionths)
     }
 
     /// Returns the rate per second, if it is an integer.
     pub fn as_whole(self) -> Option<u64> {
-        (self.0.get().is_multiple_of(Self::PARTS)).then(|| self.0.get() / Self::PARTS)
+        (self.0.get().is_multiple_of(Self::MILLIONTHS)).then(|| self.0.get() / Self::MILLIONTHS)
     }
 
     /// Returns the rate per second. Exact below 9e9.
     pub fn as_f64(self) -> f64 {
         // Six decimal places always parse back to the same millionths.
-        let (whole, parts) = (self.0.get() / Self::PARTS, self.0.get() % Self::PARTS);
+        let (whole, parts) = (self.0.get() / Self::MILLIONTHS, self.0.get() % Self::MILLIONTHS);
         format!("{whole}.{parts:06}").parse().unwrap_or(f64::MAX)
     }
 
     /// Returns the time for `units` at this rate, in nanoseconds, rounded up and saturating.
     fn time_ns(self, units: u64) -> u64 {
-        let parts = u128::from(units) * u128::from(Self::PARTS) * u128::from(SECOND_NS);
+        let parts = u128::from(units) * u128::from(Self::MILLIONTHS) * u128::from(SECOND_NS);
         u64::try_from(parts.div_ceil(u128::from(self.0.get()))).unwrap_or(u64::MAX)
     }
 }
@@ -131,7 +131,7 @@ pub fn retry_after_s(wait_ns: u64) -> u32 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {
     state: u64,
-    promised: u64,
+    reserved: u64,
 }
 
 impl Bucket {
@@ -140,9 +140,9 @@ impl Bucket {
     /// # Errors
     /// No unit is available. The error is the wait in nanoseconds, assuming that no reservation is released.
     pub fn promise(&mut self, limit: &Gcra, now_ns: u64) -> Result<(), u64> {
-        let cost = limit.unit_ns.saturating_mul(self.promised.saturating_add(1));
+        let cost = limit.unit_ns.saturating_mul(self.reserved.saturating_add(1));
         limit.take(self.state, now_ns, cost)?;
-        self.promised += 1;
+        self.reserved += 1;
         Ok(())
     }
 
@@ -154,12 +154,12 @@ impl Bucket {
 
     /// Releases a reserved unit without charging it.
     pub fn release(&mut self) {
-        self.promised = self.promised.saturating_sub(1);
+        self.reserved = self.reserved.saturating_sub(1);
     }
 
     /// Whether the bucket is full and has no reservations, and so equals a new one.
     pub const fn is_idle(&self, now_ns: u64) -> bool {
-        self.promised == 0 && self.state <= now_ns
+        self.reserved == 0 && self.state <= now_ns
     }
 }
 

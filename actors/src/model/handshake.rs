@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::verify::{
     HashFunction, MAX_SECRETS, SecretDecode, SecretSpec, Secrets, Tokens, VerifySpec,
-    VerifySpecError, VerifyType, fields, refuse,
+    VerifySpecError, VerifyType, fields, invalid_key,
 };
 
 /// The maximum length of an echoed request value, in bytes.
@@ -111,11 +111,11 @@ impl HandshakeSpec {
     pub fn build(&self, verify: &VerifySpec) -> Result<Handshake, VerifySpecError> {
         let name = self.kind.as_str();
         if self.verify_token.is_some() && self.kind != HandshakeType::Meta {
-            return refuse("verify_token", format!("has no effect with type {name}"));
+            return invalid_key("verify_token", format!("has no effect with type {name}"));
         }
         let needs = |kind: VerifyType| {
             let sentence = format!("{name} needs verify.type {}", kind.as_str());
-            if verify.kind == kind { Ok(()) } else { refuse("type", sentence) }
+            if verify.kind == kind { Ok(()) } else { invalid_key("type", sentence) }
         };
         match self.kind {
             HandshakeType::Discord => needs(VerifyType::Discord).map(|()| Handshake::Discord),
@@ -127,7 +127,7 @@ impl HandshakeSpec {
                 let secrets = verify.secret.as_ref().map_or(&[][..], SecretSpec::as_slice);
                 Secrets::new(secrets, SecretDecode::Raw, HashFunction::Sha256)
                     .map(Handshake::TwitterCrc)
-                    .or_else(|(_, why)| refuse("type", format!("{name}: verify.secret {why}")))
+                    .or_else(|(_, why)| invalid_key("type", format!("{name}: verify.secret {why}")))
             }
         }
     }
@@ -135,14 +135,14 @@ impl HandshakeSpec {
     fn tokens(&self) -> Result<Tokens, VerifySpecError> {
         let name = "verify_token";
         let Some(spec) = &self.verify_token else {
-            return refuse(name, "is required with type meta");
+            return invalid_key(name, "is required with type meta");
         };
         let count = spec.as_slice().len();
         if count == 0 || count > MAX_SECRETS {
-            return refuse(name, format!("must be 1 to {MAX_SECRETS} tokens, got {count}"));
+            return invalid_key(name, format!("must be 1 to {MAX_SECRETS} tokens, got {count}"));
         }
         Tokens::new(spec.as_slice())
-            .or_else(|(index, why)| refuse(spec.key(name, index), why.to_string()))
+            .or_else(|(index, why)| invalid_key(spec.key(name, index), why.to_string()))
     }
 }
 
@@ -307,17 +307,17 @@ impl ResponseSpec {
         if !(200..=299).contains(&self.status) {
             let sentence =
                 format!("must be 200 to 299, got {}: the hook was accepted", self.status);
-            return refuse("status", sentence);
+            return invalid_key("status", sentence);
         }
         if self.body.len() > MAX_RESPONSE_BYTES {
-            return refuse("body", format!("must be at most {MAX_RESPONSE_BYTES} bytes"));
+            return invalid_key("body", format!("must be at most {MAX_RESPONSE_BYTES} bytes"));
         }
         if matches!(self.status, 204 | 205) && !self.body.is_empty() {
-            return refuse("body", format!("must be empty with status {}", self.status));
+            return invalid_key("body", format!("must be empty with status {}", self.status));
         }
         let content_type = self.content_type.as_deref().unwrap_or(TEXT);
         if content_type.is_empty() || !content_type.bytes().all(is_printable) {
-            return refuse("content_type", "must be a media type, as in text/plain");
+            return invalid_key("content_type", "must be a media type, as in text/plain");
         }
         Ok(Response {
             status: self.status,

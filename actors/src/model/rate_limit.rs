@@ -93,29 +93,29 @@ fn hooks(rate: Rate, burst: u64) -> Result<Gcra, LimitError> {
     if Rate::whole(MAX_HOOKS).is_none_or(|most| rate > most) {
         return Err(LimitError::new("rate", format!("must be <= {MAX_HOOKS}")));
     }
-    whole("burst", burst, 1, MAX_HOOKS)?;
-    Gcra::of_ones(rate, burst).ok_or_else(|| slow("burst"))
+    check_range("burst", burst, 1, MAX_HOOKS)?;
+    Gcra::of_ones(rate, burst).ok_or_else(|| refill_too_slow("burst"))
 }
 
 fn bytes(rate: u64, burst: u64, max_body_bytes: u64) -> Result<Gcra, LimitError> {
-    whole("bytes_rate", rate, 1, MAX_BYTES_RATE)?;
-    whole("bytes_burst", burst, 1, MAX_BYTES_BURST)?;
+    check_range("bytes_rate", rate, 1, MAX_BYTES_RATE)?;
+    check_range("bytes_burst", burst, 1, MAX_BYTES_BURST)?;
     if burst < max_body_bytes {
         let text = format!("must be >= http.max_body_bytes ({max_body_bytes}), got {burst}");
         return Err(LimitError::new("bytes_burst", text));
     }
-    let rate = Rate::whole(rate).ok_or_else(|| slow("bytes_rate"))?;
-    Gcra::of_many(rate, burst).ok_or_else(|| slow("bytes_burst"))
+    let rate = Rate::whole(rate).ok_or_else(|| refill_too_slow("bytes_rate"))?;
+    Gcra::of_many(rate, burst).ok_or_else(|| refill_too_slow("bytes_burst"))
 }
 
-fn whole(field: &'static str, got: u64, min: u64, max: u64) -> Result<(), LimitError> {
+fn check_range(field: &'static str, got: u64, min: u64, max: u64) -> Result<(), LimitError> {
     if (min..=max).contains(&got) {
         return Ok(());
     }
     Err(LimitError::new(field, format!("must be {min} to {max}, got {got}")))
 }
 
-fn slow(field: &'static str) -> LimitError {
+fn refill_too_slow(field: &'static str) -> LimitError {
     let days = MAX_FILL_NS / 86_400_000_000_000;
     LimitError::new(field, format!("takes longer than {days} days to refill at this rate"))
 }
@@ -143,7 +143,7 @@ impl TenantLimit {
     /// The invalid field and the reason.
     pub fn limits(&self, max_body_bytes: u64) -> Result<Limits, LimitError> {
         if let Some(percent) = self.overload_share_percent {
-            whole("overload_share_percent", u64::from(percent), 1, 100)?;
+            check_range("overload_share_percent", u64::from(percent), 1, 100)?;
         }
         self.limit.limits(max_body_bytes)
     }

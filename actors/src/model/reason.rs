@@ -23,7 +23,7 @@ pub enum ReasonClass {
 }
 
 /// The message prefixes of each class, as written by this implementation and by the Elixir one.
-const BEGINNINGS: [(ReasonClass, &[&str]); 6] = [
+const PREFIXES: [(ReasonClass, &[&str]); 6] = [
     (ReasonClass::SourceGone, &["source gone: ", "{:source_gone,"]),
     (ReasonClass::SinkGone, &["sink gone: ", "{:sink_gone,"]),
     (ReasonClass::Disabled, &["source disabled: ", "sink disabled: "]),
@@ -73,7 +73,7 @@ impl ReasonClass {
     /// Classifies the stored reason of a dead row.
     pub fn of(reason: &str) -> Self {
         let begins = |(_, with): &(Self, &[&str])| with.iter().any(|text| reason.starts_with(text));
-        BEGINNINGS.into_iter().find(begins).map_or(Self::Sink, |(class, _)| class)
+        PREFIXES.into_iter().find(begins).map_or(Self::Sink, |(class, _)| class)
     }
 }
 

@@ -18,7 +18,7 @@ use super::verify::{Tokens, Verifier, fields};
 pub const MAX_NAMES: usize = 64;
 
 /// The `drop_query` entry that matches every parameter.
-const WHOLE_QUERY: &str = "*";
+const ALL_PARAMETERS: &str = "*";
 
 /// Headers that neither `drop` nor `hash` applies to. The body cannot be read without the first, and the second lists the
 /// headers that must not be forwarded.
@@ -108,7 +108,7 @@ fn list_errors(drop: &[String], hash: &[String], drop_query: &[String]) -> Vec<S
     check("drop", drop, "complete header", is_exact_header);
     check("hash", hash, "complete header", is_exact_header);
     check("drop_query", drop_query, "complete parameter", |name| {
-        name == WHOLE_QUERY || !(name.is_empty() || name.contains('*'))
+        name == ALL_PARAMETERS || !(name.is_empty() || name.contains('*'))
     });
     errors
 }
@@ -182,7 +182,7 @@ impl StoredHeaders {
 
     /// Returns the query string to store, or `None` if nothing is left. The remaining parameters keep their bytes.
     pub fn query(&self, query: &str) -> Option<String> {
-        if contains(&self.drop_query, WHOLE_QUERY.as_bytes()) {
+        if contains(&self.drop_query, ALL_PARAMETERS.as_bytes()) {
             return None;
         }
         let is_dropped = |pair: &str| {

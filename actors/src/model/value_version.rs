@@ -12,7 +12,7 @@ pub enum ValueVersion {
 
 impl ValueVersion {
     /// Appends the prefix to `out`. The term follows, with its own version byte.
-    pub(super) fn begin(self, kind: [u8; 2], out: &mut Vec<u8>) {
+    pub(super) fn write_prefix(self, kind: [u8; 2], out: &mut Vec<u8>) {
         match self {
             Self::V0 => {}
             Self::V1 => {

@@ -103,7 +103,7 @@ impl Board {
             last_failure: None,
             since: Instant::now(),
         };
-        let at = rows.place_below(parent);
+        let at = rows.index_after_descendants(parent);
         rows.order.insert(at, Arc::clone(id));
         rows.by_id.insert(Arc::clone(id), Row { report, starts: 0, crash });
     }
@@ -148,15 +148,15 @@ impl Board {
 
 impl Rows {
     /// The index after all existing descendants of `parent`.
-    fn place_below(&self, parent: &Arc<str>) -> usize {
+    fn index_after_descendants(&self, parent: &Arc<str>) -> usize {
         let Some(parent_at) = self.order.iter().position(|id| id == parent) else {
             return self.order.len();
         };
         let below = self.order.iter().skip(parent_at + 1);
-        parent_at + 1 + below.take_while(|id| self.hangs_from(id, parent)).count()
+        parent_at + 1 + below.take_while(|id| self.is_descendant(id, parent)).count()
     }
 
-    fn hangs_from(&self, id: &Arc<str>, ancestor: &Arc<str>) -> bool {
+    fn is_descendant(&self, id: &Arc<str>, ancestor: &Arc<str>) -> bool {
         let mut at = Arc::clone(id);
         while let Some(row) = self.by_id.get(&at) {
             if row.report.parent == *ancestor {

@@ -141,11 +141,11 @@ impl ChildSpec {
                 Ok(Running { cell, task })
             })
         };
-        let crash = crasher(slot.clone());
+        let crash = crash_fn(slot.clone());
         Self { id: Arc::from(id), shutdown, strategy, start: Box::new(start), crash }
     }
 }
 
-fn crasher<M: Message + Crash>(slot: Slot<M>) -> CrashFn {
+fn crash_fn<M: Message + Crash>(slot: Slot<M>) -> CrashFn {
     Arc::new(move || slot.get().is_some_and(|actor| actor.cast(M::crash()).is_ok()))
 }

@@ -12,32 +12,36 @@ use super::Slot;
 
 pub struct Doorbell<M: Message> {
     slot: Slot<M>,
-    rung: Arc<AtomicBool>,
+    is_pending: Arc<AtomicBool>,
     message: fn() -> M,
 }
 
 impl<M: Message> Doorbell<M> {
     pub fn new(slot: &Slot<M>, message: fn() -> M) -> Self {
-        Self { slot: slot.clone(), rung: Arc::default(), message }
+        Self { slot: slot.clone(), is_pending: Arc::default(), message }
     }
 
     /// Sends the wake-up, unless one is already pending.
     pub fn ring(&self) {
-        if !self.rung.swap(true, Ordering::AcqRel) && !self.slot.cast((self.message)()) {
-            self.rung.store(false, Ordering::Release);
+        if !self.is_pending.swap(true, Ordering::AcqRel) && !self.slot.cast((self.message)()) {
+            self.is_pending.store(false, Ordering::Release);
         }
     }
 
     /// Rearms the signal. The actor calls it before it checks for work, and when it starts, because a predecessor may
     /// have died with the wake-up unread.
     pub fn answered(&self) {
-        self.rung.store(false, Ordering::Release);
+        self.is_pending.store(false, Ordering::Release);
     }
 }
 
 impl<M: Message> Clone for Doorbell<M> {
     fn clone(&self) -> Self {
-        Self { slot: self.slot.clone(), rung: Arc::clone(&self.rung), message: self.message }
+        Self {
+            slot: self.slot.clone(),
+            is_pending: Arc::clone(&self.is_pending),
+            message: self.message,
+        }
     }
 }
 

@@ -17,7 +17,7 @@ struct Incarnation {
 }
 
 /// Returns the running incarnations that `times` lookups find.
-fn look(current: &Current<Incarnation>, times: usize) -> Vec<usize> {
+fn lookups(current: &Current<Incarnation>, times: usize) -> Vec<usize> {
     let running =
         |actor: &Incarnation| (!actor.ended.load(Ordering::Acquire)).then_some(actor.number);
     (0..times).filter_map(|_| current.with(running)).collect()
@@ -48,7 +48,7 @@ fn a_caller_never_gets_an_earlier_incarnation_than_before_nor_one_whose_end_it_k
                     let mut last = 0;
                     for _ in 0..4 {
                         let ended = *known.lock().unwrap();
-                        for number in look(&current, 1) {
+                        for number in lookups(&current, 1) {
                             assert!(number >= last && number > ended, "{last} {ended} {number}");
                             last = number;
                         }
@@ -57,7 +57,7 @@ fn a_caller_never_gets_an_earlier_incarnation_than_before_nor_one_whose_end_it_k
             });
             callers.into_iter().for_each(|caller| caller.join().unwrap());
             supervisor.join().unwrap();
-            assert_eq!(look(&current, 1), [INCARNATIONS], "the last one is found");
+            assert_eq!(lookups(&current, 1), [INCARNATIONS], "the last one is found");
         },
         ORDERS,
     );

@@ -83,7 +83,7 @@ fn an_atom_of_256_characters_is_not_written() {
 
 #[test]
 #[cfg(debug_assertions)]
-#[should_panic(expected = "map keys rise")]
+#[should_panic(expected = "map keys must be in ascending order")]
 fn a_map_whose_keys_do_not_rise_is_not_written() {
     written(|writer| {
         writer.map(2, |map| {
@@ -95,7 +95,7 @@ fn a_map_whose_keys_do_not_rise_is_not_written() {
 
 #[test]
 #[cfg(debug_assertions)]
-#[should_panic(expected = "a map holds as many pairs as it announced")]
+#[should_panic(expected = "a map must have its declared number of pairs")]
 fn a_map_of_fewer_pairs_than_announced_is_not_written() {
     written(|writer| writer.map(2, |map| map.key("a").nil()));
 }

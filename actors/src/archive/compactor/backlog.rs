@@ -21,11 +21,11 @@ pub(in crate::archive) type Obligation = (Seq, ArchiveValue);
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// In seq order.
-    pub(super) owed: Vec<Obligation>,
+    pub(super) pending: Vec<Obligation>,
     bytes: u64,
-    /// Every obligation at or below this seq is in `owed` or has been cleared. Scans start here, past the tombstones.
+    /// Every obligation at or below this seq is in `pending` or has been cleared. Scans start here, past the tombstones.
     read_through: Seq,
-    /// When the first of `owed` was read.
+    /// When the first of `pending` was read.
     since: Option<Instant>,
 }
 
@@ -49,7 +49,7 @@ impl Backlog {
                     return Ok(());
                 }
                 self.since.get_or_insert_with(Instant::now);
-                self.owed.push((seq, value));
+                self.pending.push((seq, value));
                 self.bytes += u64::from(value.size);
                 self.read_through = seq;
             }
@@ -69,14 +69,14 @@ impl Backlog {
     }
 
     pub(super) fn first(&self) -> Option<Seq> {
-        self.owed.first().map(|(seq, _)| *seq)
+        self.pending.first().map(|(seq, _)| *seq)
     }
 
     /// Forgets the obligations that have been cleared.
     pub(super) fn remove(&mut self, is_cleared: impl Fn(Seq) -> bool) {
-        self.owed.retain(|(seq, _)| !is_cleared(*seq));
-        self.bytes = self.owed.iter().map(|(_, value)| u64::from(value.size)).sum();
-        self.since = self.since.filter(|_| !self.owed.is_empty());
+        self.pending.retain(|(seq, _)| !is_cleared(*seq));
+        self.bytes = self.pending.iter().map(|(_, value)| u64::from(value.size)).sum();
+        self.since = self.since.filter(|_| !self.pending.is_empty());
     }
 }
 

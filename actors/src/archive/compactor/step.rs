@@ -87,16 +87,16 @@ impl CompactorState {
             }
             Partial::Flush(through) => self.backlog.first().is_some_and(|first| first <= through),
         };
-        let owed = match &retry {
+        let pending = match &retry {
             Some(name) => obligations(store, name.first..=name.last).await?,
-            None if is_ready => self.backlog.owed.clone(),
+            None if is_ready => self.backlog.pending.clone(),
             None => return Ok(Step::Idle),
         };
-        let bytes = owed.iter().map(|(_, value)| u64::from(value.size)).sum();
+        let bytes = pending.iter().map(|(_, value)| u64::from(value.size)).sum();
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
-        let hooks = self.read_hooks(&owed).await?;
+        let hooks = self.read_hooks(&pending).await?;
         let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
@@ -136,7 +136,7 @@ impl CompactorState {
         let mark = self.args.handle.mark.get();
         self.backlog.fill(&archive.store, mark, archive.config.roll_bytes).await?;
         if self.backlog.first() != self.oldest {
-            let first = self.read_hooks(self.backlog.owed.get(..1).unwrap_or_default()).await?;
+            let first = self.read_hooks(self.backlog.pending.get(..1).unwrap_or_default()).await?;
             let hook = first
                 .into_iter()
                 .find_map(|(_, value)| Envelope::decode_shared(&value?.into()).ok());
@@ -152,10 +152,10 @@ impl CompactorState {
 
     async fn read_hooks(
         &self,
-        owed: &[Obligation],
+        pending: &[Obligation],
     ) -> Result<Vec<(Seq, Option<Vec<u8>>)>, ArchiveError> {
-        let mut hooks = Vec::with_capacity(owed.len());
-        for chunk in owed.chunks(READ_HOOKS) {
+        let mut hooks = Vec::with_capacity(pending.len());
+        for chunk in pending.chunks(READ_HOOKS) {
             let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
             let values = self.args.archive.store.multi_get(Cf::Hooks, keys).await?;
             hooks.extend(chunk.iter().map(|(seq, _)| *seq).zip(values));
@@ -167,7 +167,7 @@ impl CompactorState {
     async fn skip(&mut self, unreadable: &Unreadable) -> Result<(), ArchiveError> {
         let seqs: BTreeSet<Seq> = unreadable.iter().map(|(seq, _)| *seq).collect();
         let mut ops = Ops::default();
-        for (seq, tenant) in self.still_owed(&seqs).await? {
+        for (seq, tenant) in self.still_pending(&seqs).await? {
             ops.drop_archive(seq, tenant);
         }
         self.rows.apply(ops.finish()).await?;
@@ -250,7 +250,7 @@ impl CompactorState {
         settles: &BTreeSet<Seq>,
     ) -> Result<Adopted, ArchiveError> {
         self.recover().await?;
-        if let Some(known) = self.args.archive.known_as(row.first_seq, &row.key)? {
+        if let Some(known) = self.args.archive.lookup_segment(row.first_seq, &row.key)? {
             return Ok(known);
         }
         self.catalogue(row, settles, Ops::default()).await?;
@@ -264,9 +264,9 @@ impl CompactorState {
         seqs: &BTreeSet<Seq>,
         mut ops: Ops,
     ) -> Result<(), ArchiveError> {
-        let owed = self.still_owed(seqs).await?;
+        let pending = self.still_pending(seqs).await?;
         ops.batch_mut().put(Cf::Archive, &SegmentKey(row.first_seq).encode(), &row.encode());
-        let markers = reclaim::clear_archive(&mut self.rows, ops, &owed).await?;
+        let markers = reclaim::clear_archive(&mut self.rows, ops, &pending).await?;
         self.backlog.remove(|seq| seqs.contains(&seq));
         if reclaim::reclaim(&mut self.rows, markers).await.is_err() {
             self.sweep.begin();
@@ -276,13 +276,13 @@ impl CompactorState {
 
     /// Rereads which of `seqs` have an obligation. Counters are blind merges, so clearing one twice would count it twice,
     /// and the last write of a killed Compactor can land after its successor has read the backlog.
-    async fn still_owed(
+    async fn still_pending(
         &self,
         seqs: &BTreeSet<Seq>,
     ) -> Result<Vec<(Seq, TenantOrd)>, ArchiveError> {
         let Some((first, last)) = seqs.first().zip(seqs.last()) else { return Ok(Vec::new()) };
-        let owed = obligations(&self.args.archive.store, *first..=*last).await?.into_iter();
-        Ok(owed
+        let pending = obligations(&self.args.archive.store, *first..=*last).await?.into_iter();
+        Ok(pending
             .filter(|(seq, _)| seqs.contains(seq))
             .map(|(seq, value)| (seq, value.tenant))
             .collect())

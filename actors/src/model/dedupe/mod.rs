@@ -52,14 +52,14 @@ impl DedupePreset {
         }
     }
 
-    fn place(self) -> Place {
-        let header = |name: &str| Place::Header(name.to_owned());
+    fn location(self) -> KeyLocation {
+        let header = |name: &str| KeyLocation::Header(name.to_owned());
         match self {
             Self::Github => header("x-github-delivery"),
             Self::StandardWebhooks => header("webhook-id"),
             Self::Svix => header("svix-id"),
             Self::Shopify => header("x-shopify-webhook-id"),
-            Self::Stripe => Place::Json(JsonPath::of(["id"])),
+            Self::Stripe => KeyLocation::Json(JsonPath::of(["id"])),
         }
     }
 }
@@ -167,30 +167,30 @@ impl DedupeSpec {
     /// # Errors
     /// The invalid key under `dedupe`, and the reason.
     pub fn build(&self) -> Result<DedupeRule, DedupeSpecError> {
-        let wrong = |key, must: &str, got: String| {
+        let invalid = |key, must: &str, got: String| {
             Err(DedupeSpecError { key, sentence: format!("must be {must}, got {got}") })
         };
         if !(1..=MAX_TTL_SECONDS).contains(&self.ttl_seconds) {
             let must = format!("1 to {MAX_TTL_SECONDS}");
-            return wrong("ttl_seconds", &must, self.ttl_seconds.to_string());
+            return invalid("ttl_seconds", &must, self.ttl_seconds.to_string());
         }
-        let place = match &self.by {
-            DedupeBy::Preset(preset) => preset.place(),
-            DedupeBy::Header(name) if is_header_name(name) => Place::Header(name.clone()),
+        let location = match &self.by {
+            DedupeBy::Preset(preset) => preset.location(),
+            DedupeBy::Header(name) if is_header_name(name) => KeyLocation::Header(name.clone()),
             DedupeBy::Header(name) => {
-                return wrong("header", "the name of a header", format!("{name:?}"));
+                return invalid("header", "the name of a header", format!("{name:?}"));
             }
             DedupeBy::Json(path) => match JsonPath::parse(path) {
-                Some(path) => Place::Json(path),
-                None => return wrong("json", PATH_EXPECTED, format!("{path:?}")),
+                Some(path) => KeyLocation::Json(path),
+                None => return invalid("json", PATH_EXPECTED, format!("{path:?}")),
             },
         };
-        Ok(DedupeRule { place, ttl_ms: self.ttl_seconds * 1_000 })
+        Ok(DedupeRule { location, ttl_ms: self.ttl_seconds * 1_000 })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum KeyLocation {
     Header(String),
     Json(JsonPath),
 }
@@ -198,7 +198,7 @@ enum Place {
 /// A source's rule for extracting dedupe keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DedupeRule {
-    place: Place,
+    location: KeyLocation,
     ttl_ms: u64,
 }
 
@@ -211,12 +211,12 @@ impl DedupeRule {
     /// Returns a hook's key, of at most [`MAX_KEY_BYTES`] bytes. Returns `None` if the key is missing or empty; the hook is
     /// then stored without one.
     pub fn key(&self, headers: &[(Bytes, Bytes)], body: &[u8]) -> Option<Bytes> {
-        let key = match &self.place {
-            Place::Header(name) => {
+        let key = match &self.location {
+            KeyLocation::Header(name) => {
                 let named = |(key, _): &&(Bytes, Bytes)| key.eq_ignore_ascii_case(name.as_bytes());
                 headers.iter().find(named).map(|(_, value)| value.clone())?
             }
-            Place::Json(path) => Bytes::from(path.find(body)?),
+            KeyLocation::Json(path) => Bytes::from(path.find(body)?),
         };
         (!key.is_empty()).then(|| bounded(key))
     }

@@ -13,7 +13,7 @@ const FIRST_CAPACITY: usize = 16;
 /// Each method consumes one complete term or fails. After an error, the position is unspecified.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
-    pub(super) whole: &'a [u8],
+    pub(super) input: &'a [u8],
     pub(super) rest: &'a [u8],
     depth: usize,
 }
@@ -32,7 +32,7 @@ impl<'a> Reader<'a> {
 
     /// Creates a reader over a term without the version byte, such as one from [`Reader::raw`].
     pub fn bare(bytes: &'a [u8]) -> Self {
-        Self { whole: bytes, rest: bytes, depth: 0 }
+        Self { input: bytes, rest: bytes, depth: 0 }
     }
 
     /// Checks that all input has been consumed.
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
     /// The term is invalid.
     pub fn skip(&mut self) -> Result<(), EtfError> {
         let shape = self.shape()?;
-        self.pass(shape)
+        self.skip_shape(shape)
     }
 
     /// Skips any term and returns its bytes, without a version byte.
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
     pub fn raw(&mut self) -> Result<&'a [u8], EtfError> {
         let start = self.at();
         self.skip()?;
-        Ok(self.since(start))
+        Ok(self.consumed_since(start))
     }
 
     /// Reads an atom's name.
@@ -296,12 +296,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn pass(&mut self, shape: Shape<'a>) -> Result<(), EtfError> {
+    fn skip_shape(&mut self, shape: Shape<'a>) -> Result<(), EtfError> {
         match shape {
             Shape::Leaf(_) | Shape::Bytes(_) => return Ok(()),
             Shape::List(count) => {
                 self.enter()?;
-                self.pass_list(count)?;
+                self.skip_list(count)?;
             }
             Shape::Tuple(arity) => {
                 self.enter()?;
@@ -323,7 +323,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn pass_list(&mut self, mut count: usize) -> Result<(), EtfError> {
+    fn skip_list(&mut self, mut count: usize) -> Result<(), EtfError> {
         loop {
             for _ in 0..count {
                 self.skip()?;
@@ -331,7 +331,7 @@ impl<'a> Reader<'a> {
             match self.shape()? {
                 Shape::List(more) => count = more,
                 shape @ (Shape::Leaf(_) | Shape::Bytes(_) | Shape::Tuple(_) | Shape::Map(_)) => {
-                    return self.pass(shape);
+                    return self.skip_shape(shape);
                 }
             }
         }

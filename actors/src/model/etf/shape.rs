@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
                 },
                 tag::SMALL_TUPLE => {
                     let arity = usize::from(self.u8()?);
-                    return self.fitting(arity, 1, 0).map(Shape::Tuple);
+                    return self.checked_count(arity, 1, 0).map(Shape::Tuple);
                 }
                 tag::LARGE_TUPLE => return self.count(1, 0).map(Shape::Tuple),
                 tag::MAP => return self.count(2, 0).map(Shape::Map),
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         };
         self.atom()?;
         self.take(after_node)?;
-        Ok(Term::Opaque(self.since(at)))
+        Ok(Term::Opaque(self.consumed_since(at)))
     }
 
     /// Consumes a function. Its size field includes the field itself.
@@ -128,12 +128,12 @@ impl<'a> Reader<'a> {
         let size = self.length()?;
         let rest = size.checked_sub(SIZE_FIELD).ok_or_else(|| self.malformed("function"))?;
         self.take(rest)?;
-        Ok(Term::Opaque(self.since(at)))
+        Ok(Term::Opaque(self.consumed_since(at)))
     }
 
     /// Returns the bytes consumed since offset `at`.
-    pub(super) fn since(&self, at: usize) -> &'a [u8] {
-        self.whole.get(at..self.at()).unwrap_or_default()
+    pub(super) fn consumed_since(&self, at: usize) -> &'a [u8] {
+        self.input.get(at..self.at()).unwrap_or_default()
     }
 
     fn big(&mut self, bytes: usize) -> Result<Term<'a>, EtfError> {
@@ -196,10 +196,10 @@ impl<'a> Reader<'a> {
     /// Reads an item count, and checks that the input can hold `each` bytes per item plus `after` bytes.
     fn count(&mut self, each: usize, after: usize) -> Result<usize, EtfError> {
         let count = self.length()?;
-        self.fitting(count, each, after)
+        self.checked_count(count, each, after)
     }
 
-    fn fitting(&self, count: usize, each: usize, after: usize) -> Result<usize, EtfError> {
+    fn checked_count(&self, count: usize, each: usize, after: usize) -> Result<usize, EtfError> {
         let least = count.checked_mul(each).and_then(|bytes| bytes.checked_add(after));
         match least {
             Some(least) if least <= self.rest.len() => Ok(count),
@@ -235,12 +235,12 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn at(&self) -> usize {
-        self.whole.len() - self.rest.len()
+        self.input.len() - self.rest.len()
     }
 
     #[cold]
     fn truncated(&self) -> EtfError {
-        EtfError::Truncated { at: self.whole.len() }
+        EtfError::Truncated { at: self.input.len() }
     }
 
     fn malformed(&self, what: &'static str) -> EtfError {
@@ -256,6 +256,6 @@ fn is_printed_float(text: &str) -> bool {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
         None => (text, None),
     };
-    let Some((whole, fraction)) = mantissa.split_once(['.', ',']) else { return false };
-    signed(whole) && digits(fraction) && exponent.is_none_or(signed)
+    let Some((integer, fraction)) = mantissa.split_once(['.', ',']) else { return false };
+    signed(integer) && digits(fraction) && exponent.is_none_or(signed)
 }

@@ -23,8 +23,8 @@ struct Bounded {
 
 impl Write for Bounded {
     fn write_str(&mut self, piece: &str) -> fmt::Result {
-        let room = self.max_bytes - self.text.len();
-        let ends = (0..=room.min(piece.len())).rev();
+        let remaining = self.max_bytes - self.text.len();
+        let ends = (0..=remaining.min(piece.len())).rev();
         let fitting = ends.into_iter().find(|end| piece.is_char_boundary(*end)).unwrap_or(0);
         self.text.push_str(piece.get(..fitting).unwrap_or_default());
         if fitting == piece.len() { Ok(()) } else { Err(fmt::Error) }

@@ -45,7 +45,7 @@ impl<'b> TermWriter<'b> {
 
     #[inline]
     pub fn binary(&mut self, bytes: &[u8]) {
-        self.counted(tag::BINARY, bytes.len());
+        self.write_header(tag::BINARY, bytes.len());
         self.out.extend_from_slice(bytes);
     }
 
@@ -95,7 +95,7 @@ impl<'b> TermWriter<'b> {
         let used = magnitude.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         match u8::try_from(used) {
             Ok(length) => self.out.extend_from_slice(&[tag::SMALL_BIG, length]),
-            Err(_) => self.counted(tag::LARGE_BIG, used),
+            Err(_) => self.write_header(tag::LARGE_BIG, used),
         }
         self.out.push(u8::from(negative));
         self.out.extend(magnitude.iter().take(used));
@@ -113,7 +113,7 @@ impl<'b> TermWriter<'b> {
         mut write: impl FnMut(&mut Self, I::Item),
     ) {
         if items.len() > 0 {
-            self.counted(tag::LIST, items.len());
+            self.write_header(tag::LIST, items.len());
             items.for_each(|item| write(self, item));
         }
         self.out.push(tag::NIL);
@@ -121,10 +121,10 @@ impl<'b> TermWriter<'b> {
 
     /// Writes a map. `write` must write exactly `pairs` pairs, in ascending key order.
     pub fn map<'k>(&mut self, pairs: usize, write: impl FnOnce(&mut MapWriter<'_, 'b, 'k>)) {
-        self.counted(tag::MAP, pairs);
+        self.write_header(tag::MAP, pairs);
         let mut map = MapWriter { writer: self, written: 0, last: None };
         write(&mut map);
-        debug_assert_eq!(map.written, pairs, "a map holds as many pairs as it announced");
+        debug_assert_eq!(map.written, pairs, "a map must have its declared number of pairs");
     }
 
     /// Appends an encoded term, which must not have a version byte.
@@ -133,7 +133,7 @@ impl<'b> TermWriter<'b> {
     }
 
     #[inline]
-    fn counted(&mut self, tag: u8, count: usize) {
+    fn write_header(&mut self, tag: u8, count: usize) {
         let word = u32::try_from(count);
         assert!(word.is_ok(), "a term holds less than 4 GiB");
         self.out.push(tag);
@@ -153,14 +153,14 @@ impl<'b, 'k> MapWriter<'_, 'b, 'k> {
     /// Starts a pair with an atom key.
     #[inline]
     pub fn key(&mut self, name: &'k str) -> &mut TermWriter<'b> {
-        self.rising(name.as_bytes());
+        self.assert_ascending(name.as_bytes());
         self.writer.atom(name);
         self.writer
     }
 
     /// Starts a pair with a binary key.
     pub fn binary_key(&mut self, name: &'k [u8]) -> &mut TermWriter<'b> {
-        self.rising(name);
+        self.assert_ascending(name);
         self.writer.binary(name);
         self.writer
     }
@@ -172,8 +172,11 @@ impl<'b, 'k> MapWriter<'_, 'b, 'k> {
         self.writer.raw(value);
     }
 
-    fn rising(&mut self, name: &'k [u8]) {
-        debug_assert!(self.last.is_none_or(|last| last < name), "map keys rise");
+    fn assert_ascending(&mut self, name: &'k [u8]) {
+        debug_assert!(
+            self.last.is_none_or(|last| last < name),
+            "map keys must be in ascending order"
+        );
         self.written += 1;
         self.last = Some(name);
     }
@@ -192,7 +195,7 @@ pub(super) fn write_canonical(term: &Term<'_>, out: &mut Vec<u8>) {
         Term::Atom(name) => writer.atom(name),
         Term::Binary(bytes) => writer.binary(bytes),
         Term::Bits { bytes, bits } => {
-            writer.counted(tag::BIT_BINARY, bytes.len());
+            writer.write_header(tag::BIT_BINARY, bytes.len());
             writer.raw(&[*bits]);
             if let Some((last, whole)) = bytes.split_last() {
                 writer.raw(whole);
@@ -204,18 +207,18 @@ pub(super) fn write_canonical(term: &Term<'_>, out: &mut Vec<u8>) {
         }),
         Term::ImproperList(list) => {
             let (items, tail) = list.as_ref();
-            writer.counted(tag::LIST, items.len());
+            writer.write_header(tag::LIST, items.len());
             items.iter().chain([tail]).for_each(|item| write_canonical(item, writer.out));
         }
         Term::Tuple(elements) => {
-            writer.counted(tag::LARGE_TUPLE, elements.len());
+            writer.write_header(tag::LARGE_TUPLE, elements.len());
             elements.iter().for_each(|element| write_canonical(element, writer.out));
         }
         Term::Map(pairs) => {
             let mut sorted: Vec<_> =
                 pairs.iter().map(|(key, value)| (key.canonical(), value)).collect();
             sorted.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-            writer.counted(tag::MAP, sorted.len());
+            writer.write_header(tag::MAP, sorted.len());
             for (key, value) in sorted {
                 writer.raw(&key);
                 write_canonical(value, writer.out);

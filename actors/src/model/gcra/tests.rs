@@ -102,9 +102,9 @@ fn promises_count_until_they_come_to_nothing() {
     assert_eq!(bucket.promise(&limit, 0), Err(SECOND_NS));
     assert!(!bucket.is_idle(2 * SECOND_NS - 1) && bucket.is_idle(2 * SECOND_NS));
     assert_eq!(bucket.promise(&limit, SECOND_NS), Ok(()));
-    assert!(!bucket.is_idle(u64::MAX), "something is promised");
+    assert!(!bucket.is_idle(u64::MAX), "something is reserved");
     bucket.release();
-    assert_eq!(bucket, Bucket { state: 2 * SECOND_NS, promised: 0 }, "as if it had never been");
+    assert_eq!(bucket, Bucket { state: 2 * SECOND_NS, reserved: 0 }, "as if it had never been");
 }
 
 /// Asserts that the units admitted between any two clock readings are within the burst plus the rate.
@@ -196,18 +196,18 @@ proptest! {
         steps in vec((0_u8..4, 0_u64..300_000_000), 1..120),
     ) {
         let limit = Gcra::of_ones(rate(per_second), burst).unwrap();
-        let (mut bucket, mut now, mut promised, mut kept) = (Bucket::default(), 0, 0, Vec::new());
+        let (mut bucket, mut now, mut reserved, mut kept) = (Bucket::default(), 0, 0, Vec::new());
         for (what, forward) in steps {
             now += forward;
             match what {
-                0 | 1 => promised += usize::from(bucket.promise(&limit, now).is_ok()),
-                2 if promised > 0 => {
-                    promised -= 1;
+                0 | 1 => reserved += usize::from(bucket.promise(&limit, now).is_ok()),
+                2 if reserved > 0 => {
+                    reserved -= 1;
                     bucket.keep(&limit, now);
                     kept.push((now, 1));
                 }
-                3 if promised > 0 => {
-                    promised -= 1;
+                3 if reserved > 0 => {
+                    reserved -= 1;
                     bucket.release();
                 }
                 _nothing_promised => {}

@@ -54,8 +54,8 @@ pub struct Dump {
     pub(super) tenants: BTreeMap<TenantOrd, String>,
     pub(super) names: BTreeMap<String, TenantOrd>,
     /// Quarantined hooks by receive time and id: their summaries, and the sizes of their envelopes.
-    pub(super) held: BTreeMap<(u64, Vec<u8>), Vec<u8>>,
-    pub(super) held_envelopes: BTreeMap<(u64, Vec<u8>), usize>,
+    pub(super) quarantined: BTreeMap<(u64, Vec<u8>), Vec<u8>>,
+    pub(super) quarantined_envelopes: BTreeMap<(u64, Vec<u8>), usize>,
     pub(super) counters: BTreeMap<CounterKey, i64>,
     pub(super) next_seq: Option<Seq>,
     pub(super) next_ord: Option<u64>,
@@ -88,7 +88,7 @@ impl Dump {
             }
             Cf::Deliveries => return self.read_row(key, value),
             Cf::Index => return self.read_index(key, value),
-            Cf::Default => return self.read_fact(key, value),
+            Cf::Default => return self.read_metadata(key, value),
             Cf::Tenants => return self.read_tenant(key, value),
             Cf::Counters => {
                 let Some(counter) = CounterKey::decode(key) else {
@@ -97,7 +97,7 @@ impl Dump {
                 };
                 self.counters.insert(counter, counters::read(value)?);
             }
-            Cf::Quarantine => return self.read_held(key, value),
+            Cf::Quarantine => return self.read_quarantined(key, value),
             Cf::Archive | Cf::Audit => {}
         }
         Some(())
@@ -163,22 +163,22 @@ impl Dump {
         Some(())
     }
 
-    fn read_held(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    fn read_quarantined(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let QuarantineKey { part, received_at_ms, id } = QuarantineKey::decode(key)?;
-        let held = (received_at_ms, id.to_vec());
+        let hook = (received_at_ms, id.to_vec());
         match part {
             QuarantinePart::Summary => {
                 StoredSummary::decode(value).ok()?;
-                self.held.insert(held, value.to_vec());
+                self.quarantined.insert(hook, value.to_vec());
             }
             QuarantinePart::Body => {
-                self.held_envelopes.insert(held, value.len());
+                self.quarantined_envelopes.insert(hook, value.len());
             }
         }
         Some(())
     }
 
-    fn read_fact(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    fn read_metadata(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         if key == META_NEXT_SEQ {
             self.next_seq = Some(Seq(read_u64(value)?));
         } else if key == META_NEXT_ORD {

@@ -26,12 +26,12 @@ pub use recount::{Counts, Miscount, named_tenant, recount, row_of};
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    #[error("{} holds a row that cannot be read, under {key:02x?}", cf.name())]
+    #[error("column family {} has an unreadable row at key {key:02x?}", cf.name())]
     Unreadable { cf: Cf, key: Vec<u8> },
-    #[error("{field:?} of {tenant:?} says {stored}, its rows say {recounted}")]
+    #[error("counter {field:?} of {tenant:?} is {stored}, but its rows sum to {recounted}")]
     Counter { tenant: TenantOrd, field: Field, stored: i64, recounted: i64 },
 
-    #[error("hook {0} owes nothing, and nothing marks it for reclamation")]
+    #[error("hook {0} has no obligation and no reclamation marker")]
     HookWithoutObligation(Seq),
     #[error("{0:?} has no hook")]
     RowWithoutHook(DeliveryKey),
@@ -66,40 +66,40 @@ pub enum Violation {
     },
     #[error("the dead keys of {0:?} differ in time or tenant, from each other or from the row")]
     DeadKeysDiffer(DeliveryKey),
-    #[error("hook {seq} has {stored} bytes, and {of} says {says}")]
+    #[error("hook {seq} has {stored} bytes, but {of} records {says}")]
     Size { seq: Seq, of: SizeOf, says: u32, stored: u32 },
     #[error("{0:?} has no active marker")]
     DueWithoutMarker(DueKey),
 
     #[error("{0:?} names a row that is neither due nor claimed")]
     LaneHeadIdle(LaneHeadKey),
-    #[error("{0:?} is due as the head of a lane, or not as one, and the heads say otherwise")]
+    #[error("the kind of {0:?} disagrees with the lane head keys")]
     LaneHeadKind(DueKey),
-    #[error("{0:?} has members, and neither a head nor a marker")]
+    #[error("{0:?} has members but neither a head nor a marker")]
     LaneStalled(LaneMarkerKey),
 
-    #[error("held hook {id} of {received_at_ms} {what}")]
+    #[error("quarantined hook {id}, received at {received_at_ms}, {what}")]
     Held { received_at_ms: u64, id: String, what: &'static str },
-    #[error("the dedupe key {key:02x?} expires at {expires_at_ms} and has no entry that says so")]
+    #[error("the dedupe key {key:02x?} expires at {expires_at_ms} but has no expiry entry")]
     KeyWithoutExpiry { key: Vec<u8>, expires_at_ms: u64 },
-    #[error("an entry says that the dedupe key {key:02x?} expires at {expires_at_ms}: none does")]
+    #[error("the expiry entry for {key:02x?} at {expires_at_ms} matches no dedupe key")]
     ExpiryWithoutKey { key: Vec<u8>, expires_at_ms: u64 },
 
-    #[error("{0:?} has rows, and no tenant")]
+    #[error("{0:?} has rows but no tenant record")]
     UnknownTenant(TenantOrd),
-    #[error("tenant {0} has rows, and no ordinal")]
+    #[error("tenant {0} has rows but no ordinal")]
     UnknownTenantName(String),
-    #[error("hook {seq} is of tenant {named}, and filed under {filed:?}")]
+    #[error("hook {seq} belongs to tenant {named} but is stored under {filed:?}")]
     ForeignTenant { seq: Seq, named: String, filed: TenantOrd },
-    #[error("{0:?} is missing: ordinals are dense")]
+    #[error("{0:?} is missing: tenant ordinals must be consecutive")]
     OrdinalMissing(TenantOrd),
-    #[error("{tenant:?} is {id}, whose ordinal is {back:?}")]
+    #[error("{tenant:?} maps to tenant {id}, which maps back to {back:?}")]
     TenantNotBack { tenant: TenantOrd, id: String, back: Option<TenantOrd> },
-    #[error("{id} has {tenant:?}, which is {back:?}")]
+    #[error("tenant {id} maps to {tenant:?}, which maps back to {back:?}")]
     NameNotBack { id: String, tenant: TenantOrd, back: Option<String> },
-    #[error("the next ordinal is {stored:?}, after {last:?}")]
+    #[error("the next ordinal is {stored:?}, but the last one in use is {last:?}")]
     NextOrd { stored: Option<u64>, last: TenantOrd },
-    #[error("the next seq is {stored:?}, after {last}")]
+    #[error("the next seq is {stored:?}, but the last one in use is {last}")]
     NextSeq { stored: Option<Seq>, last: Seq },
 }
 
@@ -129,7 +129,7 @@ pub fn check(dump: &Dump) -> Vec<Violation> {
     found.extend(unreadable.map(|(cf, key)| Violation::Unreadable { cf: *cf, key: key.clone() }));
     rows::check(dump, &mut found);
     check_lanes(dump, &mut found);
-    check_held(dump, &mut found);
+    check_quarantine(dump, &mut found);
     check_keys(dump, &mut found);
     check_tenants(dump, &mut found);
     check_next_seq(dump, &mut found);
@@ -166,20 +166,23 @@ fn check_lanes(dump: &Dump, found: &mut Vec<Violation>) {
     }
 }
 
-fn check_held(dump: &Dump, found: &mut Vec<Violation>) {
+fn check_quarantine(dump: &Dump, found: &mut Vec<Violation>) {
     let mut wrong = |(received_at_ms, id): &(u64, Vec<u8>), what| {
         let (received_at_ms, id) = (*received_at_ms, String::from_utf8_lossy(id).into_owned());
         found.push(Violation::Held { received_at_ms, id, what });
     };
-    for (held, summary) in &dump.held {
-        match dump.held_envelopes.get(held) {
-            None => wrong(held, "has no envelope"),
-            Some(bytes) if !says_its_size(summary, *bytes) => wrong(held, "has another size"),
+    for (hook, summary) in &dump.quarantined {
+        match dump.quarantined_envelopes.get(hook) {
+            None => wrong(hook, "has no envelope"),
+            Some(bytes) if !says_its_size(summary, *bytes) => {
+                wrong(hook, "has a different size than its summary records")
+            }
             Some(_) => {}
         }
     }
-    let orphans = dump.held_envelopes.keys().filter(|held| !dump.held.contains_key(held));
-    orphans.for_each(|held| wrong(held, "has no summary"));
+    let orphans =
+        dump.quarantined_envelopes.keys().filter(|hook| !dump.quarantined.contains_key(hook));
+    orphans.for_each(|hook| wrong(hook, "has no summary"));
 }
 
 /// Checks that each dedupe key has a matching entry in the expiry index, and vice versa. Keys are reported without a tag.

@@ -10,7 +10,7 @@ use crate::model::keys::{DeadByTenantKey, DeadKey, DeliveryKey};
 
 /// The index keys that refer to one row.
 #[derive(Default)]
-struct Places {
+struct IndexKeys {
     /// Tenant and size of each due, claimed and lane member key.
     waiting: Vec<(TenantOrd, u32)>,
     dead: Vec<(DeadKey, Option<TenantOrd>)>,
@@ -20,10 +20,10 @@ struct Places {
 pub(super) fn check(dump: &Dump, found: &mut Vec<Violation>) {
     check_hooks(dump, found);
     check_index(dump, found);
-    let mut places = places(dump);
+    let mut by_row = index_keys(dump);
     for (key, row) in &dump.rows {
-        let places = places.remove(key).unwrap_or_default();
-        check_row(dump, *key, row.as_ref(), &places, found);
+        let index_keys = by_row.remove(key).unwrap_or_default();
+        check_row(dump, *key, row.as_ref(), &index_keys, found);
     }
     let unmarked = dump.due.keys().filter(|due| !dump.active.contains(&due.active()));
     found.extend(unmarked.map(|due| Violation::DueWithoutMarker(*due)));
@@ -68,31 +68,31 @@ fn check_index(dump: &Dump, found: &mut Vec<Violation>) {
     found.extend(by_tenant.map(|key| Violation::DeadByTenantWithoutRow(*key)));
 }
 
-fn places(dump: &Dump) -> BTreeMap<DeliveryKey, Places> {
-    let mut places: BTreeMap<DeliveryKey, Places> = BTreeMap::new();
+fn index_keys(dump: &Dump) -> BTreeMap<DeliveryKey, IndexKeys> {
+    let mut index_keys: BTreeMap<DeliveryKey, IndexKeys> = BTreeMap::new();
     let due = dump.due.iter().map(|(key, value)| (key.row(), (key.tenant, value.size)));
     let claimed = dump.claimed.iter().map(|(key, size)| (key.row(), (key.tenant, size.0)));
     let members = dump.lane_members.iter().map(|(key, size)| (key.row(), (key.tenant, size.0)));
     for (row, waiting) in due.chain(claimed).chain(members) {
-        places.entry(row).or_default().waiting.push(waiting);
+        index_keys.entry(row).or_default().waiting.push(waiting);
     }
     for (key, tenant) in &dump.dead {
-        places.entry(key.row()).or_default().dead.push((*key, *tenant));
+        index_keys.entry(key.row()).or_default().dead.push((*key, *tenant));
     }
     for key in &dump.dead_by_tenant {
-        places.entry(key.dead().row()).or_default().by_tenant.push(*key);
+        index_keys.entry(key.dead().row()).or_default().by_tenant.push(*key);
     }
-    places
+    index_keys
 }
 
 fn check_row(
     dump: &Dump,
     key: DeliveryKey,
     row: Option<&Row>,
-    places: &Places,
+    index_keys: &IndexKeys,
     found: &mut Vec<Violation>,
 ) {
-    let Places { waiting, dead, by_tenant } = places;
+    let IndexKeys { waiting, dead, by_tenant } = index_keys;
     let state = row.map(|row| row.state);
     let is_pending = (waiting.len(), dead.len(), by_tenant.len()) == (1, 0, 0);
     let is_dead = (waiting.len(), dead.len(), by_tenant.len()) == (0, 1, 1);

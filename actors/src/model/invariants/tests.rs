@@ -145,7 +145,7 @@ fn a_held_hook_has_both_rows_and_says_its_size() {
         [
             unreadable,
             held("b", "has no envelope"),
-            held("d", "has another size"),
+            held("d", "has a different size than its summary records"),
             held("c", "has no summary")
         ]
     );

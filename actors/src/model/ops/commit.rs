@@ -102,7 +102,7 @@ impl Ops {
         self.batch.put_shared(Cf::Hooks, &HookKey(seq).encode(), value);
         for (sink, row) in rows {
             let row_key = DeliveryKey { seq, sink: *sink };
-            self.batch.put_written(Cf::Deliveries, &row_key.encode(), |out| row.write(at_ms, out));
+            self.batch.put_with(Cf::Deliveries, &row_key.encode(), |out| row.write(at_ms, out));
             if let Some(lane) = row.lane() {
                 let member = LaneMemberKey { tenant, lane, seq, sink: *sink };
                 self.batch.put(Cf::Index, &member.encode(), &SizeValue(size).encode());

@@ -58,7 +58,7 @@ impl Ops {
     /// Promotes a member to head, due at `at_ms`. The row is not rewritten, because nothing relies on its `at`.
     pub fn promote(&mut self, member: Member, was: LaneWas, at_ms: u64) {
         let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
-        self.make_head(member, was);
+        self.promote_to_head(member, was);
         let due = DueKey { tenant, at_ms, seq, sink };
         let kind = DueKind::LaneHeadFirst;
         self.put_due(&due, DueValue { size: member.size, kind });
@@ -68,7 +68,7 @@ impl Ops {
     /// Promotes a member to head and claims it immediately.
     pub fn promote_claimed(&mut self, member: Member, was: LaneWas) -> Claimed {
         let LaneMemberKey { tenant, lane: _, seq, sink } = member.key;
-        self.make_head(member, was);
+        self.promote_to_head(member, was);
         let claimed = Claimed { tenant, seq, sink, size: member.size };
         let size = SizeValue(member.size).encode();
         self.batch.put(Cf::Index, &claimed.key().encode(), &size);
@@ -115,7 +115,7 @@ impl Ops {
         self.count(member.key.tenant, &[(Field::LaneMembers, -1)]);
     }
 
-    fn make_head(&mut self, member: Member, was: LaneWas) {
+    fn promote_to_head(&mut self, member: Member, was: LaneWas) {
         let lane = member.key.of();
         self.leave_lane(member);
         let head = LaneHeadValue { seq: member.key.seq, sink: member.key.sink };

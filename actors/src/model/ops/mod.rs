@@ -115,7 +115,11 @@ impl Ops {
     }
 
     fn count(&mut self, tenant: TenantOrd, moves: &[(Field, i64)]) {
-        debug_assert_ne!(tenant, TenantOrd::NODE, "the node's counters are summed, not moved");
+        debug_assert_ne!(
+            tenant,
+            TenantOrd::NODE,
+            "the node's counters are sums and must not be changed directly"
+        );
         let deltas = self.deltas.entry(tenant).or_default();
         for (field, by) in moves {
             if let Some(delta) = deltas.get_mut(field.index()) {

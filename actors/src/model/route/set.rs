@@ -164,13 +164,13 @@ impl RouteSet {
         let Some(segments) = segments(path) else { return denied(Reason::NoRoute) };
         let mut knows_path = false;
         match self.index.find(&segments, method, &mut knows_path) {
-            Some(route) => self.judge(route, client),
+            Some(route) => self.check_ip_rules(route, client),
             None if knows_path => denied(Reason::Method),
             None => denied(Reason::NoRoute),
         }
     }
 
-    fn judge<'a>(&'a self, route: &'a Arc<Route>, client: Option<IpAddr>) -> Decision<'a> {
+    fn check_ip_rules<'a>(&'a self, route: &'a Arc<Route>, client: Option<IpAddr>) -> Decision<'a> {
         let decided = |access, ip_rule| Decision {
             reason: match access {
                 Access::Allow => Reason::Matched,

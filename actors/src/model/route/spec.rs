@@ -15,8 +15,8 @@ const MAX_METHOD_BYTES: usize = 16;
 const MAX_ID_BYTES: usize = 64;
 
 /// Read-only fields of a route in the API. They are ignored if a client sends them back in a complete route.
-const SHOWN_ONLY: [&str; 3] = ["inserted_at", "updated_at", "revision"];
-const KNOWN: &str =
+const READ_ONLY_FIELDS: [&str; 3] = ["inserted_at", "updated_at", "revision"];
+const KNOWN_FIELDS: &str =
     "is not a known field; expected id, path, methods, enabled, ip_rules or metadata";
 
 /// A validation error and the field that caused it.
@@ -40,9 +40,9 @@ pub struct RouteFields {
     #[serde(default)]
     pub id: Option<String>,
     pub path: String,
-    #[serde(default = "post")]
+    #[serde(default = "default_methods")]
     pub methods: Vec<String>,
-    #[serde(default = "yes")]
+    #[serde(default = "default_enabled")]
     pub enabled: bool,
     #[serde(default)]
     pub ip_rules: Vec<IpRuleFields>,
@@ -50,11 +50,11 @@ pub struct RouteFields {
     pub metadata: Map<String, Value>,
 }
 
-fn post() -> Vec<String> {
+fn default_methods() -> Vec<String> {
     vec!["POST".to_owned()]
 }
 
-const fn yes() -> bool {
+const fn default_enabled() -> bool {
     true
 }
 
@@ -64,7 +64,7 @@ impl RouteFields {
     /// # Errors
     /// The first invalid field.
     pub fn read(mut fields: Map<String, Value>) -> Result<Self, Invalid> {
-        for name in SHOWN_ONLY {
+        for name in READ_ONLY_FIELDS {
             fields.shift_remove(name);
         }
         let id = match fields.shift_remove("id") {
@@ -79,12 +79,12 @@ impl RouteFields {
         };
         let RoutePatch { enabled, methods, ip_rules, metadata } = optional(&mut fields)?;
         if let Some(unknown) = fields.keys().next() {
-            return Err(Invalid::new(unknown, KNOWN));
+            return Err(Invalid::new(unknown, KNOWN_FIELDS));
         }
         Ok(Self {
             id,
             path,
-            methods: methods.unwrap_or_else(post),
+            methods: methods.unwrap_or_else(default_methods),
             enabled: enabled.unwrap_or(true),
             ip_rules: ip_rules.unwrap_or_default(),
             metadata: metadata.unwrap_or_default(),
@@ -112,7 +112,7 @@ impl RoutePatch {
             Some(name) if ["id", "path"].contains(&name.as_str()) => {
                 Err(Invalid::new(name, "immutable; use PUT"))
             }
-            Some(name) if SHOWN_ONLY.contains(&name.as_str()) => {
+            Some(name) if READ_ONLY_FIELDS.contains(&name.as_str()) => {
                 Err(Invalid::new(name, "is read-only"))
             }
             Some(name) => Err(Invalid::new(

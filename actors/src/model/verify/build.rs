@@ -20,7 +20,7 @@ const MAX_PEERS: usize = 64;
 /// The maximum length of the URL registered with a provider, in bytes.
 const MAX_URL_BYTES: usize = 2_048;
 
-pub(in super::super) fn refuse<T>(
+pub(in super::super) fn invalid_key<T>(
     key: impl Into<String>,
     sentence: impl Into<String>,
 ) -> Result<T, VerifySpecError> {
@@ -34,7 +34,7 @@ impl VerifySpec {
     ///
     /// The first key that is missing, unusable or without effect.
     pub fn build(&self) -> Result<Verifier, VerifySpecError> {
-        self.refuse_keys_of_others()?;
+        self.reject_keys_of_other_types()?;
         if self.kind == VerifyType::None {
             Ok(Verifier::None)
         } else if self.kind == VerifyType::Bearer {
@@ -49,7 +49,7 @@ impl VerifySpec {
     fn signature(&self) -> Result<Verifier, VerifySpecError> {
         let (scheme, preset) = match self.kind.preset() {
             Some(preset) => (self.kind.as_str(), preset),
-            None => (CUSTOM_SCHEME, self.spelled_out()?),
+            None => (CUSTOM_SCHEME, self.generic_scheme()?),
         };
         let Preset { mut descriptor, signer } = preset;
         if let Some(body) = self.signed_body {
@@ -69,17 +69,17 @@ impl VerifySpec {
     }
 
     /// Returns whether this is a generic type, whose block describes the signature scheme.
-    fn is_spelled_out(&self) -> bool {
+    fn is_generic(&self) -> bool {
         matches!(
             self.kind,
             VerifyType::Hmac | VerifyType::Ed25519 | VerifyType::EcdsaP256 | VerifyType::Rsa
         )
     }
 
-    fn refuse_keys_of_others(&self) -> Result<(), VerifySpecError> {
+    fn reject_keys_of_other_types(&self) -> Result<(), VerifySpecError> {
         let kind = self.kind;
         let is_preset = kind.preset().is_some();
-        let signs = is_preset || self.is_spelled_out();
+        let signs = is_preset || self.is_generic();
         let uses_key = matches!(
             kind,
             VerifyType::Ed25519
@@ -90,36 +90,39 @@ impl VerifySpec {
         );
         let uses_secret = (signs && !uses_key) || kind == VerifyType::Bearer;
         if self.secret.is_some() && !uses_secret {
-            return refuse("secret", format!("has no effect with type {}", kind.as_str()));
+            return invalid_key("secret", format!("has no effect with type {}", kind.as_str()));
         }
         if self.public_key.is_some() && !uses_key {
-            return refuse("public_key", format!("has no effect with type {}", kind.as_str()));
+            return invalid_key("public_key", format!("has no effect with type {}", kind.as_str()));
         }
         if self.signed_body.is_some() && !signs {
-            return refuse("signed_body", format!("has no effect with type {}", kind.as_str()));
+            return invalid_key(
+                "signed_body",
+                format!("has no effect with type {}", kind.as_str()),
+            );
         }
         if self.url.is_some() && !signs {
-            return refuse("url", format!("has no effect with type {}", kind.as_str()));
+            return invalid_key("url", format!("has no effect with type {}", kind.as_str()));
         }
-        let spelled_out = "types hmac, ed25519, ecdsa_p256 and rsa";
+        let generic_scheme = "types hmac, ed25519, ecdsa_p256 and rsa";
         let (hmac, rsa) = (kind == VerifyType::Hmac, kind == VerifyType::Rsa);
-        let generic = self.is_spelled_out();
+        let generic = self.is_generic();
         let keys = [
-            ("signature_header", self.signature_header.is_some(), generic, spelled_out),
-            ("signed", self.signed.is_some(), generic, spelled_out),
-            ("parse", self.parse.is_some(), generic, spelled_out),
-            ("sig_prefix", self.sig_prefix.is_some(), generic, spelled_out),
-            ("sig_key", self.sig_key.is_some(), generic, spelled_out),
-            ("separator", self.separator.is_some(), generic, spelled_out),
-            ("version", self.version.is_some(), generic, spelled_out),
+            ("signature_header", self.signature_header.is_some(), generic, generic_scheme),
+            ("signed", self.signed.is_some(), generic, generic_scheme),
+            ("parse", self.parse.is_some(), generic, generic_scheme),
+            ("sig_prefix", self.sig_prefix.is_some(), generic, generic_scheme),
+            ("sig_key", self.sig_key.is_some(), generic, generic_scheme),
+            ("separator", self.separator.is_some(), generic, generic_scheme),
+            ("version", self.version.is_some(), generic, generic_scheme),
             ("hash", self.hash.is_some(), hmac, "type hmac"),
-            ("encoding", self.encoding.is_some(), generic, spelled_out),
+            ("encoding", self.encoding.is_some(), generic, generic_scheme),
             ("secret_decode", self.secret_decode.is_some(), hmac, "type hmac"),
             ("padding", self.padding.is_some(), rsa, "type rsa"),
-            ("timestamp_header", self.timestamp_header.is_some(), generic, spelled_out),
-            ("timestamp_pair", self.timestamp_pair.is_some(), generic, spelled_out),
-            ("timestamp_json", self.timestamp_json.is_some(), generic, spelled_out),
-            ("timestamp_format", self.timestamp_format.is_some(), generic, spelled_out),
+            ("timestamp_header", self.timestamp_header.is_some(), generic, generic_scheme),
+            ("timestamp_pair", self.timestamp_pair.is_some(), generic, generic_scheme),
+            ("timestamp_json", self.timestamp_json.is_some(), generic, generic_scheme),
+            ("timestamp_format", self.timestamp_format.is_some(), generic, generic_scheme),
             (
                 "token_header",
                 self.token_header.is_some(),
@@ -130,7 +133,7 @@ impl VerifySpec {
         ];
         match keys.iter().find(|(_, is_given, is_ours, _)| *is_given && !is_ours) {
             Some((key, _, _, whose)) => {
-                refuse(*key, format!("applies only to {whose}, not to {}", kind.as_str()))
+                invalid_key(*key, format!("applies only to {whose}, not to {}", kind.as_str()))
             }
             None => Ok(()),
         }
@@ -143,53 +146,59 @@ impl VerifySpec {
     ) -> Result<Secrets, VerifySpecError> {
         let secret = self.secret_list()?;
         Secrets::new(secret.as_slice(), decode, hash)
-            .or_else(|(index, why)| refuse(secret.key("secret", index), why.to_string()))
+            .or_else(|(index, why)| invalid_key(secret.key("secret", index), why.to_string()))
     }
 
     fn secret_list(&self) -> Result<&SecretSpec, VerifySpecError> {
         let Some(secret) = &self.secret else {
-            return refuse("secret", format!("is required with type {}", self.kind.as_str()));
+            return invalid_key("secret", format!("is required with type {}", self.kind.as_str()));
         };
         let count = secret.as_slice().len();
         if count == 0 || count > MAX_SECRETS {
-            return refuse("secret", format!("must be 1 to {MAX_SECRETS} secrets, got {count}"));
+            return invalid_key(
+                "secret",
+                format!("must be 1 to {MAX_SECRETS} secrets, got {count}"),
+            );
         }
         Ok(secret)
     }
 
     fn public_keys(&self, algorithm: Algorithm) -> Result<PublicKeys, VerifySpecError> {
         let Some(keys) = &self.public_key else {
-            return refuse("public_key", format!("is required with type {}", self.kind.as_str()));
+            return invalid_key(
+                "public_key",
+                format!("is required with type {}", self.kind.as_str()),
+            );
         };
         let count = keys.as_slice().len();
         if count == 0 || count > MAX_PUBLIC_KEYS {
             let sentence = format!("must be 1 to {MAX_PUBLIC_KEYS} keys, got {count}");
-            return refuse("public_key", sentence);
+            return invalid_key("public_key", sentence);
         }
         PublicKeys::new(keys.as_slice(), algorithm)
-            .or_else(|(index, why)| refuse(keys.key("public_key", index), why.to_string()))
+            .or_else(|(index, why)| invalid_key(keys.key("public_key", index), why.to_string()))
     }
 
     fn bearer(&self) -> Result<BearerVerifier, VerifySpecError> {
         if self.token_header.as_ref().is_some_and(|name| !is_header_name(name)) {
-            return refuse("token_header", "must be the name of a header");
+            return invalid_key("token_header", "must be the name of a header");
         }
         let secret = self.secret_list()?;
         let tokens = Tokens::new(secret.as_slice())
-            .or_else(|(index, why)| refuse(secret.key("secret", index), why.to_string()))?;
+            .or_else(|(index, why)| invalid_key(secret.key("secret", index), why.to_string()))?;
         Ok(BearerVerifier { header: self.token_header.clone(), tokens })
     }
 
     fn mtls(&self) -> Result<MtlsVerifier, VerifySpecError> {
         let Some(peers) = &self.peers else {
-            return refuse("peers", "is required with type mtls");
+            return invalid_key("peers", "is required with type mtls");
         };
         let count = peers.as_slice().len();
         if count == 0 || count > MAX_PEERS {
-            return refuse("peers", format!("must be 1 to {MAX_PEERS} clients, got {count}"));
+            return invalid_key("peers", format!("must be 1 to {MAX_PEERS} clients, got {count}"));
         }
         let parsed = peers.as_slice().iter().enumerate().map(|(index, text)| {
-            Peer::parse(text).or_else(|why| refuse(peers.key("peers", index), why.to_string()))
+            Peer::parse(text).or_else(|why| invalid_key(peers.key("peers", index), why.to_string()))
         });
         Ok(MtlsVerifier { peers: parsed.collect::<Result<_, _>>()? })
     }
@@ -198,39 +207,40 @@ impl VerifySpec {
     fn url_of(&self, descriptor: &Descriptor) -> Result<Option<String>, VerifySpecError> {
         match (&self.url, descriptor.signed.covers_url()) {
             (None, false) => Ok(None),
-            (None, true) => refuse(
+            (None, true) => invalid_key(
                 "url",
                 format!("is required with type {}: the URL is signed", self.kind.as_str()),
             ),
-            (Some(_), false) => refuse("url", "has no effect: the URL is not signed"),
+            (Some(_), false) => invalid_key("url", "has no effect: the URL is not signed"),
             (Some(url), true) if url.contains(['?', '#']) => {
-                refuse("url", "must not have a query: each request's query is appended to it")
+                invalid_key("url", "must not have a query: each request's query is appended to it")
             }
             (Some(url), true) if is_url(url) => Ok(Some(url.clone())),
-            (Some(_), true) => {
-                refuse("url", "must be the URL the provider was given, as in https://host/path")
-            }
+            (Some(_), true) => invalid_key(
+                "url",
+                "must be the URL the provider was given, as in https://host/path",
+            ),
         }
     }
 
     /// Builds the scheme that a block of a generic type describes.
-    fn spelled_out(&self) -> Result<Preset, VerifySpecError> {
+    fn generic_scheme(&self) -> Result<Preset, VerifySpecError> {
         let kind = self.kind.as_str();
         let Some(signature_header) = &self.signature_header else {
-            return refuse("signature_header", format!("is required with type {kind}"));
+            return invalid_key("signature_header", format!("is required with type {kind}"));
         };
         if !is_header_name(signature_header) {
-            return refuse("signature_header", "must be the name of a header");
+            return invalid_key("signature_header", "must be the name of a header");
         }
         let signed = match Template::parse(self.signed.as_deref().unwrap_or("{body}")) {
             Ok(signed) if signed.covers_body() => signed,
             Ok(_) => {
-                return refuse(
+                return invalid_key(
                     "signed",
                     "must cover {body}: otherwise the body is not authenticated",
                 );
             }
-            Err(error) => return refuse("signed", error.to_string()),
+            Err(error) => return invalid_key("signed", error.to_string()),
         };
         let parse = self.parse()?;
         let descriptor = Descriptor {
@@ -242,7 +252,10 @@ impl VerifySpec {
             body: self.signed_body.unwrap_or_default(),
         };
         if !descriptor.is_consistent() {
-            return refuse("signed", "uses {ts}, which needs a timestamp_header or timestamp_pair");
+            return invalid_key(
+                "signed",
+                "uses {ts}, which needs a timestamp_header or timestamp_pair",
+            );
         }
         let signer = if self.kind == VerifyType::Ed25519 {
             Signer::Key(Algorithm::Ed25519)
@@ -266,14 +279,14 @@ impl VerifySpec {
         ];
         for (key, value, belongs_to, name) in given {
             if value.is_some() && belongs_to != parse {
-                return refuse(key, format!("applies only to parse: {name}"));
+                return invalid_key(key, format!("applies only to parse: {name}"));
             }
             if value.as_ref().is_some_and(String::is_empty) {
-                return refuse(key, "must not be empty");
+                return invalid_key(key, "must not be empty");
             }
         }
         if self.separator.is_some() && parse != ParseName::CsvPairs {
-            return refuse("separator", "applies only to parse: csv_pairs");
+            return invalid_key("separator", "applies only to parse: csv_pairs");
         }
         match (parse, &self.sig_key) {
             (ParseName::Whole, _) => Ok(Parse::Whole { prefix: self.sig_prefix.clone() }),
@@ -283,7 +296,9 @@ impl VerifySpec {
             (ParseName::CsvPairs, Some(key)) => {
                 Ok(Parse::Pairs { key: key.clone(), separator: self.separator.unwrap_or_default() })
             }
-            (ParseName::CsvPairs, None) => refuse("sig_key", "is required with parse: csv_pairs"),
+            (ParseName::CsvPairs, None) => {
+                invalid_key("sig_key", "is required with parse: csv_pairs")
+            }
         }
     }
 
@@ -294,7 +309,10 @@ impl VerifySpec {
     ) -> Result<Option<Timestamp>, VerifySpecError> {
         let source = match (&self.timestamp_header, &self.timestamp_pair, &self.timestamp_json) {
             (None, None, None) if self.timestamp_format.is_some() => {
-                return refuse("timestamp_format", "has no effect: no timestamp is configured");
+                return invalid_key(
+                    "timestamp_format",
+                    "has no effect: no timestamp is configured",
+                );
             }
             (None, None, None) => return Ok(None),
             (Some(name), None, None) => self.timestamp_in_header(name, signed)?,
@@ -303,20 +321,20 @@ impl VerifySpec {
                 if !matches!(parse, Parse::Pairs { .. }) || !signed.covers_timestamp("") {
                     let sentence =
                         "must be covered by `signed`, as {ts}: otherwise it can be forged";
-                    return refuse("timestamp_pair", sentence);
+                    return invalid_key("timestamp_pair", sentence);
                 }
                 TimestampSource::Pair(key.clone())
             }
             (None, None, Some(key)) if key.is_empty() => {
-                return refuse("timestamp_json", "must not be empty");
+                return invalid_key("timestamp_json", "must not be empty");
             }
             (None, None, Some(_)) if !signed.pieces.contains(&Piece::Body) => {
-                return refuse("timestamp_json", "must be covered by `signed`, as {body}");
+                return invalid_key("timestamp_json", "must be covered by `signed`, as {body}");
             }
             (None, None, Some(key)) => TimestampSource::Json(key.clone()),
-            (_, _, Some(_)) => return refuse("timestamp_json", "must be the only timestamp"),
+            (_, _, Some(_)) => return invalid_key("timestamp_json", "must be the only timestamp"),
             (Some(_), Some(_), None) => {
-                return refuse("timestamp_pair", "must be the only timestamp");
+                return invalid_key("timestamp_pair", "must be the only timestamp");
             }
         };
         Ok(Some(Timestamp { source, format: self.timestamp_format.unwrap_or_default() }))
@@ -328,10 +346,10 @@ impl VerifySpec {
         signed: &Template,
     ) -> Result<TimestampSource, VerifySpecError> {
         if !is_header_name(name) {
-            return refuse("timestamp_header", "must be the name of a header");
+            return invalid_key("timestamp_header", "must be the name of a header");
         }
         if !signed.covers_timestamp(name) {
-            return refuse(
+            return invalid_key(
                 "timestamp_header",
                 "must be covered by `signed`, as {ts}: otherwise it can be forged",
             );

@@ -82,7 +82,7 @@ pub struct MtlsVerifier {
 impl MtlsVerifier {
     pub(super) fn check(&self, peer: Option<&PeerIdentity>) -> Result<(), Reason> {
         let peer = peer.ok_or(Reason::MissingSignature)?;
-        let is_listed = self.peers.iter().any(|listed| listed.is(peer));
+        let is_listed = self.peers.iter().any(|listed| listed.matches(peer));
         if is_listed { Ok(()) } else { Err(Reason::NoMatch) }
     }
 }
@@ -137,7 +137,7 @@ impl Peer {
         if value.trim().is_empty() { Err(PeerError::Empty) } else { Ok(peer) }
     }
 
-    fn is(&self, peer: &PeerIdentity) -> bool {
+    fn matches(&self, peer: &PeerIdentity) -> bool {
         match self {
             Self::Subject(subject) => peer.subject == *subject,
             Self::CommonName(name) => peer.common_names.contains(name),

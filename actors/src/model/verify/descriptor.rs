@@ -24,7 +24,7 @@ impl Descriptor {
     /// [`super::VerifySpec::build`] rejects inconsistent ones.
     pub fn is_consistent(&self) -> bool {
         let is_filled_in = self.signed.pieces.contains(&Piece::Timestamp);
-        let is_dated = match (self.timestamp.as_ref().map(|it| &it.source), &self.parse) {
+        let has_timestamp = match (self.timestamp.as_ref().map(|it| &it.source), &self.parse) {
             (None, _) => !is_filled_in,
             (Some(TimestampSource::Header(_)), _)
             | (Some(TimestampSource::Pair(_)), Parse::Pairs { .. }) => true,
@@ -35,7 +35,7 @@ impl Descriptor {
                 !is_filled_in && self.signed.pieces.contains(&Piece::Body)
             }
         };
-        is_dated && self.signed.is_bounded()
+        has_timestamp && self.signed.is_bounded()
     }
 }
 

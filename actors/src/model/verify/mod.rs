@@ -26,7 +26,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub(super) use build::refuse;
+pub(super) use build::invalid_key;
 pub use credential::{BearerVerifier, MtlsVerifier, Peer, PeerError, Tokens};
 pub use descriptor::{
     BodyForm, Descriptor, Encoding, HashFunction, Parse, SecretDecode, Separator, Timestamp,

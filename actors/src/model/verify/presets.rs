@@ -28,7 +28,7 @@ pub enum Signer {
 const HMAC_SHA256: Signer = Signer::Hmac(HashFunction::Sha256, SecretDecode::Raw);
 
 /// Describes a single signature over the body, in a header, without a timestamp.
-fn over_body(header: &str, prefix: &str, encoding: Encoding) -> Descriptor {
+fn body_signature(header: &str, prefix: &str, encoding: Encoding) -> Descriptor {
     Descriptor {
         signature_header: header.to_owned(),
         parse: Parse::Whole { prefix: Some(prefix.to_owned()).filter(|it| !it.is_empty()) },
@@ -52,7 +52,7 @@ fn signed(pieces: impl Into<Vec<Piece>>) -> Template {
 }
 
 /// A timestamp in a header, in Unix seconds.
-fn dated_by(header: &str) -> Option<Timestamp> {
+fn header_timestamp(header: &str) -> Option<Timestamp> {
     let source = TimestampSource::Header(header.to_owned());
     Some(Timestamp { source, format: TimestampFormat::Seconds })
 }
@@ -64,7 +64,7 @@ fn dated_by(header: &str) -> Option<Timestamp> {
 /// <https://docs.adyen.com/development-resources/webhooks/secure-webhooks/verify-hmac-signatures>
 pub fn adyen() -> Preset {
     Preset {
-        descriptor: over_body("HmacSignature", "", Encoding::Base64),
+        descriptor: body_signature("HmacSignature", "", Encoding::Base64),
         signer: Signer::Hmac(HashFunction::Sha256, SecretDecode::Hex),
     }
 }
@@ -77,8 +77,8 @@ pub fn discord() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Timestamp, Piece::Body]),
-            timestamp: dated_by("X-Signature-Timestamp"),
-            ..over_body("X-Signature-Ed25519", "", Encoding::Hex)
+            timestamp: header_timestamp("X-Signature-Timestamp"),
+            ..body_signature("X-Signature-Ed25519", "", Encoding::Hex)
         },
         signer: Signer::Key(Algorithm::Ed25519),
     }
@@ -88,7 +88,7 @@ pub fn discord() -> Preset {
 ///
 /// <https://docs.github.com/en/webhooks/using-webhooks/validating-webhook-deliveries>
 pub fn github() -> Preset {
-    let descriptor = over_body("X-Hub-Signature-256", "sha256=", Encoding::Hex);
+    let descriptor = body_signature("X-Hub-Signature-256", "sha256=", Encoding::Hex);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
@@ -103,7 +103,7 @@ pub fn hubspot() -> Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Method, Piece::UrlUnescaped, Piece::Body, Piece::Timestamp]),
             timestamp: Some(Timestamp { source, format: TimestampFormat::Milliseconds }),
-            ..over_body("X-HubSpot-Signature-v3", "", Encoding::Base64)
+            ..body_signature("X-HubSpot-Signature-v3", "", Encoding::Base64)
         },
         signer: HMAC_SHA256,
     }
@@ -114,7 +114,7 @@ pub fn hubspot() -> Preset {
 /// <https://developers.intercom.com/docs/references/webhooks/webhook-models>
 pub fn intercom() -> Preset {
     Preset {
-        descriptor: over_body("X-Hub-Signature", "sha1=", Encoding::Hex),
+        descriptor: body_signature("X-Hub-Signature", "sha1=", Encoding::Hex),
         signer: Signer::Hmac(HashFunction::Sha1, SecretDecode::Raw),
     }
 }
@@ -127,7 +127,7 @@ pub fn linear() -> Preset {
     Preset {
         descriptor: Descriptor {
             timestamp: Some(Timestamp { source, format: TimestampFormat::Milliseconds }),
-            ..over_body("Linear-Signature", "", Encoding::Hex)
+            ..body_signature("Linear-Signature", "", Encoding::Hex)
         },
         signer: HMAC_SHA256,
     }
@@ -138,7 +138,7 @@ pub fn linear() -> Preset {
 ///
 /// <https://developers.facebook.com/docs/graph-api/webhooks/getting-started#validate-payloads>
 pub fn meta() -> Preset {
-    let descriptor = over_body("X-Hub-Signature-256", "sha256=", Encoding::Hex);
+    let descriptor = body_signature("X-Hub-Signature-256", "sha256=", Encoding::Hex);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
@@ -153,7 +153,7 @@ pub fn paddle() -> Preset {
             parse: Parse::Pairs { key: "h1".to_owned(), separator: Separator::Semicolon },
             signed: signed([Piece::Timestamp, literal(":"), Piece::Body]),
             timestamp: Some(Timestamp { source, format: TimestampFormat::Seconds }),
-            ..over_body("Paddle-Signature", "", Encoding::Hex)
+            ..body_signature("Paddle-Signature", "", Encoding::Hex)
         },
         signer: HMAC_SHA256,
     }
@@ -167,8 +167,8 @@ pub fn sendgrid() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Timestamp, Piece::Body]),
-            timestamp: dated_by("X-Twilio-Email-Event-Webhook-Timestamp"),
-            ..over_body("X-Twilio-Email-Event-Webhook-Signature", "", Encoding::Base64)
+            timestamp: header_timestamp("X-Twilio-Email-Event-Webhook-Timestamp"),
+            ..body_signature("X-Twilio-Email-Event-Webhook-Signature", "", Encoding::Base64)
         },
         signer: Signer::Key(Algorithm::EcdsaP256),
     }
@@ -178,7 +178,7 @@ pub fn sendgrid() -> Preset {
 ///
 /// <https://shopify.dev/docs/apps/build/webhooks/verify-deliveries>
 pub fn shopify() -> Preset {
-    let descriptor = over_body("X-Shopify-Hmac-SHA256", "", Encoding::Base64);
+    let descriptor = body_signature("X-Shopify-Hmac-SHA256", "", Encoding::Base64);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
@@ -189,8 +189,8 @@ pub fn slack() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([literal("v0:"), Piece::Timestamp, literal(":"), Piece::Body]),
-            timestamp: dated_by("X-Slack-Request-Timestamp"),
-            ..over_body("X-Slack-Signature", "v0=", Encoding::Hex)
+            timestamp: header_timestamp("X-Slack-Request-Timestamp"),
+            ..body_signature("X-Slack-Signature", "v0=", Encoding::Hex)
         },
         signer: HMAC_SHA256,
     }
@@ -204,7 +204,7 @@ pub fn square() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Url, Piece::Body]),
-            ..over_body("x-square-hmacsha256-signature", "", Encoding::Base64)
+            ..body_signature("x-square-hmacsha256-signature", "", Encoding::Base64)
         },
         signer: HMAC_SHA256,
     }
@@ -223,7 +223,7 @@ pub fn standard_webhooks() -> Preset {
 /// <https://getstream.io/chat/docs/node/webhooks_overview/>
 pub fn stream() -> Preset {
     let descriptor =
-        Descriptor { body: BodyForm::Inflated, ..over_body("X-Signature", "", Encoding::Hex) };
+        Descriptor { body: BodyForm::Inflated, ..body_signature("X-Signature", "", Encoding::Hex) };
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
@@ -238,7 +238,7 @@ pub fn stripe() -> Preset {
             parse: Parse::Pairs { key: "v1".to_owned(), separator: Separator::Comma },
             signed: signed([Piece::Timestamp, literal("."), Piece::Body]),
             timestamp: Some(Timestamp { source, format: TimestampFormat::Seconds }),
-            ..over_body("Stripe-Signature", "", Encoding::Hex)
+            ..body_signature("Stripe-Signature", "", Encoding::Hex)
         },
         signer: HMAC_SHA256,
     }
@@ -260,7 +260,7 @@ pub fn twilio() -> Preset {
     Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Url, Piece::Form]),
-            ..over_body("X-Twilio-Signature", "", Encoding::Base64)
+            ..body_signature("X-Twilio-Signature", "", Encoding::Base64)
         },
         signer: Signer::Hmac(HashFunction::Sha1, SecretDecode::Raw),
     }
@@ -270,7 +270,7 @@ pub fn twilio() -> Preset {
 ///
 /// <https://docs.x.com/x-api/webhooks/quickstart>
 pub fn twitter() -> Preset {
-    let descriptor = over_body("x-twitter-webhooks-signature", "sha256=", Encoding::Base64);
+    let descriptor = body_signature("x-twitter-webhooks-signature", "sha256=", Encoding::Base64);
     Preset { descriptor, signer: HMAC_SHA256 }
 }
 
@@ -284,7 +284,7 @@ pub fn zendesk() -> Preset {
         descriptor: Descriptor {
             signed: signed([Piece::Timestamp, Piece::Body]),
             timestamp: Some(Timestamp { source, format: TimestampFormat::Rfc3339 }),
-            ..over_body("X-Zendesk-Webhook-Signature", "", Encoding::Base64)
+            ..body_signature("X-Zendesk-Webhook-Signature", "", Encoding::Base64)
         },
         signer: HMAC_SHA256,
     }
@@ -303,8 +303,8 @@ fn named_standard(prefix: &str) -> Preset {
                 literal("."),
                 Piece::Body,
             ]),
-            timestamp: dated_by(&timestamp),
-            ..over_body(&name("signature"), "", Encoding::Base64)
+            timestamp: header_timestamp(&timestamp),
+            ..body_signature(&name("signature"), "", Encoding::Base64)
         },
         signer: Signer::Hmac(HashFunction::Sha256, SecretDecode::WhsecBase64),
     }

@@ -109,7 +109,7 @@ impl PublicKeys {
         for (index, text) in keys.iter().enumerate() {
             let bytes = key_bytes(text.as_ref()).map_err(|why| (index, why))?;
             let why = PublicKeyError::NotAKey(algorithm.key_name());
-            if matches!(algorithm, Algorithm::Rsa(_)) && !is_rsa_of_good_size(&bytes) {
+            if matches!(algorithm, Algorithm::Rsa(_)) && !has_supported_rsa_size(&bytes) {
                 return Err((index, why));
             }
             for scheme in algorithm.schemes() {
@@ -184,7 +184,7 @@ fn key_bytes(text: &str) -> Result<Vec<u8>, PublicKeyError> {
 
 /// Returns whether the key has a size that these schemes support. A failed signature check would not reveal that it does
 /// not.
-fn is_rsa_of_good_size(bytes: &[u8]) -> bool {
+fn has_supported_rsa_size(bytes: &[u8]) -> bool {
     let key = PublicEncryptingKey::from_der(bytes).or_else(|_not_spki| {
         PublicEncryptingKey::from_der(&rsa_public_key_info(bytes).unwrap_or_default())
     });

@@ -65,8 +65,8 @@ impl Secrets {
 
     /// Signs `message` with the newest secret, in base64. Returns `None` if there is no secret.
     pub(in super::super) fn sign_newest(&self, message: &[u8]) -> Option<String> {
-        let written = self.keys.first()?.sign(&[message], Encoding::Base64);
-        String::from_utf8(written.as_bytes().to_vec()).ok()
+        let signature = self.keys.first()?.sign(&[message], Encoding::Base64);
+        String::from_utf8(signature.as_bytes().to_vec()).ok()
     }
 
     pub(super) fn keys(&self) -> &[Key] {
@@ -123,7 +123,7 @@ impl Key {
     }
 
     /// Returns the signature of the concatenated parts, encoded as in the header.
-    pub(super) fn sign(&self, parts: &[&[u8]], encoding: Encoding) -> Written {
+    pub(super) fn sign(&self, parts: &[&[u8]], encoding: Encoding) -> EncodedSignature {
         match self {
             Self::Sha256(keyed) => sign(keyed.clone(), parts, encoding),
             Self::Sha512(keyed) => sign(keyed.clone(), parts, encoding),
@@ -132,39 +132,39 @@ impl Key {
     }
 }
 
-fn sign(mut mac: impl Mac, parts: &[&[u8]], encoding: Encoding) -> Written {
+fn sign(mut mac: impl Mac, parts: &[&[u8]], encoding: Encoding) -> EncodedSignature {
     for part in parts {
         mac.update(part);
     }
     let digest = mac.finalize().into_bytes();
     match encoding {
-        Encoding::Hex => Written::hex(&digest),
-        Encoding::Base64 => Written::base64(&digest),
+        Encoding::Hex => EncodedSignature::hex(&digest),
+        Encoding::Base64 => EncodedSignature::base64(&digest),
     }
 }
 
 /// The longest HMAC is 64 bytes, or twice that in hex.
-const MAX_WRITTEN_BYTES: usize = 128;
+const MAX_ENCODED_BYTES: usize = 128;
 
 /// An encoded signature that needs no heap allocation.
 #[derive(Debug)]
-pub(super) struct Written {
-    text: [u8; MAX_WRITTEN_BYTES],
+pub(super) struct EncodedSignature {
+    text: [u8; MAX_ENCODED_BYTES],
     len: usize,
 }
 
-impl Written {
+impl EncodedSignature {
     fn hex(digest: &[u8]) -> Self {
-        let mut text = [0; MAX_WRITTEN_BYTES];
+        let mut text = [0; MAX_ENCODED_BYTES];
         let len = digest.len() * 2;
-        // The buffer fits every digest: see `MAX_WRITTEN_BYTES`.
+        // The buffer fits every digest: see `MAX_ENCODED_BYTES`.
         let encoded = text.get_mut(..len).and_then(|text| hex::encode_to_slice(digest, text).ok());
         Self { text, len: encoded.map_or(0, |()| len) }
     }
 
     fn base64(digest: &[u8]) -> Self {
-        let mut text = [0; MAX_WRITTEN_BYTES];
-        // The buffer fits every digest: see `MAX_WRITTEN_BYTES`.
+        let mut text = [0; MAX_ENCODED_BYTES];
+        // The buffer fits every digest: see `MAX_ENCODED_BYTES`.
         let len = BASE64.encode_slice(digest, &mut text).unwrap_or_default();
         Self { text, len }
     }

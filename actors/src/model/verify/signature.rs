@@ -34,9 +34,9 @@ pub(super) fn check<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     if candidates.as_slice().is_empty() {
         return Err(Reason::MalformedSignature);
     }
-    let dated = dated(descriptor, request, &value)?;
-    if let Some((text, timestamp)) = dated {
-        in_time(text, timestamp, verifier, judge)?;
+    let sent_timestamp = find_timestamp(descriptor, request, &value)?;
+    if let Some((text, timestamp)) = sent_timestamp {
+        check_timestamp(text, timestamp, verifier, judge)?;
     }
     find_headers(descriptor, request)?;
     if verifier.keys.is_empty() {
@@ -52,7 +52,7 @@ pub(super) fn check<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     let computed = Computed::new(descriptor, request, &body)?;
     let text = SignedText {
         body: &body,
-        timestamp: dated.map(|(text, _)| text),
+        timestamp: sent_timestamp.map(|(text, _)| text),
         url: verifier.url.as_deref(),
         computed: &computed,
     };
@@ -63,13 +63,13 @@ pub(super) fn check<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     match &descriptor.timestamp {
         Some(timestamp @ Timestamp { source: TimestampSource::Json(key), .. }) => {
             let text = timestamp::in_json(&body, key).ok_or(Reason::MissingSignature)?;
-            in_time(text.as_bytes(), timestamp, verifier, judge)
+            check_timestamp(text.as_bytes(), timestamp, verifier, judge)
         }
         Some(_) | None => Ok(()),
     }
 }
 
-fn in_time(
+fn check_timestamp(
     text: &[u8],
     timestamp: &Timestamp,
     verifier: &SignatureVerifier,
@@ -91,7 +91,7 @@ fn is_signed(
     let encoding = verifier.descriptor.encoding;
     match &verifier.keys {
         Keys::Hmac(secrets) => {
-            let matches = |key: &Key| is_among(key.sign(parts, encoding).as_bytes(), candidates);
+            let matches = |key: &Key| matches_any(key.sign(parts, encoding).as_bytes(), candidates);
             Ok(secrets.keys().iter().any(matches))
         }
         Keys::Public(keys) => {
@@ -106,7 +106,7 @@ fn is_signed(
 
 /// Compares `expected` with every candidate in constant time. A candidate of a different length does not match; lengths are
 /// not secret.
-fn is_among(expected: &[u8], candidates: &[&[u8]]) -> bool {
+fn matches_any(expected: &[u8], candidates: &[&[u8]]) -> bool {
     candidates.iter().fold(Choice::from(0), |found, it| found | it.ct_eq(expected)).into()
 }
 
@@ -152,7 +152,7 @@ fn versioned<'a>(token: &'a [u8], version: &[u8]) -> impl Iterator<Item = &'a [u
 }
 
 /// Returns the timestamp as sent, if the scheme has one outside the body.
-fn dated<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
+fn find_timestamp<'a, N: AsRef<[u8]>, V: AsRef<[u8]>>(
     descriptor: &'a Descriptor,
     request: &Request<'a, N, V>,
     signature: &'a [u8],
