@@ -50,6 +50,7 @@ pub mod options;
 pub mod pool;
 pub mod probe;
 pub mod proxy;
+mod range;
 mod read_back;
 mod refreshing;
 pub mod retry;

@@ -14,6 +14,7 @@ use ankusa_drills::harness::drill::{CannotInject, Drill, DrillOptions, Form, Ver
 use ankusa_drills::harness::{control, node};
 use ankusa_drills::table::DRILLS;
 use clap::{Parser, Subcommand};
+use time::UtcDateTime;
 
 /// Exit status: the drill found a violation, or a benchmark missed a threshold.
 const VIOLATED: u8 = 1;
@@ -236,16 +237,11 @@ fn seed_of_the_day() -> u64 {
     date_number(since.as_secs() / 86_400)
 }
 
-/// Converts days since 1970 to a YYYYMMDD number. Years start in March internally, so that leap days come last.
+/// Converts days since 1970-01-01 to the number YYYYMMDD.
 fn date_number(day: u64) -> u64 {
-    let day = day + 719_468;
-    let (era, day) = (day / 146_097, day % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = if month < 10 { (year, month + 3) } else { (year + 1, month - 9) };
-    (era * 400 + year) * 10_000 + month * 100 + day
+    let time = UtcDateTime::from_unix_timestamp((day * 86_400).cast_signed());
+    let (year, month, day) = time.unwrap_or(UtcDateTime::MAX).to_calendar_date();
+    u64::from(year.unsigned_abs()) * 10_000 + u64::from(u8::from(month)) * 100 + u64::from(day)
 }
 
 /// Prints the seed. Called first, so that even a run that hangs can be reproduced.

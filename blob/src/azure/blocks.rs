@@ -9,6 +9,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +18,6 @@ use http::Method;
 use tokio::task::{JoinError, JoinSet};
 use tracing::Instrument;
 
-use super::percent::encoded;
 use super::{Container, Over, Written, insert};
 use crate::body::read_in_time;
 use crate::checksum::{DigestKind, RunningMd5, base64_digest};
@@ -102,7 +102,7 @@ impl Container {
         digest: &str,
     ) -> Result<Ask, BlobError> {
         let mut url = self.object(key)?;
-        url.set_query(Some(&format!("comp=block&blockid={}", encoded(id))));
+        url.set_query(Some(&format!("comp=block&blockid={}", percent::encode(id))));
         let mut ask = Ask::new(Method::PUT, url);
         ask.body = pieces;
         insert(&mut ask, "content-md5", digest)?;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{BlobEntry, BlobError, BlobListing};
 use http::{Method, StatusCode};
 use tokio::time::Instant;
 
 use super::objects::Container;
-use super::percent::{decoded, encoded};
 use crate::transport::Ask;
 use crate::xml::{Element, XmlError, read};
 
@@ -49,7 +49,7 @@ impl Container {
         let mut query = String::from("restype=container&comp=list");
         for (name, value) in [("prefix", prefix), ("delimiter", delimiter), ("marker", marker)] {
             if !value.is_empty() {
-                query.push_str(&format!("&{name}={}", encoded(value)));
+                query.push_str(&format!("&{name}={}", percent::encode(value)));
             }
         }
         let mut url = self.url.clone();
@@ -159,8 +159,11 @@ impl Reading {
 }
 
 fn name(element: &Element<'_>) -> Result<String, XmlError> {
-    let name =
-        if element.is_encoded { decoded(element.text) } else { Some(element.text.to_owned()) };
+    let name = if element.is_encoded {
+        percent::decode(element.text).map(String::from)
+    } else {
+        Some(element.text.to_owned())
+    };
     name.ok_or(XmlError::Unexpected("a name has an invalid encoding"))
 }
 

@@ -15,7 +15,6 @@ mod dialect;
 mod identity;
 mod listing;
 mod objects;
-mod percent;
 mod refusal;
 mod sas;
 mod spec;

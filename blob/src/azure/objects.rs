@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, Entropy,
     GET_MAX_BYTES, MultipartConditions, is_range_asked,
@@ -17,7 +18,6 @@ use url::Url;
 
 use super::blocks::BLOCKS_MAX;
 use super::dialect::Language;
-use super::percent::encoded;
 use super::refusal::says_it_exists;
 use crate::answer::Answer;
 use crate::body::read_in_time;
@@ -232,7 +232,7 @@ impl Container {
             return Err(BlobError::Misconfigured(format!("{why}: {key}")));
         }
         let mut url = self.url.clone();
-        let parts = key.parts().map(encoded);
+        let parts = key.parts().map(percent::encode);
         let path = parts.fold(url.path().to_owned(), |path, part| format!("{path}/{part}"));
         url.set_path(&path);
         Ok(url)

@@ -4,9 +4,9 @@
 
 use std::fmt;
 
+use ankusa_actors::model::percent;
+use ankusa_actors::model::verify::rfc3339_unix_s;
 use url::Url;
-
-use super::percent::decoded;
 
 /// A configured SAS, without its leading `?`.
 pub struct Sas {
@@ -49,9 +49,9 @@ impl Sas {
         };
         let signature = value("sig").filter(|signature| !signature.is_empty());
         let signature = signature.ok_or("is not a shared access signature: 'sig' is missing")?;
-        let secrets = [Some(signature.to_owned()), decoded(signature)];
+        let secrets = [Some(signature.to_owned()), percent::decode(signature).map(String::from)];
         let moment = |name| {
-            let text = decoded(value(name)?)?;
+            let text = percent::decode(value(name)?)?.into_owned();
             seconds(&text).map(|at_s| Moment { text, at_s })
         };
         Ok(Self {
@@ -95,16 +95,8 @@ fn seconds(text: &str) -> Option<i64> {
     let (hour, minute) = (number(time.next()?)?, number(time.next()?)?);
     let second = time.next().map(|second| second.split_once('.').map_or(second, |(s, _)| s));
     let second = second.map_or(Some(0), number)?;
-    let is_valid = (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && (0..24).contains(&hour)
-        && (0..60).contains(&minute)
-        && (0..=60).contains(&second);
-    // Start the year in March, so that the leap day is its last day.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468;
-    is_valid.then_some(days * 86_400 + hour * 3_600 + minute * 60 + second)
+    let text = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z");
+    rfc3339_unix_s(text.as_bytes())
 }
 
 /// Parses one to four digits.
@@ -173,6 +165,8 @@ mod tests {
             ("2000-03-01T00:00Z", Some(951_868_800)),
             ("2024-02-29T23:59:59Z", Some(1_709_251_199)),
             ("2024-02-29T23:59:59.9999999Z", Some(1_709_251_199)),
+            ("2024-02-31", None),
+            ("2023-02-29T10:00Z", None),
             ("2024-02-29T24:00Z", None),
             ("2024-02-29T10:00:00", None),
             ("2024-02-29T10Z", None),

@@ -150,7 +150,7 @@ pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobE
     let told = answer.header(CONTENT_RANGE.as_str()).unwrap_or_default();
     let is_it = match content_range(told) {
         Some((first, whole)) => first == offset && came == whole.saturating_sub(offset).min(length),
-        None => came <= length,
+        None => crate::range::is_declared_or_full(answer, offset, length),
     };
     if is_it {
         return Ok(answer.body.clone());

@@ -1,7 +1,6 @@
 //! The URLs of the JSON API. A key is always a single path segment: every reserved byte is encoded, including slashes.
 
-use std::fmt::Write as _;
-
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{BlobError, BlobKey};
 use url::Url;
 
@@ -14,7 +13,7 @@ pub struct Places {
 impl Places {
     /// Creates the URLs for `bucket` at `endpoint`.
     pub fn new(endpoint: Url, bucket: &str) -> Self {
-        Self { endpoint, bucket: encoded(bucket) }
+        Self { endpoint, bucket: percent::encode(bucket) }
     }
 
     /// Returns the URL that lists objects.
@@ -24,7 +23,7 @@ impl Places {
 
     /// Returns the URL of an object.
     pub(super) fn object(&self, key: &BlobKey, query: &[(&str, &str)]) -> Result<Url, BlobError> {
-        let key = encoded(key.as_str());
+        let key = percent::encode(key.as_str());
         self.place(&format!("/storage/v1/b/{}/o/{key}", self.bucket), query)
     }
 
@@ -56,24 +55,10 @@ impl Places {
             place.push(if n == 0 { '?' } else { '&' });
             place.push_str(name);
             place.push('=');
-            place.push_str(&encoded(value));
+            place.push_str(&percent::encode(value));
         }
         Url::parse(&place).map_err(|error| BlobError::Misconfigured(format!("{place}: {error}")))
     }
-}
-
-/// Percent-encodes everything except the unreserved URL characters.
-fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! One bucket: building, signing and interpreting its requests, and the single-request operations.
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{
     BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, GET_MAX_BYTES,
 };
@@ -7,7 +8,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_NONE_MATCH, RANGE};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_NONE_MATCH, RANGE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use reqwest::Request;
 use serde_json::Value;
@@ -60,19 +61,6 @@ pub(super) enum Written {
     Taken,
 }
 
-/// Percent-encodes everything except unreserved characters. This includes slashes: an object name is one path segment.
-pub(super) fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
-}
-
 impl Bucket {
     pub(super) fn now_ms(&self) -> u64 {
         self.transport.now_ms()
@@ -87,7 +75,7 @@ impl Bucket {
     }
 
     fn object(&self, key: &BlobKey) -> Url {
-        self.url(&format!("/o/{}", encoded(key.as_str())), None)
+        self.url(&format!("/o/{}", percent::encode(key.as_str())), None)
     }
 
     pub(super) async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
@@ -250,10 +238,10 @@ impl Bucket {
         // `start` is inclusive. The caller filters the page.
         let start = listing.token.as_deref().or(listing.start_after.as_deref());
         let delimiter = listing.delimited.then_some("/");
-        let mut query = format!("fields={}&limit={PAGE_NAMES}", encoded("name,size"));
+        let mut query = format!("fields={}&limit={PAGE_NAMES}", percent::encode("name,size"));
         for (name, value) in [("prefix", prefix), ("start", start), ("delimiter", delimiter)] {
             if let Some(value) = value {
-                query.push_str(&format!("&{name}={}", encoded(value)));
+                query.push_str(&format!("&{name}={}", percent::encode(value)));
             }
         }
         let ask = Ask::new(Method::GET, self.url("/o", Some(&query)));
@@ -270,10 +258,7 @@ impl Bucket {
 /// # Errors
 /// `integrity`: it is a different range.
 pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobError> {
-    let begins = format!("bytes {offset}-");
-    let told = answer.header(CONTENT_RANGE.as_str());
-    let is_another = told.is_some_and(|range| !range.starts_with(&begins));
-    if is_another || total(std::slice::from_ref(&answer.body)) > length {
+    if !crate::range::is_declared_or_full(answer, offset, length) {
         return Err(BlobError::Integrity(
             "the response does not match the requested range".to_owned(),
         ));
@@ -313,16 +298,5 @@ impl Dialect for Bucket {
     /// When two writers update an object concurrently, one of them must retry.
     fn passes(&self, status: StatusCode, refusal: &Refusal) -> bool {
         status == StatusCode::CONFLICT && refusal.code == "ConcurrentObjectUpdate"
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_is_one_segment_whatever_is_in_it() {
-        assert_eq!(encoded("aZ09-._~"), "aZ09-._~");
-        assert_eq!(encoded("a/b c+%2F?#\"n\u{e4}h"), "a%2Fb%20c%2B%252F%3F%23%22n%C3%A4h");
     }
 }

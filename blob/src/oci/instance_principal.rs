@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::model::certificate::Certificate;
+use ankusa_actors::model::digest::hex;
 use ankusa_actors::ports::{BlobError, Clock};
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -278,7 +279,7 @@ pub fn tenancy(certificate: &[u8]) -> Result<String, BlobError> {
 /// Returns the SHA-1 fingerprint (`5a:01:...`) by which OCI identifies the certificate.
 fn fingerprint(certificate: &[u8]) -> String {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificate);
-    let pairs: Vec<String> = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let pairs: Vec<String> = digest.as_ref().chunks(1).map(hex).collect();
     pairs.join(":")
 }
 

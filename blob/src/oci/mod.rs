@@ -19,6 +19,7 @@ mod spec;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
     MultipartConditions, is_range_asked,
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use super::spec_error::BlobSpecError;
 use super::transport::{Transport, World};
 use super::write::{self, Deadlines, Plan, Writer};
-use bucket::{Bucket, Signer, Written, encoded};
+use bucket::{Bucket, Signer, Written};
 use instance_principal::InstancePrincipal;
 use spec::Signs;
 
@@ -64,7 +65,8 @@ pub fn open(
         }
     };
     let transport = Transport::new(scope, &endpoint, &spec.bucket, &spec.transport, world)?;
-    let path = format!("/n/{}/b/{}", encoded(&spec.namespace), encoded(&spec.bucket));
+    let path =
+        format!("/n/{}/b/{}", percent::encode(&spec.namespace), percent::encode(&spec.bucket));
     Ok(Arc::new(Oci(Arc::new(Bucket { transport, endpoint, path, sse_key, signer }))))
 }
 

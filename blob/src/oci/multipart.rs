@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
 use async_trait::async_trait;
 use http::header::ETAG;
@@ -24,7 +25,7 @@ use super::super::checksum::{DigestKind, base64_digest};
 use super::super::multipart::PARTS_AT_ONCE;
 use super::super::transport::Ask;
 use super::super::write::{Deadlines, Plan};
-use super::bucket::{Bucket, CONTENT_MD5, Written, encoded};
+use super::bucket::{Bucket, CONTENT_MD5, Written};
 use super::refused::{error, parse_error};
 use super::signing::value;
 
@@ -91,9 +92,9 @@ async fn create(
     if !answer.status.is_success() {
         return Err(error(&answer, bucket.now_ms()));
     }
-    let path = format!("/u/{}", encoded(key.as_str()));
+    let path = format!("/u/{}", percent::encode(key.as_str()));
     let id = parse_upload_id(&answer.body)?;
-    let query = format!("uploadId={}", encoded(&id));
+    let query = format!("uploadId={}", percent::encode(&id));
     Ok(Some(Begun::new(Upload { bucket, key, id, path, query, deadlines })))
 }
 

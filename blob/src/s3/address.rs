@@ -1,6 +1,7 @@
 //! Bucket and object URLs. Each character is encoded exactly once, as the signature requires, so that the signed URL is
 //! the one that is sent.
 
+use ankusa_actors::model::percent;
 use http::HeaderValue;
 use url::{Host, Url};
 
@@ -30,7 +31,7 @@ impl Address {
         let mut path = reencoded(base.path().trim_end_matches('/'));
         if spec.path_style {
             path.push('/');
-            path.push_str(&encoded(&spec.bucket, Slash::Kept));
+            path.push_str(&percent::encode_path(&spec.bucket));
         } else {
             let Some(Host::Domain(domain)) = base.host() else {
                 let text = "false requires an endpoint with a host name, not an IP address";
@@ -60,7 +61,7 @@ impl Address {
     }
 
     pub(super) fn of_key(&self, key: &str, query: &[(&str, &str)]) -> Url {
-        self.at(&format!("{}/{}", self.path, encoded(key, Slash::Kept)), query)
+        self.at(&format!("{}/{}", self.path, percent::encode_path(key)), query)
     }
 
     /// Returns the URL of the bucket.
@@ -74,9 +75,7 @@ impl Address {
         url.set_path(path);
         let query: Vec<String> = query
             .iter()
-            .map(|(name, value)| {
-                format!("{}={}", encoded(name, Slash::Encoded), encoded(value, Slash::Encoded))
-            })
+            .map(|(name, value)| format!("{}={}", percent::encode(name), percent::encode(value)))
             .collect();
         url.set_query(Some(query.join("&")).filter(|query| !query.is_empty()).as_deref());
         url
@@ -159,52 +158,14 @@ fn check_bucket(bucket: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Slash {
-    Kept,
-    Encoded,
-}
-
-/// Encodes everything except letters, digits and `-._~` as `%XX`.
-pub(super) fn encoded(text: &str, slash: Slash) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                encoded.push(char::from(byte));
-            }
-            b'/' if slash == Slash::Kept => encoded.push('/'),
-            other => encoded.push_str(&format!("%{other:02X}")),
-        }
-    }
-    encoded
-}
-
 /// Decodes `text`; `None` if its encoding is invalid. A `+` is a space, as in listings, which encode a plus as `%2B`.
 pub(super) fn decoded(text: &str) -> Option<String> {
-    percent_decoded(text, b' ')
-}
-
-fn percent_decoded(text: &str, plus: u8) -> Option<String> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::with_capacity(text.len());
-    while let Some(byte) = bytes.next() {
-        decoded.push(match byte {
-            b'%' => nibble(bytes.next()?)? << 4 | nibble(bytes.next()?)?,
-            b'+' => plus,
-            other => other,
-        });
-    }
-    String::from_utf8(decoded).ok()
-}
-
-fn nibble(digit: u8) -> Option<u8> {
-    u8::try_from(char::from(digit).to_digit(16)?).ok()
+    percent::decode(&text.replace('+', " ")).map(String::from)
 }
 
 /// Normalizes a configured path to the encoding that the signature uses.
 fn reencoded(path: &str) -> String {
-    percent_decoded(path, b'+').map_or_else(|| path.to_owned(), |path| encoded(&path, Slash::Kept))
+    percent::decode(path).map_or_else(|| path.to_owned(), |path| percent::encode_path(&path))
 }
 
 #[cfg(test)]
@@ -329,7 +290,7 @@ mod tests {
             "http://h/bkt/n%C3%A4h%20%2B%20%252F%2525%20%26%3C%3E%22%27%23%3F%3A%5C%2A~/..a/\
              %21%24%28%29%2C%3B%3D%40%5B%5D%5E%60%7B%7C%7D-_.?uploadId=a%2Fb%2Bc%20%25&x="
         );
-        assert_eq!(decoded(&encoded(key, Slash::Encoded)).unwrap(), key);
+        assert_eq!(decoded(&percent::encode(key)).unwrap(), key);
     }
 
     #[test]

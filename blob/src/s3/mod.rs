@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use ankusa_actors::model::digest::hex;
 use ankusa_actors::ports::{
     Blob, BlobBody, BlobEntry, BlobError, BlobKey, BlobListing, BlobMeta, BlobPage, BlobScope,
     GET_MAX_BYTES, MultipartConditions, is_range_asked,
@@ -149,10 +150,6 @@ fn header_value(text: &str) -> Result<HeaderValue, BlobError> {
 
 fn if_none_match() -> (HeaderName, HeaderValue) {
     (IF_NONE_MATCH, HeaderValue::from_static("*"))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl S3 {

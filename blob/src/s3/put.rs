@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ankusa_actors::model::digest::hex;
 use ankusa_actors::ports::{BlobBody, BlobError, BlobKey};
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -14,7 +15,7 @@ use tracing::info;
 use super::multipart::PARTS_MAX;
 use super::refusal::rejects_header;
 use super::signing::CONTENT_SHA256;
-use super::{CHECKSUM_SHA256, S3, Store, elsewhere, header_value, hex, if_none_match};
+use super::{CHECKSUM_SHA256, S3, Store, elsewhere, header_value, if_none_match};
 use crate::advice::NO_CONDITIONAL_WRITES;
 use crate::answer::{Answer, told};
 use crate::body::read_in_time;

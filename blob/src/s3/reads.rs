@@ -112,25 +112,10 @@ fn start_key(listing: &BlobListing, is_aws: bool) -> Option<&str> {
 /// # Errors
 /// `integrity`: it is a different range, or does not specify one.
 pub fn part_of(answer: &Answer, first: u64, length: u64) -> Result<Bytes, BlobError> {
-    let wrong = || {
-        BlobError::Integrity(format!(
+    if !crate::range::is_declared(answer, first, length) {
+        return Err(BlobError::Integrity(format!(
             "requested {length} bytes at offset {first}, but received a different range"
-        ))
-    };
-    let told = answer.header("content-range").and_then(|range| {
-        let (range, whole) = range.strip_prefix("bytes ")?.split_once('/')?;
-        let (from, to) = range.split_once('-')?;
-        Some((
-            from.parse::<u64>().ok()?,
-            to.parse::<u64>().ok()?.checked_add(1)?,
-            whole.parse::<u64>().ok(),
-        ))
-    });
-    let Some((from, to, whole)) = told else { return Err(wrong()) };
-    // If the store omits the object's size, a short range cannot be distinguished from the end of the object.
-    let end = whole.unwrap_or(to).min(first.saturating_add(length));
-    if from != first || to != end || to.checked_sub(from) != Some(len(&answer.body)) {
-        return Err(wrong());
+        )));
     }
     Ok(answer.body.clone())
 }

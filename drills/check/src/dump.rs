@@ -162,24 +162,9 @@ impl RowLine {
     fn decode(self, line: usize) -> Result<Row, DumpError> {
         let family = Family::from_name(&self.cf)
             .ok_or(DumpError::UnknownFamily { line, family: self.cf })?;
-        let bytes = |hex: &str| from_hex(hex).ok_or(DumpError::Hex { line });
+        let bytes = |text: &str| hex::decode(text).map_err(|_| DumpError::Hex { line });
         Ok(Row { family, key: bytes(&self.key)?, value: bytes(&self.value)? })
     }
-}
-
-/// Decodes an even number of hex digits.
-pub(crate) fn from_hex(hex: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let (pairs, rest) = hex.as_bytes().as_chunks::<2>();
-    if !rest.is_empty() {
-        return None;
-    }
-    pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect()
-}
-
-/// Formats bytes as lower-case hex, for violation reports.
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -5,8 +5,6 @@ use std::str::FromStr;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::dump::{from_hex, to_hex};
-
 /// The SHA-256 of a body.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Digest([u8; 32]);
@@ -29,7 +27,7 @@ impl FromStr for Digest {
     type Err = NotADigest;
 
     fn from_str(hex: &str) -> Result<Self, NotADigest> {
-        from_hex(hex).and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(NotADigest)
+        hex::decode(hex).ok().and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(NotADigest)
     }
 }
 
@@ -40,7 +38,7 @@ pub struct NotADigest;
 
 impl fmt::Display for Digest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&to_hex(&self.0))
+        out.write_str(&hex::encode(self.0))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::objects::{self, Catalogued};
-use crate::dump::{Dump, Family, Row, to_hex};
+use crate::dump::{Dump, Family, Row};
 use crate::rows::{self, Delivery, HeldKey, Hook, Index, Refusal, Slot};
 
 /// An index key that refers to a delivery row.
@@ -84,7 +84,7 @@ impl Store {
                 store.undecodable.push(format!(
                     "{} row {} {refusal}",
                     row.family.name(),
-                    to_hex(&row.key)
+                    hex::encode(&row.key)
                 ));
             }
         }

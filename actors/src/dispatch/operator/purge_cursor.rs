@@ -111,7 +111,7 @@ impl fmt::Display for PurgeCursor {
         let Self { through, began_ms, is_later_round, removed, state, from } = self;
         let (round, removed) = (u8::from(*is_later_round), u8::from(*removed));
         write!(f, "{}.{began_ms}.{round}.{removed}.{}.", through.0, state.as_str())?;
-        from.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(from))
     }
 }
 
@@ -150,11 +150,10 @@ fn flag(text: &str) -> Option<bool> {
 }
 
 fn bytes(hex: &str) -> Option<Vec<u8>> {
-    if hex.len() > 2 * MAX_KEY_BYTES || !hex.len().is_multiple_of(2) {
+    if hex.len() > 2 * MAX_KEY_BYTES {
         return None;
     }
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    hex.as_bytes().chunks(2).map(byte).collect()
+    hex::decode(hex).ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ankusa_actors::model::percent;
 use ankusa_actors::ports::BlobError;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use url::Url;
 
-use super::super::address::{Slash, encoded, endpoint_url};
+use super::super::address::endpoint_url;
 use super::super::signing::Keys;
 use super::profile::Profile;
 use super::{Environment, Told};
@@ -113,7 +114,7 @@ impl Instance {
             return Err(BlobError::Forbidden("the instance has no role".to_owned()));
         };
         self.may_have_role.store(true, Ordering::Relaxed);
-        let path = format!("{ROLES}{}", encoded(&role, Slash::Encoded));
+        let path = format!("{ROLES}{}", percent::encode(&role));
         let answer = self.ask(side, Method::GET, &path, token(), deadline).await?;
         parse_instance_keys(&answer)
     }

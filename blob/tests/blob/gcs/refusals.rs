@@ -167,7 +167,9 @@ async fn what_is_no_part_that_was_asked_for_is_not_taken() {
         part("bytes 1-3/10", "abc"),
         part("bytes 2-3/10", "ab"),
         part("bytes 2-5/10", "abcd"),
+        part("bytes 1-3/*", "abc"),
         Said::new(206, "abcd"),
+        Said::new(206, "ab"),
     ] {
         let error = range(wrong.clone()).await.unwrap_err();
         assert_eq!(error.as_str(), "integrity", "{wrong:?}");

@@ -516,7 +516,7 @@ async fn what_passes_is_tried_again_and_a_throttle_waited_for() {
 }
 
 #[tokio::test]
-async fn a_range_that_is_another_one_is_not_taken() {
+async fn a_different_or_short_range_is_rejected() {
     let scene = Scene::new().await;
     let store = scene.store();
     store.put(&key("a"), body("0123456789"), None).await.unwrap();
@@ -529,6 +529,18 @@ async fn a_range_that_is_another_one_is_not_taken() {
     scene.objects.fault(Method::GET, "/o/", Fault::Header("content-range", "bytes 2-3/10"));
     let range = store.get_range(&key("a"), 1, 2, None).await;
     assert_eq!(range, Err(BlobError::Integrity(another.clone())));
+    // Two bytes arrive, but an object of twenty bytes has all three that were requested.
+    scene.objects.fault(Method::GET, "/o/", Fault::Header("content-range", "bytes 8-9/20"));
+    let range = store.get_range(&key("a"), 8, 3, None).await;
+    assert_eq!(range, Err(BlobError::Integrity(another.clone())));
+    scene.objects.fault(Method::GET, "/o/", Fault::Header("content-range", "bytes 8-10/20"));
+    let range = store.get_range(&key("a"), 8, 3, None).await;
+    assert_eq!(range, Err(BlobError::Integrity(another.clone())));
+    scene.objects.fault(Method::GET, "/o/", Fault::Answer(206, None, "1".to_owned()));
+    let range = store.get_range(&key("a"), 1, 2, None).await;
+    assert_eq!(range, Err(BlobError::Integrity(another.clone())));
+    scene.objects.fault(Method::GET, "/o/", Fault::Answer(206, None, "12".to_owned()));
+    assert_eq!(store.get_range(&key("a"), 1, 2, None).await, Ok(Bytes::from_static(b"12")));
     scene.objects.fault(Method::GET, "/o/", Fault::Answer(206, None, "123".to_owned()));
     let range = store.get_range(&key("a"), 1, 2, None).await;
     assert_eq!(range, Err(BlobError::Integrity(another)));

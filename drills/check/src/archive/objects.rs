@@ -210,22 +210,21 @@ pub(crate) fn len<T>(items: &[T]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dump::from_hex;
 
     const SEGMENT: &str = "414e4b534547010100000002000000053610a68668656c6c6f0000000730cb1101776f726c642121bffe4930a29d9037fc1763ffcd2f0e5b6afdeed4cf8654798f572c97c687bf8d";
     const INDEX: &str = "414e4b49445801000000028374000000026d00000001616803610c610d61016d000000016268036119610f610272a0b6bfbda825f730dc78ccc614756391d2d19e08182595f7481a969b879e0c";
 
     #[test]
     fn the_golden_segment_and_index_decode() {
-        let segment = from_hex(SEGMENT).unwrap();
+        let segment = hex::decode(SEGMENT).unwrap();
         assert_eq!(frames(&segment).unwrap().0, [(12..25, &b"hello"[..]), (25..40, b"world!!")]);
         let expected = [("a".to_owned(), (12..25, 1)), ("b".to_owned(), (25..40, 2))];
-        assert_eq!(index(&from_hex(INDEX).unwrap()), Ok(expected.into()));
+        assert_eq!(index(&hex::decode(INDEX).unwrap()), Ok(expected.into()));
     }
 
     #[test]
     fn every_flip_and_truncation_is_rejected() {
-        for object in [SEGMENT, INDEX].map(|hex| from_hex(hex).unwrap()) {
+        for object in [SEGMENT, INDEX].map(|hex| hex::decode(hex).unwrap()) {
             for at in 0..object.len() {
                 let mut flipped = object.clone();
                 flipped[at] ^= 1;

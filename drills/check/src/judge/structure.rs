@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::{Evidence, Findings, Moment};
-use crate::dump::to_hex;
 use crate::rows::{Delivery, Slot, State};
 use crate::store::{Place, PlaceKind, Store};
 
@@ -215,7 +214,7 @@ pub(super) fn stalled_lanes(store: &Store) -> impl Iterator<Item = &(u32, u128)>
 fn keys_and_their_expiry_agree(store: &Store, findings: &mut Findings) {
     for (key, (tenant, expires_at)) in &store.dedupe_keys {
         if !store.dedupe_expiries.contains(&(key.clone(), *expires_at)) {
-            let key = to_hex(key);
+            let key = hex::encode(key);
             findings.misfit(format!(
                 "the dedupe key {key} of {tenant} has no entry that it expires at {expires_at}"
             ));
@@ -223,7 +222,7 @@ fn keys_and_their_expiry_agree(store: &Store, findings: &mut Findings) {
     }
     for (key, expires_at) in &store.dedupe_expiries {
         if store.dedupe_keys.get(key).is_none_or(|(_, says)| says != expires_at) {
-            let key = to_hex(key);
+            let key = hex::encode(key);
             findings.misfit(format!("no dedupe key {key} expires at {expires_at}"));
         }
     }

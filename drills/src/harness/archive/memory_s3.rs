@@ -306,13 +306,6 @@ fn error(status: u16, code: &str) -> Reply {
     reply(status, &[], format!("<Error><Code>{code}</Code></Error>").into())
 }
 
-/// Decodes percent-encoded ASCII.
 fn decoded(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for (hex, rest) in parts.filter_map(|part| part.split_at_checked(2)) {
-        plain.extend(u8::from_str_radix(hex, 16).map(char::from));
-        plain.push_str(rest);
-    }
-    plain
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
