@@ -25,7 +25,7 @@ pub struct Refusal {
 
 /// The clock skew above which a rejected signature is attributed to the clock, in seconds. This is OCI's limit, the
 /// strictest.
-const CLOCKS_APART_MAX_S: i64 = 300;
+const CLOCK_SKEW_MAX_S: i64 = 300;
 
 /// The maximum length of a store's message when it is quoted in an error, in characters.
 const MESSAGE_MAX_CHARS: usize = 300;
@@ -45,45 +45,45 @@ impl Answer {
     /// Converts a final response to an error. Each adapter checks its provider's error codes first. A status alone is
     /// never `not_found` or `already_exists`: a proxy can send a 404, and a policy a 412.
     pub fn error(&self, refusal: &Refusal, now_ms: u64) -> BlobError {
-        let told = told(self.status, refusal);
+        let message = describe_error(self.status, refusal);
         match self.status.as_u16() {
-            404 => BlobError::Misconfigured(told),
-            412 => BlobError::Forbidden(told),
+            404 => BlobError::Misconfigured(message),
+            412 => BlobError::Forbidden(message),
             401 | 403 => match self.ahead_s(now_ms) {
-                Some(ahead_s) if ahead_s.abs() > CLOCKS_APART_MAX_S => {
+                Some(ahead_s) if ahead_s.abs() > CLOCK_SKEW_MAX_S => {
                     BlobError::ClockSkew { ahead_s }
                 }
-                _near_or_unsaid => BlobError::Forbidden(told),
+                _small_or_unknown => BlobError::Forbidden(message),
             },
             300..=399 => match &refusal.region {
                 Some(region) => BlobError::WrongRegion { region: region.clone() },
-                None => BlobError::Misconfigured(format!("{told}: redirects are not followed")),
+                None => BlobError::Misconfigured(format!("{message}: redirects are not followed")),
             },
-            408 | 429 | 500..=599 => BlobError::Transport(told),
+            408 | 429 | 500..=599 => BlobError::Transport(message),
             _other => match &refusal.region {
                 Some(region) => BlobError::WrongRegion { region: region.clone() },
-                None => BlobError::Misconfigured(told),
+                None => BlobError::Misconfigured(message),
             },
         }
     }
 }
 
 /// Formats an error response on one line: `403 SignatureDoesNotMatch: The request signature ...`
-pub(crate) fn told(status: StatusCode, refusal: &Refusal) -> String {
-    let mut told = status.as_u16().to_string();
+pub(crate) fn describe_error(status: StatusCode, refusal: &Refusal) -> String {
+    let mut message = status.as_u16().to_string();
     if !refusal.code.is_empty() {
-        told.push(' ');
-        told.extend(printable(&refusal.code));
+        message.push(' ');
+        message.extend(printable(&refusal.code));
     }
     if !refusal.message.is_empty() {
-        told.push_str(": ");
-        told.extend(printable(&refusal.message));
+        message.push_str(": ");
+        message.extend(printable(&refusal.message));
     }
-    told
+    message
 }
 
 /// Truncates untrusted text and removes its control characters, so that it fits on one line.
-pub(crate) fn short(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     printable(text).collect()
 }
 

@@ -14,14 +14,14 @@ use tokio::time::{Instant, timeout_at};
 /// A body that sends its buffers unchanged and in order, with a `content-length` and never chunked.
 pub struct PiecesBody {
     pieces: VecDeque<Bytes>,
-    left: u64,
+    remaining: u64,
 }
 
 impl PiecesBody {
     pub fn new(pieces: &[Bytes]) -> Self {
         let pieces: VecDeque<Bytes> = pieces.iter().filter(|p| !p.is_empty()).cloned().collect();
-        let left = pieces.iter().map(len).sum();
-        Self { pieces, left }
+        let remaining = pieces.iter().map(len).sum();
+        Self { pieces, remaining }
     }
 }
 
@@ -60,7 +60,7 @@ impl Body for PiecesBody {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let Some(piece) = self.pieces.pop_front() else { return Poll::Ready(None) };
-        self.left -= len(&piece);
+        self.remaining -= len(&piece);
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
@@ -69,6 +69,6 @@ impl Body for PiecesBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        SizeHint::with_exact(self.remaining)
     }
 }

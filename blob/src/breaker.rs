@@ -101,7 +101,7 @@ struct Inner {
     state: BreakerState,
     failed_in_a_row: u32,
     /// The latencies of the most recent small requests, oldest first.
-    took: VecDeque<Duration>,
+    latencies: VecDeque<Duration>,
     open_until: Option<Instant>,
     /// Whether the trial request of a half-open breaker is in flight.
     probing: bool,
@@ -132,7 +132,7 @@ impl Breaker {
         let inner = Inner {
             state: BreakerState::Closed,
             failed_in_a_row: 0,
-            took: VecDeque::with_capacity(WINDOW),
+            latencies: VecDeque::with_capacity(WINDOW),
             open_until: None,
             probing: false,
         };
@@ -152,7 +152,7 @@ impl Breaker {
         let probes = match inner.state {
             BreakerState::Closed => false,
             BreakerState::Open if over => {
-                self.turn(&mut inner, BreakerState::HalfOpen);
+                self.transition(&mut inner, BreakerState::HalfOpen);
                 true
             }
             BreakerState::HalfOpen if !inner.probing => true,
@@ -188,11 +188,11 @@ impl Breaker {
             Ended::Answered { small } => {
                 inner.failed_in_a_row = 0;
                 if probes {
-                    inner.took.clear();
-                    self.turn(inner, BreakerState::Closed);
+                    inner.latencies.clear();
+                    self.transition(inner, BreakerState::Closed);
                 }
-                if let Some(took) = small {
-                    inner.add(took);
+                if let Some(latency) = small {
+                    inner.add(latency);
                     if inner.p99().is_some_and(|p99| p99 > self.options.slow) {
                         self.open(inner);
                     }
@@ -206,11 +206,11 @@ impl Breaker {
 
     fn open(&self, inner: &mut Inner) {
         inner.open_until = Some(Instant::now() + self.options.open);
-        inner.took.clear();
-        self.turn(inner, BreakerState::Open);
+        inner.latencies.clear();
+        self.transition(inner, BreakerState::Open);
     }
 
-    fn turn(&self, inner: &mut Inner, to: BreakerState) {
+    fn transition(&self, inner: &mut Inner, to: BreakerState) {
         if inner.state == to {
             return;
         }
@@ -224,19 +224,19 @@ impl Breaker {
 }
 
 impl Inner {
-    fn add(&mut self, took: Duration) {
-        if self.took.len() == WINDOW {
-            self.took.pop_front();
+    fn add(&mut self, latency: Duration) {
+        if self.latencies.len() == WINDOW {
+            self.latencies.pop_front();
         }
-        self.took.push_back(took);
+        self.latencies.push_back(latency);
     }
 
     /// Returns the second highest latency of a full window.
     fn p99(&self) -> Option<Duration> {
-        if self.took.len() < WINDOW {
+        if self.latencies.len() < WINDOW {
             return None;
         }
-        let mut sorted: Vec<Duration> = self.took.iter().copied().collect();
+        let mut sorted: Vec<Duration> = self.latencies.iter().copied().collect();
         sorted.sort_unstable();
         sorted.get(WINDOW - 2).copied()
     }

@@ -19,13 +19,13 @@ const STEPS: u64 = 20;
 /// One value that is fetched when it is needed.
 pub struct Cached<T> {
     /// Never locked across an await.
-    kept: Mutex<Option<Kept<T>>>,
+    entry: Mutex<Option<Entry<T>>>,
     /// Locked during a fetch.
     fetching: tokio::sync::Mutex<()>,
     early_ms: u64,
 }
 
-struct Kept<T> {
+struct Entry<T> {
     fetched: Fetched<T>,
     last_attempt_ms: u64,
 }
@@ -41,7 +41,7 @@ impl<T: Clone + Send> Cached<T> {
     /// Refreshes begin `early` before the expiry.
     pub fn new(early: Duration) -> Self {
         let early_ms = u64::try_from(early.as_millis()).unwrap_or(u64::MAX);
-        Self { kept: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
+        Self { entry: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
     }
 
     /// Returns the value. If there is no valid one, concurrent callers wait for one fetch. If it expires soon, one
@@ -62,19 +62,19 @@ impl<T: Clone + Send> Cached<T> {
         let _fetching = self.fetching.lock().await;
         match self.lookup(clock.now_ms()) {
             Lookup::Fresh(value) | Lookup::Due(value) => Ok(value),
-            Lookup::Missing => Ok(self.keep(fetch.await?, clock)),
+            Lookup::Missing => Ok(self.store(fetch.await?, clock)),
         }
     }
 
     /// Drops a value that the store rejected. Returns whether there was one.
     pub async fn forget(&self) -> bool {
-        self.kept().take().is_some()
+        self.entry().take().is_some()
     }
 
     /// Returns `Due` at most once per step.
     pub(crate) fn lookup(&self, now_ms: u64) -> Lookup<T> {
-        let mut kept = self.kept();
-        let Some(Kept { fetched, last_attempt_ms }) = &mut *kept else { return Lookup::Missing };
+        let mut entry = self.entry();
+        let Some(Entry { fetched, last_attempt_ms }) = &mut *entry else { return Lookup::Missing };
         let left_ms = fetched.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms));
         let step_ms = self.early_ms / STEPS;
         if left_ms <= step_ms {
@@ -97,17 +97,17 @@ impl<T: Clone + Send> Cached<T> {
         let fetched = fetch.await.inspect_err(|error| {
             tracing::warn!(%error, "cannot refresh object store credentials; using the current ones until they expire");
         });
-        Some(self.keep(fetched.ok()?, clock))
+        Some(self.store(fetched.ok()?, clock))
     }
 
-    fn keep(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
+    fn store(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
         let value = fetched.value.clone();
-        *self.kept() = Some(Kept { fetched, last_attempt_ms: clock.now_ms() });
+        *self.entry() = Some(Entry { fetched, last_attempt_ms: clock.now_ms() });
         value
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<Kept<T>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entry(&self) -> MutexGuard<'_, Option<Entry<T>>> {
+        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

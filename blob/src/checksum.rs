@@ -81,13 +81,20 @@ fn hashed<D: Digest>(pieces: &[Bytes]) -> Vec<u8> {
 ///
 /// # Errors
 /// `integrity`.
-pub async fn check(kind: DigestKind, told: Option<&str>, body: &Bytes) -> Result<(), BlobError> {
-    let Some(told) = told.and_then(|told| STANDARD.decode(told).ok()) else { return Ok(()) };
+pub async fn check(
+    kind: DigestKind,
+    declared: Option<&str>,
+    body: &Bytes,
+) -> Result<(), BlobError> {
+    let Some(declared) = declared.and_then(|declared| STANDARD.decode(declared).ok()) else {
+        return Ok(());
+    };
     let expected_len = match kind {
         DigestKind::Sha256 => 32,
         DigestKind::Md5 => 16,
     };
-    if told.len() != expected_len || digest(kind, std::slice::from_ref(body)).await == told {
+    if declared.len() != expected_len || digest(kind, std::slice::from_ref(body)).await == declared
+    {
         return Ok(());
     }
     Err(BlobError::Integrity(format!(

@@ -13,14 +13,14 @@ use super::options::{SMALL_MAX_BYTES, TransportOptions};
 use super::transport::Ask;
 
 /// A healthy store starts to respond within this time after it has received the request.
-const BEGINS_WITHIN: Duration = Duration::from_millis(250);
+const HEALTHY_RESPONSE_TIME: Duration = Duration::from_millis(250);
 
 /// The slowest upload rate that is assumed, in bytes per second.
-const LEAST_BYTES_PER_S: u64 = 1 << 20;
+const MIN_UPLOAD_BYTES_PER_S: u64 = 1 << 20;
 
 /// The result of an attempt that was sent.
-pub(crate) enum Exchanged {
-    Whole(Answer),
+pub(crate) enum ExchangeResult {
+    Complete(Answer),
     /// No complete response arrived, for this reason.
     Broken(String),
     /// The operation's deadline passed first.
@@ -33,23 +33,23 @@ pub(crate) enum Exchanged {
 }
 
 /// The time limits of one attempt.
-pub(crate) struct Times<'a> {
+pub(crate) struct TimeLimits<'a> {
     pub(crate) began: Instant,
     /// The deadline of the operation.
     pub(crate) deadline: Instant,
     pub(crate) options: &'a TransportOptions,
 }
 
-impl Times<'_> {
+impl TimeLimits<'_> {
     fn until(&self, bytes: u64) -> Instant {
         (self.began + self.options.timeout(bytes)).min(self.deadline)
     }
 
     /// Returns whether a healthy store would have started to respond to a request of this size by now. A slow upload may
     /// be caused by this host's link, and does not count against the store.
-    fn was_enough(&self, bytes: u64) -> bool {
-        let sending = Duration::from_millis(bytes.saturating_mul(1_000) / LEAST_BYTES_PER_S);
-        self.began.elapsed() >= sending.saturating_add(BEGINS_WITHIN)
+    fn is_response_overdue(&self, bytes: u64) -> bool {
+        let sending = Duration::from_millis(bytes.saturating_mul(1_000) / MIN_UPLOAD_BYTES_PER_S);
+        self.began.elapsed() >= sending.saturating_add(HEALTHY_RESPONSE_TIME)
     }
 
     /// Returns the latency if the request and the response are small, so that only the store can have made it slow.
@@ -64,53 +64,53 @@ pub(crate) async fn exchange(
     client: &Client,
     request: Request,
     ask: &Ask,
-    times: &Times<'_>,
-) -> Exchanged {
+    times: &TimeLimits<'_>,
+) -> ExchangeResult {
     let until = times.until(ask.bytes());
     let response = match timeout_at(until, client.execute(request)).await {
         Err(_) if until == times.deadline => {
-            return Exchanged::CutOff { is_silent: times.was_enough(ask.bytes()) };
+            return ExchangeResult::CutOff { is_silent: times.is_response_overdue(ask.bytes()) };
         }
-        Err(_) => return Exchanged::Broken("timed out waiting for a response".to_owned()),
+        Err(_) => return ExchangeResult::Broken("timed out waiting for a response".to_owned()),
         // Omit the URL: it may contain a signature.
-        Ok(Err(error)) => return Exchanged::Broken(root_cause(&error.without_url())),
+        Ok(Err(error)) => return ExchangeResult::Broken(root_cause(&error.without_url())),
         Ok(Ok(response)) => response,
     };
     let until = times.until(ask.bytes().max(response.content_length().unwrap_or(0)));
     let (status, headers) = (response.status(), response.headers().clone());
     match timeout_at(until, read(response, ask.answer_max_bytes)).await {
-        Err(_) if until == times.deadline => Exchanged::CutOff { is_silent: false },
-        Err(_) => Exchanged::Broken("timed out reading the response body".to_owned()),
-        Ok(Err(Unread::TooLong)) => Exchanged::TooLong,
-        Ok(Err(Unread::Broken(why))) => Exchanged::Broken(why),
-        Ok(Ok(body)) => Exchanged::Whole(Answer { status, headers, body }),
+        Err(_) if until == times.deadline => ExchangeResult::CutOff { is_silent: false },
+        Err(_) => ExchangeResult::Broken("timed out reading the response body".to_owned()),
+        Ok(Err(ReadError::TooLong)) => ExchangeResult::TooLong,
+        Ok(Err(ReadError::Broken(why))) => ExchangeResult::Broken(why),
+        Ok(Ok(body)) => ExchangeResult::Complete(Answer { status, headers, body }),
     }
 }
 
-pub(crate) enum Unread {
+pub(crate) enum ReadError {
     TooLong,
     Broken(String),
 }
 
-pub(crate) async fn read(mut response: Response, max_bytes: u64) -> Result<Bytes, Unread> {
+pub(crate) async fn read(mut response: Response, max_bytes: u64) -> Result<Bytes, ReadError> {
     let max = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-    let said = response.content_length().unwrap_or(0);
-    if said > max_bytes {
-        return Err(Unread::TooLong);
+    let declared = response.content_length().unwrap_or(0);
+    if declared > max_bytes {
+        return Err(ReadError::TooLong);
     }
     let mut body = BytesMut::new();
     loop {
         match response.chunk().await {
             Ok(None) => return Ok(body.freeze()),
-            Ok(Some(chunk)) if body.len() + chunk.len() > max => return Err(Unread::TooLong),
+            Ok(Some(chunk)) if body.len() + chunk.len() > max => return Err(ReadError::TooLong),
             Ok(Some(chunk)) => {
                 // Allocate only once data arrives: a declared length alone does not justify that much memory.
                 if body.is_empty() {
-                    body.reserve(usize::try_from(said).unwrap_or(0).max(chunk.len()));
+                    body.reserve(usize::try_from(declared).unwrap_or(0).max(chunk.len()));
                 }
                 body.extend_from_slice(&chunk);
             }
-            Err(error) => return Err(Unread::Broken(root_cause(&error.without_url()))),
+            Err(error) => return Err(ReadError::Broken(root_cause(&error.without_url()))),
         }
     }
 }

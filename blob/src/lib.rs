@@ -10,7 +10,7 @@
 //! | [`answer`] | responses, and their conversion to errors |
 //! | [`body`], [`checksum`], [`multipart`] | request bodies, digests and part sizes |
 //! | [`write`](mod@write) | deadlines of a write, single or multipart, conditional creates |
-//! | [`begun`] | multipart uploads that must be completed or aborted |
+//! | [`upload_guard`] | multipart uploads that must be completed or aborted |
 //! | [`missing`] | confirmation of a 404 that has no error code |
 //! | [`read_back`] | comparison with the existing object after a rejected create |
 //! | [`version`] | HEAD, and reads that are conditional on a version |
@@ -31,7 +31,6 @@
 pub mod advice;
 pub mod answer;
 pub mod azure;
-mod begun;
 pub mod body;
 pub mod breaker;
 pub mod cached;
@@ -58,9 +57,10 @@ pub mod s3;
 pub mod side;
 pub mod spec_error;
 pub mod transport;
+mod upload_guard;
 mod version;
 mod write;
 pub mod xml;
 
-pub use begun::uploads_ended;
+pub use upload_guard::uploads_ended;
 pub use write::SINGLE_CREATE_MAX_BYTES;

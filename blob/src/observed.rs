@@ -24,7 +24,7 @@ impl Observed {
         Self { scope, inner, events }
     }
 
-    async fn told<T>(
+    async fn observe<T>(
         &self,
         (verb, key): (BlobVerb, &str),
         bytes: impl FnOnce(&T) -> u64,
@@ -39,11 +39,11 @@ impl Observed {
             outcome = tracing::field::Empty
         );
         let done = operation.instrument(span.clone()).await;
-        self.tell(verb, &span, done.as_ref().map(bytes), began);
+        self.record(verb, &span, done.as_ref().map(bytes), began);
         done
     }
 
-    fn tell(&self, verb: BlobVerb, span: &Span, done: Result<u64, &BlobError>, began: Instant) {
+    fn record(&self, verb: BlobVerb, span: &Span, done: Result<u64, &BlobError>, began: Instant) {
         let outcome = done.as_ref().map_or_else(|error| error.as_str(), |_bytes| "ok");
         span.record("outcome", outcome);
         self.events.emit(&Event::Blob(BlobEvent::Done {
@@ -71,7 +71,7 @@ impl Blob for Observed {
     ) -> Result<(), BlobError> {
         let bytes = body.bytes();
         let put = self.inner.put(key, body, deadline);
-        self.told((BlobVerb::Put, key.as_str()), |()| bytes, put).await
+        self.observe((BlobVerb::Put, key.as_str()), |()| bytes, put).await
     }
 
     async fn put_if_absent(
@@ -82,7 +82,7 @@ impl Blob for Observed {
     ) -> Result<(), BlobError> {
         let bytes = body.bytes();
         let put = self.inner.put_if_absent(key, body, deadline);
-        self.told((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
+        self.observe((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
     }
 
     async fn put_in_steps(
@@ -93,7 +93,7 @@ impl Blob for Observed {
     ) -> Result<(), BlobError> {
         let bytes = body.bytes();
         let put = self.inner.put_in_steps(key, body, step_limit);
-        self.told((BlobVerb::Put, key.as_str()), |()| bytes, put).await
+        self.observe((BlobVerb::Put, key.as_str()), |()| bytes, put).await
     }
 
     async fn put_if_absent_in_steps(
@@ -104,7 +104,7 @@ impl Blob for Observed {
     ) -> Result<(), BlobError> {
         let bytes = body.bytes();
         let put = self.inner.put_if_absent_in_steps(key, body, step_limit);
-        self.told((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
+        self.observe((BlobVerb::PutIfAbsent, key.as_str()), |()| bytes, put).await
     }
 
     async fn probe_multipart_create(
@@ -113,11 +113,11 @@ impl Blob for Observed {
         deadline: Option<Instant>,
     ) -> Result<MultipartConditions, BlobError> {
         let probe = self.inner.probe_multipart_create(key, deadline);
-        self.told((BlobVerb::PutIfAbsent, key.as_str()), |_| 0, probe).await
+        self.observe((BlobVerb::PutIfAbsent, key.as_str()), |_| 0, probe).await
     }
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
-        self.told((BlobVerb::Get, key.as_str()), len, self.inner.get(key, deadline)).await
+        self.observe((BlobVerb::Get, key.as_str()), len, self.inner.get(key, deadline)).await
     }
 
     async fn get_range(
@@ -128,12 +128,12 @@ impl Blob for Observed {
         deadline: Option<Instant>,
     ) -> Result<Bytes, BlobError> {
         let get = self.inner.get_range(key, offset, length, deadline);
-        self.told((BlobVerb::GetRange, key.as_str()), len, get).await
+        self.observe((BlobVerb::GetRange, key.as_str()), len, get).await
     }
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let delete = self.inner.delete(key, deadline);
-        self.told((BlobVerb::Delete, key.as_str()), |()| 0, delete).await
+        self.observe((BlobVerb::Delete, key.as_str()), |()| 0, delete).await
     }
 
     async fn list(
@@ -141,11 +141,12 @@ impl Blob for Observed {
         prefix: &str,
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
-        self.told((BlobVerb::List, prefix), |_| 0, self.inner.list(prefix, deadline)).await
+        self.observe((BlobVerb::List, prefix), |_| 0, self.inner.list(prefix, deadline)).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
-        self.told((BlobVerb::GetRange, key.as_str()), |_| 0, self.inner.head(key, deadline)).await
+        self.observe((BlobVerb::GetRange, key.as_str()), |_| 0, self.inner.head(key, deadline))
+            .await
     }
 
     async fn get_range_of(
@@ -157,7 +158,7 @@ impl Blob for Observed {
         deadline: Option<Instant>,
     ) -> Result<Bytes, BlobError> {
         let get = self.inner.get_range_of(key, version, offset, length, deadline);
-        self.told((BlobVerb::GetRange, key.as_str()), len, get).await
+        self.observe((BlobVerb::GetRange, key.as_str()), len, get).await
     }
 
     async fn list_page(
@@ -166,7 +167,7 @@ impl Blob for Observed {
         deadline: Option<Instant>,
     ) -> Result<BlobPage, BlobError> {
         let list = self.inner.list_page(query, deadline);
-        self.told((BlobVerb::List, &query.prefix), |_| 0, list).await
+        self.observe((BlobVerb::List, &query.prefix), |_| 0, list).await
     }
 }
 

@@ -19,7 +19,7 @@ use super::spec_error::BlobSpecError;
 const IDLE: Duration = Duration::from_secs(4);
 
 /// The connect timeout, regardless of the attempt's own timeout.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connections of one endpoint.
 pub struct Pool {
@@ -103,7 +103,7 @@ impl Pool {
             .min_tls_version(Version::TLS_1_2)
             .pool_max_idle_per_host(connections)
             .pool_idle_timeout(IDLE)
-            .connect_timeout(CONNECTS_WITHIN);
+            .connect_timeout(CONNECT_TIMEOUT);
         if let Some(roots) = certificates(options)? {
             client = client.tls_certs_only(roots);
         } else if endpoint.starts_with("http://") && !options.has_tls_proxy() {

@@ -135,8 +135,8 @@ pub fn multipart_warning(probed: &Result<MultipartConditions, BlobError>) -> Opt
 
 const IGNORES_THE_CONDITION: &str = "the store ignores If-None-Match: a second create replaced the first, so two nodes could own \
      one key";
-const REPLACED_ALL_THE_SAME: &str = "the store rejected a second create but still replaced the object, so two nodes could own one key";
-const EXISTS_WITHOUT_BEING: &str =
+const REPLACED_DESPITE_REJECTION: &str = "the store rejected a second create but still replaced the object, so two nodes could own one key";
+const PHANTOM_OBJECT: &str =
     "the store reports that an object exists although it was never written";
 const OTHER_BYTES: &str =
     "the store returned corrupt data: the bytes read differ from those written";
@@ -159,7 +159,7 @@ impl Probe<'_> {
         Bytes::from(format!("the first object at {}", self.key))
     }
 
-    fn others(&self) -> Bytes {
+    fn other_bytes(&self) -> Bytes {
         Bytes::from(format!("another object at {}!", self.key))
     }
 
@@ -170,13 +170,13 @@ impl Probe<'_> {
     async fn create(&self) -> Finding {
         match self.put(self.bytes()).await {
             Ok(()) => Finding::Kept,
-            Err(BlobError::AlreadyExists) => Finding::Broken(EXISTS_WITHOUT_BEING),
+            Err(BlobError::AlreadyExists) => Finding::Broken(PHANTOM_OBJECT),
             Err(error) => Finding::Failed(error),
         }
     }
 
     async fn create_again(&self) -> Finding {
-        match self.put(self.others()).await {
+        match self.put(self.other_bytes()).await {
             Err(BlobError::AlreadyExists) => Finding::Kept,
             Ok(()) => Finding::Broken(IGNORES_THE_CONDITION),
             Err(error) => Finding::Failed(error),
@@ -186,7 +186,7 @@ impl Probe<'_> {
     async fn get(&self) -> Finding {
         match self.store.get(self.key, Some(self.deadline)).await {
             Ok(bytes) if bytes == self.bytes() => Finding::Kept,
-            Ok(bytes) if bytes == self.others() => Finding::Broken(REPLACED_ALL_THE_SAME),
+            Ok(bytes) if bytes == self.other_bytes() => Finding::Broken(REPLACED_DESPITE_REJECTION),
             Ok(_) => Finding::Broken(OTHER_BYTES),
             Err(BlobError::NotFound) => Finding::Broken(GONE),
             Err(error) => Finding::Failed(error),

@@ -8,24 +8,24 @@ use tokio::time::Instant;
 use super::body::{read_in_time, total};
 use super::write::Deadlines;
 
-/// Returns whether an object contains exactly `body`. Both are read in chunks of `at_once_bytes`. `range` reads the
+/// Returns whether an object contains exactly `body`. Both are read in chunks of `chunk_bytes`. `range` reads the
 /// object, given an offset, a length and a deadline.
 ///
 /// # Errors
 /// Either read failed. An object that has since been deleted is a `transport` error, so that a retry writes it.
-pub(crate) async fn holds<R>(
+pub(crate) async fn contains_body<R>(
     body: &BlobBody,
-    at_once_bytes: u64,
+    chunk_bytes: u64,
     deadlines: Deadlines,
     range: impl Fn(u64, u64, Instant) -> R,
 ) -> Result<bool, BlobError>
 where
     R: Future<Output = Result<Bytes, BlobError>>,
 {
-    let at_once_bytes = at_once_bytes.clamp(1, GET_MAX_BYTES - 1);
+    let chunk_bytes = chunk_bytes.clamp(1, GET_MAX_BYTES - 1);
     let mut at = 0;
     loop {
-        let end = body.bytes().min(at + at_once_bytes);
+        let end = body.bytes().min(at + chunk_bytes);
         let deadline = deadlines.next();
         let is_last = end == body.bytes();
         // Request one extra byte at the end, to detect a longer object.
@@ -36,7 +36,7 @@ where
             }
             found => found?,
         };
-        if !is_made_of(&found, &read_in_time(body, at..end, deadline).await?) {
+        if !equals_pieces(&found, &read_in_time(body, at..end, deadline).await?) {
             return Ok(false);
         }
         if is_last {
@@ -46,7 +46,7 @@ where
     }
 }
 
-fn is_made_of(found: &Bytes, pieces: &[Bytes]) -> bool {
+fn equals_pieces(found: &Bytes, pieces: &[Bytes]) -> bool {
     if total(pieces) != total(std::slice::from_ref(found)) {
         return false;
     }
@@ -85,14 +85,14 @@ mod tests {
     async fn a_body_that_cannot_be_read_in_time_is_not_waited_for() {
         let body = BlobBody::of_source(std::sync::Arc::new(Hangs));
         let range = |_, _, _| std::future::ready(Ok(Bytes::from_static(b"a")));
-        assert_eq!(holds(&body, 8, soon(), range).await, Err(BlobError::Deadline));
+        assert_eq!(contains_body(&body, 8, soon(), range).await, Err(BlobError::Deadline));
         assert_eq!(read_in_time(&body, 0..1, soon().next()).await, Err(BlobError::Deadline));
     }
 
     /// Compares `body` with `object`, serving ranges as every store does.
     async fn held(object: &'static [u8], body: &[&'static [u8]], at_once: u64) -> bool {
         let body = BlobBody::of_pieces(body.iter().map(|piece| Bytes::from_static(piece)));
-        holds(&body, at_once, soon(), |offset, length, _| async move {
+        contains_body(&body, at_once, soon(), |offset, length, _| async move {
             let from = usize::try_from(offset).unwrap().min(object.len());
             let to = usize::try_from(offset + length).unwrap().min(object.len());
             Ok(Bytes::from_static(&object[from..to]))
@@ -125,7 +125,8 @@ mod tests {
         {
             let body = BlobBody::from(b"a".as_slice());
             let done =
-                holds(&body, 8, soon(), |_, _, _| std::future::ready(Err(said.clone()))).await;
+                contains_body(&body, 8, soon(), |_, _, _| std::future::ready(Err(said.clone())))
+                    .await;
             assert_eq!(done.unwrap_err().as_str(), told);
         }
     }

@@ -11,8 +11,8 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use url::{Url, form_urlencoded};
 
-use super::answer::{Answer, Refusal, told};
-use super::exchange::{Unread, read, root_cause};
+use super::answer::{Answer, Refusal, describe_error};
+use super::exchange::{ReadError, read, root_cause};
 use super::options::TransportOptions;
 use super::spec_error::BlobSpecError;
 use super::transport::AGENT;
@@ -72,8 +72,8 @@ impl SideChannel {
             let (status, headers) = (response.status(), response.headers().clone());
             let body = match read(response, ANSWER_MAX_BYTES).await {
                 Ok(body) => body,
-                Err(Unread::TooLong) => return Err(failed("the response is too large")),
-                Err(Unread::Broken(why)) => return Err(failed(&why)),
+                Err(ReadError::TooLong) => return Err(failed("the response is too large")),
+                Err(ReadError::Broken(why)) => return Err(failed(&why)),
             };
             Ok(Answer { status, headers, body })
         };
@@ -98,7 +98,7 @@ pub(crate) fn oauth_message(answer: &Answer) -> String {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let field = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (code, message) = (field("error"), field("error_description"));
-    told(answer.status, &Refusal { code, message, ..Refusal::default() })
+    describe_error(answer.status, &Refusal { code, message, ..Refusal::default() })
 }
 
 /// Converts the error response of a token endpoint.

@@ -19,7 +19,7 @@ use url::Url;
 use super::answer::{Answer, Refusal};
 use super::body::{PiecesBody, total};
 use super::breaker::{Breaker, BreakerOptions, Breakers, Ended, Pass};
-use super::exchange::{Exchanged, Times, exchange};
+use super::exchange::{ExchangeResult, TimeLimits, exchange};
 use super::options::TransportOptions;
 use super::pool::{Pool, Pools};
 use super::retry::{is_transient, retry_after, wait};
@@ -188,9 +188,9 @@ impl Transport {
     }
 
     /// Returns the deadline of an operation that starts now.
-    pub fn deadline(&self, asked: Option<Instant>) -> Instant {
+    pub fn deadline(&self, requested: Option<Instant>) -> Instant {
         let own = Instant::now() + self.options.op_deadline();
-        asked.map_or(own, |asked| asked.min(own))
+        requested.map_or(own, |requested| requested.min(own))
     }
 
     /// Sends a request, with retries, until the response is final. It may still be an error response.
@@ -299,28 +299,28 @@ impl Transport {
         }
         // Added after signing, because proxies may rewrite it.
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
-        let times = Times { began: Instant::now(), deadline, options: &self.options };
+        let times = TimeLimits { began: Instant::now(), deadline, options: &self.options };
         match exchange(self.pool.client(), request, ask, &times).await {
-            Exchanged::Whole(answer) => {
+            ExchangeResult::Complete(answer) => {
                 let small = times.small(ask, &answer);
-                Ok(self.judged(dialect, answer, pass, small))
+                Ok(self.classify(dialect, answer, pass, small))
             }
-            Exchanged::Broken(why) => {
+            ExchangeResult::Broken(why) => {
                 let error = BlobError::Transport(why);
                 Ok(Attempt::Failed(Failure { error, not_before: None, pass: Some(pass) }))
             }
-            Exchanged::CutOff { is_silent } => {
+            ExchangeResult::CutOff { is_silent } => {
                 pass.ended(if is_silent { Ended::Failed } else { Ended::Unsaid });
                 Err(BlobError::Deadline)
             }
-            Exchanged::TooLong => Err(BlobError::Misconfigured(format!(
+            ExchangeResult::TooLong => Err(BlobError::Misconfigured(format!(
                 "a single read is limited to {} bytes",
                 ask.answer_max_bytes
             ))),
         }
     }
 
-    fn judged(
+    fn classify(
         &self,
         dialect: &dyn Dialect,
         answer: Answer,

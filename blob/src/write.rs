@@ -77,7 +77,7 @@ pub(crate) trait Writer: Blob {
     async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError>;
 
     /// Returns whether the object contains exactly `body`.
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
@@ -115,7 +115,7 @@ pub(crate) async fn create(
     };
     match written {
         // An earlier attempt may have stored it and lost its response.
-        Err(BlobError::AlreadyExists) if store.holds(key, body, deadlines).await? => Ok(()),
+        Err(BlobError::AlreadyExists) if store.contains_body(key, body, deadlines).await? => Ok(()),
         written => written,
     }
 }
@@ -144,7 +144,7 @@ pub(crate) async fn probe_multipart_create(
         store.write(key, &first, Plan { if_absent: false, is_multipart: false, deadlines }).await?;
         let conditional = Plan { if_absent: true, is_multipart: true, deadlines };
         match store.write(key, &second, conditional).await {
-            Err(BlobError::AlreadyExists) => store.holds(key, &first, deadlines).await,
+            Err(BlobError::AlreadyExists) => store.contains_body(key, &first, deadlines).await,
             Err(error) if !lacks_conditional_writes(&error) => Err(error),
             Ok(()) | Err(_) => Ok(false),
         }

@@ -4,7 +4,7 @@ use quick_xml::Reader;
 use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
-use super::answer::short;
+use super::answer::one_line;
 
 /// The maximum nesting depth: twice what any store produces.
 const DEPTH_MAX: usize = 16;
@@ -45,7 +45,7 @@ pub(crate) struct Element<'a> {
 struct Open {
     names: Vec<String>,
     texts: Vec<(String, bool)>,
-    root_is_over: bool,
+    root_is_closed: bool,
 }
 
 /// Parses a complete document, and calls `ended` at the end of each element.
@@ -75,7 +75,7 @@ pub(crate) fn read(
             Event::DocType(_) => {
                 return Err(XmlError::Unexpected("the XML document has a DOCTYPE declaration"));
             }
-            Event::Eof if open.root_is_over && open.names.is_empty() => return Ok(()),
+            Event::Eof if open.root_is_closed && open.names.is_empty() => return Ok(()),
             Event::Eof => return Err(XmlError::CutOff),
         }
     }
@@ -97,11 +97,11 @@ impl Open {
         if self.names.len() >= DEPTH_MAX {
             return Err(XmlError::TooDeep);
         }
-        if self.names.is_empty() && self.root_is_over {
+        if self.names.is_empty() && self.root_is_closed {
             return Err(XmlError::Unexpected("the XML document has two root elements"));
         }
         self.names.push(start.local_name().as_ref().to_owned());
-        self.texts.push((String::new(), says_encoded(start)?));
+        self.texts.push((String::new(), has_encoded_attribute(start)?));
         Ok(())
     }
 
@@ -114,7 +114,7 @@ impl Open {
         let (text, is_encoded) = self.texts.pop().unwrap_or_default();
         ended(&Element { path: &path, text: &text, is_encoded })?;
         self.names.pop();
-        self.root_is_over = self.names.is_empty();
+        self.root_is_closed = self.names.is_empty();
         Ok(())
     }
 
@@ -134,10 +134,10 @@ impl Open {
 
 /// Truncates the parser's message, because it quotes names, which may be long.
 fn malformed(error: impl std::fmt::Display) -> XmlError {
-    XmlError::Malformed(short(&error.to_string()))
+    XmlError::Malformed(one_line(&error.to_string()))
 }
 
-fn says_encoded(start: &BytesStart<'_>) -> Result<bool, XmlError> {
+fn has_encoded_attribute(start: &BytesStart<'_>) -> Result<bool, XmlError> {
     for attribute in start.attributes() {
         let attribute = attribute.map_err(malformed)?;
         if attribute.key.into_inner() == "Encoded" {
@@ -164,20 +164,20 @@ mod tests {
 
     use super::*;
 
-    fn told(xml: &str) -> Result<Vec<String>, XmlError> {
-        let mut told = Vec::new();
+    fn parse(xml: &str) -> Result<Vec<String>, XmlError> {
+        let mut parse = Vec::new();
         read(xml.as_bytes(), |element| {
             let sign = if element.is_encoded { "%" } else { "=" };
-            told.push(format!("{}{sign}{}", element.path.join("/"), element.text));
+            parse.push(format!("{}{sign}{}", element.path.join("/"), element.text));
             Ok(())
         })?;
-        Ok(told)
+        Ok(parse)
     }
 
     #[test]
     fn elements_are_told_as_they_end_with_their_own_text() {
         let xml = "\u{feff}\n  <?xml version=\"1.0\"?><!-- a --><n:a xmlns:n=\"x\" b='c'>1<b>&lt;&#228;&#x1;<![CDATA[<&]]></b>2<c/> </n:a>\n";
-        assert_eq!(told(xml), Ok(vec!["a/b=<ä\u{1}<&".into(), "a/c=".into(), "a=12 ".into()]));
+        assert_eq!(parse(xml), Ok(vec!["a/b=<ä\u{1}<&".into(), "a/c=".into(), "a=12 ".into()]));
     }
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
             &deep,
             &long,
         ] {
-            assert!(told(xml).is_err(), "{}", &xml[..xml.len().min(60)]);
+            assert!(parse(xml).is_err(), "{}", &xml[..xml.len().min(60)]);
         }
         assert!(elements(b"<a>\xff</a>", |_, _| {}) == Err(XmlError::NotUtf8));
     }
@@ -214,13 +214,13 @@ mod tests {
     #[test]
     fn whatever_is_cut_off_is_an_error_at_every_byte() {
         let whole = "<?xml version=\"1.0\"?><Error><Code>a&amp;b</Code><Name/></Error>";
-        assert!(told(whole).is_ok());
+        assert!(parse(whole).is_ok());
         for end in 0..whole.len() {
-            assert!(told(&whole[..end]).is_err(), "{end}");
+            assert!(parse(&whole[..end]).is_err(), "{end}");
         }
         let bomb = "<!DOCTYPE a [<!ENTITY b \"bb\">]><a>&b;</a>";
         assert_eq!(
-            told(bomb),
+            parse(bomb),
             Err(XmlError::Unexpected("the XML document has a DOCTYPE declaration"))
         );
     }
@@ -239,7 +239,7 @@ mod tests {
     fn what_is_said_to_be_encoded_is_told_and_so_is_what_whoever_reads_makes_of_it() {
         let document = "<a><b Encoded=\"true\">x</b><b Encoded='false'/><b/></a>";
         let expected = ["a/b%x", "a/b=", "a/b=", "a="].map(str::to_owned);
-        assert_eq!(told(document), Ok(expected.into()));
+        assert_eq!(parse(document), Ok(expected.into()));
         let no = XmlError::Unexpected("no");
         assert_eq!(read(b"<a/>", |_| Err(no.clone())), Err(no.clone()));
     }

@@ -35,12 +35,12 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
     };
     telemetry::logs::start(&config.log);
     match count(&config, args.repair) {
-        Ok(told) => {
-            let value = recounted(&told.counted, told.repaired, &told.names);
+        Ok(report) => {
+            let value = recounted(&report.counted, report.repaired, &report.names);
             let text =
                 if args.json { format!("{value}\n") } else { ctl::table("miscounts", &value) };
             let printed = print(&text);
-            if told.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) }
+            if report.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) }
         }
         Err(why) => {
             complain(why);
@@ -57,10 +57,10 @@ fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
     }
     let engine = RocksEngine::new(&store, node::rocks_options(config));
     let counted = converse(recount_offline(&engine, repair)).map_err(|error| error.to_string())?;
-    counted.map_err(|error| why_not(&error, &store))
+    counted.map_err(|error| describe_error(&error, &store))
 }
 
-fn why_not(error: &OfflineError, store: &Path) -> String {
+fn describe_error(error: &OfflineError, store: &Path) -> String {
     match error {
         OfflineError::Open(open) if open.class == FailureClass::Busy => format!(
             "a node has the store at {} open: stop it first, or use `ankusa ctl recount`",

@@ -9,7 +9,7 @@ use crate::config::Config;
 pub(super) const SIGXFSZ: i32 = rustix::process::Signal::XFSZ.as_raw();
 
 /// File descriptors needed in addition to RocksDB's files and the connections: logs, sockets and sinks.
-const SPARE: u64 = 256;
+const SPARE_DESCRIPTORS: u64 = 256;
 
 /// Raises the file descriptor limit to the hard limit, and fails if that is less than the store needs.
 pub(super) fn raise(config: &Config) -> Result<(), String> {
@@ -19,7 +19,7 @@ pub(super) fn raise(config: &Config) -> Result<(), String> {
     let _ = setrlimit(Resource::Nofile, raised);
     let have = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let files = u64::from(config.queue.rocksdb.max_open_files);
-    let need = files.saturating_add(SPARE);
+    let need = files.saturating_add(SPARE_DESCRIPTORS);
     if have < need {
         return Err(format!(
             "the open file limit is {have}, but queue.rocksdb.max_open_files = {files} needs {need}: raise the limit \

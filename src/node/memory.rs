@@ -19,7 +19,7 @@ pub(super) fn warning(config: &Config) -> Option<String> {
             "the configured budgets come to {budget} bytes of memory, and {} allows {}: the kernel may kill this node \
              under load; lower queue.rocksdb.block_cache_bytes, batcher.max_queue_bytes, http.max_body_memory_bytes or \
              dispatch.max_inflight_bytes",
-            available.who, available.bytes
+            available.source, available.bytes
         )
     })
 }
@@ -47,7 +47,7 @@ fn budget(config: &Config) -> u64 {
 /// A limit on the process's memory, and its origin.
 #[derive(Debug, PartialEq, Eq)]
 struct Available {
-    who: String,
+    source: String,
     bytes: u64,
 }
 
@@ -57,7 +57,8 @@ fn available(root: &Path) -> Option<Available> {
     let groups = std::fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let of_groups = groups.lines().filter_map(|line| cgroup_limits(root, line)).flatten();
     let machine = std::fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
-    let of_machine = total(&machine).map(|bytes| Available { who: "this machine".into(), bytes });
+    let of_machine =
+        total(&machine).map(|bytes| Available { source: "this machine".into(), bytes });
     of_groups.chain(of_machine).min_by_key(|bound| bound.bytes)
 }
 
@@ -77,7 +78,7 @@ fn cgroup_limits(root: &Path, line: &str) -> Option<Vec<Available>> {
         let path = root.join(mount).join(group).join(file);
         let bytes = std::fs::read_to_string(&path).ok()?.trim().parse().ok()?;
         let shown: PathBuf = Path::new("/").join(path.strip_prefix(root).ok()?);
-        Some(Available { who: shown.display().to_string(), bytes })
+        Some(Available { source: shown.display().to_string(), bytes })
     };
     Some(group.ancestors().filter_map(limit).collect())
 }
@@ -104,7 +105,7 @@ mod tests {
     }
 
     fn bound(files: &[(&str, &str)]) -> Option<(String, u64)> {
-        available(machine(files).path()).map(|bound| (bound.who, bound.bytes))
+        available(machine(files).path()).map(|bound| (bound.source, bound.bytes))
     }
 
     const MEMINFO: (&str, &str) = ("proc/meminfo", "MemTotal:        2048 kB\nMemFree: 1 kB\n");

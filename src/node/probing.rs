@@ -21,10 +21,10 @@ use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Verdict, multipart_warning, probe, probe_key};
 
 /// Timeout for all probes at boot.
-const AT_BOOT: Duration = Duration::from_secs(5);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for one background probe.
-const LATER: Duration = Duration::from_secs(60);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Initial and maximum delay before a retry. The delay doubles each time.
 const FIRST_WAIT: Duration = Duration::from_secs(5);
@@ -45,17 +45,17 @@ pub(super) async fn at_boot(
     if !is_first_boot {
         return Ok(stores.iter().filter(|store| store.probes).cloned().collect());
     }
-    let deadline = Instant::now() + AT_BOOT;
+    let deadline = Instant::now() + BOOT_TIMEOUT;
     let tried = stores
         .iter()
         .filter(|store| store.probes)
         .map(|store| async move { (store, verdict(store, entropy, deadline).await) });
     let mut unknown = Vec::new();
     for (store, verdict) in futures_util::future::join_all(tried).await {
-        match told(store, &verdict) {
-            Told::Safe => {}
-            Told::Unsafe(why) => return Err(why),
-            Told::Unknown => unknown.push(store.clone()),
+        match summarize(store, &verdict) {
+            Summary::Safe => {}
+            Summary::Unsafe(why) => return Err(why),
+            Summary::Unknown => unknown.push(store.clone()),
         }
     }
     Ok(unknown)
@@ -75,14 +75,14 @@ pub(super) fn go_on(
             loop {
                 sleep(wait).await;
                 wait = (wait * 2).clamp(FIRST_WAIT, LONGEST_WAIT);
-                let verdict = verdict(&store, &entropy, Instant::now() + LATER).await;
-                match told(&store, &verdict) {
-                    Told::Safe => return,
-                    Told::Unsafe(why) => {
+                let verdict = verdict(&store, &entropy, Instant::now() + BACKGROUND_TIMEOUT).await;
+                match summarize(&store, &verdict) {
+                    Summary::Safe => return,
+                    Summary::Unsafe(why) => {
                         found.send_replace(Some(why));
                         return;
                     }
-                    Told::Unknown => {}
+                    Summary::Unknown => {}
                 }
             }
         });
@@ -108,22 +108,22 @@ async fn verdict(store: &Distinct, entropy: &Arc<dyn Entropy>, deadline: Instant
     }
 }
 
-enum Told {
+enum Summary {
     Safe,
     Unsafe(String),
     Unknown,
 }
 
-fn told(store: &Distinct, verdict: &Verdict) -> Told {
+fn summarize(store: &Distinct, verdict: &Verdict) -> Summary {
     let Distinct { names, shown, .. } = store;
     match verdict {
         Verdict::Safe => {
             info!("the object store for {names} ({shown}) passed all checks");
-            Told::Safe
+            Summary::Safe
         }
         Verdict::Unsafe { check, why } => {
             let check = check.as_str();
-            Told::Unsafe(format!(
+            Summary::Unsafe(format!(
                 "the object store for {names} ({shown}) must not be used: {check}: {why}"
             ))
         }
@@ -138,7 +138,7 @@ fn told(store: &Distinct, verdict: &Verdict) -> Told {
                 | ankusa_actors::ports::BlobAdvice::Retry { .. }
                 | ankusa_actors::ports::BlobAdvice::Distrust => warn!("{text}"),
             }
-            Told::Unknown
+            Summary::Unknown
         }
     }
 }

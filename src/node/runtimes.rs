@@ -15,10 +15,10 @@ use crate::config::{Config, Role};
 use crate::host::HostCpu;
 
 /// Time to wait for each runtime's blocking work after the tree has stopped.
-const SHUTDOWN: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the aborts of interrupted multipart uploads may delay the exit.
-const ABORTS: Duration = Duration::from_secs(2);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Runtimes {
     pub(super) main: Runtime,
@@ -45,9 +45,9 @@ impl Runtimes {
     }
 
     pub(super) fn shut_down(self) {
-        self.main.block_on(uploads_ended(ABORTS));
+        self.main.block_on(uploads_ended(ABORT_TIMEOUT));
         for runtime in self.dispatch.into_iter().chain([self.main]) {
-            runtime.shutdown_timeout(SHUTDOWN);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         }
     }
 }

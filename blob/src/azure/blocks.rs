@@ -18,7 +18,7 @@ use http::Method;
 use tokio::task::{JoinError, JoinSet};
 use tracing::Instrument;
 
-use super::{Container, Over, Written, insert};
+use super::{Container, Overwrite, Written, insert};
 use crate::body::read_in_time;
 use crate::checksum::{DigestKind, RunningMd5, base64_digest};
 use crate::multipart::PARTS_AT_ONCE;
@@ -58,7 +58,7 @@ impl Container {
         self: &Arc<Self>,
         key: &BlobKey,
         (body, parts): (&BlobBody, Vec<Range<u64>>),
-        over: Over,
+        overwrite: Overwrite,
         deadlines: Deadlines,
     ) -> Result<Written, BlobError> {
         let upload = self.entropy.bits();
@@ -68,9 +68,9 @@ impl Container {
         let mut sending: JoinSet<Result<Written, BlobError>> = JoinSet::new();
         for (index, part) in (0..).zip(parts) {
             if sending.len() == PARTS_AT_ONCE {
-                match ended(sending.join_next().await)? {
+                match block_result(sending.join_next().await)? {
                     Written::Done => {}
-                    Written::IsThere => return Ok(Written::IsThere),
+                    Written::AlreadyExists => return Ok(Written::AlreadyExists),
                 }
             }
             let deadline = deadlines.next();
@@ -80,18 +80,18 @@ impl Container {
             let id = id(upload, index);
             let ask = self.block(key, &id, pieces, &digest)?;
             let container = Arc::clone(self);
-            let send = async move { container.write(&ask, over, deadline).await };
+            let send = async move { container.write(&ask, overwrite, deadline).await };
             sending.spawn(send.in_current_span());
             ids.push(id);
         }
         while !sending.is_empty() {
-            match ended(sending.join_next().await)? {
+            match block_result(sending.join_next().await)? {
                 Written::Done => {}
-                Written::IsThere => return Ok(Written::IsThere),
+                Written::AlreadyExists => return Ok(Written::AlreadyExists),
             }
         }
-        let ask = self.block_list(key, &ids, &whole.base64(), over).await?;
-        self.write(&ask, over, deadlines.next()).await
+        let ask = self.block_list(key, &ids, &whole.base64(), overwrite).await?;
+        self.write(&ask, overwrite, deadlines.next()).await
     }
 
     fn block(
@@ -116,7 +116,7 @@ impl Container {
         key: &BlobKey,
         ids: &[String],
         digest: &str,
-        over: Over,
+        overwrite: Overwrite,
     ) -> Result<Ask, BlobError> {
         let mut url = self.object(key)?;
         url.set_query(Some("comp=blocklist"));
@@ -125,20 +125,20 @@ impl Container {
         let of_list = base64_digest(DigestKind::Md5, &ask.body).await;
         insert(&mut ask, "content-md5", &of_list)?;
         insert(&mut ask, "x-ms-blob-content-md5", digest)?;
-        over.insert(&mut ask)?;
+        overwrite.insert(&mut ask)?;
         self.encrypt(&mut ask);
         Ok(ask)
     }
 }
 
-fn ended(
+fn block_result(
     joined: Option<Result<Result<Written, BlobError>, JoinError>>,
 ) -> Result<Written, BlobError> {
-    joined.unwrap_or(Ok(Ok(Written::Done))).map_err(|error| stopped(&error))?
+    joined.unwrap_or(Ok(Ok(Written::Done))).map_err(|error| task_failed(&error))?
 }
 
 /// Converts the failure of a block's task, which only a runtime shutdown or a bug can cause.
-fn stopped(error: &JoinError) -> BlobError {
+fn task_failed(error: &JoinError) -> BlobError {
     BlobError::Transport(format!("a block was not sent: {error}"))
 }
 

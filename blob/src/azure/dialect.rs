@@ -33,12 +33,12 @@ pub(super) enum Credentials {
     Identity(Refreshing<HeaderValue>),
 }
 
-pub(super) struct Language {
+pub(super) struct AzureDialect {
     pub credentials: Credentials,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Language {
+impl AzureDialect {
     /// Converts a final response to an error.
     pub(super) fn error(&self, answer: &Answer) -> BlobError {
         error(answer, &self.refusal(answer), self.clock.now_ms(), self.sas())
@@ -53,7 +53,7 @@ impl Language {
 }
 
 #[async_trait]
-impl Dialect for Language {
+impl Dialect for AzureDialect {
     async fn authorize(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError> {
         let headers = request.headers_mut();
         headers.insert(VERSION, PROTOCOL);

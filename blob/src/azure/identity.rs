@@ -23,7 +23,7 @@ const METADATA_HOST: &str = "http://169.254.169.254";
 const RESOURCE: &str = "https://storage.azure.com/";
 
 /// A token is refreshed this long before it expires.
-pub(super) const EARLY: Duration = Duration::from_secs(300);
+pub(super) const REFRESH_MARGIN: Duration = Duration::from_secs(300);
 
 /// The environment variables that configure identities.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -68,12 +68,12 @@ impl Environment {
 /// A source of tokens.
 pub(super) struct Identity {
     side: SideChannel,
-    ask: TokenAsk,
+    ask: TokenRequest,
 }
 
 /// A token request.
 #[derive(Clone)]
-struct TokenAsk {
+struct TokenRequest {
     url: Url,
     header: (HeaderName, HeaderValue),
 }
@@ -84,7 +84,7 @@ impl Identity {
     /// # Errors
     /// A variable is invalid, or the HTTP client cannot be built.
     pub(super) fn new(client_id: Option<&str>, environment: &Environment) -> Result<Self, String> {
-        let ask = TokenAsk::new(client_id, environment)?;
+        let ask = TokenRequest::new(client_id, environment)?;
         Ok(Self { side: SideChannel::new()?, ask })
     }
 }
@@ -105,7 +105,7 @@ impl Provider<HeaderValue> for Identity {
     }
 }
 
-impl TokenAsk {
+impl TokenRequest {
     fn new(client_id: Option<&str>, environment: &Environment) -> Result<Self, String> {
         let app = environment.identity_endpoint.as_ref().zip(environment.identity_header.as_ref());
         let (mut url, version, header) = if let Some((endpoint, secret)) = app {
@@ -144,7 +144,7 @@ pub(super) fn web_url(text: &str) -> Option<Url> {
 
 /// A token response. The times are numbers or strings of digits.
 #[derive(Deserialize)]
-struct TokenAnswer {
+struct TokenResponse {
     access_token: String,
     /// Seconds from now.
     #[serde(default)]
@@ -160,7 +160,7 @@ struct TokenAnswer {
 /// `transport`: the response has no valid token or no expiry. The error quotes nothing from the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, BlobError> {
     let unusable = |why: &str| BlobError::Transport(format!("invalid identity token: {why}"));
-    let answer: TokenAnswer =
+    let answer: TokenResponse =
         serde_json::from_slice(body).map_err(|_| unusable("the response contains no token"))?;
     // Prefer the relative expiry, which does not depend on a correct clock.
     let end_s = seconds(&answer.expires_in)
@@ -180,10 +180,10 @@ fn seconds(value: &Value) -> Option<u64> {
 /// Converts a failed token response to an error. The metadata server restarts occasionally, and returns 404 or 410
 /// meanwhile.
 pub fn refused(answer: &Answer) -> BlobError {
-    let told = format!("identity token request failed: {}", oauth_message(answer));
+    let message = format!("identity token request failed: {}", oauth_message(answer));
     match answer.status.as_u16() {
-        404 | 408 | 410 | 429 | 500..=599 => BlobError::Transport(told),
-        _final => BlobError::Forbidden(told),
+        404 | 408 | 410 | 429 | 500..=599 => BlobError::Transport(message),
+        _final => BlobError::Forbidden(message),
     }
 }
 
@@ -201,7 +201,8 @@ mod tests {
             let found = variables.iter().find(|(known, _)| *known == name);
             found.map(|(_, value)| (*value).to_owned())
         });
-        let TokenAsk { url, header: (name, value) } = TokenAsk::new(client_id, &environment)?;
+        let TokenRequest { url, header: (name, value) } =
+            TokenRequest::new(client_id, &environment)?;
         Ok(format!("{url} {name}: {}", value.to_str().unwrap()))
     }
 
@@ -265,8 +266,8 @@ mod tests {
             refused(&Answer { status, headers: HeaderMap::new(), body: Bytes::from(body) })
         };
         let unknown = r#"{"error":"invalid_request","error_description":"Identity not found"}"#;
-        let told = "identity token request failed: 400 invalid_request: Identity not found";
-        assert_eq!(refuse(400, unknown), BlobError::Forbidden(told.to_owned()));
+        let message = "identity token request failed: 400 invalid_request: Identity not found";
+        assert_eq!(refuse(400, unknown), BlobError::Forbidden(message.to_owned()));
         assert_eq!(refuse(403, "").as_str(), "forbidden");
         for passing in [404, 410, 429, 500, 503] {
             assert_eq!(refuse(passing, "").as_str(), "transport", "{passing}");

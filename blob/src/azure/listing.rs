@@ -25,14 +25,14 @@ impl Container {
             entries.extend(page.entries);
             let Some(next) = page.next else { break };
             if !seen.insert(next.clone()) {
-                return Err(unlisted("its pages form a loop"));
+                return Err(invalid_listing("its pages form a loop"));
             }
             query.token = Some(next);
         }
         // Azure sorts by UTF-16 code units, and may list directories first.
         entries.sort_unstable_by(|one, two| one.key.cmp(&two.key));
         if entries.windows(2).any(|two| matches!(two, [one, two] if one.key == two.key)) {
-            return Err(unlisted("an object is listed twice"));
+            return Err(invalid_listing("an object is listed twice"));
         }
         Ok(entries)
     }
@@ -56,23 +56,23 @@ impl Container {
         url.set_query(Some(&query));
         let answer = self.send(&Ask::new(Method::GET, url), deadline).await?;
         if answer.status != StatusCode::OK {
-            return Err(self.language.error(&answer));
+            return Err(self.dialect.error(&answer));
         }
         let (page, prefixes) =
-            parse_page(&answer.body).map_err(|error| unlisted(&error.to_string()))?;
+            parse_page(&answer.body).map_err(|error| invalid_listing(&error.to_string()))?;
         if page.entries.iter().any(|entry| !entry.key.starts_with(prefix)) {
-            return Err(unlisted("a listed object does not match the prefix"));
+            return Err(invalid_listing("a listed object does not match the prefix"));
         }
         // Accepting a different page would leave a gap.
         if page.this.as_ref().is_some_and(|this| this != marker) {
-            return Err(unlisted("received an unrequested page"));
+            return Err(invalid_listing("received an unrequested page"));
         }
         Ok((page, prefixes))
     }
 }
 
 /// An inconsistent listing is an error, never a shorter listing.
-fn unlisted(why: &str) -> BlobError {
+fn invalid_listing(why: &str) -> BlobError {
     BlobError::Transport(format!("invalid listing: {why}"))
 }
 
@@ -96,18 +96,18 @@ pub fn parse_listing(document: &[u8]) -> Result<Page, XmlError> {
 }
 
 fn parse_page(document: &[u8]) -> Result<(Page, Vec<String>), XmlError> {
-    let mut reading = Reading::default();
-    read(document, |element| reading.ended(element))?;
-    if !reading.has_objects {
+    let mut parser = PageParser::default();
+    read(document, |element| parser.element_ended(element))?;
+    if !parser.has_objects {
         return Err(XmlError::Unexpected("the response is not a listing"));
     }
-    let next = reading.next.ok_or(XmlError::Unexpected("NextMarker is missing"))?;
+    let next = parser.next.ok_or(XmlError::Unexpected("NextMarker is missing"))?;
     let next = Some(next).filter(|marker| !marker.is_empty());
-    Ok((Page { entries: reading.entries, next, this: reading.this }, reading.prefixes))
+    Ok((Page { entries: parser.entries, next, this: parser.this }, parser.prefixes))
 }
 
 #[derive(Default)]
-struct Reading {
+struct PageParser {
     entries: Vec<BlobEntry>,
     prefixes: Vec<String>,
     has_objects: bool,
@@ -116,11 +116,11 @@ struct Reading {
     /// The fields of the object being parsed.
     key: Option<String>,
     bytes: Option<u64>,
-    is_folder: bool,
+    is_directory: bool,
 }
 
-impl Reading {
-    fn ended(&mut self, element: &Element<'_>) -> Result<(), XmlError> {
+impl PageParser {
+    fn element_ended(&mut self, element: &Element<'_>) -> Result<(), XmlError> {
         match element.path {
             ["EnumerationResults", "Blobs"] => self.has_objects = true,
             ["EnumerationResults", "Marker"] => {
@@ -138,7 +138,7 @@ impl Reading {
                     Some(bytes.map_err(|_| XmlError::Unexpected("a size is not a number"))?);
             }
             ["EnumerationResults", "Blobs", "Blob", "Properties", "ResourceType"] => {
-                self.is_folder = element.text == "directory";
+                self.is_directory = element.text == "directory";
             }
             _other => {}
         }
@@ -147,7 +147,7 @@ impl Reading {
 
     fn object_ended(&mut self) -> Result<(), XmlError> {
         let (key, bytes) = (self.key.take(), self.bytes.take());
-        if std::mem::take(&mut self.is_folder) {
+        if std::mem::take(&mut self.is_directory) {
             return Ok(());
         }
         let key = key.filter(|key| !key.is_empty());

@@ -31,8 +31,8 @@ pub use self::refusal::{error, parse_error, refusal};
 pub use self::sas::Sas;
 pub use self::spec::{AzureAuth, AzureSpec, report};
 
-use self::dialect::Language;
-use self::objects::{Azure, Container, Over, Written, insert};
+use self::dialect::AzureDialect;
+use self::objects::{Azure, Container, Overwrite, Written, insert};
 use super::spec_error::BlobSpecError;
 use super::transport::{Transport, World};
 
@@ -63,7 +63,7 @@ pub fn open_in(
     let credentials = spec.credentials(environment, &world.clock)?;
     let bucket = url.path().trim_start_matches('/');
     let transport = Transport::new(scope, &url, bucket, &spec.transport, world)?;
-    let language = Language { credentials, clock: Arc::clone(&world.clock) };
+    let dialect = AzureDialect { credentials, clock: Arc::clone(&world.clock) };
     let entropy = Arc::clone(&world.entropy);
-    Ok(Arc::new(Azure::new(Container { url, transport, language, encryption_scope, entropy })))
+    Ok(Arc::new(Azure::new(Container { url, transport, dialect, encryption_scope, entropy })))
 }

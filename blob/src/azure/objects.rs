@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::blocks::BLOCKS_MAX;
-use super::dialect::Language;
-use super::refusal::says_it_exists;
+use super::dialect::AzureDialect;
+use super::refusal::indicates_existing_object;
 use crate::answer::Answer;
 use crate::body::read_in_time;
 use crate::checksum::{DigestKind, base64_digest, check};
@@ -34,30 +34,30 @@ const OBJECT_MAX_BYTES: u64 = 1 << 50;
 pub(super) struct Container {
     pub url: Url,
     pub transport: Transport,
-    pub language: Language,
+    pub dialect: AzureDialect,
     pub encryption_scope: Option<HeaderValue>,
     pub entropy: Arc<dyn Entropy>,
 }
 
 /// Whether a write may overwrite an existing object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Over {
-    Anything,
-    Nothing,
+pub(super) enum Overwrite {
+    Allowed,
+    Forbidden,
 }
 
 /// The result of a write.
 pub(super) enum Written {
     Done,
     /// A create was rejected because the object seems to exist.
-    IsThere,
+    AlreadyExists,
 }
 
-impl Over {
+impl Overwrite {
     pub(super) fn insert(self, ask: &mut Ask) -> Result<(), BlobError> {
         match self {
-            Self::Anything => Ok(()),
-            Self::Nothing => insert(ask, "if-none-match", "*"),
+            Self::Allowed => Ok(()),
+            Self::Forbidden => insert(ask, "if-none-match", "*"),
         }
     }
 }
@@ -80,17 +80,17 @@ impl Writer for Azure {
     async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
         match self.0.put(key, body, plan).await? {
             Written::Done => Ok(()),
-            Written::IsThere => Err(BlobError::AlreadyExists),
+            Written::AlreadyExists => Err(BlobError::AlreadyExists),
         }
     }
 
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
-        match self.0.holds(key, body, deadlines).await {
+        match self.0.contains_body(key, body, deadlines).await {
             // It was deleted since, or another write was incomplete.
             Err(BlobError::NotFound) => Err(BlobError::Transport(
                 "the object was created and deleted concurrently".to_owned(),
@@ -153,7 +153,7 @@ impl Blob for Azure {
         ask.answer_max_bytes = GET_MAX_BYTES;
         let answer = self.0.send(&ask, deadline).await?;
         if answer.status != StatusCode::OK {
-            return Err(self.0.language.error(&answer));
+            return Err(self.0.dialect.error(&answer));
         }
         check(DigestKind::Md5, answer.header("content-md5"), &answer.body).await?;
         Ok(answer.body)
@@ -179,7 +179,7 @@ impl Blob for Azure {
         if answer.status.is_success() {
             return Ok(());
         }
-        let error = self.0.language.error(&answer);
+        let error = self.0.dialect.error(&answer);
         if error == BlobError::NotFound { Ok(()) } else { Err(error) }
     }
 
@@ -246,24 +246,26 @@ impl Container {
     }
 
     pub(super) async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
-        self.transport.send(&self.language, ask, deadline).await
+        self.transport.send(&self.dialect, ask, deadline).await
     }
 
     /// Sends one request of a write.
     pub(super) async fn write(
         &self,
         ask: &Ask,
-        over: Over,
+        overwrite: Overwrite,
         deadline: Instant,
     ) -> Result<Written, BlobError> {
         let answer = self.send(ask, deadline).await?;
         if answer.status.is_success() {
             return Ok(Written::Done);
         }
-        if over == Over::Nothing && says_it_exists(&self.language.refusal(&answer)) {
-            return Ok(Written::IsThere);
+        if overwrite == Overwrite::Forbidden
+            && indicates_existing_object(&self.dialect.refusal(&answer))
+        {
+            return Ok(Written::AlreadyExists);
         }
-        Err(self.language.error(&answer))
+        Err(self.dialect.error(&answer))
     }
 
     async fn put(
@@ -272,9 +274,9 @@ impl Container {
         body: &BlobBody,
         plan: Plan,
     ) -> Result<Written, BlobError> {
-        let over = if plan.if_absent { Over::Nothing } else { Over::Anything };
+        let overwrite = if plan.if_absent { Overwrite::Forbidden } else { Overwrite::Allowed };
         if let Some(parts) = plan.parts(self.transport.options(), body.bytes(), BLOCKS_MAX) {
-            return self.put_blocks(key, (body, parts), over, plan.deadlines).await;
+            return self.put_blocks(key, (body, parts), overwrite, plan.deadlines).await;
         }
         let deadline = plan.deadlines.next();
         let mut ask = Ask::new(Method::PUT, self.object(key)?);
@@ -284,15 +286,15 @@ impl Container {
         // The service verifies the first digest on upload, and stores the second to return it with the object.
         insert(&mut ask, "content-md5", &digest)?;
         insert(&mut ask, "x-ms-blob-content-md5", &digest)?;
-        over.insert(&mut ask)?;
+        overwrite.insert(&mut ask)?;
         self.encrypt(&mut ask);
-        self.write(&ask, over, deadline).await
+        self.write(&ask, overwrite, deadline).await
     }
 
     async fn head(&self, key: &BlobKey, deadline: Instant) -> Result<BlobMeta, BlobError> {
         let answer = self.send(&Ask::new(Method::HEAD, self.object(key)?), deadline).await?;
         if !answer.status.is_success() {
-            return Err(self.language.error(&answer));
+            return Err(self.dialect.error(&answer));
         }
         version::meta(&answer)
     }
@@ -325,12 +327,12 @@ impl Container {
             status if status.is_success() => Err(BlobError::Misconfigured(format!(
                 "{status}: the store ignored the Range header"
             ))),
-            _refused => Err(self.language.error(&answer)),
+            _refused => Err(self.dialect.error(&answer)),
         }
     }
 
     /// Returns whether the object contains exactly `body`. At most one part of each is in memory.
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
@@ -343,7 +345,7 @@ impl Container {
         let range =
             |at, length, deadline| self.range(key, meta.version.as_deref(), at, length, deadline);
         let at_once = self.transport.options().multipart_part_bytes;
-        match read_back::holds(body, at_once, deadlines, range).await {
+        match read_back::contains_body(body, at_once, deadlines, range).await {
             // Another writer replaced it during the comparison.
             Err(error) if error == BlobError::replaced(key) => Ok(false),
             compared => compared,
@@ -354,20 +356,20 @@ impl Container {
 /// Returns whether a response contains exactly `range`, truncated at the end of the object.
 pub fn is_range(answer: &Answer, range: &Range<u64>) -> bool {
     let number = |digits: &str| digits.parse::<u64>().ok();
-    let judge = || {
-        let said = answer.header("content-range")?.strip_prefix("bytes ")?;
-        let (places, whole) = said.split_once('/')?;
+    let check = || {
+        let header = answer.header("content-range")?.strip_prefix("bytes ")?;
+        let (offsets, whole) = header.split_once('/')?;
         let whole = number(whole)?;
         if whole == 0 {
             // Azurite sends `0--1/0` for an empty object; the real service returns 416.
             return Some(answer.body.is_empty());
         }
-        let (first, last) = places.split_once('-')?;
+        let (first, last) = offsets.split_once('-')?;
         let (first, end) = (number(first)?, number(last)?.checked_add(1)?);
         let bytes = u64::try_from(answer.body.len()).ok()?;
         Some(first == range.start && end == range.end.min(whole) && first + bytes == end)
     };
-    judge().unwrap_or(false)
+    check().unwrap_or(false)
 }
 
 /// Sets a header. Callers pass only values that are always valid, such as digits and base64.

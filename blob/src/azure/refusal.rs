@@ -3,7 +3,7 @@
 use ankusa_actors::ports::BlobError;
 
 use super::sas::Sas;
-use crate::answer::{Answer, Refusal, short, told};
+use crate::answer::{Answer, Refusal, describe_error, one_line};
 use crate::xml::read;
 
 /// The header with the error code, which is present even if there is no body.
@@ -42,7 +42,7 @@ pub fn parse_error(header: Option<&str>, body: &[u8]) -> Refusal {
 pub fn refusal(answer: &Answer, sas: Option<&Sas>) -> Refusal {
     let refusal = parse_error(answer.header(CODE_HEADER), &answer.body);
     // Check the text as it will be reported: removing control characters could reveal the signature.
-    let gives_away = |text: &str| sas.is_some_and(|sas| sas.is_in(&short(text)));
+    let gives_away = |text: &str| sas.is_some_and(|sas| sas.is_in(&one_line(text)));
     if gives_away(&refusal.message) || gives_away(&refusal.code) {
         return Refusal::default();
     }
@@ -54,41 +54,53 @@ pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>)
     let status = answer.status.as_u16();
     match (status, refusal.code.as_str()) {
         (404, "BlobNotFound") => BlobError::NotFound,
-        (400, "Md5Mismatch") => BlobError::Integrity(told(answer.status, refusal)),
+        (400, "Md5Mismatch") => BlobError::Integrity(describe_error(answer.status, refusal)),
         (400 | 401 | 403, "InvalidAuthenticationInfo" | "AuthenticationFailed")
-        | (401 | 403, "" | "NoAuthenticationInformation") => unproven(answer, refusal, now_ms, sas),
+        | (401 | 403, "" | "NoAuthenticationInformation") => {
+            authentication_error(answer, refusal, now_ms, sas)
+        }
         // The caller is authenticated but not authorized, so clock skew is not the cause.
-        (401 | 403, _) => lapsed(answer, refusal, now_ms, sas)
-            .unwrap_or_else(|| BlobError::Forbidden(told(answer.status, refusal))),
+        (401 | 403, _) => sas_validity_error(answer, refusal, now_ms, sas)
+            .unwrap_or_else(|| BlobError::Forbidden(describe_error(answer.status, refusal))),
         // The container or account does not exist, or another server responded. A lease also causes a 412.
-        (404 | 409 | 412, _) => BlobError::Misconfigured(told(answer.status, refusal)),
-        (_, INVALID_BLOCK_LIST) => BlobError::Transport(told(answer.status, refusal)),
+        (404 | 409 | 412, _) => BlobError::Misconfigured(describe_error(answer.status, refusal)),
+        (_, INVALID_BLOCK_LIST) => BlobError::Transport(describe_error(answer.status, refusal)),
         _other => answer.error(refusal, now_ms),
     }
 }
 
 /// Returns the error for a failed authentication.
-fn unproven(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) -> BlobError {
+fn authentication_error(
+    answer: &Answer,
+    refusal: &Refusal,
+    now_ms: u64,
+    sas: Option<&Sas>,
+) -> BlobError {
     let is_denial = matches!(answer.status.as_u16(), 401 | 403);
-    lapsed(answer, refusal, now_ms, sas).unwrap_or_else(|| {
+    sas_validity_error(answer, refusal, now_ms, sas).unwrap_or_else(|| {
         if is_denial {
             answer.error(refusal, now_ms)
         } else {
-            BlobError::Forbidden(told(answer.status, refusal))
+            BlobError::Forbidden(describe_error(answer.status, refusal))
         }
     })
 }
 
 /// Returns an error if the SAS has expired or is not yet valid by the service's clock, which is authoritative.
-fn lapsed(answer: &Answer, refusal: &Refusal, now_ms: u64, sas: Option<&Sas>) -> Option<BlobError> {
+fn sas_validity_error(
+    answer: &Answer,
+    refusal: &Refusal,
+    now_ms: u64,
+    sas: Option<&Sas>,
+) -> Option<BlobError> {
     let now_s = i64::try_from(now_ms / 1_000).unwrap_or(i64::MAX);
     let lapse = sas?.lapse(now_s.saturating_sub(answer.ahead_s(now_ms).unwrap_or(0)))?;
-    Some(BlobError::Forbidden(format!("{}: {lapse}", told(answer.status, refusal))))
+    Some(BlobError::Forbidden(format!("{}: {lapse}", describe_error(answer.status, refusal))))
 }
 
 /// Returns whether a conditional write was rejected because the object exists or may exist. The caller then reads it
 /// back.
-pub(super) fn says_it_exists(refusal: &Refusal) -> bool {
+pub(super) fn indicates_existing_object(refusal: &Refusal) -> bool {
     matches!(
         refusal.code.as_str(),
         "BlobAlreadyExists"
@@ -229,12 +241,12 @@ mod tests {
     #[test]
     fn only_some_conflicts_say_that_the_object_is_there() {
         for code in ["BlobAlreadyExists", "ConditionNotMet", "UnauthorizedBlobOverwrite"] {
-            assert!(says_it_exists(&refused(code)), "{code}");
+            assert!(indicates_existing_object(&refused(code)), "{code}");
         }
         for code in
             ["ContainerBeingDeleted", "LeaseIdMissing", "LeaseAlreadyPresent", "BlobNotFound", ""]
         {
-            assert!(!says_it_exists(&refused(code)), "{code}");
+            assert!(!indicates_existing_object(&refused(code)), "{code}");
         }
     }
 }

@@ -13,11 +13,11 @@ pub struct Sas {
     query: String,
     /// The `sig` value, encoded and decoded. Text that contains either form is never reported.
     secrets: Vec<String>,
-    starts: Option<Moment>,
-    ends: Option<Moment>,
+    starts: Option<Timestamp>,
+    ends: Option<Timestamp>,
 }
 
-struct Moment {
+struct Timestamp {
     text: String,
     /// Seconds since the Unix epoch.
     at_s: i64,
@@ -50,14 +50,14 @@ impl Sas {
         let signature = value("sig").filter(|signature| !signature.is_empty());
         let signature = signature.ok_or("is not a shared access signature: 'sig' is missing")?;
         let secrets = [Some(signature.to_owned()), percent::decode(signature).map(String::from)];
-        let moment = |name| {
+        let timestamp = |name| {
             let text = percent::decode(value(name)?)?.into_owned();
-            seconds(&text).map(|at_s| Moment { text, at_s })
+            seconds(&text).map(|at_s| Timestamp { text, at_s })
         };
         Ok(Self {
             secrets: secrets.into_iter().flatten().collect(),
-            starts: moment("st"),
-            ends: moment("se"),
+            starts: timestamp("st"),
+            ends: timestamp("se"),
             query: query.to_owned(),
         })
     }
@@ -150,8 +150,8 @@ mod tests {
         let early = "the SAS token is not valid before 2026-11-30";
         assert_eq!(sas.lapse(start - 1).as_deref(), Some(early));
         assert_eq!((sas.lapse(start), sas.lapse(end - 1)), (None, None));
-        let over = "the SAS token expired at 2026-12-01T10:00:30Z";
-        assert_eq!(sas.lapse(end).as_deref(), Some(over));
+        let expired = "the SAS token expired at 2026-12-01T10:00:30Z";
+        assert_eq!(sas.lapse(end).as_deref(), Some(expired));
         // Times in a stored policy and invalid dates are ignored.
         for unsaid in ["si=policy&sig=a", "se=soon&sig=a", "se=2026-13-01&sig=a"] {
             assert_eq!(Sas::new(unsaid).unwrap().lapse(i64::MAX), None);

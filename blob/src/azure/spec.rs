@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use url::Url;
 
 use super::dialect::Credentials;
-use super::identity::{EARLY, Environment, Identity};
+use super::identity::{Environment, Identity, REFRESH_MARGIN};
 use super::sas::Sas;
 use super::workload::WorkloadIdentity;
 use crate::environment::CredentialReport;
@@ -33,7 +33,7 @@ pub struct AzureSpec {
     pub auth: AzureAuth,
     /// The shared access signature for `auth: sas`, with or without its leading `?`. A secret. It needs the permissions
     /// read, add, create, write, delete and list.
-    #[serde(serialize_with = "hidden")]
+    #[serde(serialize_with = "redact")]
     pub sas_token: Option<String>,
     /// The client id of a user-assigned identity, with `auth: managed_identity`; `None` for the only identity. With
     /// `auth: workload_identity` it overrides `AZURE_CLIENT_ID`.
@@ -61,7 +61,7 @@ pub enum AzureAuth {
 }
 
 /// Redacts a secret, so that it appears in neither logs nor printed configuration.
-fn hidden<S: Serializer>(secret: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+fn redact<S: Serializer>(secret: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
     match secret {
         Some(_) => serializer.serialize_some("[REDACTED]"),
         None => serializer.serialize_none(),
@@ -152,13 +152,17 @@ impl AzureSpec {
             AzureAuth::ManagedIdentity => {
                 let identity = Identity::new(client_id, environment);
                 identity
-                    .map(|identity| Credentials::Identity(Refreshing::new(identity, EARLY, clock)))
+                    .map(|identity| {
+                        Credentials::Identity(Refreshing::new(identity, REFRESH_MARGIN, clock))
+                    })
                     .map_err(|text| BlobSpecError::new("auth", format!("managed_identity: {text}")))
             }
             AzureAuth::WorkloadIdentity => {
                 let side = SideChannel::remote(&self.transport)?;
                 WorkloadIdentity::new(client_id, environment, side)
-                    .map(|identity| Credentials::Identity(Refreshing::new(identity, EARLY, clock)))
+                    .map(|identity| {
+                        Credentials::Identity(Refreshing::new(identity, REFRESH_MARGIN, clock))
+                    })
                     .map_err(|text| {
                         BlobSpecError::new("auth", format!("workload_identity: {text}"))
                     })

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Gcs;
 use super::refusal::{About, error};
-use crate::answer::short;
+use crate::answer::one_line;
 use crate::transport::Ask;
 
 /// The fields to request. They are a tenth of an object's full metadata.
@@ -32,7 +32,7 @@ pub(super) async fn all(
         entries.extend(page.entries);
         let Some(next) = page.next else { break };
         if !tokens.insert(next.clone()) {
-            return Err(broken("its pages form a loop".to_owned()));
+            return Err(invalid_listing("its pages form a loop".to_owned()));
         }
         query.token = Some(next);
     }
@@ -41,7 +41,7 @@ pub(super) async fn all(
     let mut before: Option<&BlobEntry> = None;
     for entry in &entries {
         if before.is_some_and(|before| before.key == entry.key) {
-            return Err(broken(format!("{:?} is listed twice", short(&entry.key))));
+            return Err(invalid_listing(format!("{:?} is listed twice", one_line(&entry.key))));
         }
         before = Some(entry);
     }
@@ -64,10 +64,10 @@ pub(super) async fn page(
     if !answer.status.is_success() {
         return Err(error(&answer, About::Bucket, gcs.transport.now_ms()));
     }
-    parse_page(&answer.body).map_err(broken)
+    parse_page(&answer.body).map_err(invalid_listing)
 }
 
-fn broken(why: String) -> BlobError {
+fn invalid_listing(why: String) -> BlobError {
     BlobError::Transport(format!("invalid listing: {why}"))
 }
 
@@ -81,7 +81,7 @@ pub struct Page {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct ListResponse {
     kind: String,
     items: Option<Vec<Item>>,
     prefixes: Option<Vec<String>>,
@@ -114,21 +114,22 @@ pub fn parse_listing(body: &[u8]) -> Result<Page, String> {
 }
 
 fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), String> {
-    let told: Told = serde_json::from_slice(body).map_err(|error| short(&error.to_string()))?;
-    if told.kind != KIND {
-        return Err(format!("{:?} is not a listing", short(&told.kind)));
+    let response: ListResponse =
+        serde_json::from_slice(body).map_err(|error| one_line(&error.to_string()))?;
+    if response.kind != KIND {
+        return Err(format!("{:?} is not a listing", one_line(&response.kind)));
     }
-    let entries = told.items.unwrap_or_default().into_iter().map(entry);
-    let next = told.next_page_token.filter(|token| !token.is_empty());
+    let entries = response.items.unwrap_or_default().into_iter().map(entry);
+    let next = response.next_page_token.filter(|token| !token.is_empty());
     let page = Page { entries: entries.collect::<Result<_, _>>()?, next };
-    Ok((page, told.prefixes.unwrap_or_default()))
+    Ok((page, response.prefixes.unwrap_or_default()))
 }
 
 fn entry(item: Item) -> Result<BlobEntry, String> {
     let bytes = match item.size {
         Size::Number(bytes) => bytes,
         Size::Text(text) => {
-            text.parse().map_err(|_| format!("{:?} has no size", short(&item.name)))?
+            text.parse().map_err(|_| format!("{:?} has no size", one_line(&item.name)))?
         }
     };
     Ok(BlobEntry { key: item.name, bytes })

@@ -47,10 +47,10 @@ pub use spec::{GcsAuth, GcsSpec, open, open_at, open_in, report};
 pub use token::parse_token;
 
 use object::UPLOADED_FIELDS;
-use refusal::{condition_failed, misses_the_bucket};
+use refusal::{condition_failed, is_bucket_missing};
 use token::Credentials;
 
-use super::answer::{Answer, short};
+use super::answer::{Answer, one_line};
 use super::checksum::{self, DigestKind};
 use super::missing;
 use super::transport::{Ask, Transport};
@@ -61,7 +61,7 @@ use super::write::{self, Deadlines, Writer as _};
 const CONTENT: &str = "application/octet-stream";
 
 /// The minimum response size limit of a range read, in bytes, so that an error response fits.
-const SAID_MAX_BYTES: u64 = 64 << 10;
+const RESPONSE_LIMIT_MIN_BYTES: u64 = 64 << 10;
 
 /// The highest offset that can be requested. The store uses 63-bit offsets, and no object is nearly that large.
 const LAST_BYTE: u64 = u64::MAX >> 1;
@@ -89,7 +89,7 @@ impl Gcs {
         let error = error(answer, About::Object, self.transport.now_ms());
         let is_unexplained = answer.status == StatusCode::NOT_FOUND
             && error != BlobError::NotFound
-            && !misses_the_bucket(&parse_error(&answer.body));
+            && !is_bucket_missing(&parse_error(&answer.body));
         if !is_unexplained {
             return error;
         }
@@ -126,7 +126,7 @@ impl Gcs {
         query.extend(generation.map(|generation| ("ifGenerationMatch", generation)));
         let mut ask = Ask::new(Method::GET, self.places.object(key, &query)?);
         ask.headers.insert(RANGE, header(&format!("bytes={offset}-{last}"))?);
-        ask.answer_max_bytes = length.max(SAID_MAX_BYTES);
+        ask.answer_max_bytes = length.max(RESPONSE_LIMIT_MIN_BYTES);
         let answer = self.transport.send(self, &ask, deadline).await?;
         if answer.status != StatusCode::PRECONDITION_FAILED || condition_failed(&answer) {
             check_version(&answer, "x-goog-generation", key, generation)?;
@@ -135,7 +135,7 @@ impl Gcs {
             StatusCode::PARTIAL_CONTENT => part_of(&answer, offset, length),
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
             // The server ignored the range and sent the entire object.
-            StatusCode::OK => Ok(cut(&answer.body, offset, length)),
+            StatusCode::OK => Ok(slice_range(&answer.body, offset, length)),
             _refused => Err(self.object_error(key, &answer, deadline).await),
         }
     }
@@ -146,23 +146,25 @@ impl Gcs {
 /// # Errors
 /// `integrity`: it is a different range.
 pub fn part_of(answer: &Answer, offset: u64, length: u64) -> Result<Bytes, BlobError> {
-    let came = u64::try_from(answer.body.len()).unwrap_or(u64::MAX);
-    let told = answer.header(CONTENT_RANGE.as_str()).unwrap_or_default();
-    let is_it = match content_range(told) {
-        Some((first, whole)) => first == offset && came == whole.saturating_sub(offset).min(length),
+    let received = u64::try_from(answer.body.len()).unwrap_or(u64::MAX);
+    let header = answer.header(CONTENT_RANGE.as_str()).unwrap_or_default();
+    let is_match = match content_range(header) {
+        Some((first, whole)) => {
+            first == offset && received == whole.saturating_sub(offset).min(length)
+        }
         None => crate::range::is_declared_or_full(answer, offset, length),
     };
-    if is_it {
+    if is_match {
         return Ok(answer.body.clone());
     }
-    let told = short(told);
+    let header = one_line(header);
     let text = format!(
-        "received {came} bytes with range {told:?}, but requested {length} at offset {offset}"
+        "received {received} bytes with range {header:?}, but requested {length} at offset {offset}"
     );
     Err(BlobError::Integrity(text))
 }
 
-fn cut(whole: &Bytes, offset: u64, length: u64) -> Bytes {
+fn slice_range(whole: &Bytes, offset: u64, length: u64) -> Bytes {
     let from = usize::try_from(offset).unwrap_or(usize::MAX).min(whole.len());
     let length = usize::try_from(length).unwrap_or(usize::MAX).min(whole.len() - from);
     whole.slice(from..from + length)

@@ -3,7 +3,7 @@
 use http::HeaderMap;
 use serde_json::Value;
 
-use crate::answer::short;
+use crate::answer::one_line;
 
 /// The object that an upload created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub(super) const UPLOADED_FIELDS: &str = "name,size,md5Hash,generation";
 
 /// Parses an upload response. Returns `None` if it has no object size, which means that it did not come from the store.
 pub fn parse_uploaded(body: &[u8]) -> Option<Uploaded> {
-    let told: Value = serde_json::from_slice(body).ok()?;
-    let text = |field: &str| told.get(field).and_then(Value::as_str).map(str::to_owned);
-    let size = told.get("size")?;
+    let reported: Value = serde_json::from_slice(body).ok()?;
+    let text = |field: &str| reported.get(field).and_then(Value::as_str).map(str::to_owned);
+    let size = reported.get("size")?;
     let bytes = size.as_u64().or_else(|| size.as_str()?.parse().ok())?;
     Some(Uploaded { bytes, md5: text("md5Hash"), generation: text("generation") })
 }
@@ -46,13 +46,13 @@ pub fn persisted(range: Option<&str>) -> Result<u64, String> {
         // Resending a byte is harmless: the store skips what it already has.
         Some(0) => Ok(0),
         Some(last) => Ok(last.saturating_add(1)),
-        None => Err(format!("the upload session reports an invalid range {:?}", short(range))),
+        None => Err(format!("the upload session reports an invalid range {:?}", one_line(range))),
     }
 }
 
 /// Returns the first offset and the object size from a `Content-Range` such as `bytes 2-5/10`.
-pub fn content_range(told: &str) -> Option<(u64, u64)> {
-    let (range, whole) = told.trim().strip_prefix("bytes ")?.split_once('/')?;
+pub fn content_range(reported: &str) -> Option<(u64, u64)> {
+    let (range, whole) = reported.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, _last) = range.split_once('-')?;
     Some((first.parse().ok()?, whole.parse().ok()?))
 }

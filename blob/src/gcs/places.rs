@@ -18,18 +18,18 @@ impl Places {
 
     /// Returns the URL that lists objects.
     pub(super) fn objects(&self, query: &[(&str, &str)]) -> Result<Url, BlobError> {
-        self.place(&format!("/storage/v1/b/{}/o", self.bucket), query)
+        self.url(&format!("/storage/v1/b/{}/o", self.bucket), query)
     }
 
     /// Returns the URL of an object.
     pub(super) fn object(&self, key: &BlobKey, query: &[(&str, &str)]) -> Result<Url, BlobError> {
         let key = percent::encode(key.as_str());
-        self.place(&format!("/storage/v1/b/{}/o/{key}", self.bucket), query)
+        self.url(&format!("/storage/v1/b/{}/o/{key}", self.bucket), query)
     }
 
     /// Returns the URL that starts an upload.
     pub(super) fn uploads(&self, query: &[(&str, &str)]) -> Result<Url, BlobError> {
-        self.place(&format!("/upload/storage/v1/b/{}/o", self.bucket), query)
+        self.url(&format!("/upload/storage/v1/b/{}/o", self.bucket), query)
     }
 
     /// Returns the URL of an upload session, from the `Location` header. It always uses the configured endpoint, so
@@ -38,26 +38,25 @@ impl Places {
     /// # Errors
     /// `transport`: `location` is not a valid URL.
     pub fn session(&self, location: &str) -> Result<Url, BlobError> {
-        let told = self.endpoint.join(location);
-        let told = told.map_err(|error| {
+        let reported = self.endpoint.join(location).map_err(|error| {
             BlobError::Transport(format!("invalid upload session URL: {error}"))
         })?;
         let mut session = self.endpoint.clone();
-        session.set_path(told.path());
-        session.set_query(told.query());
+        session.set_path(reported.path());
+        session.set_query(reported.query());
         Ok(session)
     }
 
-    fn place(&self, path: &str, query: &[(&str, &str)]) -> Result<Url, BlobError> {
-        let mut place = self.endpoint.as_str().trim_end_matches('/').to_owned();
-        place.push_str(path);
+    fn url(&self, path: &str, query: &[(&str, &str)]) -> Result<Url, BlobError> {
+        let mut text = self.endpoint.as_str().trim_end_matches('/').to_owned();
+        text.push_str(path);
         for (n, (name, value)) in query.iter().enumerate() {
-            place.push(if n == 0 { '?' } else { '&' });
-            place.push_str(name);
-            place.push('=');
-            place.push_str(&percent::encode(value));
+            text.push(if n == 0 { '?' } else { '&' });
+            text.push_str(name);
+            text.push('=');
+            text.push_str(&percent::encode(value));
         }
-        Url::parse(&place).map_err(|error| BlobError::Misconfigured(format!("{place}: {error}")))
+        Url::parse(&text).map_err(|error| BlobError::Misconfigured(format!("{text}: {error}")))
     }
 }
 
@@ -101,13 +100,13 @@ mod tests {
     #[test]
     fn a_session_is_at_our_endpoint_whatever_it_says() {
         let places = places("https://gcs.test:8443");
-        let told = [
+        let locations = [
             "https://evil.test/upload/x?upload_id=a%2Fb",
             "/upload/x?upload_id=a%2Fb",
             "https://gcs.test:8443/upload/x?upload_id=a%2Fb",
             "//evil.test/upload/x?upload_id=a%2Fb",
         ];
-        for location in told {
+        for location in locations {
             let session = places.session(location).unwrap();
             assert_eq!(session.as_str(), "https://gcs.test:8443/upload/x?upload_id=a%2Fb");
         }

@@ -12,7 +12,7 @@ use super::object::{UPLOADED_FIELDS, parse_uploaded};
 use super::refusal::upload_error;
 use super::resumable::{Upload, part_bytes};
 use super::{CONTENT, Gcs, Store, header};
-use crate::answer::{Answer, short};
+use crate::answer::{Answer, one_line};
 use crate::body::read_in_time;
 use crate::checksum::{self, DigestKind};
 use crate::read_back;
@@ -67,10 +67,10 @@ impl Writer for Store {
         if plan.is_multipart {
             return Upload::new(&self.0, &write, body, plan.deadlines).run().await;
         }
-        self.0.put_whole(&write, body, plan.deadlines.next()).await
+        self.0.put_single(&write, body, plan.deadlines.next()).await
     }
 
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
@@ -78,12 +78,12 @@ impl Writer for Store {
     ) -> Result<bool, BlobError> {
         let part_bytes = part_bytes(self.0.transport.options().multipart_part_bytes);
         let range = |offset, length, deadline| self.0.range(key, None, offset, length, deadline);
-        read_back::holds(body, part_bytes, deadlines, range).await
+        read_back::contains_body(body, part_bytes, deadlines, range).await
     }
 }
 
 impl Gcs {
-    async fn put_whole(
+    async fn put_single(
         &self,
         write: &Write<'_>,
         body: &BlobBody,
@@ -97,19 +97,19 @@ impl Gcs {
         let kind = header(&format!("multipart/related; boundary={boundary}"))?;
         ask.headers.insert(CONTENT_TYPE, kind);
         ask.headers.insert("x-goog-hash", header(&format!("md5={md5}"))?);
-        ask.body = related(&boundary, write.metadata(Some(&md5)), pieces);
+        ask.body = multipart_related(&boundary, write.metadata(Some(&md5)), pieces);
         let answer = self.transport.send(self, &ask, deadline).await?;
         if !answer.status.is_success() {
             return Err(upload_error(&answer, write.only_new, self.transport.now_ms()));
         }
-        self.landed(write.key, &answer, &md5, body.bytes(), deadline).await
+        self.verify_upload(write.key, &answer, &md5, body.bytes(), deadline).await
     }
 
     /// Compares the stored size and MD5 with what was sent.
     ///
     /// # Errors
     /// `integrity` if they differ. The object is then deleted, so that it is never read.
-    pub(super) async fn landed(
+    pub(super) async fn verify_upload(
         &self,
         key: &BlobKey,
         answer: &Answer,
@@ -122,22 +122,23 @@ impl Gcs {
                 "the upload response does not describe an object".to_owned(),
             ));
         };
-        if uploaded.bytes == bytes && uploaded.md5.as_deref().is_none_or(|told| told == md5) {
+        if uploaded.bytes == bytes && uploaded.md5.as_deref().is_none_or(|reported| reported == md5)
+        {
             return Ok(());
         }
         if let Some(generation) = &uploaded.generation {
             let url = self.places.object(key, &[("ifGenerationMatch", generation)])?;
             let _ = self.transport.send(self, &Ask::new(Method::DELETE, url), deadline).await;
         }
-        let has = short(&uploaded.md5.unwrap_or_default());
-        let told =
+        let has = one_line(&uploaded.md5.unwrap_or_default());
+        let reported =
             format!("sent {bytes} bytes ({md5}), but the store has {} ({has})", uploaded.bytes);
-        Err(BlobError::Integrity(told))
+        Err(BlobError::Integrity(reported))
     }
 }
 
 /// Builds a `multipart/related` body from the metadata and the content.
-fn related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
+fn multipart_related(boundary: &str, metadata: Bytes, content: Vec<Bytes>) -> Vec<Bytes> {
     let before =
         format!("--{boundary}\r\ncontent-type: application/json; charset=UTF-8\r\n\r\n").into();
     let between = format!("\r\n--{boundary}\r\ncontent-type: {CONTENT}\r\n\r\n").into();

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Gcs;
-use crate::answer::{Answer, Refusal, told};
+use crate::answer::{Answer, Refusal, describe_error};
 use crate::transport::Dialect;
 
 /// The maximum length of a retained message, in bytes.
@@ -21,8 +21,8 @@ const THROTTLES: [&str; 3] = ["rateLimitExceeded", "userRateLimitExceeded", "Slo
 /// Parses an error body. It is usually JSON, but can be plain text for downloads, XML from the XML API, or a proxy's
 /// error page, which is discarded.
 pub fn parse_error(body: &[u8]) -> Refusal {
-    if let Ok(Value::Object(told)) = serde_json::from_slice::<Value>(body) {
-        return of_json(told.get("error").unwrap_or(&Value::Null));
+    if let Ok(Value::Object(json)) = serde_json::from_slice::<Value>(body) {
+        return of_json(json.get("error").unwrap_or(&Value::Null));
     }
     let text = String::from_utf8_lossy(body.get(..MESSAGE_MAX_BYTES).unwrap_or(body));
     let text = text.trim();
@@ -65,12 +65,12 @@ pub enum About {
 /// Converts a final response to an error.
 pub fn error(answer: &Answer, about: About, now_ms: u64) -> BlobError {
     let refusal = parse_error(&answer.body);
-    let told = told(answer.status, &refusal);
+    let text = describe_error(answer.status, &refusal);
     match answer.status.as_u16() {
-        400 if complains_of_a_digest(&refusal) => BlobError::Integrity(told),
+        400 if is_digest_mismatch(&refusal) => BlobError::Integrity(text),
         // A bearer token has no timestamp, so clock skew is not the cause.
-        401 | 403 => BlobError::Forbidden(told),
-        404 if about == About::Object && misses_the_object(&refusal) => BlobError::NotFound,
+        401 | 403 => BlobError::Forbidden(text),
+        404 if about == About::Object && is_object_missing(&refusal) => BlobError::NotFound,
         _known => answer.error(&refusal, now_ms),
     }
 }
@@ -92,12 +92,12 @@ pub(super) fn condition_failed(answer: &Answer) -> bool {
 }
 
 /// The reason `notFound` is not enough: a missing bucket has it too.
-fn misses_the_object(refusal: &Refusal) -> bool {
+fn is_object_missing(refusal: &Refusal) -> bool {
     refusal.code == "NoSuchKey" || refusal.message.starts_with("No such object")
 }
 
 /// Matches `Provided MD5 hash "..." doesn't match calculated MD5 hash "..."` and similar errors.
-fn complains_of_a_digest(refusal: &Refusal) -> bool {
+fn is_digest_mismatch(refusal: &Refusal) -> bool {
     let message = refusal.message.to_ascii_lowercase();
     let names_one = ["md5", "crc32c", "hash", "checksum"].iter().any(|name| message.contains(name));
     matches!(refusal.code.as_str(), "BadDigest" | "InvalidDigest")
@@ -105,7 +105,7 @@ fn complains_of_a_digest(refusal: &Refusal) -> bool {
 }
 
 /// Matches `The specified bucket does not exist.`, as opposed to `No such object: ...`.
-pub(super) fn misses_the_bucket(refusal: &Refusal) -> bool {
+pub(super) fn is_bucket_missing(refusal: &Refusal) -> bool {
     let message = refusal.message.to_ascii_lowercase();
     refusal.code == "NoSuchBucket" || message.contains("bucket does not exist")
 }

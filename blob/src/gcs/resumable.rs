@@ -21,11 +21,11 @@ use super::put::Write;
 use super::refusal::upload_error;
 use super::{CONTENT, Gcs, header};
 use crate::answer::Answer;
-use crate::begun::{self, Begun, to_its_end};
 use crate::body::{read_in_time, total};
 use crate::checksum::RunningMd5;
 use crate::multipart::PART_STEP_BYTES;
 use crate::transport::{Ask, Tries};
+use crate::upload_guard::{self, UploadGuard, run_to_completion};
 use crate::write::Deadlines;
 
 /// One upload in progress.
@@ -46,7 +46,7 @@ struct Session {
 }
 
 /// The result of sending the parts, unless that failed.
-enum Filled {
+enum SendResult {
     Finished(Answer),
     /// The session no longer exists.
     Gone,
@@ -94,34 +94,37 @@ impl<'a> Upload<'a> {
     /// # Errors
     /// `already_exists` if the write is conditional and the object exists.
     pub(super) async fn run(mut self) -> Result<(), BlobError> {
-        let mut begun_anew = 0;
+        let mut restarted = 0;
         loop {
             let session = self.begin().await?;
             match self.fill(&session.url).await {
-                Ok(Filled::Finished(answer)) => {
-                    session.over();
+                Ok(SendResult::Finished(answer)) => {
+                    session.mark_complete();
                     let md5 = self.digest.md5.base64();
                     let (bytes, deadline) = (self.body.bytes(), self.deadlines.next());
-                    return self.gcs.landed(self.write.key, &answer, &md5, bytes, deadline).await;
+                    return self
+                        .gcs
+                        .verify_upload(self.write.key, &answer, &md5, bytes, deadline)
+                        .await;
                 }
-                Ok(Filled::Gone) if begun_anew < self.gcs.transport.options().retries => {
-                    session.over();
-                    begun_anew += 1;
+                Ok(SendResult::Gone) if restarted < self.gcs.transport.options().retries => {
+                    session.mark_complete();
+                    restarted += 1;
                 }
-                Ok(Filled::Gone) => {
-                    session.over();
+                Ok(SendResult::Gone) => {
+                    session.mark_complete();
                     let text = "the upload session was lost before the upload finished";
                     return Err(BlobError::Transport(text.to_owned()));
                 }
                 Err(error) => {
-                    session.take_back(self.deadlines.next()).await;
+                    session.abort(self.deadlines.next()).await;
                     return Err(error);
                 }
             }
         }
     }
 
-    async fn begin(&self) -> Result<Begun<Session>, BlobError> {
+    async fn begin(&self) -> Result<UploadGuard<Session>, BlobError> {
         let mut ask = self.write.ask(self.gcs, "resumable")?;
         ask.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         ask.headers.insert("x-upload-content-type", HeaderValue::from_static(CONTENT));
@@ -139,13 +142,13 @@ impl<'a> Upload<'a> {
                 return Err(BlobError::Transport(text.to_owned()));
             };
             let url = gcs.places.session(location)?;
-            Ok(Begun::new(Session { gcs, key, url }))
+            Ok(UploadGuard::new(Session { gcs, key, url }))
         };
-        to_its_end(begins).await
+        run_to_completion(begins).await
     }
 
     /// Sends the parts in order, each from the offset that the store reports.
-    async fn fill(&mut self, session: &Url) -> Result<Filled, BlobError> {
+    async fn fill(&mut self, session: &Url) -> Result<SendResult, BlobError> {
         let stalls_max = self.gcs.transport.options().retries;
         let (mut at, mut furthest, mut stalls) = (0, 0, 0);
         let (mut tries, mut deadline) = (Tries::default(), self.deadlines.next());
@@ -155,12 +158,12 @@ impl<'a> Upload<'a> {
             let was_accepted = sent.is_some();
             let answer = match sent {
                 Some(answer) => answer,
-                None => self.ask_how_far(session, deadline).await?,
+                None => self.query_progress(session, deadline).await?,
             };
             match answer.status {
                 StatusCode::PERMANENT_REDIRECT => at = reached(&answer, sent_to)?,
-                status if status.is_success() => return Ok(Filled::Finished(answer)),
-                StatusCode::NOT_FOUND | StatusCode::GONE => return Ok(Filled::Gone),
+                status if status.is_success() => return Ok(SendResult::Finished(answer)),
+                StatusCode::NOT_FOUND | StatusCode::GONE => return Ok(SendResult::Gone),
                 _refused => {
                     let now_ms = self.gcs.transport.now_ms();
                     return Err(upload_error(&answer, self.write.only_new, now_ms));
@@ -209,7 +212,7 @@ impl<'a> Upload<'a> {
         Ok((ask, end))
     }
 
-    async fn ask_how_far(&self, session: &Url, deadline: Instant) -> Result<Answer, BlobError> {
+    async fn query_progress(&self, session: &Url, deadline: Instant) -> Result<Answer, BlobError> {
         let mut ask = Ask::new(Method::PUT, session.clone());
         ask.headers.insert(CONTENT_RANGE, header(&format!("bytes */{}", self.body.bytes()))?);
         self.gcs.transport.send(&**self.gcs, &ask, deadline).await
@@ -217,7 +220,7 @@ impl<'a> Upload<'a> {
 }
 
 #[async_trait]
-impl begun::Upload for Session {
+impl upload_guard::Upload for Session {
     fn key(&self) -> &BlobKey {
         &self.key
     }
@@ -227,7 +230,7 @@ impl begun::Upload for Session {
     }
 
     /// Cancels the session, so its data never becomes visible. The response makes no difference and is ignored.
-    async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
+    async fn abort(&self, deadline: Instant) -> Result<(), BlobError> {
         let mut ask = Ask::new(Method::DELETE, self.url.clone());
         ask.headers.insert(http::header::CONTENT_LENGTH, HeaderValue::from_static("0"));
         self.gcs.transport.send_abort(&*self.gcs, &ask, deadline).await.map(drop)

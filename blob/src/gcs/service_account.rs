@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::token::parse_token;
-use crate::answer::short;
+use crate::answer::one_line;
 use crate::cached::Fetched;
 use crate::credential_file;
 use crate::oci::signing::SigningKey;
@@ -64,7 +64,7 @@ impl Key {
         };
         let kind = field("type")?;
         if kind != "service_account" {
-            let kind = short(kind);
+            let kind = one_line(kind);
             return Err(format!("type {kind} is not supported; use a service_account key"));
         }
         let signer = SigningKey::from_pem(field("private_key")?)

@@ -10,7 +10,7 @@ use url::Url;
 
 use super::places::Places;
 use super::service_account::{KeySource, ServiceAccount};
-use super::token::{Credentials, EARLY, METADATA_HOST, MetadataServer, bearer};
+use super::token::{Credentials, METADATA_HOST, MetadataServer, REFRESH_MARGIN, bearer};
 use super::{Gcs, Store};
 use crate::environment::{CredentialReport, Environment};
 use crate::options::{Sse, TransportOptions};
@@ -228,7 +228,7 @@ fn credentials(
             let host = environment.get(METADATA_HOST_VARIABLE);
             let server = MetadataServer::at(host.as_deref().unwrap_or(METADATA_HOST))
                 .map_err(|why| BlobSpecError::new("auth", why))?;
-            Ok(Credentials::Fetched(Refreshing::new(server, EARLY, &world.clock)))
+            Ok(Credentials::Fetched(Refreshing::new(server, REFRESH_MARGIN, &world.clock)))
         }
         (GcsAuth::ServiceAccount, None) => {
             let key = spec.key_source(environment).ok_or_else(|| {
@@ -238,7 +238,7 @@ fn credentials(
             })?;
             key.load().map_err(bad_key)?;
             let account = ServiceAccount { key, side: SideChannel::remote(&spec.transport)? };
-            Ok(Credentials::Fetched(Refreshing::new(account, EARLY, &world.clock)))
+            Ok(Credentials::Fetched(Refreshing::new(account, REFRESH_MARGIN, &world.clock)))
         }
     }
 }

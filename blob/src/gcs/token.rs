@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use url::Url;
 
-use crate::answer::told;
+use crate::answer::describe_error;
 use crate::cached::Fetched;
 use crate::refreshing::{Provider, Refreshing};
 use crate::side::SideChannel;
@@ -23,7 +23,7 @@ pub(super) const METADATA_HOST: &str = "metadata.google.internal";
 const TOKEN_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";
 
 /// A token is refreshed this long before it expires.
-pub(super) const EARLY: Duration = Duration::from_secs(60);
+pub(super) const REFRESH_MARGIN: Duration = Duration::from_secs(60);
 
 /// The credentials that authenticate requests.
 pub(super) enum Credentials {
@@ -34,7 +34,7 @@ pub(super) enum Credentials {
 
 /// The provider of tokens for the VM's service account.
 pub(super) struct MetadataServer {
-    place: Url,
+    url: Url,
     side: SideChannel,
 }
 
@@ -68,9 +68,9 @@ impl MetadataServer {
     /// # Errors
     /// `host` is invalid, or the HTTP client cannot be built.
     pub(super) fn at(host: &str) -> Result<Self, String> {
-        let place = format!("http://{host}{TOKEN_PATH}");
-        let place = Url::parse(&place).map_err(|error| format!("{place}: {error}"))?;
-        Ok(Self { place, side: SideChannel::new()? })
+        let url = format!("http://{host}{TOKEN_PATH}");
+        let url = Url::parse(&url).map_err(|error| format!("{url}: {error}"))?;
+        Ok(Self { url, side: SideChannel::new()? })
     }
 }
 
@@ -81,16 +81,16 @@ impl Provider<HeaderValue> for MetadataServer {
         clock: &dyn Clock,
         deadline: Instant,
     ) -> Result<Fetched<HeaderValue>, BlobError> {
-        let mut request = Request::new(Method::GET, self.place.clone());
+        let mut request = Request::new(Method::GET, self.url.clone());
         // The server requires this header, because browsers and redirected requests do not send it.
         request.headers_mut().insert("metadata-flavor", HeaderValue::from_static("Google"));
         let answer = self.side.ask(request, deadline).await?;
         if !answer.status.is_success() {
-            let told = told(answer.status, &parse_error(&answer.body));
-            let told = format!("the metadata server: {told}");
+            let message = describe_error(answer.status, &parse_error(&answer.body));
+            let message = format!("the metadata server: {message}");
             return Err(match answer.status.as_u16() {
-                400..=404 => BlobError::Forbidden(told),
-                _passes => BlobError::Transport(told),
+                400..=404 => BlobError::Forbidden(message),
+                _transient => BlobError::Transport(message),
             });
         }
         parse_token(&answer.body, clock.now_ms()).map_err(BlobError::Transport)
@@ -98,7 +98,7 @@ impl Provider<HeaderValue> for MetadataServer {
 }
 
 #[derive(Deserialize)]
-struct Told {
+struct TokenResponse {
     access_token: String,
     expires_in: u64,
 }
@@ -109,9 +109,9 @@ struct Told {
 /// The response has no valid token. The error does not quote the response.
 pub fn parse_token(body: &[u8], now_ms: u64) -> Result<Fetched<HeaderValue>, String> {
     let none = || "the metadata server returned no token".to_owned();
-    let told: Told = serde_json::from_slice(body).map_err(|_unsaid| none())?;
-    let value = bearer(&told.access_token).ok_or_else(none)?;
-    let expires_at_ms = now_ms.saturating_add(told.expires_in.saturating_mul(1_000));
+    let response: TokenResponse = serde_json::from_slice(body).map_err(|_error| none())?;
+    let value = bearer(&response.access_token).ok_or_else(none)?;
+    let expires_at_ms = now_ms.saturating_add(response.expires_in.saturating_mul(1_000));
     Ok(Fetched { value, expires_at_ms: Some(expires_at_ms) })
 }
 

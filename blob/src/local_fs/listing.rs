@@ -8,7 +8,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Stat, statat};
 use rustix::io::Errno;
 use tokio::time::Instant;
 
-use super::folder::{Folder, Kind, failed};
+use super::directory::{Directory, Kind, failed};
 use super::in_time;
 
 /// The file system's own directory at its root, usually unreadable.
@@ -16,7 +16,7 @@ const LOST_AND_FOUND: &str = "lost+found/";
 
 /// Returns a page of at most `limit` names. A token is the last name of the previous page.
 pub(super) fn page(
-    root: &Folder,
+    root: &Directory,
     query: &BlobListing,
     limit: usize,
     deadline: Option<Instant>,
@@ -43,13 +43,13 @@ pub(super) fn page(
 }
 
 struct Walk<'a> {
-    root: &'a Folder,
+    root: &'a Directory,
     query: &'a BlobListing,
     deadline: Option<Instant>,
     /// The paths still to visit, in descending order.
     pending: Vec<String>,
     /// The directory of the previous object, and its path.
-    open: Option<(String, Option<Folder>)>,
+    open: Option<(String, Option<Directory>)>,
 }
 
 impl Walk<'_> {
@@ -61,14 +61,14 @@ impl Walk<'_> {
             if self.open.as_ref().is_none_or(|(open, _)| open != directory) {
                 self.open = Some((directory.to_owned(), open(self.root, directory)?));
             }
-            let Some((_, Some(folder))) = &self.open else { continue };
+            let Some((_, Some(handle))) = &self.open else { continue };
             if name.is_empty() {
-                let names = children(folder, directory)?.into_iter();
+                let names = children(handle, directory)?.into_iter();
                 let paths = names.map(|name| format!("{directory}{name}"));
                 let mut paths: Vec<_> = paths.filter(|path| is_needed(self.query, path)).collect();
                 paths.sort_unstable();
                 self.pending.extend(paths.into_iter().rev());
-            } else if let Some(stat) = stat(folder, name, directory)?
+            } else if let Some(stat) = stat(handle, name, directory)?
                 && Kind::of(&stat) == Kind::Object
             {
                 let bytes = u64::try_from(stat.st_size).unwrap_or(0);
@@ -93,8 +93,8 @@ fn is_needed(query: &BlobListing, path: &str) -> bool {
 }
 
 /// Opens a directory, unless it has been removed.
-pub(super) fn open(root: &Folder, directory: &str) -> Result<Option<Folder>, BlobError> {
-    match root.again()?.below(directory.trim_end_matches('/')) {
+pub(super) fn open(root: &Directory, directory: &str) -> Result<Option<Directory>, BlobError> {
+    match root.try_clone()?.descend(directory.trim_end_matches('/')) {
         Err(BlobError::Forbidden(_)) if directory == LOST_AND_FOUND => Ok(None),
         opened => opened,
     }
@@ -102,16 +102,16 @@ pub(super) fn open(root: &Folder, directory: &str) -> Result<Option<Folder>, Blo
 
 /// Returns the names of a directory's regular files and, with a trailing `/`, its subdirectories. Names that are not
 /// UTF-8 cannot be part of a key.
-pub(super) fn children(folder: &Folder, directory: &str) -> Result<Vec<String>, BlobError> {
+pub(super) fn children(handle: &Directory, directory: &str) -> Result<Vec<String>, BlobError> {
     let unreadable = |errno| failed("read", directory.trim_end_matches('/'), errno);
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder.fd()).map_err(unreadable)? {
+    for entry in Dir::read_from(handle.fd()).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         let Ok(name) = entry.file_name().to_str() else { continue };
         let mut kind = entry.file_type();
         // Some file systems do not store the type in the directory.
         if kind == FileType::Unknown
-            && let Some(stat) = stat(folder, name, directory)?
+            && let Some(stat) = stat(handle, name, directory)?
         {
             kind = FileType::from_raw_mode(stat.st_mode);
         }
@@ -125,8 +125,8 @@ pub(super) fn children(folder: &Folder, directory: &str) -> Result<Vec<String>, 
 }
 
 /// Returns `None` if the file has been removed or renamed.
-fn stat(folder: &Folder, name: &str, directory: &str) -> Result<Option<Stat>, BlobError> {
-    match statat(folder.fd(), name, AtFlags::SYMLINK_NOFOLLOW) {
+fn stat(handle: &Directory, name: &str, directory: &str) -> Result<Option<Stat>, BlobError> {
+    match statat(handle.fd(), name, AtFlags::SYMLINK_NOFOLLOW) {
         Ok(stat) => Ok(Some(stat)),
         Err(Errno::NOENT) => Ok(None),
         Err(errno) => Err(failed("stat", directory.trim_end_matches('/'), errno)),

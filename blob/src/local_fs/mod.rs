@@ -40,15 +40,15 @@ use tracing::{info, warn};
 
 use super::spec_error::BlobSpecError;
 use super::transport::World;
-use folder::Folder;
-use place::Place;
+use directory::Directory;
+use root_dir::RootDir;
 
-mod folder;
+mod directory;
 mod listing;
 mod mounted;
 mod object;
-mod place;
 mod root;
+mod root_dir;
 mod sweep;
 mod unfinished;
 mod write;
@@ -79,7 +79,7 @@ pub fn open(
 
 /// An object store in a local directory.
 pub struct LocalFs {
-    place: Arc<Place>,
+    root_dir: Arc<RootDir>,
     opened: OnceCell<()>,
     must_exist: bool,
 }
@@ -87,7 +87,7 @@ pub struct LocalFs {
 impl LocalFs {
     pub fn new(spec: &LocalFsSpec) -> Self {
         Self {
-            place: Arc::new(Place::new(spec.root.clone())),
+            root_dir: Arc::new(RootDir::new(spec.root.clone())),
             opened: OnceCell::new(),
             must_exist: false,
         }
@@ -99,18 +99,18 @@ impl LocalFs {
     }
 
     pub fn root(&self) -> &Path {
-        &self.place.root
+        &self.root_dir.root
     }
 
     /// Prepares the root, and starts removing the temporary files left by crashes. The removal runs in the background,
     /// because the directory can be large.
     async fn opened(&self, deadline: Option<Instant>) -> Result<(), BlobError> {
         let open = async || {
-            let place = Arc::clone(&self.place);
-            let prepare = if self.must_exist { mounted::check } else { root::make };
-            blocking(deadline, move || prepare(&place.root)).await?;
-            let place = Arc::downgrade(&self.place);
-            drop(tokio::task::spawn_blocking(move || sweep(&place)));
+            let root_dir = Arc::clone(&self.root_dir);
+            let prepare = if self.must_exist { mounted::check } else { root::create };
+            blocking(deadline, move || prepare(&root_dir.root)).await?;
+            let root_dir = Arc::downgrade(&self.root_dir);
+            drop(tokio::task::spawn_blocking(move || sweep(&root_dir)));
             Ok::<(), BlobError>(())
         };
         self.opened.get_or_try_init(open).await.copied()
@@ -119,18 +119,18 @@ impl LocalFs {
     async fn at<T: Send + 'static>(
         &self,
         deadline: Option<Instant>,
-        work: impl FnOnce(&Place) -> Result<T, BlobError> + Send + 'static,
+        work: impl FnOnce(&RootDir) -> Result<T, BlobError> + Send + 'static,
     ) -> Result<T, BlobError> {
         self.opened(deadline).await?;
-        let place = Arc::clone(&self.place);
-        blocking(deadline, move || work(&place)).await
+        let root_dir = Arc::clone(&self.root_dir);
+        blocking(deadline, move || work(&root_dir)).await
     }
 }
 
 /// Removes the temporary files left by crashes. Stops early if the store is dropped.
-fn sweep(place: &Weak<Place>) {
-    let Some(root) = place.upgrade().map(|place| place.root.clone()) else { return };
-    let swept = Folder::root(&root).and_then(|folder| sweep::sweep(&folder, place));
+fn sweep(root_dir: &Weak<RootDir>) {
+    let Some(root) = root_dir.upgrade().map(|root_dir| root_dir.root.clone()) else { return };
+    let swept = Directory::root(&root).and_then(|directory| sweep::sweep(&directory, root_dir));
     match swept {
         Ok(0) => {}
         Ok(files) => {
@@ -216,8 +216,8 @@ impl Blob for LocalFs {
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         let named = key.clone();
-        let read = move |place: &Place| {
-            let object = place.object(&named)?.ok_or(BlobError::NotFound)?;
+        let read = move |root_dir: &RootDir| {
+            let object = root_dir.object(&named)?.ok_or(BlobError::NotFound)?;
             if object.bytes() > GET_MAX_BYTES {
                 return Err(BlobError::too_much());
             }
@@ -237,8 +237,8 @@ impl Blob for LocalFs {
             return Ok(Bytes::new());
         }
         let named = key.clone();
-        let read = move |place: &Place| {
-            let object = place.object(&named)?.ok_or(BlobError::NotFound)?;
+        let read = move |root_dir: &RootDir| {
+            let object = root_dir.object(&named)?.ok_or(BlobError::NotFound)?;
             object.read(offset, length, &named)
         };
         self.at(deadline, read).await
@@ -247,7 +247,7 @@ impl Blob for LocalFs {
     /// The delete is durable on return: an object that reappeared after a crash would be an orphan.
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let named = key.clone();
-        self.at(deadline, move |place| place.delete(&named)).await
+        self.at(deadline, move |root_dir| root_dir.delete(&named)).await
     }
 
     async fn list(
@@ -256,14 +256,17 @@ impl Blob for LocalFs {
         deadline: Option<Instant>,
     ) -> Result<Vec<BlobEntry>, BlobError> {
         let query = BlobListing { prefix: prefix.to_owned(), ..BlobListing::default() };
-        let list = move |place: &Place| listing::page(&place.root()?, &query, usize::MAX, deadline);
+        let list = move |root_dir: &RootDir| {
+            listing::page(&root_dir.root()?, &query, usize::MAX, deadline)
+        };
         Ok(self.at(deadline, list).await?.entries)
     }
 
     async fn head(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<BlobMeta, BlobError> {
         let named = key.clone();
-        let head =
-            move |place: &Place| Ok(place.object(&named)?.ok_or(BlobError::NotFound)?.meta());
+        let head = move |root_dir: &RootDir| {
+            Ok(root_dir.object(&named)?.ok_or(BlobError::NotFound)?.meta())
+        };
         self.at(deadline, head).await
     }
 
@@ -279,8 +282,8 @@ impl Blob for LocalFs {
             return Ok(Bytes::new());
         }
         let (named, version) = (key.clone(), version.to_owned());
-        let read = move |place: &Place| {
-            let object = place.object(&named)?.ok_or(BlobError::NotFound)?;
+        let read = move |root_dir: &RootDir| {
+            let object = root_dir.object(&named)?.ok_or(BlobError::NotFound)?;
             if object.meta().version != Some(version) {
                 return Err(BlobError::replaced(&named));
             }
@@ -295,7 +298,9 @@ impl Blob for LocalFs {
         deadline: Option<Instant>,
     ) -> Result<BlobPage, BlobError> {
         let query = query.clone();
-        self.at(deadline, move |place| listing::page(&place.root()?, &query, PAGE_NAMES, deadline))
-            .await
+        self.at(deadline, move |root_dir| {
+            listing::page(&root_dir.root()?, &query, PAGE_NAMES, deadline)
+        })
+        .await
     }
 }

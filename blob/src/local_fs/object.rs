@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
-use super::folder::failed;
+use super::directory::failed;
 
 pub(super) struct Object {
     file: File,
@@ -44,7 +44,7 @@ impl Object {
     }
 
     /// Returns whether the file contains `pieces` at `offset`.
-    pub(super) fn holds(&self, offset: u64, pieces: &[Bytes]) -> Result<bool, BlobError> {
+    pub(super) fn contains_body(&self, offset: u64, pieces: &[Bytes]) -> Result<bool, BlobError> {
         let mut at = offset;
         for piece in pieces {
             let mut found = vec![0; piece.len()];

@@ -6,25 +6,25 @@ use std::path::Path;
 
 use ankusa_actors::ports::BlobError;
 
-use super::folder::failed;
+use super::directory::failed;
 use super::object::errno;
 
 /// Creates `root` and its missing ancestors. Each is durable before its child is created.
 ///
 /// # Errors
 /// One of them cannot be created, or is not a directory.
-pub(super) fn make(root: &Path) -> Result<(), BlobError> {
-    make_synced(root).map_err(|error| failed("make", &root.display().to_string(), errno(&error)))
+pub(super) fn create(root: &Path) -> Result<(), BlobError> {
+    create_synced(root).map_err(|error| failed("make", &root.display().to_string(), errno(&error)))
 }
 
-fn make_synced(root: &Path) -> io::Result<()> {
+fn create_synced(root: &Path) -> io::Result<()> {
     let root = std::path::absolute(root)?;
     let mut missing = Vec::new();
-    for folder in root.ancestors() {
-        match fs::metadata(folder) {
+    for directory in root.ancestors() {
+        match fs::metadata(directory) {
             Ok(found) if found.is_dir() => break,
             Ok(_file) => return Err(io::Error::from(rustix::io::Errno::NOTDIR)),
-            Err(error) if error.kind() == ErrorKind::NotFound => missing.push(folder),
+            Err(error) if error.kind() == ErrorKind::NotFound => missing.push(directory),
             Err(error) => return Err(error),
         }
     }
@@ -32,17 +32,17 @@ fn make_synced(root: &Path) -> io::Result<()> {
         // Its creator may have crashed before the fsync of the parent. Best effort: the parent may be unreadable.
         let _best = root.parent().map_or(Ok(()), sync);
     }
-    for folder in missing.into_iter().rev() {
-        match fs::create_dir(folder) {
+    for directory in missing.into_iter().rev() {
+        match fs::create_dir(directory) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
-        folder.parent().map_or(Ok(()), sync)?;
+        directory.parent().map_or(Ok(()), sync)?;
     }
     Ok(())
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }

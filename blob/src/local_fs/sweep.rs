@@ -6,22 +6,22 @@ use ankusa_actors::ports::{BlobError, is_unfinished};
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, unlinkat};
 use rustix::io::Errno;
 
-use super::folder::{Folder, failed};
+use super::directory::{Directory, failed};
 use super::listing::{children, open};
-use super::place::Place;
+use super::root_dir::RootDir;
 
 /// Removes every temporary file that no writer has locked, and returns their number. Stops when the store is dropped.
-pub(super) fn sweep(root: &Folder, place: &Weak<Place>) -> Result<u64, BlobError> {
+pub(super) fn sweep(root: &Directory, root_dir: &Weak<RootDir>) -> Result<u64, BlobError> {
     let mut swept = 0;
     let mut pending = vec![String::new()];
-    while let Some(directory) = pending.pop().filter(|_| place.strong_count() > 0) {
-        let Some(folder) = open(root, &directory)? else { continue };
-        for name in children(&folder, &directory)? {
+    while let Some(directory) = pending.pop().filter(|_| root_dir.strong_count() > 0) {
+        let Some(handle) = open(root, &directory)? else { continue };
+        for name in children(&handle, &directory)? {
             let path = format!("{directory}{name}");
             if name.ends_with('/') {
                 pending.push(path);
             } else if is_unfinished(&name) {
-                swept += u64::from(remove_left(&folder, &name, &path)?);
+                swept += u64::from(remove_abandoned(&handle, &name, &path)?);
             }
         }
     }
@@ -29,9 +29,9 @@ pub(super) fn sweep(root: &Folder, place: &Weak<Place>) -> Result<u64, BlobError
 }
 
 /// Removes a file unless it is locked. Returns whether it was removed.
-fn remove_left(folder: &Folder, name: &str, path: &str) -> Result<bool, BlobError> {
+fn remove_abandoned(directory: &Directory, name: &str, path: &str) -> Result<bool, BlobError> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match openat(folder.fd(), name, flags, Mode::empty()) {
+    let file = match openat(directory.fd(), name, flags, Mode::empty()) {
         Ok(file) => file,
         // The write has ended in the meantime.
         Err(Errno::NOENT) => return Ok(false),
@@ -40,7 +40,7 @@ fn remove_left(folder: &Folder, name: &str, path: &str) -> Result<bool, BlobErro
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         return Ok(false);
     }
-    match unlinkat(folder.fd(), name, AtFlags::empty()) {
+    match unlinkat(directory.fd(), name, AtFlags::empty()) {
         Ok(()) => Ok(true),
         Err(Errno::NOENT) => Ok(false),
         Err(errno) => Err(failed("remove", path, errno)),

@@ -12,7 +12,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::folder::{Folder, failed, is_a_folder};
+use super::directory::{Directory, directory_error, failed};
 use super::object::errno;
 
 /// The number of temporary names to try. A name is in use only if a process in another container has the same PID.
@@ -23,46 +23,53 @@ const NAMES_MAX: u32 = 100;
 const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) struct Unfinished {
-    folder: Folder,
+    directory: Directory,
     /// `<name>.tmp.<number>`
-    beside: String,
+    temporary_name: String,
     name: String,
     key: BlobKey,
     file: File,
-    in_place: bool,
+    is_published: bool,
 }
 
 /// The ways to give a file its final name without replacing another, best first.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum PublishMethod {
     /// A rename with `RENAME_NOREPLACE`.
     Rename,
     /// A hard link, which fails if the name exists.
     Link,
     /// A check followed by a rename. An object created between the two is overwritten.
-    Look,
+    CheckThenRename,
 }
 
-impl Way {
-    const ALL: [Self; 3] = [Self::Rename, Self::Link, Self::Look];
+impl PublishMethod {
+    const ALL: [Self; 3] = [Self::Rename, Self::Link, Self::CheckThenRename];
 }
 
 impl Unfinished {
     /// # Errors
     /// The temporary file cannot be created.
-    pub(super) fn new(folder: Folder, name: &str, key: &BlobKey) -> Result<Self, BlobError> {
+    pub(super) fn new(directory: Directory, name: &str, key: &BlobKey) -> Result<Self, BlobError> {
         let flags =
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         for _name in 0..NAMES_MAX {
-            let beside = format!("{name}.tmp.{}", number());
-            match openat(folder.fd(), &beside, flags, Mode::from_raw_mode(0o666)) {
+            let temporary_name = format!("{name}.tmp.{}", number());
+            match openat(directory.fd(), &temporary_name, flags, Mode::from_raw_mode(0o666)) {
                 Ok(fd) => {
                     let file = File::from(fd);
-                    if is_taken(&file) {
+                    if is_locked_by_sweep(&file) {
                         continue;
                     }
                     let (name, key) = (name.to_owned(), key.clone());
-                    return Ok(Self { folder, beside, name, key, file, in_place: false });
+                    return Ok(Self {
+                        directory,
+                        temporary_name,
+                        name,
+                        key,
+                        file,
+                        is_published: false,
+                    });
                 }
                 Err(Errno::EXIST) => {}
                 Err(errno) => {
@@ -85,22 +92,22 @@ impl Unfinished {
     /// Fsyncs the file and durably renames it over any existing object.
     pub(super) fn replace(mut self) -> Result<(), BlobError> {
         self.sync()?;
-        let dir = self.folder.fd();
-        match renameat(dir, &self.beside, dir, &self.name) {
-            Ok(()) => self.in_place = true,
-            Err(Errno::ISDIR) => return Err(is_a_folder(&self.key)),
+        let dir = self.directory.fd();
+        match renameat(dir, &self.temporary_name, dir, &self.name) {
+            Ok(()) => self.is_published = true,
+            Err(Errno::ISDIR) => return Err(directory_error(&self.key)),
             Err(errno) => return Err(failed("rename to", self.key.as_str(), errno)),
         }
-        self.folder.sync(self.key.as_str())
+        self.directory.sync(self.key.as_str())
     }
 
     /// Fsyncs the file and durably gives it its final name, unless that exists. Returns whether the object was created.
     pub(super) fn create(self) -> Result<bool, BlobError> {
         self.sync()?;
-        for way in Way::ALL {
-            match self.take(way) {
+        for method in PublishMethod::ALL {
+            match self.publish(method) {
                 Ok(false) => return Ok(false),
-                Ok(true) => return self.settled(),
+                Ok(true) => return self.make_durable(),
                 // The file system does not support this method.
                 Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP | Errno::PERM | Errno::MLINK) => {}
                 Err(errno) => return Err(failed("rename to", self.key.as_str(), errno)),
@@ -109,21 +116,21 @@ impl Unfinished {
         Err(failed("rename to", self.key.as_str(), Errno::PERM))
     }
 
-    fn settled(mut self) -> Result<bool, BlobError> {
-        self.in_place = true;
-        self.folder.sync(self.key.as_str())?;
+    fn make_durable(mut self) -> Result<bool, BlobError> {
+        self.is_published = true;
+        self.directory.sync(self.key.as_str())?;
         Ok(true)
     }
 
-    fn take(&self, way: Way) -> Result<bool, Errno> {
-        let (dir, from, to) = (self.folder.fd(), &self.beside, &self.name);
-        let taken = match way {
-            Way::Rename => renameat_with(dir, from, dir, to, RenameFlags::NOREPLACE),
-            Way::Link => linkat(dir, from, dir, to, AtFlags::empty()).map(|()| {
+    fn publish(&self, method: PublishMethod) -> Result<bool, Errno> {
+        let (dir, from, to) = (self.directory.fd(), &self.temporary_name, &self.name);
+        let taken = match method {
+            PublishMethod::Rename => renameat_with(dir, from, dir, to, RenameFlags::NOREPLACE),
+            PublishMethod::Link => linkat(dir, from, dir, to, AtFlags::empty()).map(|()| {
                 // If the unlink fails, the temporary name is never listed and a later sweep removes it.
                 let _swept_later = unlinkat(dir, from, AtFlags::empty());
             }),
-            Way::Look => match statat(dir, to, AtFlags::SYMLINK_NOFOLLOW) {
+            PublishMethod::CheckThenRename => match statat(dir, to, AtFlags::SYMLINK_NOFOLLOW) {
                 Ok(_there) => Err(Errno::EXIST),
                 Err(Errno::NOENT) => renameat(dir, from, dir, to),
                 Err(errno) => Err(errno),
@@ -143,16 +150,17 @@ impl Unfinished {
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        if !self.in_place {
+        if !self.is_published {
             // If the unlink fails, the file is never listed, and is swept when a store is next opened here.
-            let _swept_later = unlinkat(self.folder.fd(), &self.beside, AtFlags::empty());
+            let _swept_later =
+                unlinkat(self.directory.fd(), &self.temporary_name, AtFlags::empty());
         }
     }
 }
 
 /// Locks a new file to mark it as in use. Returns true if the sweep of a store that was just opened locked it first: the
 /// sweep treats it as abandoned, and removes it while holding the lock.
-fn is_taken(file: &File) -> bool {
+fn is_locked_by_sweep(file: &File) -> bool {
     // On a file system without locks, a sweep cannot lock the file either.
     let is_locked = flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
     is_locked || fstat(file).is_ok_and(|stat| stat.st_nlink == 0)
@@ -183,23 +191,28 @@ mod tests {
 
     #[test]
     fn every_way_takes_an_empty_place_and_no_other() {
-        for way in Way::ALL {
+        for method in PublishMethod::ALL {
             let dir = tempfile::tempdir().unwrap();
             let begin = |bytes: &'static [u8]| {
                 let key = BlobKey::new("k").unwrap();
-                let file = Unfinished::new(Folder::root(dir.path()).unwrap(), "k", &key).unwrap();
+                let file =
+                    Unfinished::new(Directory::root(dir.path()).unwrap(), "k", &key).unwrap();
                 file.with(&[Bytes::from_static(bytes)]).unwrap()
             };
             let mut first = begin(b"first");
-            assert_eq!(first.take(way), Ok(true), "{way:?}");
-            first.in_place = true;
-            assert_eq!(names(dir.path()), ["k"], "{way:?}");
+            assert_eq!(first.publish(method), Ok(true), "{method:?}");
+            first.is_published = true;
+            assert_eq!(names(dir.path()), ["k"], "{method:?}");
             let second = begin(b"second");
-            assert_eq!(second.take(way), Ok(false), "{way:?}");
-            assert_eq!(names(dir.path()), ["k".to_owned(), second.beside.clone()], "{way:?}");
+            assert_eq!(second.publish(method), Ok(false), "{method:?}");
+            assert_eq!(
+                names(dir.path()),
+                ["k".to_owned(), second.temporary_name.clone()],
+                "{method:?}"
+            );
             drop(second);
-            assert_eq!(names(dir.path()), ["k"], "{way:?}");
-            assert_eq!(fs::read(dir.path().join("k")).unwrap(), b"first", "{way:?}");
+            assert_eq!(names(dir.path()), ["k"], "{method:?}");
+            assert_eq!(fs::read(dir.path().join("k")).unwrap(), b"first", "{method:?}");
         }
     }
 

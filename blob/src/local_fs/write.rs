@@ -10,10 +10,10 @@ use super::{LocalFs, blocking};
 use crate::body::read_in_time;
 
 /// The chunk size for reading and writing a body, in bytes.
-const AT_ONCE_BYTES: u64 = 4 << 20;
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// A large file is fsynced at this interval, so that the final fsync is a bounded step too.
-const SYNC_EVERY_BYTES: u64 = 16 * AT_ONCE_BYTES;
+const SYNC_EVERY_BYTES: u64 = 16 * CHUNK_BYTES;
 
 /// Returns the deadline of a step that starts now.
 type NextDeadline<'a> = &'a (dyn Fn() -> Option<Instant> + Sync);
@@ -35,12 +35,12 @@ impl LocalFs {
         body: &BlobBody,
         deadline: NextDeadline<'_>,
     ) -> Result<(), BlobError> {
-        if self.is_there(key, body, deadline).await? {
+        if self.already_stored(key, body, deadline).await? {
             return Ok(());
         }
         let file = self.written(key, body, deadline).await?;
         if blocking(deadline(), move || file.create()).await?
-            || self.is_there(key, body, deadline).await?
+            || self.already_stored(key, body, deadline).await?
         {
             return Ok(());
         }
@@ -55,10 +55,10 @@ impl LocalFs {
         deadline: NextDeadline<'_>,
     ) -> Result<Unfinished, BlobError> {
         let named = key.clone();
-        let mut file = self.at(deadline(), move |place| place.begin(&named)).await?;
+        let mut file = self.at(deadline(), move |root_dir| root_dir.begin(&named)).await?;
         let mut at = 0;
         while at < body.bytes() {
-            let end = body.bytes().min(at + AT_ONCE_BYTES);
+            let end = body.bytes().min(at + CHUNK_BYTES);
             let pieces = read_in_time(body, at..end, deadline()).await?;
             file = blocking(deadline(), move || file.with(&pieces)).await?;
             if end.is_multiple_of(SYNC_EVERY_BYTES) {
@@ -73,14 +73,14 @@ impl LocalFs {
     ///
     /// # Errors
     /// `already_exists` if the object has different content.
-    async fn is_there(
+    async fn already_stored(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         deadline: NextDeadline<'_>,
     ) -> Result<bool, BlobError> {
         let named = key.clone();
-        let object = self.at(deadline(), move |place| place.in_the_way(&named)).await?;
+        let object = self.at(deadline(), move |root_dir| root_dir.open_existing(&named)).await?;
         let Some(object) = object else { return Ok(false) };
         if object.bytes() != body.bytes() {
             return Err(BlobError::AlreadyExists);
@@ -88,17 +88,17 @@ impl LocalFs {
         let object = Arc::new(object);
         let mut at = 0;
         while at < body.bytes() {
-            let end = body.bytes().min(at + AT_ONCE_BYTES);
+            let end = body.bytes().min(at + CHUNK_BYTES);
             let pieces = read_in_time(body, at..end, deadline()).await?;
             let object = Arc::clone(&object);
-            if !blocking(deadline(), move || object.holds(at, &pieces)).await? {
+            if !blocking(deadline(), move || object.contains_body(at, &pieces)).await? {
                 return Err(BlobError::AlreadyExists);
             }
             at = end;
         }
         // The write that created it may have been interrupted before it was durable.
         let named = key.clone();
-        self.at(deadline(), move |place| place.settle(&named, &object)).await?;
+        self.at(deadline(), move |root_dir| root_dir.make_durable(&named, &object)).await?;
         Ok(true)
     }
 }

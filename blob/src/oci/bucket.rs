@@ -33,7 +33,7 @@ const OPC_MULTIPART_MD5: &str = "opc-multipart-md5";
 const OPC_SSE_KMS_KEY_ID: HeaderName = HeaderName::from_static("opc-sse-kms-key-id");
 
 /// The minimum response size limit of a range read, so that an error response fits.
-const ANSWER_LEAST_BYTES: u64 = 64 << 10;
+const RESPONSE_LIMIT_MIN_BYTES: u64 = 64 << 10;
 
 /// The number of names on a page of a listing.
 const PAGE_NAMES: u32 = 1_000;
@@ -58,7 +58,7 @@ pub(super) struct Bucket {
 pub(super) enum Written {
     Done,
     /// The write was conditional, and the object exists.
-    Taken,
+    AlreadyExists,
 }
 
 impl Bucket {
@@ -94,12 +94,12 @@ impl Bucket {
         let digest = STANDARD.encode(Sha256::digest(&details));
         ask.headers.insert(CONTENT_SHA256, value(&digest)?);
         ask.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Self::carry(&mut ask, vec![details]);
+        Self::set_body(&mut ask, vec![details]);
         Ok(ask)
     }
 
     /// Sets the body, and an explicit `content-length` so that it can be signed.
-    pub(super) fn carry(ask: &mut Ask, pieces: Vec<Bytes>) {
+    pub(super) fn set_body(ask: &mut Ask, pieces: Vec<Bytes>) {
         ask.headers.insert(CONTENT_LENGTH, HeaderValue::from(total(&pieces)));
         ask.body = pieces;
     }
@@ -118,7 +118,7 @@ impl Bucket {
     }
 
     /// Writes an object in one request.
-    pub(super) async fn put_whole(
+    pub(super) async fn put_single(
         &self,
         key: &BlobKey,
         body: &BlobBody,
@@ -131,12 +131,12 @@ impl Bucket {
         ask.headers.insert(CONTENT_MD5, value(&digest)?);
         Self::conditions(&mut ask, only_new);
         self.encryption(&mut ask);
-        Self::carry(&mut ask, pieces);
+        Self::set_body(&mut ask, pieces);
         let answer = self.send(&ask, deadline).await?;
         if answer.status.is_success() {
             Ok(Written::Done)
         } else if only_new && answer.status == StatusCode::PRECONDITION_FAILED {
-            Ok(Written::Taken)
+            Ok(Written::AlreadyExists)
         } else {
             Err(error(&answer, self.now_ms()))
         }
@@ -151,8 +151,8 @@ impl Bucket {
         }
         // A multipart object has only a digest of its parts' digests.
         let in_parts = answer.headers.contains_key(OPC_MULTIPART_MD5);
-        let told = answer.header("content-md5").filter(|_| !in_parts);
-        check(DigestKind::Md5, told, &answer.body).await?;
+        let declared = answer.header("content-md5").filter(|_| !in_parts);
+        check(DigestKind::Md5, declared, &answer.body).await?;
         Ok(answer.body)
     }
 
@@ -178,7 +178,7 @@ impl Bucket {
         let mut ask = Ask::new(Method::GET, self.object(key));
         ask.headers.insert(RANGE, value(&format!("bytes={offset}-{last}"))?);
         version::if_match(&mut ask, etag)?;
-        ask.answer_max_bytes = length.max(ANSWER_LEAST_BYTES);
+        ask.answer_max_bytes = length.max(RESPONSE_LIMIT_MIN_BYTES);
         let answer = self.send(&ask, deadline).await?;
         version::check_version(&answer, "etag", key, etag)?;
         match answer.status {
@@ -194,7 +194,7 @@ impl Bucket {
     }
 
     /// Returns whether the object contains exactly `body`, reading one part at a time.
-    pub(super) async fn holds(
+    pub(super) async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
@@ -202,7 +202,7 @@ impl Bucket {
     ) -> Result<bool, BlobError> {
         let at_once = self.transport.options().multipart_part_bytes;
         let range = |at, length, deadline| self.get_range(key, None, at, length, deadline);
-        read_back::holds(body, at_once, deadlines, range).await
+        read_back::contains_body(body, at_once, deadlines, range).await
     }
 
     pub(super) async fn delete(&self, key: &BlobKey, deadline: Instant) -> Result<(), BlobError> {

@@ -27,7 +27,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use url::Url;
 
-use super::super::answer::{Answer, short, told};
+use super::super::answer::{Answer, describe_error, one_line};
 use super::super::cached::Fetched;
 use super::super::options::TransportOptions;
 use super::super::refreshing::{Provider, Refreshing};
@@ -40,7 +40,7 @@ use super::signing::{CONTENT_SHA256, GENERIC_FEDERATION, Identity, SigningKey, s
 use super::spec::{SESSION_PREFIX, is_token, origin};
 
 /// A token is refreshed this long before it expires.
-const EARLY: Duration = Duration::from_secs(120);
+const REFRESH_MARGIN: Duration = Duration::from_secs(120);
 
 /// The maximum number of intermediate certificates.
 const INTERMEDIATES_MAX: usize = 8;
@@ -98,7 +98,7 @@ impl InstancePrincipal {
         let side = SideChannel::new().map_err(|why| BlobSpecError::new("auth", why))?;
         let remote = SideChannel::remote(options)?;
         let federation = Federation { spec, side, remote, clock: Arc::clone(clock) };
-        Ok(Self(Refreshing::new(federation, EARLY, clock)))
+        Ok(Self(Refreshing::new(federation, REFRESH_MARGIN, clock)))
     }
 
     /// Returns the current signing identity.
@@ -165,7 +165,7 @@ impl Federation {
         request.headers_mut().insert(AUTHORIZATION, HeaderValue::from_static("Bearer Oracle"));
         let answer = self.side.ask(request, deadline).await?;
         if answer.status != StatusCode::OK {
-            return Err(refused(&answer, self.clock.now_ms(), what));
+            return Err(request_error(&answer, self.clock.now_ms(), what));
         }
         String::from_utf8(answer.body.to_vec())
             .map_err(|_| misconfigured(&format!("instance metadata: {what} is not valid UTF-8")))
@@ -197,16 +197,16 @@ impl Federation {
         sign(&mut request, &leaf.identity, GENERIC_FEDERATION, now_ms).await?;
         let answer = self.remote.ask(request, deadline).await?;
         if answer.status != StatusCode::OK {
-            return Err(refused(&answer, self.clock.now_ms(), "x509"));
+            return Err(request_error(&answer, self.clock.now_ms(), "x509"));
         }
         parse_token(&answer.body)
     }
 }
 
 /// Converts the failed response for `what` to an error. It is never `not_found`, because it does not concern an object.
-fn refused(answer: &Answer, now_ms: u64, what: &str) -> BlobError {
+fn request_error(answer: &Answer, now_ms: u64, what: &str) -> BlobError {
     let refusal = parse_error(&answer.body);
-    let why = format!("instance principal, {what}: {}", told(answer.status, &refusal));
+    let why = format!("instance principal, {what}: {}", describe_error(answer.status, &refusal));
     match answer.status.as_u16() {
         401 | 403 => {
             let denied = answer.error(&refusal, now_ms);
@@ -219,15 +219,15 @@ fn refused(answer: &Answer, now_ms: u64, what: &str) -> BlobError {
 }
 
 fn misconfigured(why: &str) -> BlobError {
-    BlobError::Misconfigured(format!("instance principal: {}", short(why)))
+    BlobError::Misconfigured(format!("instance principal: {}", one_line(why)))
 }
 
 /// Returns the region from the instance metadata.
 ///
 /// # Errors
 /// `misconfigured`: the metadata has no region.
-pub fn region_of(said: &str) -> Result<String, BlobError> {
-    let instance: Result<Instance, _> = serde_json::from_str(said);
+pub fn region_of(reported: &str) -> Result<String, BlobError> {
+    let instance: Result<Instance, _> = serde_json::from_str(reported);
     let region = instance.map(|instance| instance.canonical_region_name);
     region.map_err(|error| misconfigured(&format!("instance metadata: {error}")))
 }

@@ -3,7 +3,7 @@
 use ankusa_actors::ports::{BlobEntry, BlobError};
 use serde::Deserialize;
 
-use super::super::answer::short;
+use super::super::answer::one_line;
 use super::super::transport::PAGE_MAX_BYTES;
 
 /// One page.
@@ -42,8 +42,9 @@ pub(super) fn parse_page(body: &[u8]) -> Result<(Page, Vec<String>), BlobError> 
     if body.len() > max {
         return Err(BlobError::Transport(format!("a page of {} bytes", body.len())));
     }
-    let listed: Listed = serde_json::from_slice(body)
-        .map_err(|error| BlobError::Transport(short(&format!("invalid listing page: {error}"))))?;
+    let listed: Listed = serde_json::from_slice(body).map_err(|error| {
+        BlobError::Transport(one_line(&format!("invalid listing page: {error}")))
+    })?;
     let entry = |object: Object| BlobEntry { key: object.name, bytes: object.size };
     let entries = listed.objects.into_iter().map(entry).collect();
     Ok((Page { entries, next_start: listed.next_start_with }, listed.prefixes.unwrap_or_default()))
@@ -96,7 +97,7 @@ impl Pages {
         let mut before: Option<&BlobEntry> = None;
         for entry in &self.entries {
             if before.is_some_and(|before| before.key == entry.key) {
-                let key = short(&entry.key);
+                let key = one_line(&entry.key);
                 return Err(BlobError::Transport(format!(
                     "invalid listing: {key:?} is listed twice"
                 )));

@@ -33,7 +33,7 @@ use super::transport::{Transport, World};
 use super::write::{self, Deadlines, Plan, Writer};
 use bucket::{Bucket, Signer, Written};
 use instance_principal::InstancePrincipal;
-use spec::Signs;
+use spec::SignerSpec;
 
 pub use bucket::part_of;
 pub use instance_principal::{certificates, parse_token, parse_token_end_ms, region_of, tenancy};
@@ -57,9 +57,9 @@ pub fn open(
     spec.check_names()?;
     let endpoint = spec.endpoint_url()?;
     let sse_key = spec.sse_key()?;
-    let signer = match spec.signs()? {
-        Signs::Fixed(identity) => Signer::Fixed(identity),
-        Signs::Instance(instance) => {
+    let signer = match spec.signer_spec()? {
+        SignerSpec::Fixed(identity) => Signer::Fixed(identity),
+        SignerSpec::Instance(instance) => {
             let instance = InstancePrincipal::new(instance, &spec.transport, &world.clock)?;
             Signer::Instance(Box::new(instance))
         }
@@ -80,22 +80,22 @@ impl Writer for Oci {
         let Self(bucket) = self;
         let written =
             match plan.parts(bucket.transport.options(), body.bytes(), multipart::PARTS_MAX) {
-                None => bucket.put_whole(key, body, plan.if_absent, plan.deadlines.next()).await?,
+                None => bucket.put_single(key, body, plan.if_absent, plan.deadlines.next()).await?,
                 Some(parts) => multipart::put(bucket, key, body, parts, plan).await?,
             };
         match written {
             Written::Done => Ok(()),
-            Written::Taken => Err(BlobError::AlreadyExists),
+            Written::AlreadyExists => Err(BlobError::AlreadyExists),
         }
     }
 
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
-        self.0.holds(key, body, deadlines).await
+        self.0.contains_body(key, body, deadlines).await
     }
 }
 

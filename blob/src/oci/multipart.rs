@@ -18,12 +18,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::super::answer::short;
-use super::super::begun::{self, Begun, to_its_end};
+use super::super::answer::one_line;
 use super::super::body::read_in_time;
 use super::super::checksum::{DigestKind, base64_digest};
 use super::super::multipart::PARTS_AT_ONCE;
 use super::super::transport::Ask;
+use super::super::upload_guard::{self, UploadGuard, run_to_completion};
 use super::super::write::{Deadlines, Plan};
 use super::bucket::{Bucket, CONTENT_MD5, Written};
 use super::refused::{error, parse_error};
@@ -61,15 +61,15 @@ pub(super) async fn put(
 ) -> Result<Written, BlobError> {
     let Plan { if_absent: only_new, deadlines, .. } = plan;
     let creates = create(Arc::clone(bucket), key.clone(), only_new, deadlines);
-    let Some(upload) = to_its_end(creates).await? else { return Ok(Written::Taken) };
+    let Some(upload) = run_to_completion(creates).await? else { return Ok(Written::AlreadyExists) };
     let written = match upload.send_all(body, parts).await {
         Ok(etags) => upload.commit(key, body, only_new, &etags).await,
         Err(error) => Err(error),
     };
     if matches!(written, Ok(Written::Done)) {
-        upload.over();
+        upload.mark_complete();
     } else {
-        upload.take_back(deadlines.next()).await;
+        upload.abort(deadlines.next()).await;
     }
     written
 }
@@ -80,7 +80,7 @@ async fn create(
     key: BlobKey,
     only_new: bool,
     deadlines: Deadlines,
-) -> Result<Option<Begun<Upload>>, BlobError> {
+) -> Result<Option<UploadGuard<Upload>>, BlobError> {
     let details = json!({ "object": key.as_str() });
     let mut ask = bucket.post("/u", None, &details)?;
     Bucket::conditions(&mut ask, only_new);
@@ -95,7 +95,7 @@ async fn create(
     let path = format!("/u/{}", percent::encode(key.as_str()));
     let id = parse_upload_id(&answer.body)?;
     let query = format!("uploadId={}", percent::encode(&id));
-    Ok(Some(Begun::new(Upload { bucket, key, id, path, query, deadlines })))
+    Ok(Some(UploadGuard::new(Upload { bucket, key, id, path, query, deadlines })))
 }
 
 /// Parses the id of a new upload.
@@ -104,7 +104,7 @@ async fn create(
 /// `transport`: the response has no id.
 pub fn parse_upload_id(body: &[u8]) -> Result<String, BlobError> {
     let created: Created = serde_json::from_slice(body).map_err(|error| {
-        BlobError::Transport(short(&format!("the response has no upload id: {error}")))
+        BlobError::Transport(one_line(&format!("the response has no upload id: {error}")))
     })?;
     Ok(created.upload_id)
 }
@@ -155,7 +155,7 @@ impl Upload {
         let query = format!("{}&uploadPartNum={number}", self.query);
         let mut ask = Ask::new(Method::PUT, self.bucket.url(&self.path, Some(&query)));
         ask.headers.insert(CONTENT_MD5, value(&digest)?);
-        Bucket::carry(&mut ask, pieces);
+        Bucket::set_body(&mut ask, pieces);
         let answer = self.bucket.send(&ask, deadline).await?;
         if !answer.status.is_success() {
             return Err(error(&answer, self.bucket.now_ms()));
@@ -185,7 +185,7 @@ impl Upload {
             return Ok(Written::Done);
         }
         if only_new && answer.status == StatusCode::PRECONDITION_FAILED {
-            return Ok(Written::Taken);
+            return Ok(Written::AlreadyExists);
         }
         let refused = error(&answer, self.bucket.now_ms());
         let of_the_upload = !matches!(
@@ -195,7 +195,7 @@ impl Upload {
         // The upload no longer exists. An earlier attempt may have committed it and lost its response.
         if answer.status == StatusCode::NOT_FOUND
             && of_the_upload
-            && self.bucket.holds(key, body, self.deadlines).await == Ok(true)
+            && self.bucket.contains_body(key, body, self.deadlines).await == Ok(true)
         {
             return Ok(Written::Done);
         }
@@ -204,7 +204,7 @@ impl Upload {
 }
 
 #[async_trait]
-impl begun::Upload for Upload {
+impl upload_guard::Upload for Upload {
     fn key(&self) -> &BlobKey {
         &self.key
     }
@@ -213,7 +213,7 @@ impl begun::Upload for Upload {
         &self.id
     }
 
-    async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
+    async fn abort(&self, deadline: Instant) -> Result<(), BlobError> {
         let ask = Ask::new(Method::DELETE, self.bucket.url(&self.path, Some(&self.query)));
         let answer = self.bucket.transport.send_abort(&*self.bucket, &ask, deadline).await?;
         let is_over = parse_error(&answer.body).code == "UploadNotFound";

@@ -3,23 +3,23 @@
 use ankusa_actors::ports::BlobError;
 use serde::Deserialize;
 
-use super::super::answer::{Answer, Refusal, told};
+use super::super::answer::{Answer, Refusal, describe_error};
 
 /// The largest error body that is parsed, in bytes. Larger ones come from an intermediary.
 const REFUSAL_MAX_BYTES: usize = 64 << 10;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Said {
+struct ErrorBody {
     code: Option<String>,
     message: Option<String>,
 }
 
 /// Parses an error body. An invalid one yields an empty code and message.
 pub fn parse_error(body: &[u8]) -> Refusal {
-    let said = Some(body).filter(|body| body.len() <= REFUSAL_MAX_BYTES);
-    let said: Option<Said> = said.and_then(|body| serde_json::from_slice(body).ok());
-    let Said { code, message } = said.unwrap_or_default();
+    let parsed = Some(body).filter(|body| body.len() <= REFUSAL_MAX_BYTES);
+    let parsed: Option<ErrorBody> = parsed.and_then(|body| serde_json::from_slice(body).ok());
+    let ErrorBody { code, message } = parsed.unwrap_or_default();
     let (code, message) = (code.unwrap_or_default(), message.unwrap_or_default());
     Refusal { code, message, region: None }
 }
@@ -30,10 +30,14 @@ pub fn error(answer: &Answer, now_ms: u64) -> BlobError {
     match (answer.status.as_u16(), refusal.code.as_str()) {
         (404, "ObjectNotFound") => BlobError::NotFound,
         // OCI uses one code for both a denied resource and a missing one.
-        (404, "NotAuthorizedOrNotFound") => BlobError::Forbidden(told(answer.status, &refusal)),
+        (404, "NotAuthorizedOrNotFound") => {
+            BlobError::Forbidden(describe_error(answer.status, &refusal))
+        }
         // The bucket, the namespace or the service is missing, which does not show that the object is.
-        (404, _other) => BlobError::Misconfigured(told(answer.status, &refusal)),
-        (400, "UnmatchedContentMD5") => BlobError::Integrity(told(answer.status, &refusal)),
+        (404, _other) => BlobError::Misconfigured(describe_error(answer.status, &refusal)),
+        (400, "UnmatchedContentMD5") => {
+            BlobError::Integrity(describe_error(answer.status, &refusal))
+        }
         _as_of_any_store => answer.error(&refusal, now_ms),
     }
 }

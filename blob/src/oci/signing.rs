@@ -32,7 +32,7 @@ pub const GENERIC: &[&str] = &["date", "(request-target)", "host"];
 pub const GENERIC_FEDERATION: &[&str] = &["date", "(request-target)"];
 
 /// The body headers, which are signed if present.
-const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_SHA256];
+const BODY_HEADERS: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_SHA256];
 
 /// An RSA key of 2048 to 8192 bits.
 #[derive(Clone)]
@@ -108,7 +108,7 @@ impl SigningKey {
 
 /// Returns the names to sign, in order: `generic`, then the body headers that are present.
 pub fn names(generic: &[&'static str], headers: &HeaderMap) -> Vec<String> {
-    let of_the_body = OF_THE_BODY.into_iter().filter(|name| headers.contains_key(name));
+    let of_the_body = BODY_HEADERS.into_iter().filter(|name| headers.contains_key(name));
     let of_the_body = of_the_body.map(|name| name.as_str().to_owned());
     generic.iter().map(|name| (*name).to_owned()).chain(of_the_body).collect()
 }

@@ -78,7 +78,7 @@ impl fmt::Debug for OciSpec {
 }
 
 /// The configured signer, before any request is sent.
-pub(super) enum Signs {
+pub(super) enum SignerSpec {
     Fixed(Identity),
     Instance(InstancePrincipalSpec),
 }
@@ -127,7 +127,7 @@ impl OciSpec {
         }
     }
 
-    pub(super) fn signs(&self) -> Result<Signs, BlobSpecError> {
+    pub(super) fn signer_spec(&self) -> Result<SignerSpec, BlobSpecError> {
         match self.auth {
             OciAuth::ApiKey => {
                 let tenancy = required("tenancy_ocid", self.tenancy_ocid.as_deref())?;
@@ -150,16 +150,16 @@ impl OciSpec {
                 let federation =
                     federation.map(|url| origin("federation_endpoint", url)).transpose()?;
                 let region = self.region.clone();
-                Ok(Signs::Instance(InstancePrincipalSpec { metadata, federation, region }))
+                Ok(SignerSpec::Instance(InstancePrincipalSpec { metadata, federation, region }))
             }
         }
     }
 
-    fn identity(&self, key_id: String) -> Result<Signs, BlobSpecError> {
+    fn identity(&self, key_id: String) -> Result<SignerSpec, BlobSpecError> {
         let pem = self.private_key.as_deref().unwrap_or_default();
         let key = SigningKey::from_pem(pem)
             .map_err(|error| BlobSpecError::new("private_key", error.to_string()))?;
-        Ok(Signs::Fixed(Identity { key_id, key }))
+        Ok(SignerSpec::Fixed(Identity { key_id, key }))
     }
 }
 

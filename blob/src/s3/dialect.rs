@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::credentials::Chain;
 use super::refusal::{
-    is_conflict, is_cut_short, is_expiry, is_throttle, parse_error, refusal, status_of,
+    is_conflict, is_expiry, is_incomplete_request, is_throttle, parse_error, refusal, status_of,
 };
 use super::region::RegionFallback;
 use super::signing::sign;
@@ -48,7 +48,7 @@ impl Dialect for S3Dialect {
     }
 
     fn passes(&self, status: StatusCode, refusal: &Refusal) -> bool {
-        is_conflict(status, refusal) || is_cut_short(status, refusal)
+        is_conflict(status, refusal) || is_incomplete_request(status, refusal)
     }
 }
 
@@ -79,7 +79,7 @@ impl Dialect for Completing<'_> {
     }
 
     fn passes(&self, status: StatusCode, refusal: &Refusal) -> bool {
-        is_cut_short(status, refusal)
+        is_incomplete_request(status, refusal)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ankusa_actors::ports::{BlobEntry, BlobError};
 
 use super::address::decoded;
-use crate::answer::short;
+use crate::answer::one_line;
 use crate::xml::elements;
 
 /// One ListObjectsV2 response.
@@ -49,7 +49,7 @@ struct Page {
     next: Option<String>,
     asked_for: Option<String>,
     is_encoded: bool,
-    wrong: Option<&'static str>,
+    problem: Option<&'static str>,
 }
 
 /// Parses one page.
@@ -72,8 +72,8 @@ pub(super) fn parse_page(
 fn read(xml: &[u8], is_delimited: bool) -> Result<(ListPage, Vec<String>), String> {
     let mut page = Page { is_delimited, ..Page::default() };
     elements(xml, |path, text| page.element(path, text)).map_err(|error| error.to_string())?;
-    if let Some(wrong) = page.wrong {
-        return Err(wrong.to_owned());
+    if let Some(problem) = page.problem {
+        return Err(problem.to_owned());
     }
     let is_truncated = page.is_truncated.ok_or("IsTruncated is missing or invalid")?;
     if is_truncated && page.next.as_deref().unwrap_or_default().is_empty() {
@@ -101,12 +101,12 @@ impl Page {
                 (Some(key), Some(bytes)) if !key.is_empty() => {
                     self.entries.push(BlobEntry { key, bytes });
                 }
-                _lacking => self.wrong = Some("an object has no key or no size"),
+                _lacking => self.problem = Some("an object has no key or no size"),
             },
             ["ListBucketResult", "IsTruncated"] => match text.trim() {
                 "true" => self.is_truncated = Some(true),
                 "false" => self.is_truncated = Some(false),
-                _other => self.wrong = Some("IsTruncated is missing or invalid"),
+                _other => self.problem = Some("IsTruncated is missing or invalid"),
             },
             ["ListBucketResult", "NextContinuationToken"] => self.next = Some(text.to_owned()),
             ["ListBucketResult", "ContinuationToken"] => {
@@ -115,18 +115,18 @@ impl Page {
             ["ListBucketResult", "EncodingType"] => self.is_encoded = text.trim() == "url",
             ["ListBucketResult", "CommonPrefixes", "Prefix"] => self.prefixes.push(text.to_owned()),
             ["ListBucketResult", "CommonPrefixes"] if !self.is_delimited => {
-                self.wrong = Some("it contains CommonPrefixes, which were not requested");
+                self.problem = Some("it contains CommonPrefixes, which were not requested");
             }
             ["ListBucketResult", ..] => {}
-            _other => self.wrong = Some("the response is not a listing"),
+            _other => self.problem = Some("the response is not a listing"),
         }
     }
 }
 
 /// Returns whether a key could be the output of URL encoding.
 fn may_be_encoded(key: &str) -> bool {
-    let is_left_alone = |c: char| c.is_ascii_graphic() && !"\"<>\\^`{|}#?".contains(c);
-    key.chars().all(is_left_alone) && decoded(key).is_some()
+    let is_unescaped = |c: char| c.is_ascii_graphic() && !"\"<>\\^`{|}#?".contains(c);
+    key.chars().all(is_unescaped) && decoded(key).is_some()
 }
 
 /// The pages of one listing so far.
@@ -171,7 +171,7 @@ impl Pages {
         });
         match twice {
             Some(key) => {
-                let key = short(&key.escape_debug().to_string());
+                let key = one_line(&key.escape_debug().to_string());
                 Err(BlobError::Transport(format!(
                     "invalid listing: {key} is listed with two sizes"
                 )))
@@ -325,15 +325,15 @@ mod tests {
         assert_eq!(pages.add(page("1")), Err(circle));
 
         let twice = vec![entry("p/a", 1), entry("p/a", 2)];
-        let wrong = Pages { entries: twice, ..Pages::default() }.into_listing("p/");
+        let problem = Pages { entries: twice, ..Pages::default() }.into_listing("p/");
         let why = "invalid listing: p/a is listed with two sizes";
-        assert_eq!(wrong, Err(BlobError::Transport(why.to_owned())));
+        assert_eq!(problem, Err(BlobError::Transport(why.to_owned())));
     }
 
     #[test]
     fn a_page_that_answers_another_request_is_an_error() {
         let token = |token: &str| Some(token.to_owned());
-        let told = |asked_for: Option<String>, next: Option<String>| {
+        let is_accepted = |asked_for: Option<String>, next: Option<String>| {
             let mut pages = Pages { next: token("a+b"), ..Pages::default() };
             pages.add(ListPage { asked_for, next, ..ListPage::default() }).is_ok()
         };
@@ -343,10 +343,10 @@ mod tests {
             (token("a%2Bb"), token("c")),
             (token("c"), token("c")),
         ] {
-            assert!(told(asked_for.clone(), next), "{asked_for:?}");
+            assert!(is_accepted(asked_for.clone(), next), "{asked_for:?}");
         }
-        assert!(!told(token("c"), None));
-        assert!(!told(token("c"), token("d")));
+        assert!(!is_accepted(token("c"), None));
+        assert!(!is_accepted(token("c"), token("d")));
         let unasked = ListPage { asked_for: token("a"), ..ListPage::default() };
         assert!(Pages::default().add(unasked).is_err());
 

@@ -53,7 +53,7 @@ pub use reads::part_of;
 pub use refusal::{error, parse_error, refusal};
 use region::RegionFallback;
 pub use signing::Keys;
-use signing::{CONTENT_SHA256, NOTHINGS_SHA256};
+use signing::{CONTENT_SHA256, EMPTY_SHA256};
 pub use spec::{S3Auth, S3Spec};
 
 use super::answer::{Answer, Refusal};
@@ -154,16 +154,21 @@ fn if_none_match() -> (HeaderName, HeaderValue) {
 
 impl S3 {
     /// Builds a request without a body.
-    fn ask(&self, method: Method, url: Url) -> Ask {
+    fn new_request(&self, method: Method, url: Url) -> Ask {
         let mut ask = Ask::new(method, url);
         ask.headers.insert(HOST, self.address.host().clone());
-        ask.headers.insert(CONTENT_SHA256, HeaderValue::from_static(NOTHINGS_SHA256));
+        ask.headers.insert(CONTENT_SHA256, HeaderValue::from_static(EMPTY_SHA256));
         ask
     }
 
     /// Builds a request with a body and its digest header.
-    async fn ask_with(&self, method: Method, url: Url, body: Vec<Bytes>) -> Result<Ask, BlobError> {
-        let mut ask = self.ask(method, url);
+    async fn request_with_body(
+        &self,
+        method: Method,
+        url: Url,
+        body: Vec<Bytes>,
+    ) -> Result<Ask, BlobError> {
+        let mut ask = self.new_request(method, url);
         let sha256 = digest(DigestKind::Sha256, &body).await;
         ask.headers.insert(CONTENT_SHA256, header_value(&hex(&sha256))?);
         ask.body = body;
@@ -174,10 +179,10 @@ impl S3 {
     /// The request failed, or returned an error response.
     async fn send(&self, ask: &Ask, deadline: Instant) -> Result<Answer, BlobError> {
         let answer = self.transport.send(&self.dialect, ask, deadline).await?;
-        if answer.status.is_success() { Ok(answer) } else { Err(self.refused(&answer).1) }
+        if answer.status.is_success() { Ok(answer) } else { Err(self.parse_refusal(&answer).1) }
     }
 
-    fn refused(&self, answer: &Answer) -> (Refusal, BlobError) {
+    fn parse_refusal(&self, answer: &Answer) -> (Refusal, BlobError) {
         let refusal = self.dialect.refusal(answer);
         let error = error(answer, &refusal, self.transport.now_ms());
         (refusal, error)
@@ -185,7 +190,7 @@ impl S3 {
 }
 
 /// Converts `not_found` to `misconfigured`, for a request that needs only the bucket: it has reached the wrong address.
-fn elsewhere(error: BlobError) -> BlobError {
+fn as_misconfigured(error: BlobError) -> BlobError {
     if error == BlobError::NotFound {
         return BlobError::Misconfigured("404: no object store found at this endpoint".to_owned());
     }
@@ -241,7 +246,7 @@ impl Blob for Store {
 
     async fn get(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<Bytes, BlobError> {
         let Self(bucket) = self;
-        let mut ask = bucket.ask(Method::GET, bucket.address.of_key(key.as_str(), &[]));
+        let mut ask = bucket.new_request(Method::GET, bucket.address.of_key(key.as_str(), &[]));
         ask.headers.insert(CHECKSUM_MODE, HeaderValue::from_static("ENABLED"));
         ask.answer_max_bytes = GET_MAX_BYTES;
         let deadline = bucket.transport.deadline(deadline);
@@ -269,7 +274,7 @@ impl Blob for Store {
 
     async fn delete(&self, key: &BlobKey, deadline: Option<Instant>) -> Result<(), BlobError> {
         let Self(bucket) = self;
-        let ask = bucket.ask(Method::DELETE, bucket.address.of_key(key.as_str(), &[]));
+        let ask = bucket.new_request(Method::DELETE, bucket.address.of_key(key.as_str(), &[]));
         let deadline = bucket.transport.deadline(deadline);
         let answer = bucket.transport.send(&bucket.dialect, &ask, deadline).await?;
         if answer.status.is_success() {

@@ -17,11 +17,11 @@ use tokio::time::Instant;
 
 use super::dialect::Completing;
 use super::refusal::is_conflict;
-use super::{S3, elsewhere, header_value, if_none_match};
-use crate::begun::{self, Begun, to_its_end};
+use super::{S3, as_misconfigured, header_value, if_none_match};
 use crate::body::read_in_time;
 use crate::checksum::{DigestKind, base64_digest};
 use crate::multipart::PARTS_AT_ONCE;
+use crate::upload_guard::{self, UploadGuard, run_to_completion};
 use crate::write::{Deadlines, Plan};
 use crate::xml::elements;
 
@@ -37,8 +37,8 @@ struct Upload {
 }
 
 /// The result of CompleteMultipartUpload.
-enum Ended {
-    Whole,
+enum Completion {
+    Complete,
     /// Another write of the key was in progress. The parts must be uploaded again.
     Conflict(BlobError),
     /// The request was rejected or got no response. An earlier attempt may still have completed the upload: stores differ
@@ -61,30 +61,30 @@ impl S3 {
             let (store, of) = (Arc::clone(self), key.clone());
             let begins = async move {
                 let id = store.begin(&of, deadlines.next()).await?;
-                Ok(Begun::new(Upload { store, key: of, id, deadlines }))
+                Ok(UploadGuard::new(Upload { store, key: of, id, deadlines }))
             };
-            let upload = to_its_end(begins).await?;
+            let upload = run_to_completion(begins).await?;
             let tags = match upload.send(body, parts).await {
                 Ok(tags) => tags,
                 Err(error) => {
-                    upload.take_back(deadlines.next()).await;
+                    upload.abort(deadlines.next()).await;
                     return Err(error);
                 }
             };
             let ended = upload.end(&tags, body.bytes(), if_absent).await;
-            if matches!(ended, Ok(Ended::Whole)) {
-                upload.over();
+            if matches!(ended, Ok(Completion::Complete)) {
+                upload.mark_complete();
                 return Ok(());
             }
-            upload.take_back(deadlines.next()).await;
+            upload.abort(deadlines.next()).await;
             match ended? {
-                Ended::Whole => return Ok(()),
-                Ended::Conflict(_) if conflicts < self.transport.options().retries => {
+                Completion::Complete => return Ok(()),
+                Completion::Conflict(_) if conflicts < self.transport.options().retries => {
                     conflicts += 1
                 }
-                Ended::Conflict(error) => return Err(error),
-                Ended::InDoubt(error) => {
-                    let is_whole = self.holds(key, body, deadlines).await;
+                Completion::Conflict(error) => return Err(error),
+                Completion::InDoubt(error) => {
+                    let is_whole = self.contains_body(key, body, deadlines).await;
                     return if is_whole == Ok(true) { Ok(()) } else { Err(error) };
                 }
             }
@@ -93,9 +93,10 @@ impl S3 {
 
     /// Starts an upload and returns its id.
     async fn begin(&self, key: &BlobKey, deadline: Instant) -> Result<String, BlobError> {
-        let mut ask = self.ask(Method::POST, self.address.of_key(key.as_str(), &[("uploads", "")]));
+        let mut ask =
+            self.new_request(Method::POST, self.address.of_key(key.as_str(), &[("uploads", "")]));
         ask.headers.extend(self.sse.clone());
-        parse_upload_id(&self.send(&ask, deadline).await.map_err(elsewhere)?.body)
+        parse_upload_id(&self.send(&ask, deadline).await.map_err(as_misconfigured)?.body)
     }
 }
 
@@ -105,12 +106,12 @@ impl S3 {
 /// `transport`: the response has no id or is truncated.
 pub fn parse_upload_id(xml: &[u8]) -> Result<String, BlobError> {
     let mut id = String::new();
-    let told = elements(xml, |path, text| {
+    let parsed = elements(xml, |path, text| {
         if path == ["InitiateMultipartUploadResult", "UploadId"] {
             text.trim().clone_into(&mut id);
         }
     });
-    match told {
+    match parsed {
         Ok(()) if !id.is_empty() => Ok(id),
         Ok(()) => Err(BlobError::Transport("the response has no upload id".to_owned())),
         Err(why) => Err(BlobError::Transport(format!("cannot parse the upload id: {why}"))),
@@ -145,10 +146,10 @@ impl Upload {
         let number = number.to_string();
         let query = [("partNumber", number.as_str()), ("uploadId", self.id.as_str())];
         let url = self.store.address.of_key(self.key.as_str(), &query);
-        let mut ask = self.store.ask_with(Method::PUT, url, pieces).await?;
+        let mut ask = self.store.request_with_body(Method::PUT, url, pieces).await?;
         let md5 = base64_digest(DigestKind::Md5, &ask.body).await;
         ask.headers.insert("content-md5", header_value(&md5)?);
-        let mut answer = self.store.send(&ask, deadline).await.map_err(elsewhere)?;
+        let mut answer = self.store.send(&ask, deadline).await.map_err(as_misconfigured)?;
         let tag = answer.headers.remove("etag");
         tag.ok_or_else(|| {
             BlobError::Transport(format!("the response to part {number} has no ETag"))
@@ -161,10 +162,10 @@ impl Upload {
         tags: &[HeaderValue],
         bytes: u64,
         if_absent: bool,
-    ) -> Result<Ended, BlobError> {
+    ) -> Result<Completion, BlobError> {
         let query = [("uploadId", self.id.as_str())];
         let url = self.store.address.of_key(self.key.as_str(), &query);
-        let mut ask = self.store.ask_with(Method::POST, url, vec![list_of(tags)?]).await?;
+        let mut ask = self.store.request_with_body(Method::POST, url, vec![list_of(tags)?]).await?;
         ask.moves_bytes = bytes;
         if if_absent {
             ask.headers.extend([if_none_match()]);
@@ -172,26 +173,26 @@ impl Upload {
         let dialect = Completing(&self.store.dialect);
         let answer = match self.store.transport.send(&dialect, &ask, self.deadlines.next()).await {
             Ok(answer) => answer,
-            Err(error @ BlobError::Transport(_)) => return Ok(Ended::InDoubt(error)),
+            Err(error @ BlobError::Transport(_)) => return Ok(Completion::InDoubt(error)),
             Err(error) => return Err(error),
         };
         if answer.status.is_success() {
-            return Ok(Ended::Whole);
+            return Ok(Completion::Complete);
         }
-        let (refusal, _) = self.store.refused(&answer);
+        let (refusal, _) = self.store.parse_refusal(&answer);
         if is_conflict(answer.status, &refusal) {
-            return Ok(Ended::Conflict(BlobError::Transport(format!("409 {}", refusal.code))));
+            return Ok(Completion::Conflict(BlobError::Transport(format!("409 {}", refusal.code))));
         }
         let error = self.store.write_error(&answer, if_absent);
         if error == BlobError::AlreadyExists {
             return Err(error);
         }
-        Ok(Ended::InDoubt(error))
+        Ok(Completion::InDoubt(error))
     }
 }
 
 #[async_trait]
-impl begun::Upload for Upload {
+impl upload_guard::Upload for Upload {
     fn key(&self) -> &BlobKey {
         &self.key
     }
@@ -200,15 +201,15 @@ impl begun::Upload for Upload {
         &self.id
     }
 
-    async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
+    async fn abort(&self, deadline: Instant) -> Result<(), BlobError> {
         let query = [("uploadId", self.id.as_str())];
         let url = self.store.address.of_key(self.key.as_str(), &query);
-        let ask = self.store.ask(Method::DELETE, url);
+        let ask = self.store.new_request(Method::DELETE, url);
         let answer = self.store.transport.send_abort(&self.store.dialect, &ask, deadline).await?;
         if answer.status.is_success() {
             return Ok(());
         }
-        let (refusal, error) = self.store.refused(&answer);
+        let (refusal, error) = self.store.parse_refusal(&answer);
         // The upload has already ended.
         if refusal.code == "NoSuchUpload" { Ok(()) } else { Err(error) }
     }

@@ -15,9 +15,9 @@ use tracing::info;
 use super::multipart::PARTS_MAX;
 use super::refusal::rejects_header;
 use super::signing::CONTENT_SHA256;
-use super::{CHECKSUM_SHA256, S3, Store, elsewhere, header_value, if_none_match};
+use super::{CHECKSUM_SHA256, S3, Store, as_misconfigured, header_value, if_none_match};
 use crate::advice::NO_CONDITIONAL_WRITES;
-use crate::answer::{Answer, told};
+use crate::answer::{Answer, describe_error};
 use crate::body::read_in_time;
 use crate::checksum::{DigestKind, base64_digest, digest};
 use crate::read_back;
@@ -25,10 +25,10 @@ use crate::transport::{Ask, Transport};
 use crate::write::{Deadlines, Plan, Writer};
 
 /// The chunk size for comparing an object with a body, in bytes.
-const COMPARED_AT_ONCE_BYTES: u64 = 8 << 20;
+const COMPARE_CHUNK_BYTES: u64 = 8 << 20;
 
 /// A body of up to this many bytes fits in the socket buffer, so an early response to it is never lost.
-const UNHEARD_BYTES: u64 = 64 << 10;
+const SOCKET_BUFFER_BYTES: u64 = 64 << 10;
 
 #[async_trait]
 impl Writer for Store {
@@ -39,29 +39,29 @@ impl Writer for Store {
     async fn write(&self, key: &BlobKey, body: &BlobBody, plan: Plan) -> Result<(), BlobError> {
         match plan.parts(self.0.transport.options(), body.bytes(), PARTS_MAX) {
             Some(parts) => self.0.put_in_parts(key, body, &parts, plan).await,
-            None => self.0.put_whole(key, body, plan.if_absent, plan.deadlines.next()).await,
+            None => self.0.put_single(key, body, plan.if_absent, plan.deadlines.next()).await,
         }
     }
 
-    async fn holds(
+    async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
-        self.0.holds(key, body, deadlines).await
+        self.0.contains_body(key, body, deadlines).await
     }
 }
 
 impl S3 {
-    async fn put_whole(
+    async fn put_single(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         if_absent: bool,
         deadline: Instant,
     ) -> Result<(), BlobError> {
-        let mut ask = self.ask(Method::PUT, self.address.of_key(key.as_str(), &[]));
+        let mut ask = self.new_request(Method::PUT, self.address.of_key(key.as_str(), &[]));
         ask.body = read_in_time(body, 0..body.bytes(), deadline).await?;
         let sha256 = digest(DigestKind::Sha256, &ask.body).await;
         ask.headers.insert(CONTENT_SHA256, header_value(&hex(&sha256))?);
@@ -72,7 +72,9 @@ impl S3 {
             Ok(answer) if answer.status.is_success() => Ok(()),
             Ok(answer) => Err(self.write_error(&answer, if_absent)),
             // A store that rejects a request early may close the connection, and its response is then lost.
-            Err(error @ BlobError::Transport(_)) if if_absent && body.bytes() > UNHEARD_BYTES => {
+            Err(error @ BlobError::Transport(_))
+                if if_absent && body.bytes() > SOCKET_BUFFER_BYTES =>
+            {
                 let there = self.range(key, None, 0, 1, deadline).await;
                 Err(there.map_or(error, |_| BlobError::AlreadyExists))
             }
@@ -107,7 +109,7 @@ impl S3 {
 
     /// Returns the error of a failed PUT or CompleteMultipartUpload.
     pub(super) fn write_error(&self, answer: &Answer, if_absent: bool) -> BlobError {
-        let (refusal, error) = self.refused(answer);
+        let (refusal, error) = self.parse_refusal(answer);
         let condition_failed = answer.status == StatusCode::PRECONDITION_FAILED
             || refusal.code == "PreconditionFailed";
         if if_absent && condition_failed {
@@ -116,20 +118,20 @@ impl S3 {
         // A 501 that names no header may also be about encryption.
         let is_unimplemented = answer.status == StatusCode::NOT_IMPLEMENTED && self.sse.is_empty();
         if if_absent && (is_unimplemented || rejects_header(answer, &IF_NONE_MATCH)) {
-            let told = told(answer.status, &refusal);
-            return BlobError::Misconfigured(format!("{NO_CONDITIONAL_WRITES}: {told}"));
+            let message = describe_error(answer.status, &refusal);
+            return BlobError::Misconfigured(format!("{NO_CONDITIONAL_WRITES}: {message}"));
         }
-        elsewhere(error)
+        as_misconfigured(error)
     }
 
     /// Returns whether the object contains exactly `body`.
-    pub(super) async fn holds(
+    pub(super) async fn contains_body(
         &self,
         key: &BlobKey,
         body: &BlobBody,
         deadlines: Deadlines,
     ) -> Result<bool, BlobError> {
         let range = |offset, length, deadline| self.range(key, None, offset, length, deadline);
-        read_back::holds(body, COMPARED_AT_ONCE_BYTES, deadlines, range).await
+        read_back::contains_body(body, COMPARE_CHUNK_BYTES, deadlines, range).await
     }
 }

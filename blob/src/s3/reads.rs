@@ -7,7 +7,7 @@ use http::{Method, StatusCode};
 use tokio::time::Instant;
 
 use super::listing::{ListPage, parse_page};
-use super::{S3, elsewhere, header_value};
+use super::{S3, as_misconfigured, header_value};
 use crate::answer::Answer;
 use crate::transport::PAGE_MAX_BYTES;
 use crate::{missing, version};
@@ -21,7 +21,7 @@ impl S3 {
         key: &BlobKey,
         deadline: Instant,
     ) -> Result<BlobMeta, BlobError> {
-        let ask = self.ask(Method::HEAD, self.address.of_key(key.as_str(), &[]));
+        let ask = self.new_request(Method::HEAD, self.address.of_key(key.as_str(), &[]));
         let send = || self.transport.send(&self.dialect, &ask, deadline);
         version::head(send, self.range(key, None, 0, 1, deadline)).await
     }
@@ -37,7 +37,7 @@ impl S3 {
     ) -> Result<Bytes, BlobError> {
         let first = offset.min(OFFSET_MAX);
         let last = first.saturating_add(length.saturating_sub(1)).min(OFFSET_MAX);
-        let mut ask = self.ask(Method::GET, self.address.of_key(key.as_str(), &[]));
+        let mut ask = self.new_request(Method::GET, self.address.of_key(key.as_str(), &[]));
         ask.headers.insert(RANGE, header_value(&format!("bytes={first}-{last}"))?);
         version::if_match(&mut ask, etag)?;
         ask.answer_max_bytes = length.max(PAGE_MAX_BYTES);
@@ -64,7 +64,7 @@ impl S3 {
         answer: &Answer,
         deadline: Instant,
     ) -> BlobError {
-        let (refusal, error) = self.refused(answer);
+        let (refusal, error) = self.parse_refusal(answer);
         let names_what_is_missing = matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchBucket");
         if answer.status != StatusCode::NOT_FOUND || names_what_is_missing {
             return error;
@@ -89,8 +89,11 @@ impl S3 {
             Some(token) => query.push(("continuation-token", token)),
             None => query.extend(start_key(listing, self.is_aws).map(|key| ("start-after", key))),
         }
-        let ask = self.ask(Method::GET, self.address.of_bucket(&query));
-        parse_page(&self.send(&ask, deadline).await.map_err(elsewhere)?.body, listing.delimited)
+        let ask = self.new_request(Method::GET, self.address.of_bucket(&query));
+        parse_page(
+            &self.send(&ask, deadline).await.map_err(as_misconfigured)?.body,
+            listing.delimited,
+        )
     }
 }
 

@@ -3,7 +3,7 @@
 use ankusa_actors::ports::BlobError;
 use http::{HeaderName, StatusCode};
 
-use crate::answer::{Answer, Refusal, told};
+use crate::answer::{Answer, Refusal, describe_error};
 use crate::xml::elements;
 
 /// The header that names the bucket's region in many responses.
@@ -46,28 +46,28 @@ fn region(text: &str) -> Option<String> {
 
 /// Converts a final response to an error.
 pub fn error(answer: &Answer, refusal: &Refusal, now_ms: u64) -> BlobError {
-    let told = told(answer.status, refusal);
+    let message = describe_error(answer.status, refusal);
     match refusal.code.as_str() {
         "NoSuchKey" => BlobError::NotFound,
         "" if answer.status == StatusCode::NOT_FOUND => {
             BlobError::Misconfigured("404: no object store found at this endpoint".to_owned())
         }
-        "NoSuchBucket" | "NotImplemented" => BlobError::Misconfigured(told),
+        "NoSuchBucket" | "NotImplemented" => BlobError::Misconfigured(message),
         // A cleanup of unfinished uploads may have aborted this one.
-        "NoSuchUpload" => BlobError::Transport(told),
+        "NoSuchUpload" => BlobError::Transport(message),
         "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch" => {
-            BlobError::Integrity(told)
+            BlobError::Integrity(message)
         }
         "RequestTimeTooSkewed" => match answer.ahead_s(now_ms) {
             Some(ahead_s) => BlobError::ClockSkew { ahead_s },
-            None => BlobError::Forbidden(told),
+            None => BlobError::Forbidden(message),
         },
         "AccessDenied"
         | "SignatureDoesNotMatch"
         | "InvalidAccessKeyId"
         | "InvalidToken"
         | "ExpiredToken"
-        | "TokenRefreshRequired" => BlobError::Forbidden(told),
+        | "TokenRefreshRequired" => BlobError::Forbidden(message),
         _other => answer.error(refusal, now_ms),
     }
 }
@@ -111,7 +111,7 @@ pub(super) fn is_conflict(status: StatusCode, refusal: &Refusal) -> bool {
 }
 
 /// Returns whether the store received an incomplete request, which it reports as a 400.
-pub(super) fn is_cut_short(status: StatusCode, refusal: &Refusal) -> bool {
+pub(super) fn is_incomplete_request(status: StatusCode, refusal: &Refusal) -> bool {
     status == StatusCode::BAD_REQUEST
         && matches!(refusal.code.as_str(), "RequestTimeout" | "IncompleteBody")
 }
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn every_refusal_means_one_error() {
-        let forbidden = |told: &str| BlobError::Forbidden(told.into());
-        let elsewhere = || BlobError::WrongRegion { region: "eu-west-1".into() };
+        let forbidden = |message: &str| BlobError::Forbidden(message.into());
+        let wrong_region = || BlobError::WrongRegion { region: "eu-west-1".into() };
         let date = ("date", "Sun, 06 Nov 1994 08:29:37 GMT");
         let region = (BUCKET_REGION, "eu-west-1");
         for (status, code, headers, expected) in [
@@ -235,8 +235,8 @@ mod tests {
             (403, "InvalidAccessKeyId", vec![], forbidden("403 InvalidAccessKeyId: Because.")),
             (400, "ExpiredToken", vec![], forbidden("400 ExpiredToken: Because.")),
             (403, "", vec![], forbidden("403")),
-            (400, "AuthorizationHeaderMalformed", vec![region], elsewhere()),
-            (301, "PermanentRedirect", vec![region], elsewhere()),
+            (400, "AuthorizationHeaderMalformed", vec![region], wrong_region()),
+            (301, "PermanentRedirect", vec![region], wrong_region()),
             (301, "", vec![], BlobError::Misconfigured("301: redirects are not followed".into())),
             (
                 400,

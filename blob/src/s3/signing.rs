@@ -16,7 +16,7 @@ use reqwest::Request;
 pub(super) const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
 /// The SHA-256 of an empty body.
-pub(super) const NOTHINGS_SHA256: &str =
+pub(super) const EMPTY_SHA256: &str =
     "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// The credentials that sign requests.
@@ -73,7 +73,7 @@ pub(super) fn sign(
         headers.push((name.as_str(), value.to_str().map_err(|error| failed(error.to_string()))?));
     }
     let digest = headers.iter().find(|(name, _)| *name == CONTENT_SHA256);
-    let digest = digest.map_or(NOTHINGS_SHA256, |(_, digest)| digest).to_owned();
+    let digest = digest.map_or(EMPTY_SHA256, |(_, digest)| digest).to_owned();
     let signable = SignableRequest::new(
         request.method().as_str(),
         request.url().as_str(),

@@ -201,13 +201,13 @@ mod tests {
 
     #[test]
     fn the_first_mistake_is_named_with_its_key() {
-        let told = |change: fn(&mut S3Spec)| {
+        let validate = |change: fn(&mut S3Spec)| {
             let mut spec = S3Spec::default();
             change(&mut spec);
             spec.check().map_err(|error| error.to_string())
         };
-        assert_eq!(told(|_| {}), Ok(()));
-        assert_eq!(told(|s| s.sse = Some(Sse::Aes256 {})), Ok(()));
+        assert_eq!(validate(|_| {}), Ok(()));
+        assert_eq!(validate(|s| s.sse = Some(Sse::Aes256 {})), Ok(()));
         for (change, why) in [
             (
                 (|s| s.region.clear()) as fn(&mut S3Spec),
@@ -236,7 +236,7 @@ mod tests {
                 "sse.key_id: is empty or contains invalid characters",
             ),
         ] {
-            assert_eq!(told(change), Err(why.to_owned()));
+            assert_eq!(validate(change), Err(why.to_owned()));
         }
     }
 

@@ -8,8 +8,8 @@ use tokio::net::UnixStream;
 use crate::config::{Config, Environment};
 
 /// Returns the `--socket` path if given, else the configured path, else the default if there is no configuration file.
-pub(super) fn path(asked_for: Option<&Path>, config: &Path) -> Result<PathBuf, String> {
-    if let Some(path) = asked_for {
+pub(super) fn path(requested: Option<&Path>, config: &Path) -> Result<PathBuf, String> {
+    if let Some(path) = requested {
         return Ok(path.to_owned());
     }
     if !config.exists() {
@@ -25,10 +25,10 @@ pub(super) fn path(asked_for: Option<&Path>, config: &Path) -> Result<PathBuf, S
 
 pub(super) async fn connect(path: &Path) -> Result<UnixStream, String> {
     let connected = UnixStream::connect(path).await;
-    connected.map_err(|error| why_not(&path.display().to_string(), &error))
+    connected.map_err(|error| connect_error(&path.display().to_string(), &error))
 }
 
-fn why_not(at: &str, error: &Error) -> String {
+fn connect_error(at: &str, error: &Error) -> String {
     let is = |kind| error.kind() == kind;
     if is(ErrorKind::NotFound) {
         format!("no control socket at {at}: is the node running? Use --socket for another path")
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn what_keeps_one_from_connecting_is_told_with_the_way_out() {
-        let told = |kind: ErrorKind| why_not("/s", &Error::from(kind));
+        let told = |kind: ErrorKind| connect_error("/s", &Error::from(kind));
         let denied = "permission denied for /s: run this as the node's user";
         assert_eq!(told(ErrorKind::PermissionDenied), denied);
         assert_eq!(told(ErrorKind::TimedOut), "cannot connect to /s: timed out");

@@ -30,7 +30,7 @@ pub(super) fn run() -> ExitCode {
     };
     telemetry::logs::start(&config.log);
     // Print this first: `node::start` returns only after the node has stopped.
-    let _ = print(&what_to_try(
+    let _ = print(&instructions(
         &config,
         &std::env::args().next().unwrap_or_else(|| "ankusa".to_owned()),
     ));
@@ -55,7 +55,7 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
 
 /// Returns the instructions. `program` is the path that started this binary, because after `make run` it is not on the
 /// PATH.
-fn what_to_try(config: &Config, program: &str) -> String {
+fn instructions(config: &Config, program: &str) -> String {
     let (hooks, admin) = (config.http.port, config.admin.port);
     let socket = config.control_socket();
     format!(
@@ -113,7 +113,7 @@ mod tests {
     fn what_to_try_names_the_ports_and_the_socket_in_force() {
         let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d")];
         let worker = SocketAddr::from(([127, 0, 0, 1], 9));
-        let text = what_to_try(&config(worker, &moved.into_iter().collect()).unwrap(), "ankusa");
+        let text = instructions(&config(worker, &moved.into_iter().collect()).unwrap(), "ankusa");
         assert!(
             text.contains(
                 "curl -i http://127.0.0.1:5000/webhooks/demo -d '{\"hello\":\"world\"}'\n"

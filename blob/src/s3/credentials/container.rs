@@ -13,7 +13,7 @@ use url::{Host, Url};
 use super::super::signing::Keys;
 use super::Environment;
 use super::instance::parse_keys_of;
-use crate::answer::short;
+use crate::answer::one_line;
 use crate::cached::Fetched;
 use crate::credential_file;
 use crate::side::SideChannel;
@@ -84,7 +84,7 @@ impl Container {
         if answer.status.is_success() {
             return parse_keys_of(source, &answer.body);
         }
-        let message = short(&String::from_utf8_lossy(&answer.body));
+        let message = one_line(&String::from_utf8_lossy(&answer.body));
         let why = format!("{source} returned {}: {message}", answer.status.as_u16());
         Err(match answer.status.as_u16() {
             400..=404 => BlobError::Forbidden(why),

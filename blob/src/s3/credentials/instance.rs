@@ -14,8 +14,8 @@ use url::Url;
 use super::super::address::endpoint_url;
 use super::super::signing::Keys;
 use super::profile::Profile;
-use super::{Environment, Told};
-use crate::answer::short;
+use super::{CredentialFields, Environment};
+use crate::answer::one_line;
 use crate::cached::Fetched;
 use crate::side::SideChannel;
 use crate::spec_error::BlobSpecError;
@@ -169,23 +169,23 @@ pub(super) fn parse_keys_of(source: &str, json: &[u8]) -> Result<Fetched<Keys>, 
     let no =
         |why: &str| BlobError::Transport(format!("{source} returned invalid credentials: {why}"));
     // Quote nothing from the response: it may contain part of the keys.
-    let told: RoleKeys = serde_json::from_slice(json).map_err(|_| no("not the expected JSON"))?;
-    match told.code.as_deref() {
+    let fields: RoleKeys = serde_json::from_slice(json).map_err(|_| no("not the expected JSON"))?;
+    match fields.code.as_deref() {
         Some("Success") | None => {}
         Some(code) => {
             return Err(BlobError::Forbidden(format!(
                 "{source} cannot assume its role: {}",
-                short(code)
+                one_line(code)
             )));
         }
     }
-    let told = Told {
-        access_key_id: told.access_key_id,
-        secret_access_key: told.secret_access_key,
-        session_token: told.token,
-        expiration: told.expiration,
+    let fields = CredentialFields {
+        access_key_id: fields.access_key_id,
+        secret_access_key: fields.secret_access_key,
+        session_token: fields.token,
+        expiration: fields.expiration,
     };
-    told.keys().ok_or_else(|| no("a field is missing"))
+    fields.keys().ok_or_else(|| no("a field is missing"))
 }
 
 #[cfg(test)]

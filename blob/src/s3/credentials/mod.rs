@@ -29,7 +29,7 @@ use crate::side::SideChannel;
 use crate::spec_error::BlobSpecError;
 
 /// Temporary keys are refreshed this long before they expire. Instances have new ones five minutes before.
-const EARLY: Duration = Duration::from_secs(240);
+const REFRESH_MARGIN: Duration = Duration::from_secs(240);
 
 /// The keys of one store.
 pub(super) enum Chain {
@@ -62,7 +62,7 @@ impl Chain {
         } else {
             SideChannel::new().map_err(|text| BlobSpecError::new("access_key_id", text))?
         };
-        Ok(Self::Fetched(Refreshing::new(Fetcher { source, side }, EARLY, clock)))
+        Ok(Self::Fetched(Refreshing::new(Fetcher { source, side }, REFRESH_MARGIN, clock)))
     }
 
     /// Returns the keys to sign with.
@@ -109,14 +109,14 @@ impl Provider<Arc<Keys>> for Fetcher {
 
 /// The credential fields of an STS or instance response.
 #[derive(Default)]
-struct Told {
+struct CredentialFields {
     access_key_id: Option<String>,
     secret_access_key: Option<String>,
     session_token: Option<String>,
     expiration: Option<String>,
 }
 
-impl Told {
+impl CredentialFields {
     /// Returns the keys if they are complete.
     fn keys(self) -> Option<Fetched<Keys>> {
         let expires_at_s = rfc3339_unix_s(self.expiration?.trim().as_bytes())?;
@@ -138,9 +138,9 @@ mod tests {
 
     #[test]
     fn keys_that_are_not_whole_are_none() {
-        let told = |without: &str| {
+        let fields = |without: &str| {
             let of = |name: &str, value: &str| Some(value.to_owned()).filter(|_| name != without);
-            Told {
+            CredentialFields {
                 access_key_id: of("id", "a"),
                 secret_access_key: of("secret", "s"),
                 session_token: of("token", "t"),
@@ -152,10 +152,10 @@ mod tests {
             secret_access_key: "s".into(),
             session_token: Some("t".into()),
         };
-        assert_eq!(told("").keys(), Some(Fetched { value, expires_at_ms: Some(60_000) }));
+        assert_eq!(fields("").keys(), Some(Fetched { value, expires_at_ms: Some(60_000) }));
         for lacking in ["id", "secret", "token", "end"] {
-            assert_eq!(told(lacking).keys(), None, "{lacking}");
+            assert_eq!(fields(lacking).keys(), None, "{lacking}");
         }
-        assert_eq!(Told { expiration: Some("soon".into()), ..told("") }.keys(), None);
+        assert_eq!(CredentialFields { expiration: Some("soon".into()), ..fields("") }.keys(), None);
     }
 }

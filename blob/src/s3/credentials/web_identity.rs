@@ -11,8 +11,8 @@ use super::super::refusal::parse_error;
 use super::super::signing::Keys;
 use super::super::spec::S3Spec;
 use super::location::region_variable;
-use super::{Environment, Told};
-use crate::answer::told;
+use super::{CredentialFields, Environment};
+use crate::answer::describe_error;
 use crate::cached::Fetched;
 use crate::credential_file;
 use crate::side::{SideChannel, form_request};
@@ -75,7 +75,7 @@ impl WebIdentity {
             });
         }
         let refusal = parse_error(&answer.body);
-        let why = format!("STS: {}", told(answer.status, &refusal));
+        let why = format!("STS: {}", describe_error(answer.status, &refusal));
         // STS reports an unreachable identity provider, and a token that it does not know yet, as client errors.
         let passes = matches!(
             refusal.code.as_str(),
@@ -104,7 +104,7 @@ fn sts_endpoint(environment: &Environment, spec: &S3Spec) -> String {
 
 /// Parses the keys in an STS response; `None` if they are incomplete.
 pub fn parse_sts_keys(xml: &[u8]) -> Option<Fetched<Keys>> {
-    let mut told = Told::default();
+    let mut fields = CredentialFields::default();
     let of =
         ["AssumeRoleWithWebIdentityResponse", "AssumeRoleWithWebIdentityResult", "Credentials"];
     elements(xml, |path, text| {
@@ -113,16 +113,16 @@ pub fn parse_sts_keys(xml: &[u8]) -> Option<Fetched<Keys>> {
             return;
         }
         let place = match *name {
-            "AccessKeyId" => &mut told.access_key_id,
-            "SecretAccessKey" => &mut told.secret_access_key,
-            "SessionToken" => &mut told.session_token,
-            "Expiration" => &mut told.expiration,
+            "AccessKeyId" => &mut fields.access_key_id,
+            "SecretAccessKey" => &mut fields.secret_access_key,
+            "SessionToken" => &mut fields.session_token,
+            "Expiration" => &mut fields.expiration,
             _other => return,
         };
         *place = Some(text.trim().to_owned());
     })
     .ok()?;
-    told.keys()
+    fields.keys()
 }
 
 #[cfg(test)]

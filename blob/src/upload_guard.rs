@@ -59,34 +59,34 @@ pub(crate) trait Upload: Send + Sync + 'static {
     ///
     /// # Errors
     /// The parts may still exist.
-    async fn take_back(&self, deadline: Instant) -> Result<(), BlobError>;
+    async fn abort(&self, deadline: Instant) -> Result<(), BlobError>;
 }
 
 /// A guard that aborts an upload on drop, unless the upload has ended.
-pub(crate) struct Begun<U: Upload> {
+pub(crate) struct UploadGuard<U: Upload> {
     upload: Arc<U>,
-    is_over: bool,
+    is_complete: bool,
     _open: Open,
 }
 
-impl<U: Upload> Begun<U> {
+impl<U: Upload> UploadGuard<U> {
     pub(crate) fn new(upload: U) -> Self {
-        Self { upload: Arc::new(upload), is_over: false, _open: Open::count() }
+        Self { upload: Arc::new(upload), is_complete: false, _open: Open::count() }
     }
 
     /// Marks the upload as completed.
-    pub(crate) fn over(mut self) {
-        self.is_over = true;
+    pub(crate) fn mark_complete(mut self) {
+        self.is_complete = true;
     }
 
     /// Aborts the upload before `deadline`. If that fails, the abort continues in the background.
-    pub(crate) async fn take_back(mut self, deadline: Instant) {
+    pub(crate) async fn abort(mut self, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + ABORT_LIMIT);
-        self.is_over = self.upload.take_back(deadline).await.is_ok();
+        self.is_complete = self.upload.abort(deadline).await.is_ok();
     }
 }
 
-impl<U: Upload> Deref for Begun<U> {
+impl<U: Upload> Deref for UploadGuard<U> {
     type Target = U;
 
     fn deref(&self) -> &U {
@@ -94,48 +94,50 @@ impl<U: Upload> Deref for Begun<U> {
     }
 }
 
-impl<U: Upload> Drop for Begun<U> {
+impl<U: Upload> Drop for UploadGuard<U> {
     fn drop(&mut self) {
-        if self.is_over {
+        if self.is_complete {
             return;
         }
-        let left =
-            Left { upload: Arc::clone(&self.upload), why: Some("the node has stopped".to_owned()) };
+        let warning = LeakWarning {
+            upload: Arc::clone(&self.upload),
+            why: Some("the node has stopped".to_owned()),
+        };
         let Ok(runtime) = Handle::try_current() else { return };
         let open = Open::count();
-        let take_back = async move {
+        let task = async move {
             let _open = open;
-            let aborted = abort(&*left.upload).await;
-            left.became(aborted);
+            let aborted = abort(&*warning.upload).await;
+            warning.record_abort(aborted);
         };
-        runtime.spawn(take_back.in_current_span());
+        runtime.spawn(task.in_current_span());
     }
 }
 
 async fn abort(upload: &impl Upload) -> Result<(), BlobError> {
     for pause_s in ABORT_PAUSES_S {
-        match upload.take_back(Instant::now() + ABORT_LIMIT).await {
+        match upload.abort(Instant::now() + ABORT_LIMIT).await {
             Err(error) if error.advice() != BlobAdvice::Operator => {}
             ended => return ended,
         }
         sleep(Duration::from_secs(pause_s)).await;
     }
-    upload.take_back(Instant::now() + ABORT_LIMIT).await
+    upload.abort(Instant::now() + ABORT_LIMIT).await
 }
 
 /// Logs a warning on drop if the parts of an upload may remain. It is a guard because the abort task can be dropped too.
-struct Left<U: Upload> {
+struct LeakWarning<U: Upload> {
     upload: Arc<U>,
     why: Option<String>,
 }
 
-impl<U: Upload> Left<U> {
-    fn became(mut self, taken: Result<(), BlobError>) {
-        self.why = taken.err().map(|error| error.to_string());
+impl<U: Upload> LeakWarning<U> {
+    fn record_abort(mut self, aborted: Result<(), BlobError>) {
+        self.why = aborted.err().map(|error| error.to_string());
     }
 }
 
-impl<U: Upload> Drop for Left<U> {
+impl<U: Upload> Drop for LeakWarning<U> {
     fn drop(&mut self) {
         if let Some(error) = &self.why {
             let (key, upload) = (self.upload.key(), self.upload.id());
@@ -149,7 +151,7 @@ impl<U: Upload> Drop for Left<U> {
 ///
 /// # Errors
 /// The error of `begins`.
-pub(crate) async fn to_its_end<T: Send + 'static>(
+pub(crate) async fn run_to_completion<T: Send + 'static>(
     begins: impl Future<Output = Result<T, BlobError>> + Send + 'static,
 ) -> Result<T, BlobError> {
     let open = Open::count();
@@ -157,9 +159,9 @@ pub(crate) async fn to_its_end<T: Send + 'static>(
         let _open = open;
         begins.await
     };
-    let begun = tokio::spawn(begins.in_current_span()).await;
+    let started = tokio::spawn(begins.in_current_span()).await;
     // The task is cancelled only when the runtime shuts down.
-    begun.unwrap_or_else(|error| {
+    started.unwrap_or_else(|error| {
         Err(BlobError::Transport(format!("cannot start the upload: {error}")))
     })
 }
@@ -178,14 +180,14 @@ mod tests {
     use super::*;
 
     /// An upload that reports the time limit of each abort. The first `fails` aborts fail.
-    struct Told {
+    struct FakeUpload {
         key: BlobKey,
         told: UnboundedSender<Duration>,
         fails: Mutex<u32>,
     }
 
     #[async_trait]
-    impl Upload for Told {
+    impl Upload for FakeUpload {
         fn key(&self) -> &BlobKey {
             &self.key
         }
@@ -194,7 +196,7 @@ mod tests {
             "id"
         }
 
-        async fn take_back(&self, deadline: Instant) -> Result<(), BlobError> {
+        async fn abort(&self, deadline: Instant) -> Result<(), BlobError> {
             self.told.send(deadline - Instant::now()).unwrap();
             let mut fails = self.fails.lock().unwrap();
             let fails_now = *fails > 0;
@@ -203,10 +205,10 @@ mod tests {
         }
     }
 
-    fn begun(fails: u32) -> (Begun<Told>, UnboundedReceiver<Duration>) {
+    fn guard(fails: u32) -> (UploadGuard<FakeUpload>, UnboundedReceiver<Duration>) {
         let (told, hears) = unbounded_channel();
         let key = BlobKey::new("k").unwrap();
-        (Begun::new(Told { key, told, fails: Mutex::new(fails) }), hears)
+        (UploadGuard::new(FakeUpload { key, told, fails: Mutex::new(fails) }), hears)
     }
 
     async fn all(mut hears: UnboundedReceiver<Duration>) -> Vec<u64> {
@@ -219,13 +221,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_that_is_over_is_not_taken_back_and_one_that_is_dropped_is() {
-        let (upload, hears) = begun(0);
-        upload.over();
+        let (upload, hears) = guard(0);
+        upload.mark_complete();
         assert_eq!(all(hears).await, [] as [u64; 0]);
-        let (upload, hears) = begun(0);
+        let (upload, hears) = guard(0);
         drop(upload);
         assert_eq!(all(hears).await, [10]);
-        let (upload, hears) = begun(u32::MAX);
+        let (upload, hears) = guard(u32::MAX);
         drop(upload);
         assert_eq!(all(hears).await, [10; 6], "the abort is not repeated forever");
     }
@@ -233,20 +235,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_abort_is_repeated_in_the_background() {
         for (fails, tries) in [(0, &[3][..]), (1, &[3, 10]), (3, &[3, 10, 10, 10])] {
-            let (upload, hears) = begun(fails);
-            upload.take_back(Instant::now() + Duration::from_secs(3)).await;
+            let (upload, hears) = guard(fails);
+            upload.abort(Instant::now() + Duration::from_secs(3)).await;
             assert_eq!(all(hears).await, tries);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_has_begun_by_the_time_nobody_waits_for_it_is_taken_back() {
-        let (upload, hears) = begun(0);
+        let (upload, hears) = guard(0);
         let slow = async {
             tokio::time::sleep(Duration::from_secs(5)).await;
             Ok(upload)
         };
-        let waits = tokio::time::timeout(Duration::from_secs(1), to_its_end(slow)).await;
+        let waits = tokio::time::timeout(Duration::from_secs(1), run_to_completion(slow)).await;
         assert!(waits.is_err());
         assert_eq!(all(hears).await, [10]);
     }
@@ -266,7 +268,7 @@ mod tests {
     }
 
     /// Returns the log output for a dropped upload, in a node that keeps running for `goes_on`.
-    fn told(fails: u32, goes_on: Duration) -> String {
+    fn log_of(fails: u32, goes_on: Duration) -> String {
         let heard = Heard::default();
         let writer = heard.clone();
         let layer =
@@ -274,7 +276,7 @@ mod tests {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             let runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = { runtime }.enable_time().start_paused(true).build().unwrap();
-            let (upload, _hears) = begun(fails);
+            let (upload, _hears) = guard(fails);
             runtime.block_on(async {
                 drop(upload);
                 if !goes_on.is_zero() {
@@ -290,11 +292,11 @@ mod tests {
     fn parts_that_may_be_left_are_told_with_the_id_of_their_upload() {
         let line = |why: &str| {
             let said = "parts of an upload may be left in the bucket";
-            format!("WARN ankusa_blob::begun: {said} key=k upload=\"id\" error=\"{why}\"")
+            format!("WARN ankusa_blob::upload_guard: {said} key=k upload=\"id\" error=\"{why}\"")
         };
         let minute = Duration::from_secs(60);
-        assert_eq!(told(0, minute), "");
-        assert_eq!(told(6, minute), line("deadline"));
-        assert_eq!(told(0, Duration::ZERO), line("the node has stopped"));
+        assert_eq!(log_of(0, minute), "");
+        assert_eq!(log_of(6, minute), line("deadline"));
+        assert_eq!(log_of(0, Duration::ZERO), line("the node has stopped"));
     }
 }

@@ -12,14 +12,14 @@ use rustix::io::Errno;
 
 use super::object::Object;
 
-pub(super) struct Folder(OwnedFd);
+pub(super) struct Directory(OwnedFd);
 
 /// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A regular file.
     Object,
-    Folder,
+    Directory,
     Link,
     /// A pipe, socket or device.
     Other,
@@ -31,7 +31,7 @@ impl Kind {
         if kind == FileType::RegularFile {
             Self::Object
         } else if kind == FileType::Directory {
-            Self::Folder
+            Self::Directory
         } else if kind == FileType::Symlink {
             Self::Link
         } else {
@@ -43,11 +43,11 @@ impl Kind {
 /// The result of looking up a name in a directory.
 pub(super) enum Found {
     Object(Object),
-    Folder,
+    Directory,
     Nothing,
 }
 
-impl Folder {
+impl Directory {
     /// # Errors
     /// `transport` if the root does not exist, or no longer does.
     pub(super) fn root(path: &Path) -> Result<Self, BlobError> {
@@ -61,7 +61,7 @@ impl Folder {
     }
 
     /// Opens a second handle to this directory.
-    pub(super) fn again(&self) -> Result<Self, BlobError> {
+    pub(super) fn try_clone(&self) -> Result<Self, BlobError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = openat(&self.0, ".", flags, Mode::empty());
         opened.map(Self).map_err(|errno| failed("open", "a directory", errno))
@@ -71,26 +71,26 @@ impl Folder {
     ///
     /// # Errors
     /// It cannot be opened, or the path contains a symbolic link.
-    pub(super) fn below(self, path: &str) -> Result<Option<Self>, BlobError> {
-        let mut folder = self;
+    pub(super) fn descend(self, path: &str) -> Result<Option<Self>, BlobError> {
+        let mut directory = self;
         for part in path.split('/').filter(|part| !part.is_empty()) {
-            match folder.enter(part, path)? {
-                Ok(below) => folder = below,
-                Err(Instead::Nothing | Instead::Object) => return Ok(None),
+            match directory.enter(part, path)? {
+                Ok(below) => directory = below,
+                Err(NonDirectory::Nothing | NonDirectory::Object) => return Ok(None),
             }
         }
-        Ok(Some(folder))
+        Ok(Some(directory))
     }
 
-    fn enter(&self, name: &str, path: &str) -> Result<Result<Self, Instead>, BlobError> {
+    fn enter(&self, name: &str, path: &str) -> Result<Result<Self, NonDirectory>, BlobError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         match openat(&self.0, name, flags, Mode::empty()) {
             Ok(fd) => Ok(Ok(Self(fd))),
-            Err(Errno::NOENT) => Ok(Err(Instead::Nothing)),
+            Err(Errno::NOENT) => Ok(Err(NonDirectory::Nothing)),
             Err(Errno::NOTDIR | Errno::LOOP) => match self.kind(name, path)? {
-                Some(Kind::Link) => Err(is_a_link(path)),
-                Some(Kind::Folder | Kind::Object | Kind::Other) => Ok(Err(Instead::Object)),
-                None => Ok(Err(Instead::Nothing)),
+                Some(Kind::Link) => Err(symlink_error(path)),
+                Some(Kind::Directory | Kind::Object | Kind::Other) => Ok(Err(NonDirectory::Object)),
+                None => Ok(Err(NonDirectory::Nothing)),
             },
             Err(errno) => Err(failed("open", path, errno)),
         }
@@ -98,15 +98,15 @@ impl Folder {
 
     /// # Errors
     /// The name exists but is not a directory, or the directory cannot be created.
-    pub(super) fn enter_or_make(&self, name: &str, path: &str) -> Result<Self, BlobError> {
+    pub(super) fn enter_or_create(&self, name: &str, path: &str) -> Result<Self, BlobError> {
         let object = || {
             let why = format!("{path} is an object, so it cannot contain other objects");
             Err(BlobError::Misconfigured(why))
         };
         match self.enter(name, path)? {
             Ok(below) => return Ok(below),
-            Err(Instead::Object) => return object(),
-            Err(Instead::Nothing) => {}
+            Err(NonDirectory::Object) => return object(),
+            Err(NonDirectory::Nothing) => {}
         }
         match mkdirat(&self.0, name, Mode::from_raw_mode(0o777)) {
             // Another writer may have created it first.
@@ -115,8 +115,8 @@ impl Folder {
         }
         match self.enter(name, path)? {
             Ok(below) => Ok(below),
-            Err(Instead::Object) => object(),
-            Err(Instead::Nothing) => Err(failed("open", path, Errno::NOENT)),
+            Err(NonDirectory::Object) => object(),
+            Err(NonDirectory::Nothing) => Err(failed("open", path, Errno::NOENT)),
         }
     }
 
@@ -128,15 +128,15 @@ impl Folder {
         let fd = match openat(&self.0, name, flags, Mode::empty()) {
             Ok(fd) => fd,
             Err(Errno::NOENT) => return Ok(Found::Nothing),
-            Err(Errno::LOOP) => return Err(is_a_link(key.as_str())),
-            Err(Errno::NXIO) => return Err(is_no_file(key)),
+            Err(Errno::LOOP) => return Err(symlink_error(key.as_str())),
+            Err(Errno::NXIO) => return Err(not_a_file_error(key)),
             Err(errno) => return Err(failed("open", key.as_str(), errno)),
         };
         let stat = fstat(&fd).map_err(|errno| failed("stat", key.as_str(), errno))?;
         match Kind::of(&stat) {
             Kind::Object => Ok(Found::Object(Object::new(fd, stat))),
-            Kind::Folder => Ok(Found::Folder),
-            Kind::Link | Kind::Other => Err(is_no_file(key)),
+            Kind::Directory => Ok(Found::Directory),
+            Kind::Link | Kind::Other => Err(not_a_file_error(key)),
         }
     }
 
@@ -144,20 +144,20 @@ impl Folder {
     ///
     /// # Errors
     /// The existing entry is not a regular file, so it cannot be replaced.
-    pub(super) fn takes(&self, name: &str, key: &BlobKey) -> Result<(), BlobError> {
+    pub(super) fn check_writable(&self, name: &str, key: &BlobKey) -> Result<(), BlobError> {
         match self.kind(name, key.as_str())? {
             None | Some(Kind::Object) => Ok(()),
-            Some(Kind::Folder) => Err(is_a_folder(key)),
-            Some(Kind::Link) => Err(is_a_link(key.as_str())),
-            Some(Kind::Other) => Err(is_no_file(key)),
+            Some(Kind::Directory) => Err(directory_error(key)),
+            Some(Kind::Link) => Err(symlink_error(key.as_str())),
+            Some(Kind::Other) => Err(not_a_file_error(key)),
         }
     }
 
     /// Removes an object. A directory is not an object, and is left unchanged.
     pub(super) fn remove(&self, name: &str, key: &BlobKey) -> Result<(), BlobError> {
         match self.kind(name, key.as_str())? {
-            None | Some(Kind::Folder) => return Ok(()),
-            Some(Kind::Object | Kind::Link | Kind::Other) => self.takes(name, key)?,
+            None | Some(Kind::Directory) => return Ok(()),
+            Some(Kind::Object | Kind::Link | Kind::Other) => self.check_writable(name, key)?,
         }
         match unlinkat(&self.0, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => self.sync(key.as_str()),
@@ -185,38 +185,38 @@ impl Folder {
 }
 
 /// The entry that was found instead of a directory.
-enum Instead {
+enum NonDirectory {
     Nothing,
     Object,
 }
 
 /// Converts an OS error to a store error, according to the table in the parent module.
 pub(super) fn failed(doing: &str, path: &str, errno: Errno) -> BlobError {
-    let told = format!("cannot {doing} {path}: {}", io::Error::from(errno));
+    let message = format!("cannot {doing} {path}: {}", io::Error::from(errno));
     match errno {
-        Errno::ACCESS | Errno::PERM => BlobError::Forbidden(told),
+        Errno::ACCESS | Errno::PERM => BlobError::Forbidden(message),
         Errno::ROFS
         | Errno::ISDIR
         | Errno::NOTDIR
         | Errno::LOOP
         | Errno::NAMETOOLONG
         | Errno::FBIG
-        | Errno::INVAL => BlobError::Misconfigured(told),
-        _the_disks => BlobError::Transport(told),
+        | Errno::INVAL => BlobError::Misconfigured(message),
+        _the_disks => BlobError::Transport(message),
     }
 }
 
-pub(super) fn is_a_folder(key: &BlobKey) -> BlobError {
+pub(super) fn directory_error(key: &BlobKey) -> BlobError {
     BlobError::Misconfigured(format!("{key} is a directory that contains other objects"))
 }
 
-fn is_a_link(path: &str) -> BlobError {
+fn symlink_error(path: &str) -> BlobError {
     BlobError::Misconfigured(format!(
         "{path} is or passes through a symbolic link, which is not followed"
     ))
 }
 
-fn is_no_file(key: &BlobKey) -> BlobError {
+fn not_a_file_error(key: &BlobKey) -> BlobError {
     BlobError::Misconfigured(format!("{key} is not a file"))
 }
 
@@ -244,7 +244,7 @@ mod tests {
         for (errno, word) in words {
             assert_eq!(failed("open", "k", errno).as_str(), word, "{errno}");
         }
-        let told = "transport: cannot write a/b: No space left on device (os error 28)";
-        assert_eq!(failed("write", "a/b", Errno::NOSPC).to_string(), told);
+        let message = "transport: cannot write a/b: No space left on device (os error 28)";
+        assert_eq!(failed("write", "a/b", Errno::NOSPC).to_string(), message);
     }
 }
