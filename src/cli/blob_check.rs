@@ -16,7 +16,7 @@ use crate::node::stores::{self, Distinct};
 use crate::telemetry;
 
 /// Time limit for all checks of one store. The store's own deadlines may be shorter.
-const WITHIN: Duration = Duration::from_secs(300);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     let config = match file.load() {
@@ -48,7 +48,7 @@ async fn check(config: &Config) -> Result<bool, String> {
         let _ = print(&format!("{names}: {shown}\n"));
         let key = probe_key(&prefix, entropy.as_ref())
             .map_err(|why| format!("storage.key_prefix: {why}"))?;
-        let deadline = Instant::now() + WITHIN;
+        let deadline = Instant::now() + CHECK_TIMEOUT;
         let report = probe(store.as_ref(), &key, deadline).await;
         let is_safe = report.verdict() == Verdict::Safe;
         let multipart = if is_safe {
@@ -64,7 +64,7 @@ async fn check(config: &Config) -> Result<bool, String> {
 
 /// Formats the report, one line per check.
 fn lines(report: &Report, multipart: &Result<MultipartConditions, BlobError>) -> String {
-    let line = |name: &str, said: &str| format!("  {name:<12}  {said}\n");
+    let line = |name: &str, result: &str| format!("  {name:<12}  {result}\n");
     let checks = report.0.iter().map(|(check, finding)| match finding {
         Finding::Kept => line(check.as_str(), "ok"),
         Finding::Broken(why) => line(check.as_str(), &format!("BROKEN: {why}")),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hyper::{Method, StatusCode};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::http::{AskError, ask};
+use super::http::{RequestError, send_empty};
 use super::{ConfigFile, complain, converse};
 use crate::config::{Config, Role};
 
@@ -21,7 +21,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
     };
     let status = match converse(ready(&config)) {
         Ok(status) => status,
-        Err(error) => Err(AskError::Broken(error.to_string())),
+        Err(error) => Err(RequestError::Broken(error.to_string())),
     };
     match status {
         Ok(StatusCode::OK) => ExitCode::SUCCESS,
@@ -39,26 +39,28 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
 /// Requests `/ready` from the ingest port. Without the `edge` role it uses the admin port or, if that is disabled, the
 /// control socket. If the chosen port uses TLS, it also uses the control socket: whether this command trusts the
 /// certificate is unrelated to the node's health.
-async fn ready(config: &Config) -> Result<StatusCode, AskError> {
+async fn ready(config: &Config) -> Result<StatusCode, RequestError> {
     let tcp = |ip, port| TcpStream::connect(SocketAddr::new(reachable(ip), port));
     let (http, admin) = (&config.http, &config.admin);
     let answer = if config.has_role(Role::Edge) && http.tls.cert_file.is_none() {
         let connection = connected(tcp(http.ip, http.port)).await?;
-        ask(connection, Method::GET, "/ready", LIMIT).await?
+        send_empty(connection, Method::GET, "/ready", LIMIT).await?
     } else if !config.has_role(Role::Edge) && admin.enabled && admin.tls.cert_file.is_none() {
         let connection = connected(tcp(admin.ip, admin.port)).await?;
-        ask(connection, Method::GET, "/ready", LIMIT).await?
+        send_empty(connection, Method::GET, "/ready", LIMIT).await?
     } else {
         let connection = connected(UnixStream::connect(config.control_socket())).await?;
-        ask(connection, Method::GET, "/ready", LIMIT).await?
+        send_empty(connection, Method::GET, "/ready", LIMIT).await?
     };
     Ok(answer.status())
 }
 
-async fn connected<T>(connecting: impl Future<Output = std::io::Result<T>>) -> Result<T, AskError> {
+async fn connected<T>(
+    connecting: impl Future<Output = std::io::Result<T>>,
+) -> Result<T, RequestError> {
     let connected = tokio::time::timeout(LIMIT, connecting).await;
-    let connected = connected.map_err(|_| AskError::Late(LIMIT))?;
-    connected.map_err(|error| AskError::Broken(error.to_string()))
+    let connected = connected.map_err(|_| RequestError::Timeout(LIMIT))?;
+    connected.map_err(|error| RequestError::Broken(error.to_string()))
 }
 
 /// Returns the address at which this machine can reach a listener bound to `ip`.

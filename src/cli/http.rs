@@ -13,30 +13,30 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The largest response body that is read into memory, in bytes.
-const MAX_ANSWER_BYTES: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// The reason that a request got no response.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AskError {
-    #[error("no answer within {} ms", .0.as_millis())]
-    Late(Duration),
+pub(super) enum RequestError {
+    #[error("no response within {} ms", .0.as_millis())]
+    Timeout(Duration),
     #[error("the connection broke: {0}")]
     Broken(String),
 }
 
-impl AskError {
+impl RequestError {
     fn broken(error: impl std::fmt::Display) -> Self {
         Self::Broken(error.to_string())
     }
 }
 
-/// Sends a request without a body. See [`ask_with`].
-pub(super) async fn ask<IO>(
+/// Sends a request without a body. See [`send_request`].
+pub(super) async fn send_empty<IO>(
     connection: IO,
     method: Method,
     path_and_query: &str,
     limit: Duration,
-) -> Result<Response<Incoming>, AskError>
+) -> Result<Response<Incoming>, RequestError>
 where
     IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -45,33 +45,35 @@ where
         .uri(path_and_query)
         .header(HOST, "localhost")
         .body(Full::<Bytes>::default())
-        .map_err(AskError::broken)?;
-    ask_with(connection, request, limit).await
+        .map_err(RequestError::broken)?;
+    send_request(connection, request, limit).await
 }
 
 /// Sends `request` and returns the response head. `limit` includes the time to send the request body.
-pub(super) async fn ask_with<IO, B>(
+pub(super) async fn send_request<IO, B>(
     connection: IO,
     request: Request<B>,
     limit: Duration,
-) -> Result<Response<Incoming>, AskError>
+) -> Result<Response<Incoming>, RequestError>
 where
     IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
 {
     let answer = async {
         let handshake = http1::handshake::<_, B>(TokioIo::new(connection)).await;
-        let (mut sender, connection) = handshake.map_err(AskError::broken)?;
+        let (mut sender, connection) = handshake.map_err(RequestError::broken)?;
         // The task ends with the response body, or with the runtime.
         tokio::spawn(connection);
-        sender.send_request(request).await.map_err(AskError::broken)
+        sender.send_request(request).await.map_err(RequestError::broken)
     };
-    tokio::time::timeout(limit, answer).await.map_err(|_| AskError::Late(limit))?
+    tokio::time::timeout(limit, answer).await.map_err(|_| RequestError::Timeout(limit))?
 }
 
 /// Reads the complete response.
-pub(super) async fn whole(answer: Response<Incoming>) -> Result<(StatusCode, Bytes), AskError> {
+pub(super) async fn read_body(
+    answer: Response<Incoming>,
+) -> Result<(StatusCode, Bytes), RequestError> {
     let status = answer.status();
-    let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
-    Ok((status, body.map_err(AskError::broken)?.to_bytes()))
+    let body = Limited::new(answer.into_body(), MAX_RESPONSE_BYTES).collect().await;
+    Ok((status, body.map_err(RequestError::broken)?.to_bytes()))
 }

@@ -248,7 +248,7 @@ fn at_path(error: &figment::Error, root: Option<&Value>) -> ConfigError {
     if let FigmentKind::MissingField(name) = &error.kind {
         ConfigError::at(key::child(&key, name), "is required")
     } else if let FigmentKind::UnknownField(name, known) = &error.kind {
-        let text = format!("unknown key; known here: {}", known.join(", "));
+        let text = format!("unknown key; expected one of: {}", known.join(", "));
         ConfigError::at(key::child(&key, name), text)
     } else {
         ConfigError::at(key, error.kind.to_string())

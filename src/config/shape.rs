@@ -47,7 +47,8 @@ impl Shaper<'_> {
             Place::Unknown => {
                 let section = pattern.rsplit_once('.').map_or("", |(section, _)| section);
                 let known = schema::names_in(section).join(", ");
-                self.errors.push(ConfigError::at(key, format!("unknown key; known here: {known}")));
+                self.errors
+                    .push(ConfigError::at(key, format!("unknown key; expected one of: {known}")));
                 None
             }
             Place::Later => {
@@ -162,7 +163,7 @@ impl Shaper<'_> {
                 }
                 name if PLACES.contains(&name) => self.text(value, &below, false),
                 _unknown => {
-                    let known = "unknown key; known here: preset, header, json, ttl_seconds";
+                    let known = "unknown key; expected one of: preset, header, json, ttl_seconds";
                     self.errors.push(ConfigError::at(below, known));
                     None
                 }
@@ -227,7 +228,7 @@ impl Shaper<'_> {
             let below = child(key, &name);
             let Some((_, kind)) = fields.iter().find(|(field, _)| *field == name) else {
                 let names: Vec<&str> = fields.iter().map(|(field, _)| *field).collect();
-                let text = format!("unknown key; known here: {}", names.join(", "));
+                let text = format!("unknown key; expected one of: {}", names.join(", "));
                 self.errors.push(ConfigError::at(below, text));
                 continue;
             };

@@ -55,7 +55,7 @@ pub(super) async fn start(
     // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
     let sockets = Sockets::bind(config)?;
     // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
-    let unless_started = Unbound(sockets.control_path.clone());
+    let unless_started = RemoveSocketOnDrop(sockets.control_path.clone());
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
@@ -102,7 +102,7 @@ pub(super) async fn start(
         node.handles().backup.upload_again(TargetName::Primary);
     }
     warn_of_unarchived_hooks(config, &node);
-    probing::go_on(unknown, &entropy, found_unsafe, is_first_boot);
+    probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some(node))
 }
 
@@ -129,15 +129,15 @@ fn warn_of_unarchived_hooks(config: &Config, node: &Node) {
 }
 
 /// Removes the control socket file on drop, unless the boot has succeeded.
-struct Unbound(PathBuf);
+struct RemoveSocketOnDrop(PathBuf);
 
-impl Unbound {
+impl RemoveSocketOnDrop {
     fn forget(mut self) {
         self.0.clear();
     }
 }
 
-impl Drop for Unbound {
+impl Drop for RemoveSocketOnDrop {
     fn drop(&mut self) {
         if !self.0.as_os_str().is_empty() {
             let _ = std::fs::remove_file(&self.0);

@@ -62,7 +62,7 @@ pub(super) async fn at_boot(
 }
 
 /// Probes the stores without a verdict in the background, until each has one.
-pub(super) fn go_on(
+pub(super) fn continue_in_background(
     stores: Vec<Distinct>,
     entropy: &Arc<dyn Entropy>,
     found: &Arc<watch::Sender<Unsafe>>,

@@ -174,7 +174,7 @@ fn a_number_out_of_bounds_is_told_with_its_bound() {
         ),
         (
             "rate_limits: {default: {overload_share_percent: 5}}",
-            "rate_limits.default.overload_share_percent: unknown key; known here: rate, burst, bytes_rate, bytes_burst",
+            "rate_limits.default.overload_share_percent: unknown key; expected one of: rate, burst, bytes_rate, bytes_burst",
         ),
         (
             "rate_limits: {tenants: {acme: {overload_share_percent: 101}}}",
@@ -264,32 +264,37 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
     for (text, line) in [
         (
             "dispatch: {retry: {max: 1}}",
-            "dispatch.retry.max: unknown key; known here: base_ms, max_ms, max_attempts, jitter",
+            "dispatch.retry.max: unknown key; expected one of: base_ms, max_ms, max_attempts, jitter",
         ),
-        ("log: {levels: info}", "log.levels: unknown key; known here: level, format"),
-        ("tenants: {maximum: 1}", "tenants.maximum: unknown key; known here: max"),
-        ("log: {\"le\\nvel\": info}", "log.\"le\\nvel\": unknown key; known here: level, format"),
+        ("log: {levels: info}", "log.levels: unknown key; expected one of: level, format"),
+        ("tenants: {maximum: 1}", "tenants.maximum: unknown key; expected one of: max"),
+        (
+            "log: {\"le\\nvel\": info}",
+            "log.\"le\\nvel\": unknown key; expected one of: level, format",
+        ),
     ] {
         assert_eq!(refused(text), line, "{text}");
     }
     let top = refused("sinks: []");
     assert!(
-        top.starts_with("sinks: unknown key; known here: node, log, http, admin, control, wal,"),
+        top.starts_with(
+            "sinks: unknown key; expected one of: node, log, http, admin, control, wal,"
+        ),
         "{top}"
     );
     let poll = refused("dispatch: {poll_ms: 100}");
     assert!(
-        poll.starts_with("dispatch.poll_ms: unknown key; known here: batch, concurrency,"),
+        poll.starts_with("dispatch.poll_ms: unknown key; expected one of: batch, concurrency,"),
         "{poll}"
     );
     let tolerance = refused(&source("verify: {type: stripe, secret: s, tolerance: 5}"));
     assert!(
-        tolerance.starts_with("sources.a.verify.tolerance: unknown key; known here: type,"),
+        tolerance.starts_with("sources.a.verify.tolerance: unknown key; expected one of: type,"),
         "{tolerance}"
     );
     let ordered = refused(&sink("url: https://w\nordering: true"));
     assert!(
-        ordered.starts_with("sources.a.sinks[0].ordering: unknown key; known here: type,"),
+        ordered.starts_with("sources.a.sinks[0].ordering: unknown key; expected one of: type,"),
         "{ordered}"
     );
 }
@@ -651,7 +656,7 @@ fn a_source_says_where_the_key_of_a_hook_is() {
         ),
         (
             "{header: x, ttl: 5}",
-            "sources.a.dedupe.ttl: unknown key; known here: preset, header, json, ttl_seconds"
+            "sources.a.dedupe.ttl: unknown key; expected one of: preset, header, json, ttl_seconds"
                 .to_owned(),
         ),
         (
@@ -762,7 +767,7 @@ fn routes_are_refused_at_the_key_that_is_wrong() {
         ),
         (
             seed("{id: a, path: /a, colour: 7}"),
-            "routes.seed[0].colour: unknown key; known here: id, path, methods, enabled, ip_rules, metadata",
+            "routes.seed[0].colour: unknown key; expected one of: id, path, methods, enabled, ip_rules, metadata",
         ),
         (
             seed("{id: a, path: /a, ip_rules: [{action: deny, cidr: x}]}"),
@@ -1453,7 +1458,7 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
         ),
         (
             s3("sse: {type: kms, keyid: k}"),
-            "storage.s3.sse.keyid: unknown key; known here: type, key_id",
+            "storage.s3.sse.keyid: unknown key; expected one of: type, key_id",
         ),
         (
             s3("multipart_part_bytes: 5242881"),
@@ -1513,7 +1518,7 @@ fn a_store_that_makes_no_sense_is_refused_at_the_key_that_is_wrong() {
         ),
         (
             "backup: {store: {type: local, key_prefix: a/}}".to_owned(),
-            "backup.store.key_prefix: unknown key; known here: type, probe, local, s3, gcs, azure, oci",
+            "backup.store.key_prefix: unknown key; expected one of: type, probe, local, s3, gcs, azure, oci",
         ),
     ] {
         assert_eq!(refused(&text), line, "{text}");
@@ -1538,7 +1543,7 @@ fn the_block_of_a_type_that_is_not_selected_is_held_to_its_spelling_and_dropped(
     assert_eq!(parse(ignored).unwrap(), parse("storage: {}").unwrap());
     let told = refused("storage: {gcs: {bukket: b}}");
     assert!(
-        told.starts_with("storage.gcs.bukket: unknown key; known here: bucket, endpoint,"),
+        told.starts_with("storage.gcs.bukket: unknown key; expected one of: bucket, endpoint,"),
         "{told}"
     );
     assert_eq!(

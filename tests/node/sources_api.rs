@@ -179,7 +179,7 @@ async fn everything_that_cannot_be_done_is_refused_as_documented() {
         (json!({"sinks": log, "verify": {"type": "github"}}), Some("verify.secret: ")),
         (
             json!({"sinks": log, "colour": "red", "retry": {}}),
-            Some("colour: unknown key; known here: "),
+            Some("colour: unknown key; expected one of: "),
         ),
         (
             json!({"sinks": [{"type": "http", "url": "https://w.example", "secret": "[REDACTED]"}]}),

@@ -14,10 +14,10 @@ use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
-use super::super::http::{AskError, ask_with, whole};
+use super::super::http::{RequestError, read_body, send_request};
 use super::super::{complain, print};
 use super::render::{self, Shape};
-use super::{ended, socket};
+use super::{socket, with_newline};
 
 /// The default timeout for the start of a response.
 pub(super) const LIMIT: Duration = Duration::from_secs(10);
@@ -100,13 +100,13 @@ impl Call {
             None => request.body(Full::default()),
         };
         let request = request.map_err(|error| error.to_string())?;
-        ask_with(connection, request, self.timeout).await.map_err(|error| error.to_string())
+        send_request(connection, request, self.timeout).await.map_err(|error| error.to_string())
     }
 
     /// Sends the request and returns the response object or an error message.
     pub(super) async fn object(&self, socket: &Path) -> Result<Map<String, Value>, String> {
         let response = self.send(socket).await?;
-        let (status, body) = whole(response).await.map_err(|error| error.to_string())?;
+        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
         if !status.is_success() {
             return Err(render::refusal(
                 status,
@@ -123,7 +123,7 @@ impl Call {
         if response.status() == StatusCode::OK && self.shape == Shape::Lines {
             return stream(response).await.map_err(|error| error.to_string());
         }
-        let (status, body) = whole(response).await.map_err(|error| error.to_string())?;
+        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&body);
         let value = serde_json::from_str::<Value>(&text).ok();
         let is_result = status.is_success() || self.negative == Some(status);
@@ -133,7 +133,7 @@ impl Call {
                 complain(render::refusal(status, value));
                 ExitCode::FAILURE
             }
-            None => print(&ended(&text)),
+            None => print(&with_newline(&text)),
         };
         if !status.is_success() {
             return Ok(ExitCode::FAILURE);
@@ -143,11 +143,11 @@ impl Call {
 }
 
 /// Streams a response body to standard output.
-pub(super) async fn stream(response: Response<Incoming>) -> Result<ExitCode, AskError> {
+pub(super) async fn stream(response: Response<Incoming>) -> Result<ExitCode, RequestError> {
     let mut body = response.into_body();
     let mut out = io::stdout().lock();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| AskError::Broken(error.to_string()))?;
+        let frame = frame.map_err(|error| RequestError::Broken(error.to_string()))?;
         if let Some(data) = frame.data_ref()
             && out.write_all(data).is_err()
         {

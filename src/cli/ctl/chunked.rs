@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::super::{complain, print};
 use super::call::Call;
-use super::ended;
 use super::render::{self, Shape};
+use super::with_newline;
 
 /// The names under which an operation reports its processed rows.
 #[derive(Clone, Copy)]
@@ -49,7 +49,7 @@ pub(super) async fn run(
             response.insert(counts.to_owned(), json!(sums));
             let totals = Value::Object(response);
             let text = if json {
-                ended(&totals.to_string())
+                with_newline(&totals.to_string())
             } else {
                 render::answer(Shape::Facts, &totals)
             };

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::{complain, print};
 use super::call::{Call, LONG_LIMIT, PageArgs, with_query};
 use super::render::{self, Shape};
-use super::{chunked, ended};
+use super::{chunked, with_newline};
 
 /// Dead letters deleted per request: the most that the node allows.
 const REQUEST_ROWS: u32 = 10_000;
@@ -108,7 +108,10 @@ async fn purge(socket: &Path, filter: &DlqFilterArgs, json: bool) -> Result<Exit
         ));
     }
     let totals = json!({"deleted": deleted, "bytes": bytes, "unarchived": unarchived});
-    let text =
-        if json { ended(&totals.to_string()) } else { render::answer(Shape::Facts, &totals) };
+    let text = if json {
+        with_newline(&totals.to_string())
+    } else {
+        render::answer(Shape::Facts, &totals)
+    };
     Ok(print(&text))
 }

@@ -9,10 +9,10 @@ use hyper::body::Incoming;
 use hyper::{Method, Response};
 use serde_json::{Map, Value};
 
-use super::super::http::{ask, whole};
+use super::super::http::{read_body, send_empty};
 use super::super::print;
 use super::render::Shape;
-use super::{ended, render, socket};
+use super::{render, socket, with_newline};
 
 /// Time allowed for a response to begin. A lookup may search the whole local store.
 const LIMIT: Duration = Duration::from_secs(3_600);
@@ -24,7 +24,7 @@ pub(super) async fn request(
     target: &str,
     json: bool,
 ) -> Result<Option<Response<Incoming>>, String> {
-    let response = ask(socket::connect(path).await?, method, target, LIMIT).await;
+    let response = send_empty(socket::connect(path).await?, method, target, LIMIT).await;
     let response = response.map_err(|error| error.to_string())?;
     let status = response.status();
     if status.is_success() {
@@ -39,7 +39,7 @@ pub(super) async fn request(
 }
 
 pub(super) async fn object(response: Response<Incoming>) -> Result<Map<String, Value>, String> {
-    parse(&whole(response).await.map_err(|error| error.to_string())?.1)
+    parse(&read_body(response).await.map_err(|error| error.to_string())?.1)
 }
 
 fn parse(json: &[u8]) -> Result<Map<String, Value>, String> {
@@ -49,7 +49,11 @@ fn parse(json: &[u8]) -> Result<Map<String, Value>, String> {
 
 pub(super) fn show(object: Map<String, Value>, json: bool) -> ExitCode {
     let value = Value::Object(object);
-    print(&if json { ended(&value.to_string()) } else { render::answer(Shape::Facts, &value) })
+    print(&if json {
+        with_newline(&value.to_string())
+    } else {
+        render::answer(Shape::Facts, &value)
+    })
 }
 
 /// Reads a job's lines and returns the last. For each earlier line, `draw` gets a lookup of its numbers by name.

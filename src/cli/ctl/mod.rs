@@ -74,7 +74,7 @@ pub(super) fn facts(value: &Value) -> String {
 }
 
 /// Returns `text` with exactly one trailing newline, or an empty string if it has no content.
-fn ended(text: &str) -> String {
+fn with_newline(text: &str) -> String {
     let text = text.trim_end_matches('\n');
     if text.is_empty() { String::new() } else { format!("{text}\n") }
 }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::super::print;
 use super::call::{PageArgs, in_path, with_query};
-use super::sources::{ask, read, shown};
-use super::{ended, table};
+use super::sources::{read, render_value, request_json};
+use super::{table, with_newline};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoutesVerb {
@@ -52,28 +52,33 @@ pub(super) struct TestArgs {
 
 /// Sends the subcommand's request and prints the response.
 pub(super) async fn run(path: &Path, verb: &RoutesVerb, json: bool) -> Result<ExitCode, String> {
-    let told = match verb {
+    let result = match verb {
         RoutesVerb::List(args) => {
-            let listed = ask(path, Method::GET, &page(args), None, None).await?.told()?;
-            let text = if json { ended(&listed.to_string()) } else { list(&listed) };
+            let listed =
+                request_json(path, Method::GET, &page(args), None, None).await?.into_json()?;
+            let text = if json { with_newline(&listed.to_string()) } else { list(&listed) };
             return Ok(print(&text));
         }
-        RoutesVerb::Get { id } => ask(path, Method::GET, &of(id), None, None).await?.told()?,
+        RoutesVerb::Get { id } => {
+            request_json(path, Method::GET, &of(id), None, None).await?.into_json()?
+        }
         RoutesVerb::Put(PutArgs { id, file }) => {
             let route = Value::Object(read(file)?);
-            ask(path, Method::PUT, &of(id), None, Some(&route)).await?.told()?
+            request_json(path, Method::PUT, &of(id), None, Some(&route)).await?.into_json()?
         }
         RoutesVerb::Delete { id } => {
-            ask(path, Method::DELETE, &of(id), None, None).await?.told()?;
+            request_json(path, Method::DELETE, &of(id), None, None).await?.into_json()?;
             json!({"deleted": id})
         }
-        RoutesVerb::Test(TestArgs { method, path: asked, ip }) => {
-            let question = json!({"method": method, "path": asked, "ip": ip});
-            ask(path, Method::POST, "/admin/routes/test", None, Some(&question)).await?.told()?
+        RoutesVerb::Test(TestArgs { method, path: tested_path, ip }) => {
+            let question = json!({"method": method, "path": tested_path, "ip": ip});
+            request_json(path, Method::POST, "/admin/routes/test", None, Some(&question))
+                .await?
+                .into_json()?
         }
     };
-    let printed = print(&shown(&told, json));
-    let is_denied = told.get("decision").and_then(Value::as_str) == Some("deny");
+    let printed = print(&render_value(&result, json));
+    let is_denied = result.get("decision").and_then(Value::as_str) == Some("deny");
     Ok(if is_denied { ExitCode::FAILURE } else { printed })
 }
 

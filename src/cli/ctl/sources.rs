@@ -11,11 +11,11 @@ use hyper::header::{CONTENT_TYPE, HOST, IF_MATCH};
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
-use super::super::http::{ask_with, whole};
+use super::super::http::{read_body, send_request};
 use super::super::{complain, print};
 use super::call::{LIMIT, in_path, of_tenant};
 use super::render::Shape;
-use super::{ended, render, socket, table};
+use super::{render, socket, table, with_newline};
 use crate::config;
 
 /// The most bytes read from a definition file. No valid source is larger.
@@ -71,21 +71,23 @@ pub(super) struct DeleteArgs {
 pub(super) async fn run(path: &Path, verb: &SourcesVerb, json: bool) -> Result<ExitCode, String> {
     match verb {
         SourcesVerb::List { tenant } => {
-            let listed = ask(path, Method::GET, &of(tenant), None, None).await?.told()?;
-            let text = if json { ended(&listed.to_string()) } else { list(&listed) };
+            let listed =
+                request_json(path, Method::GET, &of(tenant), None, None).await?.into_json()?;
+            let text = if json { with_newline(&listed.to_string()) } else { list(&listed) };
             Ok(print(&text))
         }
         SourcesVerb::Get(source) => {
-            let found = ask(path, Method::GET, &source.path(), None, None).await?.told()?;
-            Ok(print(&shown(&found, json)))
+            let found =
+                request_json(path, Method::GET, &source.path(), None, None).await?.into_json()?;
+            Ok(print(&render_value(&found, json)))
         }
         SourcesVerb::Put(args) => put(path, args, json).await,
         SourcesVerb::Delete(DeleteArgs { source, dead_letter, revision }) => {
             let query = if *dead_letter { "?deliveries=dead_letter" } else { "" };
             let target = format!("{}{query}", source.path());
-            ask(path, Method::DELETE, &target, *revision, None).await?.told()?;
+            request_json(path, Method::DELETE, &target, *revision, None).await?.into_json()?;
             let gone = json!({"deleted": format!("{}.{}", source.tenant, source.name)});
-            Ok(print(&shown(&gone, json)))
+            Ok(print(&render_value(&gone, json)))
         }
     }
 }
@@ -94,15 +96,17 @@ async fn put(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, String
     let PutArgs { source, file, revision } = args;
     let spec = read(file)?;
     let body = Value::Object(spec.clone());
-    let replaced = ask(path, Method::PUT, &source.path(), *revision, Some(&body)).await?;
+    let replaced = request_json(path, Method::PUT, &source.path(), *revision, Some(&body)).await?;
     let is_new = replaced.status == StatusCode::NOT_FOUND && revision.is_none();
     let mut stored = if is_new {
         let mut spec = spec;
         spec.insert("name".to_owned(), json!(source.name));
         let body = Value::Object(spec);
-        ask(path, Method::POST, &of(&source.tenant), None, Some(&body)).await?.told()?
+        request_json(path, Method::POST, &of(&source.tenant), None, Some(&body))
+            .await?
+            .into_json()?
     } else {
-        replaced.told()?
+        replaced.into_json()?
     };
     if let (false, Some(fields)) = (json, stored.as_object_mut())
         && let Some(Value::Array(warnings)) = fields.shift_remove("warnings")
@@ -111,7 +115,7 @@ async fn put(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, String
             complain(format_args!("warning: {warning}"));
         }
     }
-    Ok(print(&shown(&stored, json)))
+    Ok(print(&render_value(&stored, json)))
 }
 
 impl SourceArgs {
@@ -124,25 +128,25 @@ fn of(tenant: &str) -> String {
     format!("{}/sources", of_tenant(tenant))
 }
 
-pub(super) struct Answer {
+pub(super) struct JsonResponse {
     status: StatusCode,
     body: Value,
 }
 
-impl Answer {
-    pub(super) fn told(self) -> Result<Value, String> {
+impl JsonResponse {
+    pub(super) fn into_json(self) -> Result<Value, String> {
         let Self { status, body } = self;
         if status.is_success() { Ok(body) } else { Err(render::refusal(status, &body)) }
     }
 }
 
-pub(super) async fn ask(
+pub(super) async fn request_json(
     path: &Path,
     method: Method,
     target: &str,
     revision: Option<u64>,
     body: Option<&Value>,
-) -> Result<Answer, String> {
+) -> Result<JsonResponse, String> {
     let connection = socket::connect(path).await?;
     let mut request = Request::builder().method(method).uri(target).header(HOST, "localhost");
     if let Some(revision) = revision {
@@ -155,9 +159,10 @@ pub(super) async fn ask(
         None => request.body(Full::default()),
     };
     let request = request.map_err(|error| error.to_string())?;
-    let answer = ask_with(connection, request, LIMIT).await.map_err(|error| error.to_string())?;
-    let (status, body) = whole(answer).await.map_err(|error| error.to_string())?;
-    Ok(Answer { status, body: serde_json::from_slice(&body).unwrap_or_default() })
+    let answer =
+        send_request(connection, request, LIMIT).await.map_err(|error| error.to_string())?;
+    let (status, body) = read_body(answer).await.map_err(|error| error.to_string())?;
+    Ok(JsonResponse { status, body: serde_json::from_slice(&body).unwrap_or_default() })
 }
 
 pub(super) fn read(file: &Path) -> Result<Map<String, Value>, String> {
@@ -173,8 +178,8 @@ pub(super) fn read(file: &Path) -> Result<Map<String, Value>, String> {
     config::source_of(&text).map_err(|error| named(&error))
 }
 
-pub(super) fn shown(value: &Value, json: bool) -> String {
-    if json { ended(&value.to_string()) } else { render::answer(Shape::Facts, value) }
+pub(super) fn render_value(value: &Value, json: bool) -> String {
+    if json { with_newline(&value.to_string()) } else { render::answer(Shape::Facts, value) }
 }
 
 /// Formats the sources as a table of their main fields.

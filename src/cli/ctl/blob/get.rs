@@ -14,10 +14,10 @@ use hyper::Method;
 use serde_json::Value;
 
 use super::progress::Progress;
-use super::{Failed, GetArgs, ObjectArgs, asked, bytes, show, stat};
+use super::{Failure, GetArgs, ObjectArgs, bytes, send_checked, show, stat};
 use crate::front::api::blob::RANGE_MAX_BYTES;
 
-pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitCode, Failed> {
+pub(super) async fn run(path: &Path, args: &GetArgs, json: bool) -> Result<ExitCode, Failure> {
     let (found, version) = stat(path, &args.object).await?;
     let size = found.get("bytes").and_then(Value::as_u64);
     let size = size.ok_or_else(|| "the node did not report the object's size".to_owned())?;
@@ -43,7 +43,7 @@ async fn copy(
     version: Option<String>,
     to: &mut Destination,
     progress: &Progress,
-) -> Result<(), Failed> {
+) -> Result<(), Failure> {
     if size <= RANGE_MAX_BYTES {
         let whole = read(path, &object.path_and_query([])).await?;
         progress.add(whole.len());
@@ -68,8 +68,8 @@ async fn copy(
     Ok(())
 }
 
-async fn read(path: &Path, target: &str) -> Result<Bytes, Failed> {
-    bytes(asked(path, Method::GET, target).await?).await
+async fn read(path: &Path, target: &str) -> Result<Bytes, Failure> {
+    bytes(send_checked(path, Method::GET, target).await?).await
 }
 
 /// The destination of a download.
@@ -84,7 +84,7 @@ enum Destination {
 }
 
 impl Destination {
-    fn open(path: &Path) -> Result<Self, Failed> {
+    fn open(path: &Path) -> Result<Self, Failure> {
         if path == Path::new("-") {
             return Ok(Self::Stdout);
         }
@@ -99,7 +99,7 @@ impl Destination {
         matches!(self, Self::Stdout)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failed> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let written = match self {
             Self::Stdout => io::stdout().lock().write_all(bytes),
             Self::File { file, .. } => file.write_all(bytes),
@@ -107,7 +107,7 @@ impl Destination {
         Ok(written.map_err(|error| self.named(&error))?)
     }
 
-    fn keep(&mut self) -> Result<(), Failed> {
+    fn keep(&mut self) -> Result<(), Failure> {
         let kept = match self {
             Self::Stdout => io::stdout().lock().flush(),
             Self::File { file, part, path } => {

@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use super::super::call::with_query;
 use super::super::render;
-use super::{Failed, LsArgs, asked};
+use super::{Failure, LsArgs, send_checked};
 
-pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCode, Failed> {
+pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCode, Failure> {
     let (store, prefix) = (args.of.store.clone(), args.prefix.clone());
     let target = with_query("/v1/blob/list", [("store", Some(store)), ("prefix", Some(prefix))]);
-    let mut body = asked(path, Method::GET, &target).await?.into_body();
-    let mut lines = Lines { json, is_whole: false };
+    let mut body = send_checked(path, Method::GET, &target).await?.into_body();
+    let mut lines = Lines { json, is_complete: false };
     let mut rest: Vec<u8> = Vec::new();
     if !json && !put("       BYTES  KEY\n") {
         return Ok(ExitCode::FAILURE);
@@ -26,13 +26,13 @@ pub(super) async fn run(path: &Path, args: &LsArgs, json: bool) -> Result<ExitCo
         let Ok(data) = frame.into_data() else { continue };
         rest.extend_from_slice(&data);
         let end = rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let whole: Vec<u8> = rest.drain(..end).collect();
-        if !put(&lines.shown(&String::from_utf8_lossy(&whole))) {
+        let complete: Vec<u8> = rest.drain(..end).collect();
+        if !put(&lines.format_lines(&String::from_utf8_lossy(&complete))) {
             // A closed pipe fails without a message.
             return Ok(ExitCode::FAILURE);
         }
     }
-    if lines.is_whole {
+    if lines.is_complete {
         Ok(ExitCode::SUCCESS)
     } else {
         Err("the listing was interrupted".to_owned().into())
@@ -46,20 +46,20 @@ fn put(text: &str) -> bool {
 struct Lines {
     json: bool,
     /// Whether the end marker has arrived.
-    is_whole: bool,
+    is_complete: bool,
 }
 
 impl Lines {
     /// Formats complete lines of the node's listing for output.
-    fn shown(&mut self, lines: &str) -> String {
+    fn format_lines(&mut self, lines: &str) -> String {
         let mut shown = String::new();
         for line in lines.lines() {
             let value: Value = serde_json::from_str(line).unwrap_or_default();
             let bytes = value.get("bytes").and_then(Value::as_u64).unwrap_or(0);
-            self.is_whole = value.get("end") == Some(&Value::Bool(true));
+            self.is_complete = value.get("end") == Some(&Value::Bool(true));
             let line = if self.json {
                 format!("{line}\n")
-            } else if self.is_whole {
+            } else if self.is_complete {
                 let objects = value.get("objects").and_then(Value::as_u64).unwrap_or(0);
                 format!("objects: {objects}, bytes: {bytes}\n")
             } else {

@@ -18,10 +18,10 @@ use hyper::body::Incoming;
 use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
-use super::super::http::{ask, whole};
+use super::super::http::{read_body, send_empty};
 use super::super::{complain, print};
 use super::call::with_query;
-use super::{ended, render, socket, sources};
+use super::{render, socket, sources, with_newline};
 use crate::front::api::blob::VERSION_HEADER;
 
 /// The timeout for the start of a response. It is long because the node enforces the store's configured deadline.
@@ -43,7 +43,7 @@ pub(super) const EXITS: [(&str, u8); 11] = [
 ];
 
 /// The exit code if the node rejects the request as invalid. It is the same as for invalid arguments.
-const EXIT_NONSENSE: u8 = 2;
+const EXIT_INVALID_REQUEST: u8 = 2;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BlobVerb {
@@ -103,30 +103,30 @@ pub(super) struct GetArgs {
 }
 
 /// The reason that a subcommand failed.
-enum Failed {
+enum Failure {
     /// An error response from the node, which may carry an object store error.
-    Refused(StatusCode, Value),
+    ErrorResponse(StatusCode, Value),
     /// Any other failure.
-    Broken(String),
+    Other(String),
 }
 
-impl From<String> for Failed {
+impl From<String> for Failure {
     fn from(why: String) -> Self {
-        Self::Broken(why)
+        Self::Other(why)
     }
 }
 
-impl Failed {
+impl Failure {
     /// Prints the error and returns the exit code.
-    fn told(self, json: bool) -> ExitCode {
+    fn report(self, json: bool) -> ExitCode {
         match self {
-            Self::Broken(why) => {
+            Self::Other(why) => {
                 complain(why);
                 ExitCode::FAILURE
             }
-            Self::Refused(status, answer) => {
+            Self::ErrorResponse(status, answer) => {
                 if json {
-                    print(&ended(&answer.to_string()));
+                    print(&with_newline(&answer.to_string()));
                 } else {
                     complain(refusal(status, &answer));
                 }
@@ -142,8 +142,8 @@ fn refusal(status: StatusCode, answer: &Value) -> String {
     let (Some(error), Some(advice)) = (text("error"), text("advice")) else {
         return render::refusal(status, answer);
     };
-    let said = text("message").map(|message| format!(": {message}")).unwrap_or_default();
-    format!("{error}{said}\n{advice}")
+    let message = text("message").map(|message| format!(": {message}")).unwrap_or_default();
+    format!("{error}{message}\n{advice}")
 }
 
 fn exit_of(status: StatusCode, answer: &Value) -> ExitCode {
@@ -151,7 +151,7 @@ fn exit_of(status: StatusCode, answer: &Value) -> ExitCode {
     let known = EXITS.iter().find(|(word, _)| *word == error && answer.get("advice").is_some());
     match known {
         Some((_, code)) => ExitCode::from(*code),
-        None if status == StatusCode::BAD_REQUEST => ExitCode::from(EXIT_NONSENSE),
+        None if status == StatusCode::BAD_REQUEST => ExitCode::from(EXIT_INVALID_REQUEST),
         None => ExitCode::FAILURE,
     }
 }
@@ -162,20 +162,20 @@ pub(super) async fn run(path: &Path, verb: &BlobVerb, json: bool) -> Result<Exit
         BlobVerb::Ls(args) => list::run(path, args, json).await,
         BlobVerb::Put(args) => put::run(path, args, json).await,
         BlobVerb::Get(args) => get::run(path, args, json).await,
-        BlobVerb::Stat(object) => stat(path, object).await.map(|(told, _)| show(&told, json)),
+        BlobVerb::Stat(object) => stat(path, object).await.map(|(value, _)| show(&value, json)),
         BlobVerb::Rm(object) => {
-            let removed = asked(path, Method::DELETE, &object.path_and_query([])).await;
+            let removed = send_checked(path, Method::DELETE, &object.path_and_query([])).await;
             match removed {
-                Ok(answer) => told(answer).await.map(|told| show(&told, json)),
+                Ok(answer) => read_json(answer).await.map(|value| show(&value, json)),
                 Err(why) => Err(why),
             }
         }
     };
-    Ok(done.unwrap_or_else(|failed| failed.told(json)))
+    Ok(done.unwrap_or_else(|failed| failed.report(json)))
 }
 
-fn show(told: &Value, json: bool) -> ExitCode {
-    print(&sources::shown(told, json))
+fn show(value: &Value, json: bool) -> ExitCode {
+    print(&sources::render_value(value, json))
 }
 
 impl ObjectArgs {
@@ -194,38 +194,42 @@ impl ObjectArgs {
 }
 
 /// Returns the object's description and, if the store reports one, its version.
-async fn stat(path: &Path, object: &ObjectArgs) -> Result<(Value, Option<String>), Failed> {
+async fn stat(path: &Path, object: &ObjectArgs) -> Result<(Value, Option<String>), Failure> {
     let (store, key) = (object.of.store.clone(), object.key.clone());
     let target = with_query("/v1/blob/stat", [("store", Some(store)), ("key", Some(key))]);
-    let answer = asked(path, Method::GET, &target).await?;
+    let answer = send_checked(path, Method::GET, &target).await?;
     let version = answer.headers().get(VERSION_HEADER).and_then(|version| version.to_str().ok());
     let version = version.map(str::to_owned);
-    Ok((told(answer).await?, version))
+    Ok((read_json(answer).await?, version))
 }
 
 /// Sends a request and returns the response if it is a success.
-async fn asked(path: &Path, method: Method, target: &str) -> Result<Response<Incoming>, Failed> {
+async fn send_checked(
+    path: &Path,
+    method: Method,
+    target: &str,
+) -> Result<Response<Incoming>, Failure> {
     let connection = socket::connect(path).await?;
-    let answer = ask(connection, method, target, LIMIT).await;
-    granted(answer.map_err(|error| error.to_string())?).await
+    let answer = send_empty(connection, method, target, LIMIT).await;
+    check_status(answer.map_err(|error| error.to_string())?).await
 }
 
-async fn granted(answer: Response<Incoming>) -> Result<Response<Incoming>, Failed> {
+async fn check_status(answer: Response<Incoming>) -> Result<Response<Incoming>, Failure> {
     if answer.status().is_success() {
         return Ok(answer);
     }
-    let (status, body) = whole(answer).await.map_err(|error| error.to_string())?;
-    let told = serde_json::from_slice(&body).unwrap_or_else(|_| json!({}));
-    Err(Failed::Refused(status, told))
+    let (status, body) = read_body(answer).await.map_err(|error| error.to_string())?;
+    let value = serde_json::from_slice(&body).unwrap_or_else(|_| json!({}));
+    Err(Failure::ErrorResponse(status, value))
 }
 
-async fn bytes(answer: Response<Incoming>) -> Result<Bytes, Failed> {
-    Ok(whole(answer).await.map_err(|error| error.to_string())?.1)
+async fn bytes(answer: Response<Incoming>) -> Result<Bytes, Failure> {
+    Ok(read_body(answer).await.map_err(|error| error.to_string())?.1)
 }
 
-async fn told(answer: Response<Incoming>) -> Result<Value, Failed> {
+async fn read_json(answer: Response<Incoming>) -> Result<Value, Failure> {
     let body = bytes(answer).await?;
-    serde_json::from_slice(&body).map_err(|error| Failed::Broken(error.to_string()))
+    serde_json::from_slice(&body).map_err(|error| Failure::Other(error.to_string()))
 }
 
 #[cfg(test)]

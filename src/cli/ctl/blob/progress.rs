@@ -4,8 +4,8 @@ use std::io::{IsTerminal, stderr};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-const KNOWN: &str = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
-const UNKNOWN: &str = "{msg} {spinner} {bytes} {bytes_per_sec}";
+const BAR_TEMPLATE: &str = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
+const SPINNER_TEMPLATE: &str = "{msg} {spinner} {bytes} {bytes_per_sec}";
 
 /// Draws on standard error, and disappears when dropped.
 #[derive(Clone)]
@@ -21,7 +21,7 @@ impl Progress {
         let target =
             if is_terminal { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let bar = ProgressBar::with_draw_target(bytes, target).with_message(what);
-        let template = if bytes.is_some() { KNOWN } else { UNKNOWN };
+        let template = if bytes.is_some() { BAR_TEMPLATE } else { SPINNER_TEMPLATE };
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style);
         }
@@ -33,7 +33,7 @@ impl Progress {
     }
 
     /// Changes the label, for example when the upload is sent and the node is still storing it.
-    pub(super) fn say(&self, what: &'static str) {
+    pub(super) fn set_label(&self, what: &'static str) {
         self.0.set_message(what);
     }
 
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn a_bar_counts_and_is_drawn_for_a_terminal_alone() {
-        for template in [KNOWN, UNKNOWN] {
+        for template in [BAR_TEMPLATE, SPINNER_TEMPLATE] {
             assert!(ProgressStyle::with_template(template).is_ok(), "{template}");
         }
         let Progress(bar) = Progress::on(false, "reading", Some(10));

@@ -14,17 +14,17 @@ use hyper::{Method, Request};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::super::super::http::ask_with;
+use super::super::super::http::send_request;
 use super::super::socket;
 use super::progress::Progress;
-use super::{Failed, LIMIT, PutArgs, granted, show, told};
+use super::{Failure, LIMIT, PutArgs, check_status, read_json, show};
 
 /// The size of each read from the file.
 const CHUNK_BYTES: usize = 256 << 10;
 
 type Source = Box<dyn AsyncRead + Unpin + Send>;
 
-pub(super) async fn run(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, Failed> {
+pub(super) async fn run(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, Failure> {
     let (source, bytes) = open(&args.file).await?;
     let target = args.object.path_and_query([("if_absent", Some(args.if_absent.to_string()))]);
     let mut request = Request::builder().method(Method::PUT).uri(target).header(HOST, "localhost");
@@ -32,17 +32,17 @@ pub(super) async fn run(path: &Path, args: &PutArgs, json: bool) -> Result<ExitC
         request = request.header(CONTENT_LENGTH, bytes);
     }
     let progress = Progress::of("writing", bytes);
-    let body = sent(source, bytes, progress.clone());
+    let body = request_body(source, bytes, progress.clone());
     let request = request.body(body).map_err(|error| error.to_string())?;
     let connection = socket::connect(path).await?;
-    let answer = ask_with(connection, request, LIMIT).await;
+    let answer = send_request(connection, request, LIMIT).await;
     progress.done();
-    let answer = granted(answer.map_err(|error| error.to_string())?).await?;
-    Ok(show(&told(answer).await?, json))
+    let answer = check_status(answer.map_err(|error| error.to_string())?).await?;
+    Ok(show(&read_json(answer).await?, json))
 }
 
 /// Opens the input and returns it with its size, if known.
-async fn open(file: &Path) -> Result<(Source, Option<u64>), Failed> {
+async fn open(file: &Path) -> Result<(Source, Option<u64>), Failure> {
     if file == Path::new("-") {
         let input = io::stdin().as_fd().try_clone_to_owned();
         let input = input.map_err(|error| format!("standard input: {error}"))?;
@@ -60,7 +60,7 @@ async fn open(file: &Path) -> Result<(Source, Option<u64>), Failed> {
 
 /// Builds the request body. It stops at the declared length, so a file that grows during the upload is sent at its
 /// original size.
-fn sent(
+fn request_body(
     source: Source,
     bytes: Option<u64>,
     progress: Progress,
@@ -73,7 +73,7 @@ fn sent(
             chunk.truncate(read);
             progress.add(read);
             if read == 0 || source.limit() == 0 {
-                progress.say("storing");
+                progress.set_label("storing");
             }
             let frame = Frame::data(Bytes::from(chunk));
             Ok((read > 0).then_some((frame, (source, progress))))
