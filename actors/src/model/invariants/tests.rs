@@ -552,9 +552,9 @@ fn rows_belong_to_a_known_tenant() {
 }
 
 #[test]
-fn a_violation_says_what_is_wrong() {
+fn a_violation_describes_the_problem() {
     let size = Violation::Size { seq: Seq(7), of: SizeOf::Waiting(2), says: 1, stored: 9 };
-    assert_eq!(size.to_string(), "hook 7 has 9 bytes, and the index of its row 2 says 1");
+    assert_eq!(size.to_string(), "hook 7 has 9 bytes, but the index of its row 2 records 1");
     let unreadable = Violation::Unreadable { cf: Cf::Index, key: vec![0x44, 1] };
-    assert_eq!(unreadable.to_string(), "index holds a row that cannot be read, under [44, 01]");
+    assert_eq!(unreadable.to_string(), "column family index has an unreadable row at key [44, 01]");
 }
