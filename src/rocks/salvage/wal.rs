@@ -312,7 +312,7 @@ fn spans_one_record(file: &impl ReadAt, bytes: &Range<u64>) -> bool {
         match (is_first, kind) {
             // A full record or a last fragment. Only the padding of its block may follow.
             (true, 1) | (false, 4) => return (end..end + header).contains(&bytes.end),
-            (true, 2) | (false, 3) if end % block == 0 => at = end,
+            (true, 2) | (false, 3) if end.is_multiple_of(block) => at = end,
             _other => return false,
         }
     }
