@@ -19,7 +19,6 @@ use sha2::{Digest, Sha256};
 
 pub(crate) const NAME: &str = "SEAL";
 const TEMPORARY: &str = "SEAL.tmp";
-const FORMAT: &str = "ankusa-seal 1";
 
 /// Read limit, larger than any valid seal.
 const MAX_BYTES: u64 = 1 << 20;
@@ -80,8 +79,10 @@ impl Seal {
     /// Serializes the seal. The last line is the SHA-256 of the preceding lines.
     pub(crate) fn encode(&self) -> String {
         let Self { manifest, manifest_bytes, manifest_sha256, next_seq, state } = self;
+        // Version 2 added the `Opening` state. The other states keep version 1, which older releases read.
+        let version = if matches!(state, State::Opening { .. }) { 2 } else { 1 };
         let mut text = format!(
-            "{FORMAT}\nmanifest {manifest}\nmanifest_bytes {manifest_bytes}\nmanifest_sha256 {manifest_sha256}\n\
+            "ankusa-seal {version}\nmanifest {manifest}\nmanifest_bytes {manifest_bytes}\nmanifest_sha256 {manifest_sha256}\n\
              next_seq {next_seq}\n"
         );
         // Writing to a string cannot fail.
@@ -110,7 +111,8 @@ impl Seal {
         let mut lines = text.lines().map(|line| line.split_once(' ').unwrap_or((line, "")));
         let mut value =
             |name: &str| lines.next().filter(|(got, _)| *got == name).map(|line| line.1);
-        (value("ankusa-seal")? == "1").then_some(())?;
+        // `decode` checks the version, by encoding the result again.
+        value("ankusa-seal")?;
         let manifest = value("manifest")?.to_owned();
         let manifest_bytes = value("manifest_bytes")?.parse().ok()?;
         let manifest_sha256 = value("manifest_sha256")?.to_owned();
