@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, ctl, print};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
 use crate::config::{Config, LogLevel};
 use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
 use crate::node::restore::{self, RestoreError, Restored};
@@ -109,7 +109,7 @@ fn with_session(
         config.log.level = LogLevel::Warning;
     }
     telemetry::logs::start(&config.log);
-    let result = converse(async {
+    let result = run_to_completion(async {
         let world = host::world(Arc::new(NoEvents));
         let cpu: Arc<dyn Cpu> =
             Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
@@ -117,7 +117,7 @@ fn with_session(
         work(&Session { config, targets, progress: watch::Sender::default() }).await
     });
     result.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|why| {
-        complain(why);
+        print_error(why);
         ExitCode::FAILURE
     })
 }
@@ -208,7 +208,7 @@ impl Session {
         if let Err(error) = std::fs::remove_dir_all(&path)
             && path.exists()
         {
-            complain(format_args!("cannot remove {}: {error}", path.display()));
+            print_error(format_args!("cannot remove {}: {error}", path.display()));
         }
         let (mut report, recount) = rehearsed?;
         report["rows"] = json!(recount.counted.rows);
@@ -253,7 +253,11 @@ pub(super) fn show_verification(report: &Value, json: bool) -> ExitCode {
 
 fn fail_on<'a>(errors: impl IntoIterator<Item = &'a Value>, otherwise: ExitCode) -> ExitCode {
     errors.into_iter().fold(otherwise, |_, error| {
-        complain(format_args!("{}: {}", ctl::cell(&error["target"]), ctl::cell(&error["message"])));
+        print_error(format_args!(
+            "{}: {}",
+            ctl::cell(&error["target"]),
+            ctl::cell(&error["message"])
+        ));
         ExitCode::FAILURE
     })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ankusa_actors::ports::{BlobError, MultipartConditions};
 use tokio::time::Instant;
 
-use super::{ConfigFile, complain, converse, print};
+use super::{ConfigFile, print, print_error, run_to_completion};
 use crate::blob::advice::what_to_do;
 use crate::blob::probe::{Finding, Report, Verdict, multipart_warning, probe, probe_key};
 use crate::config::Config;
@@ -24,15 +24,15 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
-    match converse(check(&config)) {
+    match run_to_completion(check(&config)) {
         Ok(Ok(true)) => ExitCode::SUCCESS,
         Ok(Ok(false)) => ExitCode::FAILURE,
         Ok(Err(why)) => {
-            complain(why);
+            print_error(why);
             ExitCode::FAILURE
         }
         Err(error) => {
-            complain(error);
+            print_error(error);
             ExitCode::FAILURE
         }
     }

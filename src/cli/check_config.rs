@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::{ConfigFile, complain, print};
+use super::{ConfigFile, print, print_error};
 use crate::config::{Config, Environment, Role, WalType};
 use crate::node::sink_history;
 
@@ -11,7 +11,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Ok(config) => {
             let of_stores = config.store_warnings(&Environment::of_the_process());
             for warning in warnings(&config).into_iter().chain(of_stores) {
-                complain(format_args!("warning: {warning}"));
+                print_error(format_args!("warning: {warning}"));
             }
             print(&format!("config OK: {}\n", summary(&config)))
         }

@@ -8,7 +8,7 @@ use hyper::{Method, StatusCode};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::http::{RequestError, send_empty};
-use super::{ConfigFile, complain, converse};
+use super::{ConfigFile, print_error, run_to_completion};
 use crate::config::{Config, Role};
 
 /// Shorter than the three-second timeout of the container image's health check.
@@ -19,18 +19,18 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Ok(config) => config,
         Err(code) => return code,
     };
-    let status = match converse(ready(&config)) {
+    let status = match run_to_completion(ready(&config)) {
         Ok(status) => status,
         Err(error) => Err(RequestError::Broken(error.to_string())),
     };
     match status {
         Ok(StatusCode::OK) => ExitCode::SUCCESS,
         Ok(status) => {
-            complain(format_args!("not ready: {status}"));
+            print_error(format_args!("not ready: {status}"));
             ExitCode::FAILURE
         }
         Err(error) => {
-            complain(format_args!("not ready: {error}"));
+            print_error(format_args!("not ready: {error}"));
             ExitCode::FAILURE
         }
     }

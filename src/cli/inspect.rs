@@ -17,7 +17,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::salvage::{self, Output};
-use super::{ConfigFile, complain, ctl};
+use super::{ConfigFile, ctl, print_error};
 use crate::rocks::StoreReader;
 
 #[derive(Debug, Args)]
@@ -166,7 +166,7 @@ impl<W: Write> Inspection<'_, W> {
 
     fn fail(&mut self, path: &Path, why: impl std::fmt::Display) {
         self.errors += 1;
-        complain(format_args!("{}: {why}", path.display().to_string().escape_debug()));
+        print_error(format_args!("{}: {why}", path.display().to_string().escape_debug()));
     }
 
     fn check<T>(&mut self, path: &Path, result: Result<T, FormatError>) -> Option<T> {

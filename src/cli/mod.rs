@@ -89,7 +89,7 @@ impl ConfigFile {
     /// Loads the configuration. On failure, prints every error and returns the exit code.
     fn load(&self) -> Result<Config, ExitCode> {
         Config::load(&self.path, &Environment::of_the_process()).map_err(|errors| {
-            complain(errors);
+            print_error(errors);
             ExitCode::from(EXIT_CONFIG)
         })
     }
@@ -130,13 +130,13 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn complain(what: impl Display) {
+fn print_error(what: impl Display) {
     // A failure to write to standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{what}");
 }
 
 /// Runs a future to completion on a single-threaded runtime.
-fn converse<T>(conversation: impl Future<Output = T>) -> Result<T, io::Error> {
+fn run_to_completion<T>(work: impl Future<Output = T>) -> Result<T, io::Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(conversation))
+    Ok(runtime.block_on(work))
 }

@@ -10,7 +10,7 @@ use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::store::{OfflineError, OfflineRecount, recount_offline};
 use clap::Args;
 
-use super::{ConfigFile, EXIT_WRONG_COUNTERS, complain, converse, ctl, print};
+use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
 use crate::config::Config;
 use crate::node;
 use crate::rocks::RocksEngine;
@@ -43,7 +43,7 @@ pub(super) fn run(args: &RecountArgs) -> ExitCode {
             if report.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) }
         }
         Err(why) => {
-            complain(why);
+            print_error(why);
             ExitCode::FAILURE
         }
     }
@@ -56,7 +56,8 @@ fn count(config: &Config, repair: bool) -> Result<OfflineRecount, String> {
         return Err(format!("there is no store at {}", store.display()));
     }
     let engine = RocksEngine::new(&store, node::rocks_options(config));
-    let counted = converse(recount_offline(&engine, repair)).map_err(|error| error.to_string())?;
+    let counted =
+        run_to_completion(recount_offline(&engine, repair)).map_err(|error| error.to_string())?;
     counted.map_err(|error| describe_error(&error, &store))
 }
 

@@ -10,7 +10,7 @@ use ankusa_actors::model::ids::{HookId, Seq};
 use clap::Args;
 use serde_json::json;
 
-use super::{ConfigFile, complain, print};
+use super::{ConfigFile, print, print_error};
 use crate::node;
 use crate::rocks::{HookState, RocksOptions, SalvageReport, StoreReader};
 
@@ -45,7 +45,7 @@ pub(super) fn run(args: &SalvageArgs) -> ExitCode {
     let report = match salvaged {
         Ok(report) => report,
         Err(error) => {
-            complain(format_args!("cannot salvage {}: {error}", store.display()));
+            print_error(format_args!("cannot salvage {}: {error}", store.display()));
             return ExitCode::FAILURE;
         }
     };
@@ -78,7 +78,7 @@ pub(super) fn inspect(store: &Path, output: Output) -> ExitCode {
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             if error.kind() != io::ErrorKind::BrokenPipe {
-                complain(format_args!("cannot inspect {}: {error}", store.display()));
+                print_error(format_args!("cannot inspect {}: {error}", store.display()));
             }
             ExitCode::FAILURE
         }
@@ -112,12 +112,12 @@ fn list(store: &Path, output: Output, out: &mut impl Write) -> io::Result<bool> 
     out.flush()?;
     match output {
         Output::Hook(id) | Output::Body(id) if !found => {
-            complain(format_args!("{}: no readable hook {id}", store.display()));
+            print_error(format_args!("{}: no readable hook {id}", store.display()));
             Ok(false)
         }
         Output::Hook(_) | Output::Body(_) => Ok(true),
         Output::Json if !report.damage.is_empty() => {
-            complain(summary(&report).trim_end());
+            print_error(summary(&report).trim_end());
             Ok(false)
         }
         Output::Json | Output::Table => Ok(report.damage.is_empty()),

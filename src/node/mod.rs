@@ -67,7 +67,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let (stop, stop_asked) = watch::channel(false);
+    let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);
     let mut booting = pin!(assembly::start(&config, cpu, Arc::new(stop.clone()), &found_unsafe));
@@ -75,7 +75,7 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
     let booted = loop {
         tokio::select! {
             biased;
-            () = signals.asked() => {
+            () = signals.received() => {
                 if told_to_stop {
                     exit_at_once();
                 }
@@ -102,21 +102,21 @@ async fn run(config: Config, cpu: HostCpu) -> ExitCode {
     if told_to_stop {
         return stop_node(node, signals).await;
     }
-    serve(node, signals, stop_asked, unsafe_found).await
+    serve(node, signals, stop_requested, unsafe_found).await
 }
 
 async fn serve(
     mut node: Node,
     mut signals: Signals,
-    mut stop_asked: watch::Receiver<bool>,
+    mut stop_requested: watch::Receiver<bool>,
     mut unsafe_found: watch::Receiver<probing::Unsafe>,
 ) -> ExitCode {
     let mut code = None;
     tokio::select! {
         biased;
-        () = signals.asked() => info!("shutdown requested by a signal"),
+        () = signals.received() => info!("shutdown requested by a signal"),
         // An error is not a stop request: it means that the senders were dropped with the tree.
-        Ok(_) = stop_asked.wait_for(|asked| *asked) => info!("shutdown requested by ctl"),
+        Ok(_) = stop_requested.wait_for(|received| *received) => info!("shutdown requested by ctl"),
         Ok(why) = unsafe_found.wait_for(Option::is_some) => {
             error!("stopping: {}", why.as_deref().unwrap_or_default());
             code = Some(ExitCode::FAILURE);
@@ -134,7 +134,7 @@ async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
     let limit = node.stop_limit();
     tokio::select! {
         biased;
-        () = signals.asked() => exit_at_once(),
+        () = signals.received() => exit_at_once(),
         stopped = node.stop(limit) => {
             if stopped {
                 info!("stopped");
@@ -206,7 +206,7 @@ impl Signals {
         })
     }
 
-    async fn asked(&mut self) {
+    async fn received(&mut self) {
         tokio::select! {
             biased;
             _ = self.terminate.recv() => {}

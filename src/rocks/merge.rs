@@ -11,14 +11,14 @@ pub(super) fn install(options: &mut Options) {
 
 /// Never returns `None`, because a failed merge makes its key unreadable.
 fn full(key: &[u8], existing: Option<&[u8]>, operands: &MergeOperands) -> Option<Vec<u8>> {
-    Some(told(key, counters::fold(existing, operands)))
+    Some(log_unreadable(key, counters::fold(existing, operands)))
 }
 
 fn partial(key: &[u8], _existing: Option<&[u8]>, operands: &MergeOperands) -> Option<Vec<u8>> {
-    Some(told(key, counters::fold_operands(operands)))
+    Some(log_unreadable(key, counters::fold_operands(operands)))
 }
 
-fn told(key: &[u8], Folded { bytes, unreadable }: Folded) -> Vec<u8> {
+fn log_unreadable(key: &[u8], Folded { bytes, unreadable }: Folded) -> Vec<u8> {
     if unreadable > 0 {
         warn!(?key, unreadable, "corrupt counter value; treating it as 0");
     }

@@ -56,7 +56,7 @@ pub enum DispatchError {
 #[derive(Clone)]
 pub struct DispatchHandle {
     slot: Slot<DispatchMsg>,
-    pub(super) bell: Doorbell<DispatchMsg>,
+    pub(super) wakeup: Doorbell<DispatchMsg>,
     pub(super) synced: broadcast::Sender<Arc<Synced>>,
     pub(super) snapshot: Arc<watch::Sender<DispatchSnapshot>>,
     pub(super) tenants: Arc<watch::Sender<TenantsInflight>>,
@@ -66,7 +66,7 @@ impl Default for DispatchHandle {
     fn default() -> Self {
         let slot = Slot::default();
         Self {
-            bell: Doorbell::new(&slot, || DispatchMsg::Wake),
+            wakeup: Doorbell::new(&slot, || DispatchMsg::Wake),
             slot,
             synced: broadcast::Sender::new(MAX_SYNCED),
             snapshot: Arc::new(watch::channel(DispatchSnapshot::default()).0),
@@ -82,7 +82,7 @@ impl DispatchHandle {
 
     /// Signals that there may be rows to claim. Sends nothing if a wake-up is already pending or dispatch is not running.
     pub fn wake(&self) {
-        self.bell.ring();
+        self.wakeup.ring();
     }
 
     /// Queues the Syncer's message and wakes dispatch. Never waits; without a running dispatch the message is dropped.

@@ -126,7 +126,7 @@ impl Actor for Dispatch {
         myself: ActorRef<DispatchMsg>,
         args: DispatchArgs,
     ) -> Result<DispatchState, ActorProcessingErr> {
-        args.handle.bell.answered();
+        args.handle.wakeup.answered();
         // Start even if the store is closed: the first turn waits for it.
         myself.cast(DispatchMsg::Timer)?;
         Ok(DispatchState::new(args, myself))

@@ -11,7 +11,7 @@ use hyper::{Method, Response, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde_json::{Map, Value};
 
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::call::{in_path, stream, with_query};
 use super::jobs::{last_line, object, request, show};
 use super::render;
@@ -134,10 +134,10 @@ fn finish(mut report: Map<String, Value>, json: bool) -> ExitCode {
             ["error", "key", "reason", "message"].map(|name| report.shift_remove_entry(name));
         let error: Map<String, Value> = error.into_iter().flatten().collect();
         if !error.is_empty() {
-            complain(render::refusal(StatusCode::OK, &error.into()));
+            print_error(render::refusal(StatusCode::OK, &error.into()));
         }
         if skipped > 0 {
-            complain("some segments are unreadable; `ctl archive verify` lists them");
+            print_error("some segments are unreadable; `ctl archive verify` lists them");
         }
         for object in &bad {
             print(&format!(

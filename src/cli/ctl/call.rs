@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::super::http::{RequestError, read_body, send_request};
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::render::{self, Shape};
 use super::{socket, with_newline};
 
@@ -130,7 +130,7 @@ impl Call {
         let printed = match value.as_ref().filter(|_| !json) {
             Some(value) if is_result => print(&render::answer(self.shape, value)),
             Some(value) => {
-                complain(render::refusal(status, value));
+                print_error(render::refusal(status, value));
                 ExitCode::FAILURE
             }
             None => print(&with_newline(&text)),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::call::Call;
 use super::render::{self, Shape};
 use super::with_newline;
@@ -57,6 +57,6 @@ pub(super) async fn run(
         }
         let so_far: Vec<String> =
             sums.iter().map(|(kind, rows)| format!("{rows} {kind}")).collect();
-        complain(format_args!("{done} so far: {}", so_far.join(", ")));
+        print_error(format_args!("{done} so far: {}", so_far.join(", ")));
     }
 }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::call::{Call, LONG_LIMIT, PageArgs, with_query};
 use super::render::{self, Shape};
 use super::{chunked, with_newline};
@@ -98,10 +98,10 @@ async fn purge(socket: &Path, filter: &DlqFilterArgs, json: bool) -> Result<Exit
         if cursor.is_none() {
             break;
         }
-        complain(format_args!("so far: {deleted} deleted, {unarchived} not archived"));
+        print_error(format_args!("so far: {deleted} deleted, {unarchived} not archived"));
     }
     if unarchived > 0 {
-        complain(format_args!(
+        print_error(format_args!(
             "kept {unarchived} dead letters whose hooks are not archived. Archive them with `ankusa ctl archive flush`, \
              redeliver them with `ankusa ctl dlq replay`, or delete them permanently with `ankusa ctl purge TENANT \
              --state dead`"

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::Value;
 
-use super::{ConfigFile, complain, converse};
+use super::{ConfigFile, print_error, run_to_completion};
 use render::Shape;
 pub(super) use render::cell;
 use verbs::Verb;
@@ -46,18 +46,18 @@ pub(super) fn run(args: &CtlArgs) -> ExitCode {
     let path = match socket::path(args.socket.as_deref(), &args.config.path) {
         Ok(path) => path,
         Err(why) => {
-            complain(why);
+            print_error(why);
             return ExitCode::FAILURE;
         }
     };
-    match converse(args.verb.run(&path, args.json)) {
+    match run_to_completion(args.verb.run(&path, args.json)) {
         Ok(Ok(code)) => code,
         Ok(Err(why)) => {
-            complain(why);
+            print_error(why);
             ExitCode::FAILURE
         }
         Err(error) => {
-            complain(error);
+            print_error(error);
             ExitCode::FAILURE
         }
     }

@@ -12,7 +12,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::super::http::{read_body, send_request};
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::call::{LIMIT, in_path, of_tenant};
 use super::render::Shape;
 use super::{render, socket, table, with_newline};
@@ -112,7 +112,7 @@ async fn put(path: &Path, args: &PutArgs, json: bool) -> Result<ExitCode, String
         && let Some(Value::Array(warnings)) = fields.shift_remove("warnings")
     {
         for warning in warnings.iter().filter_map(Value::as_str) {
-            complain(format_args!("warning: {warning}"));
+            print_error(format_args!("warning: {warning}"));
         }
     }
     Ok(print(&render_value(&stored, json)))

@@ -6,7 +6,7 @@ mod worker;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-use super::{complain, print};
+use super::{print, print_error};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::{node, telemetry};
 
@@ -17,14 +17,14 @@ pub(super) fn run() -> ExitCode {
     let worker = match worker::start() {
         Ok(address) => address,
         Err(error) => {
-            complain(format_args!("cannot start the demo's worker: {error}"));
+            print_error(format_args!("cannot start the demo's worker: {error}"));
             return ExitCode::FAILURE;
         }
     };
     let config = match config(worker, &Environment::of_the_process()) {
         Ok(config) => config,
         Err(errors) => {
-            complain(errors);
+            print_error(errors);
             return ExitCode::from(EXIT_CONFIG);
         }
     };

@@ -171,7 +171,7 @@ impl DispatchState {
     }
 
     pub(super) async fn woken(&mut self) {
-        self.args.handle.bell.answered();
+        self.args.handle.wakeup.answered();
         self.woken = true;
         self.turn().await;
     }

@@ -168,14 +168,14 @@ pub const BLOB_CONTRACT: &[(&str, BlobProperty)] = &[
 pub async fn holds_for(new_trial: impl AsyncFn(&'static str) -> BlobTrial) {
     for (name, property) in BLOB_CONTRACT {
         let trial = new_trial(name).await;
-        say(name);
+        announce(name);
         property(&trial).await;
     }
 }
 
 /// Prints the current property, which the test runner shows if the test fails.
 #[allow(clippy::print_stdout)]
-fn say(name: &str) {
+fn announce(name: &str) {
     println!("contract: {name}");
 }
 

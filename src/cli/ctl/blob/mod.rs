@@ -19,7 +19,7 @@ use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::super::http::{read_body, send_empty};
-use super::super::{complain, print};
+use super::super::{print, print_error};
 use super::call::with_query;
 use super::{render, socket, sources, with_newline};
 use crate::front::api::blob::VERSION_HEADER;
@@ -121,14 +121,14 @@ impl Failure {
     fn report(self, json: bool) -> ExitCode {
         match self {
             Self::Other(why) => {
-                complain(why);
+                print_error(why);
                 ExitCode::FAILURE
             }
             Self::ErrorResponse(status, answer) => {
                 if json {
                     print(&with_newline(&answer.to_string()));
                 } else {
-                    complain(refusal(status, &answer));
+                    print_error(refusal(status, &answer));
                 }
                 exit_of(status, &answer)
             }
