@@ -116,7 +116,7 @@ async fn serve(
         biased;
         () = signals.received() => info!("shutdown requested by a signal"),
         // An error is not a stop request: it means that the senders were dropped with the tree.
-        Ok(_) = stop_requested.wait_for(|received| *received) => info!("shutdown requested by ctl"),
+        Ok(_) = stop_requested.wait_for(|requested| *requested) => info!("shutdown requested by ctl"),
         Ok(why) = unsafe_found.wait_for(Option::is_some) => {
             error!("stopping: {}", why.as_deref().unwrap_or_default());
             code = Some(ExitCode::FAILURE);

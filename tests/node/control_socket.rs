@@ -160,11 +160,16 @@ async fn status_and_tree_say_how_the_node_is() {
     for key in ["free_bytes", "wal_bytes"] {
         assert!(status["store"][key].take().as_u64().unwrap() > 0, "{key}");
     }
+    // The effective floor depends on the volume and on the store's contents.
+    let [floor, resume] = ["min_free_bytes", "resume_free_bytes"]
+        .map(|key| status["store"][key].take().as_u64().unwrap());
+    assert!(floor >= 64 << 20, "{floor}");
+    assert_eq!(resume - floor, 64 << 20);
     let store = json!({"open": true, "generation": 1, "accepting": true, "failing": null,
         "writer_blocked": null, "closed_for_ms": null, "next_attempt_in_ms": null,
         "last_failure": null, "free_bytes": null, "wal_bytes": null,
         "reserve_bytes": 67_108_864, "reserve_wanted_bytes": 67_108_864,
-        "min_free_bytes": 67_108_864, "resume_free_bytes": 134_217_728});
+        "min_free_bytes": null, "resume_free_bytes": null});
     assert_eq!(
         status,
         json!({"instance": "default", "version": env!("CARGO_PKG_VERSION"),
