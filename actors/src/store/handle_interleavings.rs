@@ -81,7 +81,7 @@ fn opened(busy: &StdArc<Busy>) -> Arc<SharedDb> {
 }
 
 fn call(db: &Arc<SharedDb>) -> bool {
-    let store = StoreHandle { db: Arc::clone(db), slot: Slot::default() };
+    let store = StoreHandle { db: Arc::clone(db), ..StoreHandle::default() };
     let Ok(lease) = store.lease() else { return false };
     block_on(lease.kv().apply(Batch::default(), Lane::Commit)).unwrap();
     true
@@ -139,7 +139,7 @@ fn a_call_carries_the_generation_of_the_database_it_uses() {
             let db = opened(&first);
             let caller = Arc::clone(&db);
             let caller = thread::spawn(move || {
-                let store = StoreHandle { db: caller, slot: Slot::default() };
+                let store = StoreHandle { db: caller, ..StoreHandle::default() };
                 let Ok(lease) = store.lease() else { return None };
                 block_on(lease.kv().apply(Batch::default(), Lane::Commit)).unwrap();
                 Some(lease.generation())
