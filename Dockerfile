@@ -11,17 +11,18 @@ ENV ANKUSA_CACHE=/cache
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
-    scripts/setup.sh \
+    scripts/setup.sh --brokers \
     && rocksdb="$(scripts/build-rocksdb.sh)" \
     && eval "$rocksdb" \
-    && cargo build --release --locked -p ankusa-node -p ankusa-drills -p ankusa-drills-shim \
+    && cargo build --release --locked --features ankusa-node/brokers \
+        -p ankusa-node -p ankusa-drills -p ankusa-drills-shim \
     && install -D -t /out/bin target/release/ankusa target/release/ankusa-drills \
     && install -D -m 0644 -t /out/bin target/release/libankusa_drills_shim.so
 
-# The same Debian release as the build stage: the binaries link its libc and libstdc++ dynamically, and RocksDB statically.
+# The same Debian release as the build stage: the binaries link its libc, libssl and libstdc++ dynamically, and RocksDB statically.
 FROM debian:bookworm-slim
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
+    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --user-group --uid 10001 --no-create-home --home-dir /var/lib/ankusa --shell /usr/sbin/nologin ankusa \
     && install -d -o ankusa -g ankusa -m 0750 /var/lib/ankusa

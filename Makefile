@@ -64,7 +64,7 @@ deep: drills-long smoke fuzz-smoke canaries ## run everything too slow for CI: l
 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
 drills-long: ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
-	@scripts/setup.sh
+	@scripts/setup.sh --servers
 	@$(with_rocksdb) ANKUSA_SEEDS=$$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000)) cargo test --test sim seeds::
 	@$(with_rocksdb) $(build_debug)
 	@drills="$(target)/debug/ankusa-drills"; \
@@ -80,14 +80,14 @@ fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds 
 	scripts/fuzz.sh 12
 
 drills: ## run the short form of every crash drill, in at most 15 minutes (SEED=)
-	@scripts/setup.sh
+	@scripts/setup.sh --servers
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED)
 
 # Each canary is a feature that breaks one rule. `ankusa-drills canaries` lists the drill that must detect it. The final
 # build restores binaries without canaries.
 canaries: ## build with one rule broken at a time, and check that a drill detects each
-	@scripts/setup.sh
+	@scripts/setup.sh --servers
 	@$(with_rocksdb) drills="$(target)/debug/ankusa-drills"; \
 	$(build_debug); \
 	"$$drills" canaries | awk -v parts="$(PARTS)" -v seed="$(SEED)" 'NR % parts == seed % parts' \
@@ -102,11 +102,11 @@ canaries: ## build with one rule broken at a time, and check that a drill detect
 	"$$drills" list >/dev/null
 
 bench: ## benchmark ingest, alternating between the machine's baselines and the node
-	@scripts/setup.sh
+	@scripts/setup.sh --servers
 	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench ingest
 
 # A debug build on a shared disk: this checks that the benchmark completes; its timings are not meaningful.
 smoke: ## run the dedupe benchmark with 1 million keys instead of 100 million
-	@scripts/setup.sh
+	@scripts/setup.sh --servers
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" bench dedupe --keys 1000000 --report --dir "$(target)"

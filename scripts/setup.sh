@@ -2,12 +2,16 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--test] [--check]
+#   scripts/setup.sh [--demo] [--brokers] [--servers] [--test] [--check]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
-#   --test    also the test dependencies: Erlang (an independent codec for the stored terms), Python and Node.js (for
-#             third-party clients), and third-party object stores (scripts/{s3-servers,gcs-servers,azurite}.sh)
-#   --check   also rustfmt and clippy, for `make check`
+#   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
+#   --servers also that, and the servers that tests and drills start: NATS, RabbitMQ, Redis, HAProxy, Java with Apache
+#             Kafka (scripts/kafka.sh), and the S3 servers. Debian enables a system service for each of its packages;
+#             the tests do not use those services
+#   --test    also all that, and the other test dependencies: Erlang (an independent codec for the stored terms), Python and Node.js (for
+#             third-party clients), and third-party object stores (scripts/{gcs-servers,azurite}.sh)
+#   --check   also OpenSSL's headers, rustfmt and clippy, for `make check`
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -18,13 +22,15 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_tests=0 for_checks=0
+for_demo=0 for_brokers=0 for_servers=0 for_tests=0 for_checks=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
-    --test) for_tests=1 ;;
-    --check) for_checks=1 ;;
-    *) die "unknown option $option; valid options are --demo, --test and --check" ;;
+    --brokers) for_brokers=1 ;;
+    --servers) for_brokers=1 for_servers=1 ;;
+    --test) for_brokers=1 for_servers=1 for_tests=1 ;;
+    --check) for_brokers=1 for_checks=1 ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --servers, --test and --check" ;;
   esac
 done
 
@@ -81,7 +87,15 @@ look() {
   # shellcheck disable=SC2207
   libclang_is_whole || required+=($(libclang_packages))
   [ "$for_tests" = 0 ] || have escript || required+=(erlang-base)
-  [ "$for_tests" = 0 ] || python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
+  [ "$for_brokers" = 0 ] || pkg-config --exists openssl 2>/dev/null || required+=(pkg-config libssl-dev)
+  if [ "$for_servers" = 1 ]; then
+    for server in haproxy nats-server rabbitmq-server redis-server; do
+      PATH=$PATH:/usr/sbin have "$server" || required+=("$server")
+    done
+    have java || required+=(default-jre-headless)
+    have curl || required+=(curl ca-certificates)
+  fi
+  [ "$for_servers" = 0 ] || python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
   [ "$for_tests" = 0 ] || { have node && have npm; } || required+=(nodejs npm)
   [ "$for_demo" = 0 ] || have curl || wanted+=(curl)
   [ "$for_demo" = 0 ] || have openssl || wanted+=(openssl)
@@ -148,8 +162,12 @@ if [ "$for_checks" = 1 ] && ! { cargo fmt --version && cargo clippy --version; }
   rustup --quiet component add rustfmt clippy || die "rustup could not add rustfmt and clippy"
 fi
 
-if [ "$for_tests" = 1 ]; then
+if [ "$for_servers" = 1 ]; then
+  scripts/kafka.sh || die "Apache Kafka could not be installed (see above)"
   scripts/s3-servers.sh || die "the S3 servers of the tests could not be installed (see above)"
+fi
+
+if [ "$for_tests" = 1 ]; then
   scripts/gcs-servers.sh || die "the emulators of Google Cloud Storage could not be installed (see above)"
   scripts/azurite.sh >/dev/null || die "Azurite, which the tests start, could not be installed (see above)"
 fi

@@ -1,0 +1,6 @@
+//! End-to-end tests with real brokers: sinks, the claim check, the intake log and the shared source store.
+#![allow(unreachable_pub, clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+#[allow(dead_code, unused_imports, reason = "shared with the `node` tests, which use all of it")]
+#[path = "../node/common/mod.rs"]
+mod common;
