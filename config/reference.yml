@@ -13,7 +13,8 @@
 # bound. docs/configuration.md lists the accepted spellings.
 
 node:
-  # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them.
+  # The node's roles, at least one: edge receives and commits hooks, dispatch delivers them, storage archives them,
+  # claim_check serves claims to consumers. A node with only claim_check opens no store.
   # Default [edge, dispatch], plus storage if the configuration has a storage or archive section.
   roles: [edge, dispatch]
   # The directory under data_dir and the `instance` label of every metric: 1 to 64 of A-Z a-z 0-9 _ -. Changing it starts
@@ -161,8 +162,8 @@ metrics:
   detail: source
 
 wal:
-  # The storage that makes an accepted hook durable. disk, the only type in this release: the local store, fsynced before
-  # the 201.
+  # The storage that makes an accepted hook durable. disk: the local store, fsynced before the 201. dual: the local store
+  # and the replicated log of the section intake.
   type: disk
 
 batcher:

@@ -18,7 +18,7 @@ use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 
 pub use crate::tree::handles::Handles;
-pub use crate::tree::settings::{NodeOptions, NodeSettings, Ports, Roles};
+pub use crate::tree::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
 pub use restored::{PrepareError, StoreOrigin, prepare_store};
@@ -55,7 +55,7 @@ impl Node {
         Self::spawn(ports, settings, options, sources.into(), front, Tree::node).await
     }
 
-    async fn spawn(
+    pub(crate) async fn spawn(
         ports: Ports,
         settings: NodeSettings,
         options: NodeOptions,
@@ -72,9 +72,7 @@ impl Node {
             ports,
             steady,
             settings,
-            audit: options.audit,
-            dlq: options.dlq,
-            lifecycle: options.lifecycle,
+            options,
             sources,
             handles: handles.clone(),
             front,

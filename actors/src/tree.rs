@@ -8,67 +8,32 @@ mod audit;
 mod backlogs;
 mod backup;
 mod dlq;
+mod edge;
 mod erase;
 pub(crate) mod handles;
 mod keepers;
 mod lifecycle;
+mod queue;
 mod replay;
 pub(crate) mod settings;
+mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::handles::Handles;
-use self::settings::{NodeSettings, Ports};
-use crate::audit::AuditConfig;
+use self::settings::{NodeOptions, NodeSettings, Ports};
 use crate::dispatch::{Dispatch, DispatchArgs};
 use crate::edge::Routing;
-use crate::edge::quarantine::{Quarantine, QuarantineArgs};
-use crate::edge::rate_limiter::{RateLimiter, RateLimiterArgs};
-use crate::lifecycle::LifecycleSink;
 use crate::ports::Clock;
-use crate::queue::batcher::{Batcher, BatcherArgs};
-use crate::queue::syncer::{Syncer, SyncerArgs};
-use crate::queue::writer::{Writer, WriterArgs};
 use crate::sources::SourceSetup;
 use crate::store::{Store, StoreArgs};
 use crate::supervision::{
-    Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
+    Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Strategy, SupervisorArgs,
 };
-use crate::upkeep::DlqConfig;
-use crate::upkeep::dedupe_sweeper::{DedupeSweeper, DedupeSweeperArgs};
-use crate::upkeep::quarantine_reaper::{QuarantineReaper, QuarantineReaperArgs};
-use crate::upkeep::recounter::{Recounter, RecounterArgs};
-use crate::upkeep::scrubber::{Scrubber, ScrubberArgs};
 
 /// The delay before retrying a child whose restart failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// The time limit for the Writer and for the Syncer to drain its mailbox.
-const DRAIN_QUEUE: Duration = Duration::from_secs(10);
-
-/// The time limit for a batcher to hand over its buffered hooks.
-const DRAIN_BATCHER: Duration = Duration::from_secs(5);
-
-/// The time limit for the dedupe sweeper to finish its current chunk. If it is killed, a later sweep finds the chunk again.
-const STOP_DEDUPE_SWEEPER: Duration = Duration::from_secs(1);
-
-/// The time limit for the scrubber to read its current page.
-const STOP_SCRUBBER: Duration = Duration::from_secs(5);
-
-/// The time limit for the recounter to read its current page. If it is killed, it has made either all of its corrections or
-/// none.
-const STOP_RECOUNTER: Duration = Duration::from_secs(1);
-
-/// The time limit for the rate limiter to write its latest changes.
-const STOP_LIMITS: Duration = Duration::from_secs(5);
-
-/// The time limit for the quarantine to write its buffered hooks. If a hook's outcome is still unknown then, its connection
-/// is closed without a response.
-const DRAIN_QUARANTINE: Duration = Duration::from_secs(5);
-
-/// The time limit for the quarantine reaper to finish its current chunk.
-const STOP_REAPER: Duration = Duration::from_secs(5);
 
 /// The time limit for the store to close.
 const STOP_STORE: Duration = Duration::from_secs(30);
@@ -91,9 +56,7 @@ pub(crate) struct Tree {
     /// The clock that the Writer and dispatch use to timestamp rows.
     pub(crate) steady: Arc<dyn Clock>,
     pub(crate) settings: NodeSettings,
-    pub(crate) audit: AuditConfig,
-    pub(crate) dlq: DlqConfig,
-    pub(crate) lifecycle: Option<Vec<LifecycleSink>>,
+    pub(crate) options: NodeOptions,
     /// The nonce that identifies this process in its backups.
     pub(crate) backup_writer: String,
     pub(crate) sources: SourceSetup,
@@ -105,15 +68,15 @@ impl Tree {
     /// The root. If it exceeds its restart limit, the process exits 70 and its manager restarts it.
     pub(crate) fn node(&self) -> SupervisorArgs {
         let (core, front) = (self.clone(), self.clone());
+        let has_store = self.settings.roles.need_store();
+        let core = has_store.then(|| ChildSpec::subtree("core", move || core.core()));
+        let front = ChildSpec::subtree("front", move || front.front());
         self.supervisor(
             "node",
             Strategy::OneForOne,
             Intensity { restarts: 3, within: Duration::from_secs(60) },
             Exhausted::Fail,
-            vec![
-                ChildSpec::subtree("core", move || core.core()),
-                ChildSpec::subtree("front", move || front.front()),
-            ],
+            core.into_iter().chain([front]).collect(),
         )
     }
 
@@ -226,84 +189,6 @@ impl Tree {
         ChildSpec::new("store", Shutdown::Stop(STOP_STORE), &slot, move || (Store, args.clone()))
     }
 
-    fn syncer(&self) -> ChildSpec {
-        let (dispatch, archive) = (self.handles.dispatch.clone(), self.handles.archive.clone());
-        let args = SyncerArgs {
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            ledger: self.handles.ledger.clone(),
-            mark: self.handles.mark.clone(),
-            writer: self.handles.writer.clone(),
-            subscribers: vec![
-                Arc::new(move |synced| dispatch.synced(synced)),
-                Arc::new(move |_| archive.synced()),
-            ],
-            handle: self.handles.syncer.clone(),
-        };
-        let slot = self.handles.syncer.slot().clone();
-        ChildSpec::new("syncer", Shutdown::Drain(DRAIN_QUEUE), &slot, move || {
-            (Syncer, args.clone())
-        })
-    }
-
-    fn writer(&self) -> ChildSpec {
-        let args = WriterArgs {
-            config: self.settings.batcher.clone(),
-            tenants: self.settings.tenants.clone(),
-            dedupe: self.settings.dedupe.clone(),
-            store_config: self.settings.store.clone(),
-            archive: self.settings.roles.storage,
-            clock: Arc::clone(&self.steady),
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            ledger: self.handles.ledger.clone(),
-            mark: self.handles.mark.clone(),
-            syncer: self.handles.syncer.clone(),
-            handle: self.handles.writer.clone(),
-        };
-        let slot = self.handles.writer.slot().clone();
-        ChildSpec::new("writer", Shutdown::Drain(DRAIN_QUEUE), &slot, move || {
-            (Writer, args.clone())
-        })
-    }
-
-    fn rate_limiter(&self) -> ChildSpec {
-        let args = RateLimiterArgs {
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            handle: self.handles.limits.clone(),
-        };
-        let slot = self.handles.limits.slot().clone();
-        ChildSpec::new("rate_limiter", Shutdown::Drain(STOP_LIMITS), &slot, move || {
-            (RateLimiter, args.clone())
-        })
-    }
-
-    fn quarantine(&self) -> ChildSpec {
-        let args = QuarantineArgs {
-            config: self.settings.store.clone(),
-            store: self.handles.store.clone(),
-            handle: self.handles.quarantine.clone(),
-        };
-        let slot = self.handles.quarantine.slot().clone();
-        ChildSpec::new("quarantine", Shutdown::Drain(DRAIN_QUARANTINE), &slot, move || {
-            (Quarantine, args.clone())
-        })
-    }
-
-    fn quarantine_reaper(&self) -> ChildSpec {
-        let args = QuarantineReaperArgs {
-            retention_days: self.settings.quarantine.retention_days,
-            clock: Arc::clone(&self.ports.clock),
-            events: Arc::clone(&self.ports.events),
-            quarantine: self.handles.quarantine.on_behalf_of(&self.handles.audit),
-        };
-        let slot = self.handles.reaper.clone();
-        ChildSpec::new("quarantine_reaper", Shutdown::Stop(STOP_REAPER), &slot, move || {
-            (QuarantineReaper, args.clone())
-        })
-    }
-
     fn dispatch(&self) -> ChildSpec {
         let config = self.settings.dispatch.clone();
         let drain = Duration::from_millis(config.attempt_timeout_ms);
@@ -325,58 +210,5 @@ impl Tree {
         let slot = self.handles.dispatch.slot().clone();
         ChildSpec::new("dispatch", Shutdown::Drain(drain), &slot, move || (Dispatch, args.clone()))
             .on(self.ports.cpu.dispatch_workers())
-    }
-
-    fn dedupe_sweeper(&self) -> ChildSpec {
-        let slot = Slot::default();
-        let args = DedupeSweeperArgs {
-            config: self.settings.dedupe.clone(),
-            clock: Arc::clone(&self.steady),
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            writer: self.handles.writer.clone(),
-        };
-        let shutdown = Shutdown::Stop(STOP_DEDUPE_SWEEPER);
-        ChildSpec::new("dedupe_sweeper", shutdown, &slot, move || (DedupeSweeper, args.clone()))
-    }
-
-    fn scrubber(&self) -> ChildSpec {
-        let args = ScrubberArgs {
-            config: self.settings.store.clone(),
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            handle: self.handles.scrub.clone(),
-        };
-        let slot = self.handles.scrub.slot().clone();
-        ChildSpec::new("scrubber", Shutdown::Stop(STOP_SCRUBBER), &slot, move || {
-            (Scrubber, args.clone())
-        })
-    }
-
-    fn recounter(&self) -> ChildSpec {
-        let args = RecounterArgs {
-            events: Arc::clone(&self.ports.events),
-            store: self.handles.store.clone(),
-            handle: self.handles.recount.clone(),
-        };
-        let slot = self.handles.recount.slot().clone();
-        ChildSpec::new("recounter", Shutdown::Stop(STOP_RECOUNTER), &slot, move || {
-            (Recounter, args.clone())
-        })
-    }
-
-    fn batcher(&self, ix: usize) -> ChildSpec {
-        let handle = &self.handles.batchers[ix];
-        let args = BatcherArgs {
-            config: self.settings.batcher.clone(),
-            version: self.settings.value_version,
-            handle: handle.clone(),
-            dispatch: self.handles.dispatch.clone(),
-            writer: self.handles.writer.clone(),
-        };
-        let id = format!("batcher-{}", ix + 1);
-        ChildSpec::new(&id, Shutdown::Drain(DRAIN_BATCHER), handle.slot(), move || {
-            (Batcher, args.clone())
-        })
     }
 }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::{ConfigFile, print, print_error};
-use crate::config::{Config, Environment, Role, WalType};
+use crate::config::{Config, Environment, Role};
 use crate::node::sink_history;
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
@@ -31,8 +31,6 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 fn summary(config: &Config) -> String {
     let roles: Vec<&str> = config.node.roles.iter().copied().map(Role::as_str).collect();
     let sources: Vec<&str> = config.sources.keys().map(String::as_str).collect();
-    let wal = match config.wal.kind {
-        WalType::Disk => "disk",
-    };
+    let wal = config.wal.kind.as_str();
     format!("roles={} sources={} wal={wal}", roles.join(","), sources.join(","))
 }

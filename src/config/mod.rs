@@ -208,6 +208,11 @@ impl Config {
         self.node.roles.contains(&role)
     }
 
+    /// Whether the node opens a store. A claim gateway that runs alone does not.
+    pub fn has_store(&self) -> bool {
+        self.node.roles.iter().any(|role| *role != Role::ClaimCheck)
+    }
+
     /// Returns warnings to log at boot about settings that are valid but possibly unintended.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = backup::warnings(self);

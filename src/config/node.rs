@@ -15,6 +15,8 @@ pub enum Role {
     Dispatch,
     /// Archives hooks in the object store.
     Storage,
+    /// Serves claims to consumers. Alone, it needs no store.
+    ClaimCheck,
 }
 
 impl Role {
@@ -23,6 +25,7 @@ impl Role {
             Self::Edge => "edge",
             Self::Dispatch => "dispatch",
             Self::Storage => "storage",
+            Self::ClaimCheck => "claim_check",
         }
     }
 }

@@ -94,7 +94,7 @@ pub static KEYS: LazyLock<Vec<(String, Kind)>> = LazyLock::new(|| {
 /// All keys except those in the modules `sinks` and `stores`.
 #[rustfmt::skip]
 const OWN_KEYS: &[(&str, Kind)] = &[
-    ("node.roles[]", Kind::Word(&["edge", "dispatch", "storage"])),
+    ("node.roles[]", Kind::Word(&["edge", "dispatch", "storage", "claim_check"])),
     ("node.instance", Kind::Text),
     ("node.data_dir", Kind::Text),
     ("node.runtime_workers", Kind::WholeOrNull { min: 1, max: 1_024 }),
@@ -147,7 +147,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("control.socket", Kind::TextOrNull),
     ("control.allow_crash", Kind::Flag),
     ("metrics.detail", Kind::Word(&["none", "tenant", "source"])),
-    ("wal.type", Kind::Word(&["disk"])),
+    ("wal.type", Kind::Word(&["disk", "dual"])),
     ("batcher.partitions", over_zero(64)),
     ("batcher.max_batch", over_zero(65_536)),
     ("batcher.max_delay_ms", MS_OR_ZERO),
@@ -325,11 +325,10 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 
 /// Values of Ankusa keys that this release does not implement.
 const LATER_WORDS: &[(&str, &[&str])] = &[
-    ("node.roles[]", &["claim_check"]),
     ("sources.*.sinks[].type", sinks::LATER_TYPES),
     ("lifecycle.sinks[].type", sinks::LATER_TYPES),
     ("source_store.type", &["redis"]),
-    ("wal.type", &["dual", "none"]),
+    ("wal.type", &["none"]),
 ];
 
 /// The fields of a rate limit, with their types.

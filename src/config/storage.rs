@@ -13,6 +13,20 @@ pub enum WalType {
     /// The local store, with an fsync before the ack.
     #[default]
     Disk,
+    /// The local store and the intake log.
+    Dual,
+    /// The sinks, which the request publishes to.
+    None,
+}
+
+impl WalType {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Disk => "disk",
+            Self::Dual => "dual",
+            Self::None => "none",
+        }
+    }
 }
 
 /// Section `wal`.

@@ -204,7 +204,7 @@ impl Edge {
     async fn receive(&self, admitted: Admitted, head: RequestHead, body: Incoming) -> Outcome {
         let limit = admitted.max_body_bytes();
         match timeout(self.body_timeout, read(body, limit, &self.body_memory)).await {
-            Ok(Ok(body)) => respond(self.ingest.finish(admitted, head, body).await),
+            Ok(Ok(body)) => respond(self.admin.handles.receive(admitted, head, body).await),
             Ok(Err(NoBody::Failed(failure))) => closing(self.ingest.body_lost(&admitted, failure)),
             Ok(Err(NoBody::NoRoom)) => closing(self.ingest.no_room(admitted)),
             Err(_elapsed) => closing(self.ingest.body_lost(&admitted, BodyFailure::Timeout)),
@@ -309,7 +309,7 @@ fn closing(answer: impl Into<Outgoing>) -> Outcome {
     Ok(response)
 }
 
-fn respond(Outgoing { answer, headers }: Outgoing) -> Outcome {
+fn respond(Outgoing { answer, headers, durability }: Outgoing) -> Outcome {
     let (mut response, durable) = match answer {
         Answer::Send { status, body, retry_after_s, durable } => {
             let json = HeaderValue::from_static("application/json");
@@ -337,7 +337,7 @@ fn respond(Outgoing { answer, headers }: Outgoing) -> Outcome {
         }
     }
     if durable {
-        response.headers_mut().insert(DURABILITY, HeaderValue::from_static("fsync"));
+        response.headers_mut().insert(DURABILITY, HeaderValue::from_static(durability));
     }
     Ok(response)
 }

@@ -5,32 +5,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::archive::ArchiveSetup;
 use ankusa_actors::backup::TargetName;
-use ankusa_actors::edge::source_store::SecretsSetup;
-use ankusa_actors::lifecycle::LifecycleSink;
 use ankusa_actors::model::counters::Field;
-use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::model::value_version::ValueVersion;
-use ankusa_actors::node::{Node, NodeOptions, NodeSettings, Ports, Roles};
+use ankusa_actors::node::{Node, NodeOptions, Ports};
 use ankusa_actors::ports::{Clock, Engine, Entropy};
-use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
+use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::tree::MakeFront;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 
 use super::listeners::{Certificates, FrontParts, Reloadable};
+use super::parts::{options, rocks_options, settings, sources};
 use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
 use super::upgrade::Upgrading;
 use super::{keys, sink_history, stores, volume};
-use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType};
+use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, Phase};
 use crate::host::{self, HostClock, HostCpu, HostEntropy};
-use crate::rocks::{self, Compaction, RESTORE_MARKER, RocksEngine, RocksOptions, WriteBuffers};
+use crate::rocks::{self, RESTORE_MARKER, RocksEngine};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
 
@@ -63,13 +59,7 @@ pub(super) async fn start(
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
     let engine = engine(config, &store, is_first_boot).await?;
-    let ports = Ports {
-        cpu: Arc::new(cpu),
-        engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(&metrics) as _), config)),
-        clock: Arc::clone(&clock),
-        entropy: Arc::clone(&entropy),
-        events: Arc::clone(&metrics) as _,
-    };
+    let ports = ports(config, engine, cpu, &metrics);
     let (settings, options) = (settings(config), options(config, &objects, secrets, &rules)?);
     let stop_requested = stop.subscribe();
     let parts = FrontParts {
@@ -85,22 +75,25 @@ pub(super) async fn start(
         stores: objects.stores,
         handover: watch::Sender::default(),
     };
+    if !config.has_store() {
+        let node = start_tree(parts, ports, options, sources).await?;
+        unless_started.forget();
+        return Ok(Some(node));
+    }
     let may_restore =
         (is_first_boot && config.backup.enabled) || store.join(RESTORE_MARKER).exists();
     let (phase, mut early) = (watch::Sender::new(Phase::Preparing), JoinSet::new());
     let listeners = parts.early_listeners(may_restore)?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
-    let node = (ports.clone(), settings.clone(), options.clone());
+    let node = (ports.clone(), settings, options.clone());
     let booted = restore::at_boot(&store, node, &phase, &stop_requested).await?;
     if booted == Booted::Interrupted {
         return Ok(None);
     }
     let wal_bytes = ports.engine.room().await.map_or(0, |room| room.wal_bytes);
     phase.send_replace(Phase::Opening { wal_bytes });
-    let live = parts.reloadable.live.clone();
-    let front: MakeFront = Arc::new(move |handles| parts.children(handles));
-    let node = Node::start_with(ports, settings, options, sources, front).await?;
+    let (node, live) = start_tree(parts, ports, options, sources).await?;
     unless_started.forget();
     sink_history::record(&live.now());
     if booted == Booted::PrimaryIsCorrupt {
@@ -109,6 +102,27 @@ pub(super) async fn start(
     warn_of_store(config, &store, &node);
     probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some((node, live)))
+}
+
+fn ports(config: &Config, engine: RocksEngine, cpu: HostCpu, metrics: &Arc<Metrics>) -> Ports {
+    Ports {
+        cpu: Arc::new(cpu),
+        engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(metrics) as _), config)),
+        clock: Arc::new(HostClock),
+        entropy: Arc::new(HostEntropy),
+        events: Arc::clone(metrics) as _,
+    }
+}
+
+async fn start_tree(
+    parts: FrontParts,
+    ports: Ports,
+    options: NodeOptions,
+    sources: SourceSetup,
+) -> Result<(Node, LiveConfig), BootError> {
+    let (settings, live) = (parts.settings.clone(), parts.reloadable.live.clone());
+    let front: MakeFront = Arc::new(move |handles| parts.children(handles));
+    Ok((Node::start_with(ports, settings, options, sources, front).await?, live))
 }
 
 /// Makes the directory durable before anything is created in it, including the control socket. If a power cut loses the
@@ -136,7 +150,11 @@ fn warn_of_public_store(store: &Path) {
 
 /// Builds the store's engine, after checking its volume.
 async fn engine(config: &Config, store: &Path, is_new: bool) -> Result<RocksEngine, String> {
-    let engine = RocksEngine::new(store, rocks_options(config))
+    let engine = RocksEngine::new(store, rocks_options(config));
+    if !config.has_store() {
+        return Ok(engine);
+    }
+    let engine = engine
         .backed_up(config.backup.enabled)
         .sharing_volume(volume::shared_with(config, store).await);
     let total_bytes = engine.room().await.map_or(0, |room| room.total_bytes);
@@ -171,91 +189,4 @@ impl Drop for RemoveSocketOnDrop {
             let _ = std::fs::remove_file(&self.0);
         }
     }
-}
-
-fn settings(config: &Config) -> NodeSettings {
-    NodeSettings {
-        instance: config.node.instance.clone(),
-        roles: Roles {
-            edge: config.has_role(Role::Edge),
-            dispatch: config.has_role(Role::Dispatch),
-            storage: config.has_role(Role::Storage),
-        },
-        value_version: match config.queue.value_version {
-            0 => ValueVersion::V0,
-            _one => ValueVersion::V1,
-        },
-        ingest: config.http.ingest(),
-        rate_limits: config.rate_limits.clone(),
-        quarantine: config.quarantine.clone(),
-        routes: config.routes.settings(),
-        batcher: config.batcher.clone(),
-        tenants: config.tenants.clone(),
-        dedupe: config.dedupe.clone(),
-        store: config.store.clone(),
-        dispatch: config.dispatch.clone(),
-    }
-}
-
-fn options(
-    config: &Config,
-    objects: &stores::Opened,
-    secrets: SecretsSetup,
-    rules: &SourceRules,
-) -> Result<NodeOptions, String> {
-    let blob = Arc::clone(&objects.stores.segments);
-    Ok(NodeOptions {
-        lifecycle: config.lifecycle.as_ref().map(|it| lifecycle_sinks(it, rules)).transpose()?,
-        archive: Some(ArchiveSetup { blob, config: config.archive_config() }),
-        audit: config.audit.clone(),
-        backup: config.backup.enabled.then(|| objects.backup.clone()),
-        dlq: config.queue.dlq.clone(),
-        secrets,
-    })
-}
-
-/// Builds the enabled sinks of lifecycle events.
-fn lifecycle_sinks(
-    config: &LifecycleConfig,
-    rules: &SourceRules,
-) -> Result<Vec<LifecycleSink>, String> {
-    let source = rules.build(LifecycleConfig::KEY, &config.as_source());
-    let sinks = source.map_err(|error| format!("{}.{error}", LifecycleConfig::KEY))?.sinks;
-    let sinks = sinks.into_iter().enumerate().zip(&config.sinks);
-    let enabled = sinks.filter(|(_, spec)| spec.is_enabled());
-    Ok(enabled.map(|((index, sink), _)| LifecycleSink::new(index, sink)).collect())
-}
-
-/// Returns the RocksDB options for a node's store.
-pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
-    let rocksdb = &config.queue.rocksdb;
-    RocksOptions {
-        block_cache_bytes: rocksdb.block_cache_bytes,
-        bloom_bits_per_key: rocksdb.bloom_bits_per_key,
-        max_open_files: rocksdb.max_open_files,
-        write_buffers: WriteBuffers::of_each(|cf| rocksdb.write_buffer_of(cf)),
-        compaction: match rocksdb.compaction_style {
-            CompactionStyle::Level => Compaction::Level,
-            CompactionStyle::Universal => Compaction::Universal,
-        },
-        rate_limit_bytes_per_s: rocksdb.rate_limit_bytes_per_s,
-        max_background_jobs: rocksdb.max_background_jobs,
-        open_deadline_ms: config.store.open_deadline_ms,
-    }
-}
-
-/// Builds the sources from the configuration, and the settings of the store for sources created through the API.
-fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, BootError> {
-    let source = |(id, spec): (&String, &SourceSpec)| {
-        rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))
-    };
-    let configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
-    let store = match config.source_store.kind {
-        SourceStoreType::Static => None,
-        SourceStoreType::Persistent => Some(StoreSetup {
-            builder: Arc::clone(rules) as _,
-            max_sources: config.source_store.max_sources,
-        }),
-    };
-    Ok(SourceSetup { configured: Arc::new(configured), store })
 }

@@ -7,6 +7,7 @@ pub(crate) mod keys;
 mod limits;
 mod listeners;
 mod memory;
+pub(crate) mod parts;
 mod probing;
 mod reloader;
 pub(crate) mod restore;
@@ -32,13 +33,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::config::{Config, Role};
+use crate::config::{Config, Role, WalType};
 use crate::front::api::reload::LiveConfig;
 use crate::host::HostCpu;
 use runtimes::Runtimes;
 
-pub(crate) use assembly::rocks_options;
 pub(crate) use hangups::Hangups;
+pub(crate) use parts::rocks_options;
 
 /// Exit code when the supervision tree has failed permanently. The process manager should restart the node.
 const EXIT_GAVE_UP: u8 = 70;
@@ -206,8 +207,16 @@ fn banner(config: &Config) {
         config.http.port,
         config.node.data_dir.display()
     );
+    if !config.has_store() {
+        return;
+    }
     let store = config.instance_dir().join("store");
-    info!("store at {}. Durable to power loss on THIS host only.", store.display());
+    let durability = match config.wal.kind {
+        WalType::Disk => "Durable to power loss on THIS host only.",
+        WalType::Dual => "Each ack also waits for the intake log.",
+        WalType::None => "It holds no accepted hooks: each ack waits for the sinks.",
+    };
+    info!("store at {}. {durability}", store.display());
     if config.backup.enabled {
         let backups = config.object_stores().into_iter().filter(|of| of.scope == BlobScope::Backup);
         let stores: Vec<_> = backups.map(|of| of.store.shown(&config.local_root())).collect();

@@ -248,12 +248,12 @@ fn a_value_of_the_wrong_type_is_told_with_what_it_must_be() {
         ),
         (
             "node: {roles: [edge, cook]}",
-            "node.roles[1] must be one of edge, dispatch, storage, got \"cook\"",
+            "node.roles[1] must be one of edge, dispatch, storage, claim_check, got \"cook\"",
         ),
         ("http: {ip: localhost}", "http.ip must be an IPv4 or IPv6 literal, got \"localhost\""),
         ("admin: {ip: 10}", "admin.ip must be an IPv4 or IPv6 literal, got 10"),
         ("admin: {ip: 127.0.0.01}", "admin.ip must be an IPv4 or IPv6 literal, got \"127.0.0.01\""),
-        ("wal: {type: tape}", "wal.type must be disk, got \"tape\""),
+        ("wal: {type: tape}", "wal.type must be one of disk, dual, got \"tape\""),
     ] {
         assert_eq!(refused(text), line, "{text}");
     }
@@ -323,12 +323,6 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
         (
             "routes: {cache: {ttl_ms: 1}}".to_owned(),
             "routes.cache: does not apply: every route is in memory, and changes take effect immediately",
-        ),
-        ("wal: {type: dual}".to_owned(), "wal.type: dual is not in this release, only: disk"),
-        ("wal: {type: none}".to_owned(), "wal.type: none is not in this release, only: disk"),
-        (
-            "node: {roles: [claim_check]}".to_owned(),
-            "node.roles[0]: claim_check is not in this release, only: edge, dispatch, storage",
         ),
         (
             "sources: {a: {sinks: [{type: kafka}]}}".to_owned(),
@@ -942,9 +936,9 @@ fn the_environment_beats_the_file_and_is_named_when_it_is_wrong() {
         (
             "ANKUSA_ROLES",
             "edge,cook",
-            "node.roles[1] must be one of edge, dispatch, storage, got \"cook\" (from ANKUSA_ROLES)",
+            "node.roles[1] must be one of edge, dispatch, storage, claim_check, got \"cook\" (from ANKUSA_ROLES)",
         ),
-        ("ANKUSA_WAL_TYPE", "none", "wal.type: none is not in this release, only: disk"),
+        ("ANKUSA_WAL_TYPE", "none", "wal.type: none is not in this release, only: disk, dual"),
     ] {
         let errors = Config::parse("", "test.yml", &environment(&[(name, value)])).unwrap_err();
         assert_eq!(errors.to_string(), line);

@@ -12,7 +12,7 @@ impl Admin {
             "status": "ok",
             "instance": self.settings.instance,
             "version": self.version,
-            "roles": self.settings.roles.names(),
+            "roles": self.handles.role_names,
         })
     }
 
@@ -24,17 +24,17 @@ impl Admin {
     /// Readiness: whether a hook sent now would be accepted. The body has a key for each check, `ok` or `failing`, and in
     /// `reasons` one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with
     /// its own reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only
-    /// with `backup.require_fresh`.
+    /// with `backup.require_fresh`. `store` is `none` if no ack depends on a store.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
-        let store = self.handles.readiness.store_failure().await;
-        let store = store.or_else(|| self.handles.writer.blocked());
-        let disk = (!self.handles.store.state().accepting).then_some(FailureClass::NoSpace);
+        let mut answer = Map::new();
+        let mut checks = Vec::new();
+        if self.settings.roles.need_store() {
+            checks.extend(self.store_checks().await);
+        } else {
+            answer.insert("store".to_owned(), json!("none"));
+        }
         let dlq = self.handles.dlq.full();
-        let mut checks = vec![
-            ("store", store.map(FailureClass::as_str)),
-            ("disk", disk.map(FailureClass::as_str)),
-        ];
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
         let mut is_ready = checks.iter().all(|(_, failure)| failure.is_none());
         let backup = &self.handles.backup;
@@ -47,7 +47,6 @@ impl Admin {
             (false, true) => "ready",
             (false, false) => "unavailable",
         };
-        let mut answer = Map::new();
         answer.insert("status".to_owned(), json!(status));
         answer.insert("instance".to_owned(), json!(self.settings.instance));
         let mut reasons = Map::new();
@@ -65,5 +64,12 @@ impl Admin {
             answer.insert("advice".to_owned(), json!(why.advice()));
         }
         (status == "ready", Value::Object(answer))
+    }
+
+    async fn store_checks(&self) -> [(&'static str, Option<&'static str>); 2] {
+        let store = self.handles.readiness.store_failure().await;
+        let store = store.or_else(|| self.handles.writer.blocked());
+        let disk = (!self.handles.store.state().accepting).then_some(FailureClass::NoSpace);
+        [("store", store.map(FailureClass::as_str)), ("disk", disk.map(FailureClass::as_str))]
     }
 }

@@ -37,7 +37,7 @@ impl Admin {
         json!({
             "instance": self.settings.instance,
             "version": self.version,
-            "roles": self.settings.roles.names(),
+            "roles": self.handles.role_names,
             "uptime_ms": millis(self.started.elapsed()),
             "draining": *self.handles.stopping.borrow(),
             "store": self.store(),

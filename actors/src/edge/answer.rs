@@ -14,7 +14,7 @@ pub enum Answer {
         body: String,
         /// Whole seconds.
         retry_after_s: Option<u32>,
-        /// The hook is durable: the response carries `ankusa-durability: fsync`.
+        /// The hook is durable: the response carries `ankusa-durability`.
         durable: bool,
     },
     /// A provider-specific response. It may echo the request, so browsers must be prevented from treating it as more than
@@ -36,11 +36,13 @@ pub struct Outgoing {
     pub answer: Answer,
     /// Names are lowercase.
     pub headers: Vec<(&'static str, String)>,
+    /// The value of `ankusa-durability`, if the answer is durable.
+    pub durability: &'static str,
 }
 
 impl From<Answer> for Outgoing {
     fn from(answer: Answer) -> Self {
-        Self { answer, headers: Vec::new() }
+        Self { answer, headers: Vec::new(), durability: "fsync" }
     }
 }
 
@@ -130,6 +132,16 @@ impl Answer {
     /// 503: nothing was stored, and the sender should retry.
     pub fn unavailable(error: &str) -> Self {
         Self::error(503, json!({"error": error}).to_string(), Some(RETRY_SOON_S))
+    }
+
+    /// 503: the intake log cannot accept the hook now. Nothing was stored.
+    pub fn intake_unavailable(retry_after_s: u32) -> Self {
+        Self::error(503, r#"{"error":"intake_unavailable"}"#.to_owned(), Some(retry_after_s))
+    }
+
+    /// 503: an earlier hook with the same dedupe key is not yet in both the store and the intake log.
+    pub fn intake_pending() -> Self {
+        Self::unavailable("intake_pending")
     }
 
     /// 202: the hook is durably in the quarantine pen. `reason` is Elixir term text, e.g. `:no_match`.

@@ -29,7 +29,7 @@ impl Ingest {
         match reply {
             Ok(FullReply { reply, headers }) => {
                 self.answered(admitted, IngestOutcome::Handshake);
-                Outgoing { answer: Answer::handshake(Ok(reply)), headers }
+                Outgoing { headers, ..Answer::handshake(Ok(reply)).into() }
             }
             Err(refusal) => {
                 let answer = Answer::handshake(Err(refusal));

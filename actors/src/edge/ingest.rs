@@ -29,6 +29,24 @@ use crate::sources::{Source, SourceTable};
 /// The outcome of a request for the metrics, and its response.
 pub(super) type Decided = (IngestOutcome, Answer);
 
+/// The way in which a hook becomes durable before its ack.
+#[derive(Clone, Copy)]
+pub(crate) enum AckPath {
+    Store,
+    StoreAndLog,
+}
+
+impl AckPath {
+    /// Returns the value of `ankusa-durability`. The quarantine pen is in the local store in every mode.
+    fn durability(self, outcome: IngestOutcome) -> &'static str {
+        match self {
+            _ if outcome == IngestOutcome::Quarantined => "fsync",
+            Self::Store => "fsync",
+            Self::StoreAndLog => "fsync+log",
+        }
+    }
+}
+
 /// The edge's part of one node. Shared by every connection.
 pub struct Ingest {
     pub config: IngestConfig,
@@ -46,8 +64,18 @@ pub struct Ingest {
 }
 
 impl Ingest {
-    /// Verifies, queues and waits for the commit.
-    pub async fn finish(&self, mut admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
+    /// Verifies, queues and waits for the commit. [`crate::node::Handles::receive`] also serves the other modes.
+    pub async fn finish(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
+        self.finish_on(AckPath::Store, admitted, head, body).await
+    }
+
+    pub(crate) async fn finish_on(
+        &self,
+        path: AckPath,
+        mut admitted: Admitted,
+        head: RequestHead,
+        body: Bytes,
+    ) -> Outgoing {
         let tenant_id = admitted.tenant_id.take();
         let source = &*admitted.source;
         let request = head.with_body(&body);
@@ -63,7 +91,9 @@ impl Ingest {
             return self.finish_handshake(&admitted, Ok(reply));
         }
         let decided = self.decide(source, tenant_id, head, body, now_ms, failure).await;
-        self.conclude(&admitted, decided.unwrap_or_else(|refused| refused), failure)
+        let decided = decided.unwrap_or_else(|refused| refused);
+        let durability = path.durability(decided.0);
+        Outgoing { durability, ..self.conclude(&admitted, decided, failure) }
     }
 
     /// Like [`Self::finish`], without the additional response headers.

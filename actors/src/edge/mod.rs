@@ -22,6 +22,7 @@ pub use admit::{Admitted, BodyFailure};
 pub use answer::{Answer, Outgoing};
 pub use config::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
 pub use guard::{Guard, RouteTable, RoutesNow, RoutesSettings};
+pub(crate) use ingest::AckPath;
 pub use ingest::Ingest;
 pub use limits::{LimitSource, LimitsHandle, Sender};
 pub use pen::{PenRefusal, PenSize, Promise, QuarantineHandle};

@@ -38,7 +38,7 @@ impl Ingest {
         };
         self.rejected(admitted, reason, None, &answer);
         let challenge = source.verifier.challenge().to_owned();
-        Outgoing { answer, headers: vec![("www-authenticate", challenge)] }
+        Outgoing { headers: vec![("www-authenticate", challenge)], ..answer.into() }
     }
 
     pub(super) fn answered(&self, admitted: &Admitted, outcome: IngestOutcome) {

@@ -13,7 +13,7 @@ const DRAIN_AUDIT: Duration = Duration::from_secs(5);
 impl Tree {
     pub(super) fn audit(&self) -> ChildSpec {
         let args = AuditArgs {
-            config: self.audit.clone(),
+            config: self.options.audit.clone(),
             instance: self.settings.instance.clone(),
             clock: Arc::clone(&self.ports.clock),
             entropy: Arc::clone(&self.ports.entropy),

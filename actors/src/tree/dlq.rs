@@ -13,7 +13,7 @@ const STOP: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 impl Tree {
     pub(super) fn dlq_reaper(&self) -> ChildSpec {
         let args = DlqReaperArgs {
-            config: self.dlq.clone(),
+            config: self.options.dlq.clone(),
             archives: self.settings.roles.storage && self.handles.archive.archive().is_some(),
             clock: Arc::clone(&self.steady),
             evictor: self.handles.evictor(),

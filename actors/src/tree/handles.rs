@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::settings::{NodeOptions, NodeSettings, Ports};
+use super::settings::{Mode, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveHandle};
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
 use crate::dispatch::DispatchHandle;
 use crate::edge::{
-    Guard, Ingest, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle,
+    AckPath, Admitted, Guard, Ingest, LimitsHandle, Outgoing, QuarantineHandle, RequestHead,
+    RouteStoreHandle, SourceStoreHandle,
 };
 use crate::erase::EraseHandle;
 use crate::lifecycle::LifecycleHandle;
@@ -33,6 +35,9 @@ use crate::upkeep::{DlqHandle, Evictor, RecountHandle, ScrubHandle};
 /// The addresses of all actors, and their shared state. Handles survive restarts.
 #[derive(Clone)]
 pub struct Handles {
+    pub mode: Mode,
+    /// The enabled roles, in alphabetical order.
+    pub role_names: Vec<&'static str>,
     pub board: Board,
     pub store: StoreHandle,
     pub audit: AuditHandle,
@@ -84,22 +89,13 @@ impl Handles {
             QuarantineHandle::new(&settings.quarantine, patience, settings.value_version, &store);
         let table = source_table(sources);
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
-        let ingest = Ingest {
-            guard: settings.routes.as_ref().map(|settings| Guard::new(settings, routes.table())),
-            config: settings.ingest.clone(),
-            sources: table.clone(),
-            batchers: Arc::clone(&batchers),
-            limits: limits.clone(),
-            quarantine: quarantine.clone(),
-            clock: Arc::clone(&ports.clock),
-            entropy: Arc::clone(&ports.entropy),
-            events: Arc::clone(&ports.events),
-            turn: AtomicUsize::new(0),
-        };
+        let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
         let mark = SyncedMark::default();
         let archive = options.archive.as_ref();
         let archive = archive.map(|setup| Archive::new(setup, &store, &ports.cpu, &ports.clock));
         Self {
+            mode: options.mode.clone(),
+            role_names: role_names(settings, options),
             board: Board::default(),
             archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
             backup: BackupHandle::new(options.backup.as_ref(), &ports.cpu, &ports.events),
@@ -129,6 +125,15 @@ impl Handles {
             ledger,
             stopping,
         }
+    }
+
+    /// Verifies a hook, makes it durable in the node's mode, and returns the response.
+    pub async fn receive(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
+        let path = match self.mode {
+            Mode::Disk => AckPath::Store,
+            Mode::Dual => AckPath::StoreAndLog,
+        };
+        self.ingest.finish_on(path, admitted, head, body).await
     }
 
     pub(crate) fn replay_committer(&self, settings: &NodeSettings) -> ReplayCommitter {
@@ -161,6 +166,34 @@ impl Handles {
             dispatch: self.dispatch.on_behalf_of(&self.audit),
             archive: self.archive.clone(),
         }
+    }
+}
+
+fn role_names(settings: &NodeSettings, options: &NodeOptions) -> Vec<&'static str> {
+    let gateway = options.serves_claims.then_some("claim_check");
+    gateway.into_iter().chain(settings.roles.names()).collect()
+}
+
+fn ingest(
+    ports: &Ports,
+    settings: &NodeSettings,
+    sources: &SourceTable,
+    routes: &RouteStoreHandle,
+    batchers: &Arc<[BatcherHandle]>,
+    limits: &LimitsHandle,
+    quarantine: &QuarantineHandle,
+) -> Ingest {
+    Ingest {
+        guard: settings.routes.as_ref().map(|settings| Guard::new(settings, routes.table())),
+        config: settings.ingest.clone(),
+        sources: sources.clone(),
+        batchers: Arc::clone(batchers),
+        limits: limits.clone(),
+        quarantine: quarantine.clone(),
+        clock: Arc::clone(&ports.clock),
+        entropy: Arc::clone(&ports.entropy),
+        events: Arc::clone(&ports.events),
+        turn: AtomicUsize::new(0),
     }
 }
 

@@ -14,7 +14,7 @@ impl Tree {
     pub(super) fn publisher(&self) -> Option<ChildSpec> {
         let Self { ports, settings, handles, .. } = self;
         let args = PublisherArgs {
-            sinks: self.lifecycle.clone()?,
+            sinks: self.options.lifecycle.clone()?,
             instance: settings.instance.clone(),
             retry: settings.dispatch.retry.into(),
             attempt_timeout: Duration::from_millis(settings.dispatch.attempt_timeout_ms),

@@ -32,6 +32,22 @@ impl Roles {
         let roles = [("dispatch", self.dispatch), ("edge", self.edge), ("storage", self.storage)];
         roles.into_iter().filter(|(_, runs)| *runs).map(|(name, _)| name).collect()
     }
+
+    /// Whether the node opens a store. A claim gateway that runs alone has none of these roles.
+    pub const fn need_store(self) -> bool {
+        self.edge || self.dispatch || self.storage
+    }
+}
+
+/// The storage that holds a hook before it is acknowledged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// The local store.
+    #[default]
+    Disk,
+    /// The local store and the intake log.
+    Dual,
 }
 
 /// The node's adapters to the outside world.
@@ -66,6 +82,9 @@ pub struct NodeSettings {
 /// Optional parts of a node. Build it with `..NodeOptions::default()`: later releases add fields.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
+    pub mode: Mode,
+    /// The node has the role `claim_check`.
+    pub serves_claims: bool,
     /// Without it, the role `storage` records archive obligations but writes no segments.
     pub archive: Option<ArchiveSetup>,
     pub audit: AuditConfig,

@@ -12,7 +12,7 @@ use super::series::Family;
 use super::series::count;
 use super::{Registrar, histogram};
 
-const OUTCOMES: [IngestOutcome; 16] = [
+const OUTCOMES: [IngestOutcome; 18] = [
     IngestOutcome::Committed,
     IngestOutcome::Duplicate,
     IngestOutcome::Rejected,
@@ -29,6 +29,8 @@ const OUTCOMES: [IngestOutcome; 16] = [
     IngestOutcome::DedupeQuota,
     IngestOutcome::DlqFull,
     IngestOutcome::TenantErasing,
+    IngestOutcome::IntakeUnavailable,
+    IngestOutcome::IntakePending,
 ];
 
 /// The series of one source.

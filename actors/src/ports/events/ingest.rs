@@ -41,6 +41,8 @@ pub enum IngestOutcome {
     DedupeQuota,
     DlqFull,
     TenantErasing,
+    IntakeUnavailable,
+    IntakePending,
 }
 
 impl IngestOutcome {
@@ -62,6 +64,8 @@ impl IngestOutcome {
             Self::DedupeQuota => "dedupe_quota",
             Self::DlqFull => "dlq_full",
             Self::TenantErasing => "tenant_erasing",
+            Self::IntakeUnavailable => "intake_unavailable",
+            Self::IntakePending => "intake_pending",
         }
     }
 }

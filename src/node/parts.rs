@@ -1,0 +1,108 @@
+//! Translates a configuration into the inputs of the supervision tree: settings, options and sources.
+
+use std::sync::Arc;
+
+use ankusa_actors::archive::ArchiveSetup;
+use ankusa_actors::edge::source_store::SecretsSetup;
+use ankusa_actors::lifecycle::LifecycleSink;
+use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::model::value_version::ValueVersion;
+use ankusa_actors::node::{Mode, NodeOptions, NodeSettings, Roles};
+use ankusa_actors::sources::{BuildSource, SourceSetup, Sources, StoreSetup};
+
+use super::stores;
+use crate::config::{CompactionStyle, Config, LifecycleConfig, Role, SourceStoreType, WalType};
+use crate::rocks::{Compaction, RocksOptions, WriteBuffers};
+use crate::sources::SourceRules;
+
+pub(crate) fn settings(config: &Config) -> NodeSettings {
+    NodeSettings {
+        instance: config.node.instance.clone(),
+        roles: Roles {
+            edge: config.has_role(Role::Edge),
+            dispatch: config.has_role(Role::Dispatch),
+            storage: config.has_role(Role::Storage),
+        },
+        value_version: match config.queue.value_version {
+            0 => ValueVersion::V0,
+            _one => ValueVersion::V1,
+        },
+        ingest: config.http.ingest(),
+        rate_limits: config.rate_limits.clone(),
+        quarantine: config.quarantine.clone(),
+        routes: config.routes.settings(),
+        batcher: config.batcher.clone(),
+        tenants: config.tenants.clone(),
+        dedupe: config.dedupe.clone(),
+        store: config.store.clone(),
+        dispatch: config.dispatch.clone(),
+    }
+}
+
+pub(crate) fn options(
+    config: &Config,
+    objects: &stores::Opened,
+    secrets: SecretsSetup,
+    rules: &SourceRules,
+) -> Result<NodeOptions, String> {
+    let blob = Arc::clone(&objects.stores.segments);
+    Ok(NodeOptions {
+        mode: match config.wal.kind {
+            WalType::Disk | WalType::None => Mode::Disk,
+            WalType::Dual => Mode::Dual,
+        },
+        serves_claims: config.has_role(Role::ClaimCheck),
+        lifecycle: config.lifecycle.as_ref().map(|it| lifecycle_sinks(it, rules)).transpose()?,
+        archive: Some(ArchiveSetup { blob, config: config.archive_config() }),
+        audit: config.audit.clone(),
+        backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
+        dlq: config.queue.dlq.clone(),
+        secrets,
+    })
+}
+
+/// Builds the enabled sinks of lifecycle events.
+fn lifecycle_sinks(
+    config: &LifecycleConfig,
+    rules: &SourceRules,
+) -> Result<Vec<LifecycleSink>, String> {
+    let source = rules.build(LifecycleConfig::KEY, &config.as_source());
+    let sinks = source.map_err(|error| format!("{}.{error}", LifecycleConfig::KEY))?.sinks;
+    let sinks = sinks.into_iter().enumerate().zip(&config.sinks);
+    let enabled = sinks.filter(|(_, spec)| spec.is_enabled());
+    Ok(enabled.map(|((index, sink), _)| LifecycleSink::new(index, sink)).collect())
+}
+
+/// Returns the RocksDB options for a node's store.
+pub(crate) fn rocks_options(config: &Config) -> RocksOptions {
+    let rocksdb = &config.queue.rocksdb;
+    RocksOptions {
+        block_cache_bytes: rocksdb.block_cache_bytes,
+        bloom_bits_per_key: rocksdb.bloom_bits_per_key,
+        max_open_files: rocksdb.max_open_files,
+        write_buffers: WriteBuffers::of_each(|cf| rocksdb.write_buffer_of(cf)),
+        compaction: match rocksdb.compaction_style {
+            CompactionStyle::Level => Compaction::Level,
+            CompactionStyle::Universal => Compaction::Universal,
+        },
+        rate_limit_bytes_per_s: rocksdb.rate_limit_bytes_per_s,
+        max_background_jobs: rocksdb.max_background_jobs,
+        open_deadline_ms: config.store.open_deadline_ms,
+    }
+}
+
+/// Builds the sources from the configuration, and the settings of the store for sources created through the API.
+pub(crate) fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<SourceSetup, String> {
+    let source = |(id, spec): (&String, &SourceSpec)| {
+        rules.build(id, spec).map_err(|error| format!("sources.{id}.{error}"))
+    };
+    let configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
+    let store = match config.source_store.kind {
+        SourceStoreType::Static => None,
+        SourceStoreType::Persistent => Some(StoreSetup {
+            builder: Arc::clone(rules) as _,
+            max_sources: config.source_store.max_sources,
+        }),
+    };
+    Ok(SourceSetup { configured: Arc::new(configured), store })
+}
