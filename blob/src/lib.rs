@@ -16,6 +16,7 @@
 //! | [`version`] | HEAD, and reads that are conditional on a version |
 //! | [`cached`], `refreshing`, [`side`] | expiring credentials, and the client that fetches them |
 //! | [`environment`], `credential_file` | variables and files that hold credentials |
+//! | [`cloud`] | the same credentials for other AWS and Google services |
 //! | [`proxy`] | the HTTP proxy of a store |
 //! | [`xml`] | the parser for S3 and Azure responses |
 //! | [`observed`] | metrics and tracing for any store |
@@ -35,6 +36,7 @@ pub mod body;
 pub mod breaker;
 pub mod cached;
 pub mod checksum;
+pub mod cloud;
 mod credential_file;
 pub mod environment;
 mod exchange;

@@ -15,6 +15,7 @@
 //! that header with the last part, as those clients do. The size and MD5 that the store then reports are compared with
 //! what was sent.
 
+pub(crate) mod authorizer;
 mod listing;
 mod object;
 mod places;

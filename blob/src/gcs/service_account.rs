@@ -19,8 +19,8 @@ use crate::oci::signing::SigningKey;
 use crate::refreshing::Provider;
 use crate::side::{SideChannel, form_request, oauth_error};
 
-const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
-const SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
+pub(super) const TOKEN_URI: &str = "https://oauth2.googleapis.com/token";
+pub(super) const STORAGE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_write";
 
 /// The lifetime of a signed JWT, in seconds. Google accepts at most an hour.
 const ASSERTION_LIFETIME_S: u64 = 3_600;
@@ -37,7 +37,7 @@ pub(super) struct Key {
     pub(super) email: String,
     id: Option<String>,
     signer: SigningKey,
-    token_uri: Url,
+    pub(super) token_uri: Url,
 }
 
 impl KeySource {
@@ -77,14 +77,14 @@ impl Key {
         Ok(Self { email: field("client_email")?.to_owned(), id, signer, token_uri })
     }
 
-    async fn assertion(&self, now_ms: u64) -> Result<String, BlobError> {
+    async fn assertion(&self, scope: &str, now_ms: u64) -> Result<String, BlobError> {
         let mut header = json!({"alg": "RS256", "typ": "JWT"});
         if let (Some(id), Some(fields)) = (&self.id, header.as_object_mut()) {
             fields.insert("kid".to_owned(), id.as_str().into());
         }
         let now_s = now_ms / 1_000;
         let claims = json!({
-            "iss": self.email, "scope": SCOPE, "aud": self.token_uri.as_str(),
+            "iss": self.email, "scope": scope, "aud": self.token_uri.as_str(),
             "iat": now_s, "exp": now_s + ASSERTION_LIFETIME_S,
         });
         let signed =
@@ -98,6 +98,8 @@ impl Key {
 
 pub(super) struct ServiceAccount {
     pub(super) key: KeySource,
+    /// The OAuth 2.0 scope of the tokens.
+    pub(super) scope: &'static str,
     pub(super) side: SideChannel,
 }
 
@@ -111,7 +113,7 @@ impl Provider<HeaderValue> for ServiceAccount {
         let source = self.key.clone();
         let key = credential_file::blocking(move || source.load().map_err(BlobError::Forbidden));
         let key = key.await?;
-        let assertion = key.assertion(clock.now_ms()).await?;
+        let assertion = key.assertion(self.scope, clock.now_ms()).await?;
         let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer");
         let request = form_request(key.token_uri, &[grant, ("assertion", &assertion)]);
         let answer = self.side.ask(request, deadline).await?;

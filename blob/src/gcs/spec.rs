@@ -3,13 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ankusa_actors::ports::{Blob, BlobScope};
+use ankusa_actors::ports::{Blob, BlobScope, Clock};
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::places::Places;
-use super::service_account::{KeySource, ServiceAccount};
+use super::service_account::{KeySource, STORAGE_SCOPE, ServiceAccount};
 use super::token::{Credentials, METADATA_HOST, MetadataServer, REFRESH_MARGIN, bearer};
 use super::{Gcs, Store};
 use crate::environment::{CredentialReport, Environment};
@@ -98,7 +98,7 @@ impl GcsSpec {
         if has_key { GcsAuth::ServiceAccount } else { GcsAuth::Metadata }
     }
 
-    fn key_source(&self, environment: &Environment) -> Option<KeySource> {
+    pub(super) fn key_source(&self, environment: &Environment) -> Option<KeySource> {
         let file = || environment.get(KEY_FILE_VARIABLE).map(|path| KeySource::File(path.into()));
         self.service_account_key.clone().map(KeySource::Text).or_else(file)
     }
@@ -168,7 +168,7 @@ pub fn open_in(
     }
     let endpoint = endpoint(&spec.endpoint)?;
     let kms_key = kms_key(spec.sse.as_ref())?;
-    let credentials = credentials(spec, environment, world)?;
+    let credentials = credentials(spec, STORAGE_SCOPE, environment, &world.clock)?;
     let transport = Transport::new(scope, &endpoint, &spec.bucket, &spec.transport, world)?;
     let places = Places::new(endpoint, &spec.bucket);
     let entropy = Arc::clone(&world.entropy);
@@ -204,11 +204,18 @@ fn kms_key(sse: Option<&Sse>) -> Result<Option<(String, HeaderValue)>, BlobSpecE
     }
 }
 
-fn credentials(
+/// The validated origin of a spec's tokens.
+pub(super) enum TokenSource {
+    None,
+    Token(HeaderValue),
+    Metadata,
+    ServiceAccount(KeySource),
+}
+
+pub(super) fn token_source(
     spec: &GcsSpec,
     environment: &Environment,
-    world: &World,
-) -> Result<Credentials, BlobSpecError> {
+) -> Result<TokenSource, BlobSpecError> {
     let bad_key = |text: String| BlobSpecError::new("service_account_key", text);
     if spec.service_account_key.is_some() && spec.auth != GcsAuth::ServiceAccount {
         return Err(bad_key("requires auth: service_account".to_owned()));
@@ -217,19 +224,13 @@ fn credentials(
     match (spec.auth, &spec.token) {
         (GcsAuth::Token, None) => Err(refused("is required with auth: token")),
         (GcsAuth::Token, Some(token)) => {
-            let token = bearer(token).ok_or_else(|| refused("must be an access token"))?;
-            Ok(Credentials::Token(token))
+            bearer(token).map(TokenSource::Token).ok_or_else(|| refused("must be an access token"))
         }
         (GcsAuth::Metadata | GcsAuth::ServiceAccount | GcsAuth::None, Some(_)) => {
             Err(refused("requires auth: token"))
         }
-        (GcsAuth::None, None) => Ok(Credentials::None),
-        (GcsAuth::Metadata, None) => {
-            let host = environment.get(METADATA_HOST_VARIABLE);
-            let server = MetadataServer::at(host.as_deref().unwrap_or(METADATA_HOST))
-                .map_err(|why| BlobSpecError::new("auth", why))?;
-            Ok(Credentials::Fetched(Refreshing::new(server, REFRESH_MARGIN, &world.clock)))
-        }
+        (GcsAuth::None, None) => Ok(TokenSource::None),
+        (GcsAuth::Metadata, None) => Ok(TokenSource::Metadata),
         (GcsAuth::ServiceAccount, None) => {
             let key = spec.key_source(environment).ok_or_else(|| {
                 bad_key(format!(
@@ -237,8 +238,30 @@ fn credentials(
                 ))
             })?;
             key.load().map_err(bad_key)?;
-            let account = ServiceAccount { key, side: SideChannel::remote(&spec.transport)? };
-            Ok(Credentials::Fetched(Refreshing::new(account, REFRESH_MARGIN, &world.clock)))
+            Ok(TokenSource::ServiceAccount(key))
         }
     }
+}
+
+pub(super) fn credentials(
+    spec: &GcsSpec,
+    scope: &'static str,
+    environment: &Environment,
+    clock: &Arc<dyn Clock>,
+) -> Result<Credentials, BlobSpecError> {
+    Ok(match token_source(spec, environment)? {
+        TokenSource::None => Credentials::None,
+        TokenSource::Token(token) => Credentials::Token(token),
+        TokenSource::Metadata => {
+            let host = environment.get(METADATA_HOST_VARIABLE);
+            let server = MetadataServer::at(host.as_deref().unwrap_or(METADATA_HOST))
+                .map_err(|why| BlobSpecError::new("auth", why))?;
+            Credentials::Fetched(Refreshing::new(server, REFRESH_MARGIN, clock))
+        }
+        TokenSource::ServiceAccount(key) => {
+            let side = SideChannel::remote(&spec.transport)?;
+            let account = ServiceAccount { key, scope, side };
+            Credentials::Fetched(Refreshing::new(account, REFRESH_MARGIN, clock))
+        }
+    })
 }

@@ -23,6 +23,7 @@ mod put;
 mod reads;
 mod refusal;
 mod region;
+pub(crate) mod signer;
 mod signing;
 mod spec;
 

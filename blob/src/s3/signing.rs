@@ -44,12 +44,25 @@ pub(super) fn sign(
     region: &str,
     now_ms: u64,
 ) -> Result<(), BlobError> {
+    sign_for("s3", request, keys, region, now_ms)
+}
+
+/// Like [`sign`], for any AWS service.
+pub(super) fn sign_for(
+    service: &str,
+    request: &mut Request,
+    keys: &Keys,
+    region: &str,
+    now_ms: u64,
+) -> Result<(), BlobError> {
     let failed =
         |why: String| BlobError::Misconfigured(format!("a request cannot be signed: {why}"));
     let mut settings = SigningSettings::default();
-    // S3 uses the path verbatim: normalization could change a key, and characters are encoded only once.
-    settings.percent_encoding_mode = PercentEncodingMode::Single;
-    settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
+    if service == "s3" {
+        // S3 uses the path verbatim: normalization could change a key, and characters are encoded only once.
+        settings.percent_encoding_mode = PercentEncodingMode::Single;
+        settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
+    }
     let identity = Credentials::new(
         &keys.access_key_id,
         &keys.secret_access_key,
@@ -61,7 +74,7 @@ pub(super) fn sign(
     let params = SigningParams::builder()
         .identity(&identity)
         .region(region)
-        .name("s3")
+        .name(service)
         .time(UNIX_EPOCH + Duration::from_millis(now_ms))
         .settings(settings)
         .build()

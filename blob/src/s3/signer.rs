@@ -1,0 +1,70 @@
+//! Signs requests to another AWS service with the credential chain of an S3 store.
+
+use std::sync::Arc;
+
+use ankusa_actors::model::digest::sha256_hex;
+use ankusa_actors::ports::{BlobError, Clock};
+use http::HeaderValue;
+use reqwest::{Body, Request};
+use tokio::time::Instant;
+
+use super::address::domains;
+use super::credentials::{Chain, Environment};
+use super::signing::{CONTENT_SHA256, sign_for};
+use super::spec::S3Spec;
+use crate::spec_error::BlobSpecError;
+
+/// The credentials of one service in one region.
+pub struct AwsSigner {
+    service: &'static str,
+    region: String,
+    credentials: Chain,
+    clock: Arc<dyn Clock>,
+}
+
+impl AwsSigner {
+    /// Validates the region and the keys of `spec`.
+    ///
+    /// # Errors
+    /// The first invalid key.
+    pub fn check(spec: &S3Spec) -> Result<(), BlobSpecError> {
+        spec.check()
+    }
+
+    /// Returns the labels of `host` before the domain of an AWS partition, or `None` for a host outside AWS.
+    pub fn subdomain(host: &str) -> Option<&str> {
+        domains().find_map(|domain| host.strip_suffix(domain)?.strip_suffix('.'))
+    }
+
+    /// Uses the region, the credentials and the proxy of `spec`. Sends no request.
+    ///
+    /// # Errors
+    /// The selected credential source is misconfigured.
+    pub fn new(
+        service: &'static str,
+        spec: &S3Spec,
+        environment: &Environment,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, BlobSpecError> {
+        let credentials = Chain::new(spec, environment, &clock)?;
+        Ok(Self { service, region: spec.region.clone(), credentials, clock })
+    }
+
+    /// Signs the headers and the buffered body of `request`.
+    ///
+    /// # Errors
+    /// There are no credentials; `transport` if a retry may succeed.
+    pub async fn sign(&self, request: &mut Request, deadline: Instant) -> Result<(), BlobError> {
+        let keys = self.credentials.get(deadline).await?;
+        let body = request.body().and_then(Body::as_bytes).unwrap_or_default();
+        let digest = HeaderValue::from_str(&sha256_hex(body))
+            .map_err(|error| BlobError::Misconfigured(error.to_string()))?;
+        request.headers_mut().insert(CONTENT_SHA256, digest);
+        sign_for(self.service, request, &keys, &self.region, self.clock.now_ms())
+    }
+
+    /// Drops rejected credentials. Returns whether new ones can be fetched.
+    pub async fn forget(&self) -> bool {
+        self.credentials.forget().await
+    }
+}
