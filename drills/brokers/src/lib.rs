@@ -3,10 +3,22 @@
 //! Each broker runs in a temporary directory of its own, and is killed when its value is dropped.
 
 mod broker;
+mod certificates;
+mod nats;
 mod process;
+mod pubsub;
+mod rabbitmq;
+mod relay;
+mod sqs;
 
 pub use broker::{Broker, Message};
+pub use certificates::Certificates;
+pub use nats::Nats;
 pub use process::{PATIENCE, Process, cache_dir, free_port, program, wait_for};
+pub use pubsub::{Fake, FakeState, PubSub};
+pub use rabbitmq::RabbitMq;
+pub use relay::Relay;
+pub use sqs::Sqs;
 
 /// A failure to start or query a broker.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
