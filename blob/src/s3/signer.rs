@@ -8,7 +8,6 @@ use http::HeaderValue;
 use reqwest::{Body, Request};
 use tokio::time::Instant;
 
-use super::address::domains;
 use super::credentials::{Chain, Environment};
 use super::signing::{CONTENT_SHA256, sign_for};
 use super::spec::S3Spec;
@@ -29,11 +28,6 @@ impl AwsSigner {
     /// The first invalid key.
     pub fn check(spec: &S3Spec) -> Result<(), BlobSpecError> {
         spec.check()
-    }
-
-    /// Returns the labels of `host` before the domain of an AWS partition, or `None` for a host outside AWS.
-    pub fn subdomain(host: &str) -> Option<&str> {
-        domains().find_map(|domain| host.strip_suffix(domain)?.strip_suffix('.'))
     }
 
     /// Uses the region, the credentials and the proxy of `spec`. Sends no request.
