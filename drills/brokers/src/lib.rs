@@ -4,6 +4,7 @@
 
 mod broker;
 mod certificates;
+mod kafka;
 mod nats;
 mod process;
 mod pubsub;
@@ -13,6 +14,7 @@ mod sqs;
 
 pub use broker::{Broker, Message};
 pub use certificates::Certificates;
+pub use kafka::{Kafka, KafkaOptions, KafkaRecord, KafkaSecurity};
 pub use nats::Nats;
 pub use process::{PATIENCE, Process, cache_dir, free_port, program, wait_for};
 pub use pubsub::{Fake, FakeState, PubSub};
