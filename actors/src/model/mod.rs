@@ -6,6 +6,7 @@ pub mod backup;
 pub mod batch;
 pub mod certificate;
 pub mod cf;
+pub mod claim;
 pub mod client_ip;
 pub mod conventions;
 pub mod counters;

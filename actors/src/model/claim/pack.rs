@@ -1,0 +1,304 @@
+//! Packs: ZIP files whose entries are stored without compression, so that one range read returns a claim.
+//!
+//! ```text
+//! index.bin        per claim: u32 offset and u32 length of its bytes in the pack, big-endian
+//! <claim id>       one entry per claim
+//! manifest.json    per claim: the hook's id, content type and receive time, and the SHA-256
+//! the central directory and the end record
+//! ```
+//!
+//! The same claims and pack id always give the same bytes. To read one claim, read the first [`index_bytes`] and call
+//! [`locate`]. The manifest's entry starts where the last claim ends: see [`claim_count`] and [`Manifest::entry_bytes`].
+
+mod zip;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use self::zip::{Entry, LOCAL_BYTES};
+use super::{ClaimId, PackId};
+use crate::model::digest::sha256_hex;
+use crate::model::envelope::Envelope;
+
+const INDEX: &[u8] = b"index.bin";
+const MANIFEST: &[u8] = b"manifest.json";
+const ID_BYTES: usize = 26;
+const ROW_BYTES: usize = 8;
+
+/// The size of the index's header, which is also the offset of its first row.
+pub const HEAD_BYTES: usize = LOCAL_BYTES + INDEX.len();
+
+/// The size of the manifest's header.
+pub const MANIFEST_HEAD_BYTES: usize = LOCAL_BYTES + MANIFEST.len();
+
+/// The most claims that [`split`] puts in a pack. A ZIP file without ZIP64 has at most 65,535 entries.
+pub const MAX_CLAIMS: usize = 65_000;
+
+/// The largest size that [`split`] aims for, in bytes. Offsets have 32 bits.
+pub const MAX_BYTES: u64 = u32::MAX as u64 - (16 << 20);
+
+/// An upper bound of a claim's index row, ZIP headers and manifest row, without the hook's id and content type.
+const CLAIM_OVERHEAD_BYTES: usize = 136 + 200;
+
+/// The reason that a pack cannot be built or read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PackError {
+    #[error("too_large: a pack has at most 65,533 claims and less than 4 GiB")]
+    TooLarge,
+    #[error("truncated: the pack ends early")]
+    Truncated,
+    #[error("bad_index: the pack does not start with a valid index.bin")]
+    BadIndex,
+    #[error("bad_manifest: manifest.json is corrupt or does not match the index")]
+    BadManifest,
+    #[error("integrity_mismatch: claim {0} does not have the SHA-256 in the manifest")]
+    Mismatch(ClaimId),
+    #[error("bad_zip: a ZIP header or the central directory is corrupt")]
+    BadZip,
+}
+
+/// A body to put in a pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// The hook's id.
+    pub id: String,
+    pub body: Bytes,
+    pub content_type: Option<String>,
+    /// Unix milliseconds.
+    pub received_at: Option<u64>,
+}
+
+impl Item {
+    pub fn of(hook: &Envelope) -> Self {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        Self {
+            id: hook.id.to_string(),
+            body: hook.body.clone(),
+            content_type: hook.content_type.as_ref().map(text),
+            received_at: Some(hook.received_at_ms),
+        }
+    }
+
+    /// The estimated number of bytes that the item adds to a pack.
+    pub fn cost(&self) -> u64 {
+        let texts = self.id.len() + self.content_type.as_ref().map_or(0, String::len);
+        (self.body.len() + CLAIM_OVERHEAD_BYTES + texts) as u64
+    }
+}
+
+/// Returns how many of the first items, given by their costs, form a pack of at most `max_bytes`. An item that is larger
+/// gets a pack of its own.
+pub fn split(costs: impl IntoIterator<Item = u64>, max_bytes: u64) -> usize {
+    let (max_bytes, mut total) = (max_bytes.min(MAX_BYTES), 0_u64);
+    let fits = |(at, cost): &(usize, u64)| {
+        total = total.saturating_add(*cost);
+        *at == 0 || total <= max_bytes
+    };
+    costs.into_iter().take(MAX_CLAIMS).enumerate().take_while(fits).count()
+}
+
+/// The position of a claim's bytes in its pack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Placement {
+    pub offset: u64,
+    pub length: u64,
+}
+
+impl Placement {
+    pub const fn end(self) -> u64 {
+        self.offset.saturating_add(self.length)
+    }
+}
+
+/// `manifest.json`. The fields are in the order of the stored bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub claims: Vec<ManifestRow>,
+    pub v: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestRow {
+    pub claim_id: ClaimId,
+    pub content_type: Option<String>,
+    /// The hook's id.
+    pub id: String,
+    pub length: u64,
+    pub offset: u64,
+    pub received_at: Option<u64>,
+    pub sha256: String,
+}
+
+impl ManifestRow {
+    pub const fn placement(&self) -> Placement {
+        Placement { offset: self.offset, length: self.length }
+    }
+}
+
+impl Manifest {
+    /// The size of the manifest's entry, given its first [`MANIFEST_HEAD_BYTES`].
+    ///
+    /// # Errors
+    /// The bytes are not the manifest's header.
+    pub fn entry_bytes(head: &[u8]) -> Result<u64, PackError> {
+        let (_, size) = zip::local_header(head, MANIFEST, PackError::BadManifest)?;
+        Ok(MANIFEST_HEAD_BYTES as u64 + u64::from(size))
+    }
+
+    /// Decodes the manifest from its entry. Bytes after the entry are ignored.
+    ///
+    /// # Errors
+    /// The entry is incomplete, fails its CRC or is not a manifest of version 1.
+    pub fn decode(entry: &[u8]) -> Result<Self, PackError> {
+        let manifest = serde_json::from_slice::<Self>(&entry[Self::text_in(entry)?]).ok();
+        manifest.filter(|manifest| manifest.v == 1).ok_or(PackError::BadManifest)
+    }
+
+    /// The row of a claim; `None` if the manifest belongs to another pack or has fewer claims.
+    pub fn row(&self, id: ClaimId) -> Option<&ManifestRow> {
+        self.claims.get(usize::from(id.position())).filter(|row| row.claim_id == id)
+    }
+
+    fn text_in(entry: &[u8]) -> Result<Range<usize>, PackError> {
+        let (crc, size) = zip::local_header(entry, MANIFEST, PackError::BadManifest)?;
+        let range = MANIFEST_HEAD_BYTES..MANIFEST_HEAD_BYTES.saturating_add(size as usize);
+        let text = entry.get(range.clone()).ok_or(PackError::Truncated)?;
+        if zip::crc32(text) == crc { Ok(range) } else { Err(PackError::BadManifest) }
+    }
+}
+
+/// A complete pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pack {
+    /// The object, in order. The bodies are shared with the items, not copied.
+    pub pieces: Vec<Bytes>,
+    pub manifest: Manifest,
+}
+
+impl Pack {
+    /// Builds a pack. It hashes every body, so do not call it on a thread that sends acks.
+    ///
+    /// # Errors
+    /// [`PackError::TooLarge`].
+    pub fn build(id: PackId, items: &[Item]) -> Result<Self, PackError> {
+        let mut end = (HEAD_BYTES + ROW_BYTES * items.len()) as u64;
+        let mut claims = Vec::with_capacity(items.len());
+        for (position, item) in items.iter().enumerate() {
+            let offset = end + (LOCAL_BYTES + ID_BYTES) as u64;
+            end = offset + item.body.len() as u64;
+            claims.push(ManifestRow {
+                claim_id: id.claim(u16::try_from(position).map_err(|_| PackError::TooLarge)?),
+                content_type: item.content_type.clone(),
+                id: item.id.clone(),
+                length: item.body.len() as u64,
+                offset,
+                received_at: item.received_at,
+                sha256: sha256_hex(&item.body),
+            });
+        }
+        let manifest = Manifest { claims, v: 1 };
+        let text = serde_json::to_vec(&manifest).map_err(|_| PackError::BadManifest)?;
+        let bodies = items.iter().map(|item| item.body.clone());
+        Ok(Self { pieces: assemble(&manifest, bodies, text.into())?, manifest })
+    }
+
+    /// Decodes a pack, and verifies every byte of it.
+    ///
+    /// # Errors
+    /// The first defect that was found.
+    pub fn decode(object: &Bytes) -> Result<Self, PackError> {
+        let count = claim_count(object)?;
+        let placements = (0..count).map(|at| locate(object, at)?.ok_or(PackError::BadIndex));
+        let placements = placements.collect::<Result<Vec<_>, _>>()?;
+        let slice = |range: Range<u64>| {
+            let range = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
+            object.get(range.clone()).map(|_| object.slice(range))
+        };
+        let start = placements.last().map_or(HEAD_BYTES as u64, |last| last.end());
+        let entry = slice(start..object.len() as u64).ok_or(PackError::Truncated)?;
+        let manifest = Manifest::decode(&entry)?;
+        let id = manifest.claims.first().map(|row| row.claim_id.pack());
+        let expected = (0..count).zip(&placements).map(|(at, it)| (id.map(|id| id.claim(at)), *it));
+        if !expected.eq(manifest.claims.iter().map(|row| (Some(row.claim_id), row.placement()))) {
+            return Err(PackError::BadManifest);
+        }
+        // Claims that overlap would be hashed more than once, so their total size would be unbounded.
+        if !placements.is_sorted_by(|one, next| one.end() <= next.offset) {
+            return Err(PackError::BadIndex);
+        }
+        let mut bodies = Vec::with_capacity(placements.len());
+        for row in &manifest.claims {
+            let body = slice(row.offset..row.placement().end()).ok_or(PackError::Truncated)?;
+            if sha256_hex(&body) != row.sha256 {
+                return Err(PackError::Mismatch(row.claim_id));
+            }
+            bodies.push(body);
+        }
+        let pieces = assemble(&manifest, bodies, entry.slice(Manifest::text_in(&entry)?))?;
+        let mut rest = &object[..];
+        for piece in &pieces {
+            let is_cut = piece.starts_with(rest);
+            let error = if is_cut { PackError::Truncated } else { PackError::BadZip };
+            rest = rest.strip_prefix(&piece[..]).ok_or(error)?;
+        }
+        if rest.is_empty() { Ok(Self { pieces, manifest }) } else { Err(PackError::BadZip) }
+    }
+
+    /// The size of the object.
+    pub fn bytes(&self) -> u64 {
+        self.pieces.iter().map(|piece| piece.len() as u64).sum()
+    }
+}
+
+fn assemble(
+    manifest: &Manifest,
+    bodies: impl IntoIterator<Item = Bytes>,
+    manifest_text: Bytes,
+) -> Result<Vec<Bytes>, PackError> {
+    let mut index = Vec::with_capacity(ROW_BYTES * manifest.claims.len());
+    for number in manifest.claims.iter().flat_map(|row| [row.offset, row.length]) {
+        index.extend(u32::try_from(number).map_err(|_| PackError::TooLarge)?.to_be_bytes());
+    }
+    let claims = manifest.claims.iter().zip(bodies);
+    let mut entries = vec![Entry { name: INDEX.to_vec(), data: index.into() }];
+    entries.extend(claims.map(|(row, data)| Entry { name: row.claim_id.text().to_vec(), data }));
+    entries.push(Entry { name: MANIFEST.to_vec(), data: manifest_text });
+    zip::write(entries).ok_or(PackError::TooLarge)
+}
+
+/// The number of bytes from the start of a pack that [`locate`] needs for the claim at `position`.
+pub const fn index_bytes(position: u16) -> u64 {
+    (HEAD_BYTES + ROW_BYTES * (position as usize + 1)) as u64
+}
+
+/// The number of claims in a pack, given at least its first [`HEAD_BYTES`].
+///
+/// # Errors
+/// The bytes are not the start of a pack.
+pub fn claim_count(start: &[u8]) -> Result<u16, PackError> {
+    let (_, size) = zip::local_header(start, INDEX, PackError::BadIndex)?;
+    let count = u16::try_from(size as usize / ROW_BYTES).ok();
+    count.filter(|_| (size as usize).is_multiple_of(ROW_BYTES)).ok_or(PackError::BadIndex)
+}
+
+/// Finds a claim in the start of a pack. Returns `None` if the pack has fewer claims.
+///
+/// # Errors
+/// The bytes are not the start of a pack, or they end before the claim's row.
+pub fn locate(start: &[u8], position: u16) -> Result<Option<Placement>, PackError> {
+    let count = claim_count(start)?;
+    if position >= count {
+        return Ok(None);
+    }
+    let number = |at: usize| {
+        let bytes = start.get(HEAD_BYTES + ROW_BYTES * usize::from(position) + at..);
+        let bytes = bytes.and_then(<[u8]>::first_chunk).ok_or(PackError::Truncated)?;
+        Ok::<_, PackError>(u64::from(u32::from_be_bytes(*bytes)))
+    };
+    let placement = Placement { offset: number(0)?, length: number(4)? };
+    let is_possible =
+        placement.offset > index_bytes(count - 1) && placement.end() <= u64::from(u32::MAX);
+    if is_possible { Ok(Some(placement)) } else { Err(PackError::BadIndex) }
+}
