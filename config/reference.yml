@@ -953,11 +953,90 @@ backup:
   # A second store that also receives every backup, and is restored from if the first fails. Default null.
   secondary: null
 
-# Claim packs are not in this release.
+# Large bodies for broker sinks, and the gateway that serves them to consumers. See docs/claim-check.md.
 claim_check:
-  # The stores for claim packs, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. If empty, the
-  # store of storage is used.
+  # The store for packs, shaped like storage without key_prefix: {type: s3, s3: {bucket: claims}}. The type is required.
+  # Default null: the store of storage.
+  store: null
+  # Several stores instead of store, in failover order for writes, as in [{type: gcs, gcs: {bucket: claims}}]. Reads search
+  # all of them, so keep a store listed while it holds packs.
   stores: []
+  # The first store to try for a pack. ordered: the first of the list. hash: spread packs evenly.
+  placement: ordered
+  # A store that failed is tried last for this time, in milliseconds, >= 0.
+  store_cooldown_ms: 30000
+  # The keys of new packs: flat, or sharded, which spreads a tenant over 32 prefixes. Reads accept both.
+  key_layout: flat
+  # The target size of a pack, in bytes, 1 to 1073741824. A larger body gets a pack of its own.
+  pack_max_bytes: 16777216
+  # Keys that sign references, as a list or separated by commas, each of at least 16 bytes. The first signs and any
+  # verifies. Default null: references are unsigned and do not expire.
+  ref_signing_keys: null
+  # The lifetime of a signed reference, in milliseconds, 1 to 315360000000. Default null: retention_days, else 30 days.
+  ref_ttl_ms: null
+  # Serve unsigned references although ref_signing_keys is set. For the time in which older messages are consumed.
+  accept_unsigned_refs: false
+  # Age at which packs without a lease are deleted from local stores, 1 to 36500. Default null: keep them.
+  retention_days: null
+  # The expiry of your bucket's lifecycle rule for claims/, 1 to 36500. The node rejects a configuration in which a hook
+  # could outlive its pack. Default null: not checked.
+  bucket_expiry_days: null
+  # A pack stays leased for this time after its last hook is deleted, in milliseconds, 0 to 315360000000. Set it above
+  # the longest lag of a consumer.
+  redeem_grace_ms: 86400000
+  # Time between two sweeps of leases and packs, in milliseconds, > 0.
+  sweep_interval_ms: 3600000
+  # Leases read, and objects deleted, by one sweep, 1 to 1000000.
+  sweep_max_objects: 10000
+  # The gateway's port, 0 to 65535. This key and the following ones apply only with the role claim_check.
+  port: 4001
+  # The listen address: an IPv4 or IPv6 literal. An address that is not loopback requires auth.
+  ip: 127.0.0.1
+  # manifest: compare each claim with the SHA-256 in its pack before serving it. off: leave that to the consumer.
+  integrity_check: manifest
+  # Requests in progress, 0 to 1000000; 0 for no limit. Further requests get 503 overloaded.
+  max_concurrent_reads: 1024
+  # The limit of a request's reads, in milliseconds, > 0. A claim above 8 MiB gets this time for each 8 MiB.
+  read_deadline_ms: 5000
+  # The limit of one read from one store, in milliseconds, > 0. Keep it below read_deadline_ms if there are several stores.
+  read_timeout_ms: 3000
+  # Further attempts at a store that did not respond, after the other stores, 0 to 10.
+  read_retries: 1
+  # Concurrent reads from one store, 1 to 10000. The limit halves while the store throttles or times out.
+  read_max_inflight: 48
+  # Reads that wait for one store, 0 to 1000000. Further requests get 503 overloaded.
+  read_queue_max: 256
+  # Memory for the claims that are being read or sent, in bytes, 1048576 to 1099511627776. Further requests wait.
+  read_max_memory_bytes: 268435456
+  # The size of the cache, in bytes, 0 to 1099511627776; 0 turns it off. An entry expires after a minute.
+  read_cache_bytes: 134217728
+  # The largest claim or pack directory that is cached, in bytes, 0 to 268435456.
+  read_cache_max_entry_bytes: 1048576
+  # A reload applies this section.
+  auth:
+    # token: a bearer token. mtls: any client certificate that tls.client_ca_file verifies, for all tenants. none: no
+    # credential. auto: token if there is one, otherwise none.
+    mode: auto
+    # Allow a gateway without authentication on an address that is not loopback.
+    allow_insecure: false
+    # One token for all tenants, of at least 16 bytes.
+    token: null
+    # Tokens with scopes: claims:read, and tenant:<id> or tenant:*. sha256 may replace token with its digest in hex.
+    #   tokens: [{id: billing, token: "${BILLING_TOKEN}", scopes: [claims:read, tenant:acme]}]
+    tokens: []
+  tls:
+    # The certificate chain in PEM, leaf first. Without it the port serves plain HTTP.
+    cert_file: null
+    # The private key in PEM.
+    key_file: null
+    # The CA certificates in PEM that verify client certificates. Without them no client certificate is requested.
+    client_ca_file: null
+    # required: reject clients without a certificate. optional: accept them as unauthenticated, which suits health checks.
+    client_auth: required
+    # Timeout from the connect to the end of the handshake, in milliseconds, > 0.
+    handshake_timeout_ms: 10000
+    # The interval at which the files are checked for changes, in milliseconds, > 0.
+    reload_interval_ms: 10000
 
 # Environment variables that override the file. An empty variable counts as unset.
 #   ANKUSA_ROLES (comma separated)          node.roles
@@ -965,6 +1044,9 @@ claim_check:
 #   ANKUSA_LOG_LEVEL                        log.level
 #   ANKUSA_HTTP_PORT, else PORT             http.port
 #   ANKUSA_ADMIN_PORT, ANKUSA_ADMIN_IP      admin.port, admin.ip
+#   ANKUSA_CLAIM_CHECK_PORT                 claim_check.port
+#   ANKUSA_CLAIM_CHECK_IP                   claim_check.ip
+#   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token
 #   ANKUSA_ROUTES_ENABLED                   routes.enabled
 #   ANKUSA_WAL_TYPE                         wal.type
 #   ANKUSA_KEK                              secrets.kek

@@ -7,6 +7,7 @@ pub mod admin;
 pub mod archive;
 pub mod audit;
 pub mod backup;
+pub mod claim_check;
 pub mod dispatch;
 pub mod edge;
 pub mod erase;

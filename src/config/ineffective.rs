@@ -74,7 +74,7 @@ fn unmet_conditions(config: &Config, findings: &mut Findings) {
         (&["storage"], archives || config.backup.enabled, "node.roles does not include storage, so no hook is archived"),
         (&["queue.dlq.retention_days"], archives, "only archived dead letters are evicted, and node.roles does not include storage"),
         (&["backup.store"], config.backup.enabled, "no backups are taken unless backup.enabled is true"),
-        (&["claim_check.stores"], false, "this release writes no claim packs; only blob-check and ctl blob use these stores"),
+        (&["claim_check.ref_ttl_ms", "claim_check.accept_unsigned_refs"], config.claim_check.ref_signing_keys.is_some(), "claim_check.ref_signing_keys is not set"),
     ];
     let [given, default] =
         [config, &Config::default()].map(|it| serde_json::to_value(it).unwrap_or_default());

@@ -24,6 +24,8 @@ const REQUIRED: &[(&str, &str)] = &[
     ("admin.tokens[]", "name"),
     ("admin.tokens[]", "token"),
     ("admin.tokens[]", "scopes"),
+    ("claim_check.auth.tokens[]", "id"),
+    ("claim_check.auth.tokens[]", "scopes"),
     ("routes.seed[]", "id"),
     ("routes.seed[]", "path"),
 ];

@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 pub(crate) mod backup;
 mod body;
+mod claim_check;
 mod egress;
 mod environment;
 mod error;
@@ -56,6 +57,7 @@ use ankusa_actors::store::StoreConfig;
 pub use archive::{ArchiveRetention, IntakeConfig};
 pub use backup::{BackupConfig, SigningKeyConfig};
 pub(crate) use body::{Part, json_object, stored_source, submitted_source};
+pub use claim_check::{ClaimAuthConfig, ClaimAuthMode, ClaimCheckConfig, ClaimTokenConfig};
 pub use egress::EgressSection;
 pub use environment::Environment;
 use error::Findings;
@@ -70,9 +72,7 @@ pub use listeners::{
 pub use metrics::{MetricsConfig, MetricsDetail};
 pub use node::{ControlConfig, LogConfig, LogFormat, LogLevel, NodeConfig, Role, ShutdownConfig};
 pub(crate) use object_stores::SECONDARY;
-pub use object_stores::{
-    Block, ClaimCheckConfig, LocalConfig, NamedStore, ObjectStore, StorageConfig,
-};
+pub use object_stores::{Block, LocalConfig, NamedStore, ObjectStore, StorageConfig};
 pub(crate) use redact::redacted_source;
 pub use redact::{REDACTED, redacted};
 pub use routes::{IpRulesConfig, RoutesAdminConfig, RoutesConfig};
@@ -141,6 +141,7 @@ impl Config {
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
         let mut file = yaml::parse(text, "").map_err(|text| ConfigError::at(name, text))?;
         interpolate::interpolate(&mut file, environment)?;
+        claim_check::nest_roots(&mut file);
         let mut findings = Findings::default();
         let mut config = Self::layered(file, environment, &mut findings)?;
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);

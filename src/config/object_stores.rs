@@ -1,5 +1,5 @@
-//! The object store sections, which share one schema: `storage`, `backup.store`, `backup.secondary` and
-//! `claim_check.stores`.
+//! The object store sections, which share one schema: `storage`, `backup.store`, `backup.secondary`,
+//! `claim_check.store` and `claim_check.stores`.
 //!
 //! A store consists of a `type` and the block of that type. Blocks of other types are validated against the schema and
 //! then dropped, so one file can contain several.
@@ -61,14 +61,6 @@ impl Default for StorageConfig {
             store: ObjectStore::default(),
         }
     }
-}
-
-/// Section `claim_check`. This release writes no claim packs; only their stores can be configured.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ClaimCheckConfig {
-    /// The stores in failover order for writes. If empty, the store of `storage` is used.
-    pub stores: Vec<ObjectStore>,
 }
 
 /// The configuration of one object store.
@@ -299,7 +291,10 @@ impl Config {
             ..named("backup.secondary", BlobScope::Backup, store)
         }));
         let claims = &self.claim_check.stores;
-        if claims.is_empty() {
+        if let Some(store) = &self.claim_check.store {
+            let claims = named("claim_check.store", BlobScope::Claims, store);
+            stores.push(NamedStore { prefix: "", ..claims });
+        } else if claims.is_empty() {
             let claims = named("storage", BlobScope::Claims, &storage.store);
             stores.push(NamedStore { prefix: "", ..claims });
         }
@@ -326,11 +321,12 @@ pub(super) fn select(root: &mut Value) -> Vec<ConfigError> {
     if let Some(Value::Dict(_, storage)) = root.get_mut("storage") {
         select_block(storage, "storage", &mut errors);
     }
-    for name in ["store", "secondary"] {
-        if let Some(Value::Dict(_, backup)) = root.get_mut("backup")
-            && let Some(Value::Dict(_, store)) = backup.get_mut(name)
+    for (section, name) in [("backup", "store"), ("backup", "secondary"), ("claim_check", "store")]
+    {
+        if let Some(Value::Dict(_, fields)) = root.get_mut(section)
+            && let Some(Value::Dict(_, store)) = fields.get_mut(name)
         {
-            select_block(store, &child("backup", name), &mut errors);
+            select_block(store, &child(section, name), &mut errors);
         }
     }
     if let Some(Value::Dict(_, claims)) = root.get_mut("claim_check")

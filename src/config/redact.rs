@@ -49,7 +49,7 @@ pub fn redacted(config: &Config) -> Value {
     }
     let claims = json.pointer_mut("/claim_check/stores").and_then(Value::as_array_mut);
     claims.into_iter().flatten().for_each(redact_store);
-    for place in ["/storage", "/backup/store", "/backup/secondary"] {
+    for place in ["/storage", "/backup/store", "/backup/secondary", "/claim_check/store"] {
         if let Some(store) = json.pointer_mut(place) {
             redact_store(store);
         }

@@ -3,6 +3,7 @@
 //! The file is validated against this table before serde sees it, so that all errors are reported together and in one
 //! format. `tests/config/file.rs` checks that the table, the structs and `config/reference.yml` agree.
 
+mod claim_check;
 mod lookup;
 mod properties;
 mod sinks;
@@ -88,7 +89,8 @@ const fn over_zero(max: u64) -> Kind {
 /// Every leaf key. In a pattern, `*` matches any name and `[]` matches any list index.
 pub static KEYS: LazyLock<Vec<(String, Kind)>> = LazyLock::new(|| {
     let own = OWN_KEYS.iter().chain(sinks::KEYS).map(|(key, kind)| ((*key).to_owned(), *kind));
-    own.chain(sinks::of_lifecycle()).chain(stores::keys()).collect()
+    let claims = claim_check::KEYS.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
+    own.chain(sinks::of_lifecycle()).chain(stores::keys()).chain(claims).collect()
 });
 
 /// All keys except those in the modules `sinks` and `stores`.
@@ -315,7 +317,6 @@ const LATER_KEYS: &[&str] = &[
 
 /// Ankusa keys that do not apply to this implementation, each with its error message.
 const MEANINGLESS_KEYS: &[(&str, &str)] = &[
-    ("claim_check.store", "use claim_check.stores, which is a list"),
     (
         "routes.cache",
         "does not apply: every route is in memory, and changes take effect immediately",
@@ -325,6 +326,7 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 
 /// Values of Ankusa keys that this release does not implement.
 const LATER_WORDS: &[(&str, &[&str])] = &[
+    ("claim_check.auth.mode", &["jwt"]),
     ("sources.*.sinks[].type", sinks::LATER_TYPES),
     ("lifecycle.sinks[].type", sinks::LATER_TYPES),
     ("source_store.type", &["redis"]),

@@ -31,7 +31,7 @@ pub enum SecretTexts {
 }
 
 impl SecretTexts {
-    fn reveal(&self) -> Vec<&str> {
+    pub(super) fn reveal(&self) -> Vec<&str> {
         match self {
             Self::One(text) => vec![text.reveal()],
             Self::List(texts) => texts.iter().map(Secret::reveal).collect(),
@@ -110,6 +110,6 @@ impl SecretsConfig {
     }
 }
 
-fn split_keys(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_keys(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', '\n']).map(trimmed).filter(|key| !key.is_empty())
 }

@@ -26,6 +26,7 @@ const EMPTY_SECTIONS: &[(&str, &str)] = &[
     (VERIFY, "hooks are not verified; set verify.type, or use `type: none` to accept any sender"),
     ("http.tls", "the port serves plain HTTP"),
     ("admin.tls", "the port serves plain HTTP"),
+    ("claim_check.tls", "the port serves plain HTTP"),
     ("routes.ip_rules", "every address is allowed"),
     ("lifecycle", "no lifecycle events are sent"),
 ];

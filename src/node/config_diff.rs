@@ -36,7 +36,12 @@ pub(super) fn needing_restart(old: &Config, new: &Config) -> Vec<String> {
         ("secrets", old.secrets != new.secrets),
         ("backup.store", old.backup.store != new.backup.store),
         ("backup.secondary", old.backup.secondary != new.backup.secondary),
-        ("claim_check.stores", old.claim_check != new.claim_check),
+        ("claim_check.store", old.claim_check.store != new.claim_check.store),
+        ("claim_check.stores", old.claim_check.stores != new.claim_check.stores),
+        (
+            "claim_check.ref_signing_keys",
+            old.claim_check.ref_signing_keys != new.claim_check.ref_signing_keys,
+        ),
     ] {
         if differs && !keys.iter().any(|found| found.starts_with(key)) {
             keys.push(key.to_owned());

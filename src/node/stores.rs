@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ankusa_actors::backup::BackupSetup;
+use ankusa_actors::claim_check::{ClaimStore, ClaimStores};
 use ankusa_actors::ports::{Blob, BlobScope, BlobStores};
 
 use crate::blob::local_fs::{LocalFs, LocalFsSpec};
@@ -17,6 +18,7 @@ use crate::config::{Config, Environment, NamedStore, ObjectStore, SECONDARY};
 pub(crate) struct Opened {
     pub(crate) stores: BlobStores,
     pub(crate) backup: BackupSetup,
+    pub(crate) claims: ClaimStores,
     pub(crate) distinct: Vec<Distinct>,
 }
 
@@ -71,7 +73,20 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
         secondary: secondary.map(|(_, store)| Arc::clone(store)),
         settings: config.backup_settings(),
     };
-    Ok(Opened { stores, backup, distinct: distinct(config, &opened) })
+    let claims = opened.iter().filter(|(of, _)| of.scope == BlobScope::Claims);
+    let claims = claims.map(|(of, blob)| claim_store(config, of, blob)).collect();
+    let claims = ClaimStores::new(claims, config.claim_check_settings(), &world.events);
+    Ok(Opened { stores, backup, claims, distinct: distinct(config, &opened) })
+}
+
+fn claim_store(config: &Config, of: &NamedStore<'_>, blob: &Arc<dyn Blob>) -> ClaimStore {
+    let root = of.store.local_root(&config.local_root());
+    let mut store = ClaimStore::new(&of.name, Arc::clone(blob), root.is_some());
+    // Every node has the default store, but only one that writes to it should get its directory.
+    if let Some(root) = root.filter(|root| *root == config.local_root()) {
+        store.is_created = Arc::new(move || root.try_exists().unwrap_or(true));
+    }
+    store
 }
 
 /// Logs the credential source of each configured remote store once, and the warnings about its environment.

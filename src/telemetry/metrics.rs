@@ -7,6 +7,7 @@ mod archive;
 mod audit;
 mod backup;
 mod blob;
+mod claim_reads;
 mod detail;
 mod dispatch;
 mod dlq;
@@ -48,6 +49,7 @@ pub use archive::ArchiveSeries;
 pub use audit::AuditSeries;
 pub use backup::BackupSeries;
 use blob::BlobSeries;
+use claim_reads::ClaimReadSeries;
 use detail::Detail;
 use dispatch::DispatchSeries;
 pub use dlq::DlqGauges;
@@ -100,6 +102,7 @@ pub struct Metrics {
     erases: EraseSeries,
     reloads: ReloadSeries,
     blob: BlobSeries,
+    pub(crate) claim_reads: ClaimReadSeries,
     replay: ReplaySeries,
     restarts: Family<Counter>,
     subtrees_down: Family<Counter>,
@@ -170,6 +173,7 @@ impl Metrics {
             erases: EraseSeries::new(to),
             reloads: ReloadSeries::new(to),
             blob: BlobSeries::new(to),
+            claim_reads: ClaimReadSeries::new(to),
             archive: ArchiveSeries::new(to),
             replay: ReplaySeries::new(to),
             audit: AuditSeries::new(to),
@@ -335,6 +339,7 @@ impl Events for Metrics {
             Event::Audit(event) => self.audit.emit(event),
             Event::Backup(event) => self.backup.emit(event),
             Event::Blob(event) => self.blob.emit(event),
+            Event::ClaimRead(event) => self.claim_reads.emit(event),
             Event::Lifecycle(event) => self.lifecycle.emit(event),
             Event::ChildRestarted { child } => {
                 self.restarts.of([("child", child)]).inc();

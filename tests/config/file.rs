@@ -300,15 +300,15 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
 #[test]
 fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
     assert_eq!(refused("health: {}"), "health: not in this release");
-    for key in ["claim_check.port", "claim_check.retention_days", "intake.kafka"] {
+    for key in ["intake.kafka"] {
         let (section, name) = key.split_once('.').unwrap();
         let text = format!("{section}: {{{name}: 1}}");
         assert_eq!(refused(&text), format!("{key}: not in this release"));
     }
     for (text, line) in [
         (
-            "claim_check: {store: {type: s3}}".to_owned(),
-            "claim_check.store: use claim_check.stores, which is a list",
+            "claim_check: {auth: {mode: jwt}}".to_owned(),
+            "claim_check.auth.mode: jwt is not in this release, only: auto, none, token, mtls",
         ),
         ("wal: {publish_timeout_ms: 1}".to_owned(), "wal.publish_timeout_ms: not in this release"),
         (
@@ -1054,6 +1054,10 @@ fn the_reference_shows_every_key_with_its_default() {
         ("admin.tokens[].name", "admin.tokens"),
         ("admin.tokens[].token", "admin.tokens"),
         ("admin.tokens[].scopes[]", "admin.tokens"),
+        ("claim_check.auth.tokens[].id", "claim_check.auth.tokens"),
+        ("claim_check.auth.tokens[].token", "claim_check.auth.tokens"),
+        ("claim_check.auth.tokens[].sha256", "claim_check.auth.tokens"),
+        ("claim_check.auth.tokens[].scopes[]", "claim_check.auth.tokens"),
         ("dispatch.tenants.weights.*", "dispatch.tenants.weights"),
         ("http.trusted_proxies[]", "http.trusted_proxies"),
         ("http.store_headers.hash[]", "http.store_headers.hash"),
@@ -1114,6 +1118,7 @@ fn shown_as(key: &str) -> Option<String> {
     for (stores, list) in [
         ("backup.store.", "backup.store"),
         ("backup.secondary.", "backup.secondary"),
+        ("claim_check.store.", "claim_check.store"),
         ("claim_check.stores[].", "claim_check.stores"),
         ("lifecycle.sinks[].", "lifecycle.sinks[].type"),
     ] {
@@ -1223,7 +1228,7 @@ fn the_schema_holds_every_number_of_the_structs() {
     // A key known to the schema but not to serde would still be rejected, and one unknown to the schema could not be set.
     // The reference test covers both cases. This test checks that every bound fits its field's type.
     let is_of_a_store = |key: &str| {
-        ["storage.", "backup.store.", "backup.secondary."]
+        ["storage.", "backup.store.", "backup.secondary.", "claim_check.store."]
             .iter()
             .any(|store| key.starts_with(store))
     };

@@ -15,7 +15,7 @@ const ROOMS: &[&str] = &[
     "erase",
     "archive",
     "audit",
-    "claims",
+    "claim_check",
     "backup",
     "intake",
     "lifecycle",

@@ -30,6 +30,7 @@ pub use clock::Clock;
 pub use cpu::Cpu;
 pub use disk::{DiskUsage, SharedVolume, wal_limit_bytes};
 pub use entropy::Entropy;
+pub use events::ClaimReadEvent;
 pub use events::{
     ArchiveEvent, AuditEvent, BackupEvent, BlobEvent, DeliveryResult, DispatchEvent, DlqEviction,
     EraseEvent, Event, Events, HookEvent, HookStep, IngestOutcome, LifecycleEvent,

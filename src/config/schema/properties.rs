@@ -26,6 +26,7 @@ pub(in crate::config) fn holds_secret(section: &str) -> bool {
 pub(in crate::config) fn is_nullable(pattern: &str, kind: Kind) -> bool {
     // Null is the default of these keys. Any other secret that is null is an error.
     ["backup.signing_key", "secrets.kek_previous", "secrets.kek_provider"].contains(&pattern)
+        || pattern == "claim_check.ref_signing_keys"
         || matches!(
             kind,
             Kind::WholeOrNull { .. }

@@ -3,8 +3,8 @@
 use super::{Kind, MAX_MS, MIB, MS, MS_OR_ZERO, over_zero};
 
 /// The keys at which an object store can be configured.
-pub(in crate::config) const STORES: [&str; 4] =
-    ["storage", "backup.store", "backup.secondary", "claim_check.stores[]"];
+pub(in crate::config) const STORES: [&str; 5] =
+    ["storage", "backup.store", "backup.secondary", "claim_check.store", "claim_check.stores[]"];
 
 /// The blocks of stores that are reached over HTTP.
 const REMOTE: [&str; 4] = ["s3", "gcs", "azure", "oci"];
@@ -97,16 +97,8 @@ const SECTIONS: &[(&str, Kind)] = &[
 
 const MAX_DAYS: u64 = 36_500;
 
-/// Ankusa keys of `claim_check` and `intake` that this release does not implement.
+/// Ankusa keys of `intake` that this release does not implement.
 pub(super) const LATER_KEYS: &[&str] = &[
-    "claim_check.auth",
-    "claim_check.ip",
-    "claim_check.key_layout",
-    "claim_check.pack_max_bytes",
-    "claim_check.port",
-    "claim_check.read_deadline_ms",
-    "claim_check.retention_days",
-    "claim_check.sweep_interval_ms",
     "intake.breaker_failures",
     "intake.kafka",
     "intake.offset_flush_ms",

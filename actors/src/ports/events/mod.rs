@@ -6,6 +6,7 @@ mod archive;
 mod audit;
 mod backup;
 mod blob;
+mod claim_read;
 mod dispatch;
 mod erase;
 mod hook;
@@ -22,6 +23,7 @@ pub use archive::ArchiveEvent;
 pub use audit::AuditEvent;
 pub use backup::BackupEvent;
 pub use blob::BlobEvent;
+pub use claim_read::ClaimReadEvent;
 pub use dispatch::{DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use hook::{HookEvent, HookStep};
@@ -151,6 +153,7 @@ pub enum Event<'a> {
     Audit(AuditEvent),
     Backup(BackupEvent),
     Blob(BlobEvent<'a>),
+    ClaimRead(ClaimReadEvent<'a>),
     Lifecycle(LifecycleEvent<'a>),
     ChildRestarted {
         child: &'a str,
