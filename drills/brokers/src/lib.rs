@@ -9,6 +9,7 @@ mod nats;
 mod process;
 mod pubsub;
 mod rabbitmq;
+mod redis_server;
 mod relay;
 mod sqs;
 
@@ -19,6 +20,7 @@ pub use nats::Nats;
 pub use process::{PATIENCE, Process, cache_dir, free_port, program, wait_for};
 pub use pubsub::{Fake, FakeState, PubSub};
 pub use rabbitmq::RabbitMq;
+pub use redis_server::{Redis, RedisOptions, RedisTls};
 pub use relay::Relay;
 pub use sqs::Sqs;
 
