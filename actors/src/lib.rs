@@ -11,6 +11,7 @@ pub mod claim_check;
 pub mod dispatch;
 pub mod edge;
 pub mod erase;
+pub mod intake;
 pub mod lifecycle;
 pub mod migrate;
 pub mod model;

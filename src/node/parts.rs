@@ -56,6 +56,7 @@ pub(crate) fn options(
         archive: Some(ArchiveSetup { blob, config: config.archive_config() }),
         audit: config.audit.clone(),
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
+        intake: None,
         dlq: config.queue.dlq.clone(),
         secrets,
     })

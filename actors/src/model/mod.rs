@@ -27,6 +27,7 @@ pub mod http_answer;
 pub mod idempotency;
 pub mod ids;
 pub mod input;
+pub mod intake;
 pub mod invariants;
 mod json_lookup;
 pub mod kek;

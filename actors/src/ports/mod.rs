@@ -13,6 +13,7 @@ mod cpu;
 mod disk;
 mod entropy;
 mod events;
+mod intake;
 mod kv;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -37,6 +38,7 @@ pub use events::{
     QuarantineDeletion, RefusedReason, Rejection, ReopenResult, StoreEvent,
 };
 pub use events::{ReplayEvent, ReplayWait};
+pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
 pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,
     Page, Pair, Scan, StoreCut, StoreStats, Verified,

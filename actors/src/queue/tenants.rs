@@ -15,7 +15,7 @@ const CHUNK_ROWS: usize = 10_000;
 
 /// The result of resolving a tenant's ordinal for a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Resolved {
+pub(crate) enum Resolved {
     Known(TenantOrd),
     /// Newly assigned: the group must write it.
     New(TenantOrd),
@@ -25,7 +25,7 @@ pub(super) enum Resolved {
 
 /// Every tenant of the store, in memory.
 #[derive(Debug)]
-pub(super) struct Tenants {
+pub(crate) struct Tenants {
     by_id: BTreeMap<String, TenantOrd>,
     next: u32,
     erased: Erased,
@@ -33,7 +33,7 @@ pub(super) struct Tenants {
 
 impl Tenants {
     /// Loads all tenants. The next ordinal is above every one in use, even if the stored marker is lower.
-    pub(super) async fn load(store: &StoreHandle) -> Result<Self, KvError> {
+    pub(crate) async fn load(store: &StoreHandle) -> Result<Self, KvError> {
         // Read first: if an erase ends during the load, its tenant stays closed until `close`, which checks its ordinal.
         let erased = erased::read_all(store).await?;
         let marker = store.get(Cf::Default, META_NEXT_ORD)?;
@@ -90,7 +90,7 @@ impl Tenants {
         !self.erased.is_empty()
     }
 
-    pub(super) fn is_erased(&self, id: &str, received_at_ms: u64) -> bool {
+    pub(crate) fn is_erased(&self, id: &str, received_at_ms: u64) -> bool {
         self.erased.covers(id, received_at_ms)
     }
 
@@ -115,11 +115,11 @@ impl Tenants {
     }
 
     /// The ordinal of a tenant, if it has one.
-    pub(super) fn known(&self, id: &str) -> Option<TenantOrd> {
+    pub(crate) fn known(&self, id: &str) -> Option<TenantOrd> {
         self.by_id.get(id).copied()
     }
 
-    pub(super) fn resolve(&mut self, id: &str, max: u32) -> Resolved {
+    pub(crate) fn resolve(&mut self, id: &str, max: u32) -> Resolved {
         if let Some(ord) = self.by_id.get(id) {
             return Resolved::Known(*ord);
         }
@@ -133,7 +133,7 @@ impl Tenants {
     }
 
     /// The ordinal the next new tenant will get.
-    pub(super) fn next(&self) -> TenantOrd {
+    pub(crate) fn next(&self) -> TenantOrd {
         TenantOrd(self.next)
     }
 }

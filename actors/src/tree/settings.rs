@@ -8,6 +8,7 @@ use crate::backup::BackupSetup;
 use crate::dispatch::DispatchConfig;
 use crate::edge::source_store::SecretsSetup;
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
+use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events};
@@ -90,6 +91,8 @@ pub struct NodeOptions {
     pub audit: AuditConfig,
     /// Without it, backups are disabled.
     pub backup: Option<BackupSetup>,
+    /// With it, the node is in dual mode. The store must have been recovered from this log.
+    pub intake: Option<IntakeSetup>,
     /// The enabled sinks of lifecycle events. Without the list, no event is recorded.
     pub lifecycle: Option<Vec<LifecycleSink>>,
     pub dlq: DlqConfig,

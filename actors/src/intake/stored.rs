@@ -1,0 +1,36 @@
+//! Reads the rows that relate a store to its intake log.
+
+use crate::model::cf::Cf;
+use crate::model::failure::FailureClass;
+use crate::model::intake::{FIRST_INCARNATION, IntakeMeta, Producer};
+use crate::model::keys::{META_INCARNATION, META_INCARNATION_PENDING};
+use crate::model::lifecycle::Incarnations;
+use crate::ports::KvError;
+use crate::store::StoreHandle;
+
+/// # Errors
+/// A read failed, or a row is malformed.
+pub fn read_meta(store: &StoreHandle) -> Result<IntakeMeta, KvError> {
+    let [node, partition, offset, watermark] =
+        IntakeMeta::KEYS.map(|key| store.get(Cf::Default, key));
+    let values = [node?, partition?, offset?, watermark?];
+    IntakeMeta::decode(values.each_ref().map(Option::as_deref)).map_err(|error| KvError {
+        class: FailureClass::Corruption,
+        op: "get",
+        detail: error.to_string(),
+    })
+}
+
+/// Returns the identity of `node` in the store's current incarnation.
+///
+/// # Errors
+/// A read failed.
+pub fn read_producer(store: &StoreHandle, node: &str) -> Result<Producer, KvError> {
+    // One batch moves the pending id into the history, so reads in this order cannot miss both.
+    if let Some(pending) = store.get(Cf::Default, META_INCARNATION_PENDING)? {
+        return Ok(Producer::new(node, &String::from_utf8_lossy(&pending)));
+    }
+    // The incarnation is informational, so a malformed history does not stop the node.
+    let history = Incarnations::decode(store.get(Cf::Default, META_INCARNATION)?.as_deref());
+    Ok(Producer::new(node, history.unwrap_or_default().of(u64::MAX).unwrap_or(FIRST_INCARNATION)))
+}
