@@ -20,6 +20,10 @@ impl Sink for LogSink {
         "log"
     }
 
+    fn is_durable(&self) -> bool {
+        false
+    }
+
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
         let envelope = &delivery.envelope;
         info!(
@@ -49,6 +53,10 @@ impl Sink for NamedLogSink {
 
     fn name(&self) -> Option<&str> {
         Some(&self.0)
+    }
+
+    fn is_durable(&self) -> bool {
+        false
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {

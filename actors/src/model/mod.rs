@@ -33,6 +33,7 @@ mod json_lookup;
 pub mod kek;
 pub mod keys;
 pub mod lifecycle;
+pub mod message;
 pub mod network;
 pub mod ops;
 pub mod ordering;

@@ -22,6 +22,9 @@ pub struct SinkPolicy {
     pub retry: SinkRetry,
     /// The sink's own timeout of an attempt, in milliseconds.
     pub timeout_ms: Option<u64>,
+    /// Whether attempts share a connection and mostly wait for a confirmation, as those to a broker do. They take no slot
+    /// of `dispatch.concurrency`.
+    pub is_pipelined: bool,
 }
 
 /// A sink's `rate_limit`. Retries and probes count as attempts.

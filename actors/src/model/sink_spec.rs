@@ -1,5 +1,6 @@
 //! The configuration of one sink: the mapping under `sources.<id>.sinks[n]`.
 
+pub mod broker;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -9,8 +10,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
+pub use self::broker::BrokerSinkSpec;
 pub use self::secret::SinkSecret;
 pub use self::tls::SinkTls;
 use super::ordering::{self, OrderBy};
@@ -34,20 +38,65 @@ pub const HTTP_MODULE: &str = "Elixir.Ankusa.Sink.Http";
 pub const LOG_MODULE: &str = "Elixir.Ankusa.Sink.Log";
 
 /// A sink, by its `type`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "boxing would change the public API")]
 pub enum SinkSpec {
     Log(LogSinkSpec),
     Http(HttpSinkSpec),
+    /// Any of [`broker::TYPES`].
+    #[serde(untagged)]
+    Broker(Box<BrokerSinkSpec>),
+}
+
+// Not derived, because an untagged variant would replace every error message with "did not match any variant".
+impl<'de> Deserialize<'de> for SinkSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(tag = "type", rename_all = "snake_case")]
+        enum Tagged {
+            Log(LogSinkSpec),
+            Http(Box<HttpSinkSpec>),
+        }
+        let sink = Value::deserialize(deserializer)?;
+        let kind = sink.get("type").and_then(Value::as_str);
+        let spec = if kind.is_some_and(|kind| broker::TYPES.contains(&kind)) {
+            Box::deserialize(sink).map(Self::Broker)
+        } else {
+            Tagged::deserialize(sink).map(|tagged| match tagged {
+                Tagged::Log(spec) => Self::Log(spec),
+                Tagged::Http(spec) => Self::Http(*spec),
+            })
+        };
+        spec.map_err(D::Error::custom)
+    }
 }
 
 impl SinkSpec {
+    /// Returns the module atom that the sink's delivery rows store.
+    pub const fn module(&self) -> &'static str {
+        match self {
+            Self::Log(_) => LOG_MODULE,
+            Self::Http(_) => HTTP_MODULE,
+            Self::Broker(spec) => spec.broker.module(),
+        }
+    }
+
+    /// Whether the receiver keeps a hook that it has confirmed.
+    pub const fn is_durable(&self) -> bool {
+        match self {
+            Self::Log(_) => false,
+            Self::Http(_) => true,
+            Self::Broker(spec) => spec.broker.is_durable(),
+        }
+    }
+
     /// Returns the name that the sink's delivery rows bind to.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Log(spec) => spec.name.as_deref(),
             Self::Http(spec) => spec.name.as_deref(),
+            Self::Broker(spec) => spec.name.as_deref(),
         }
     }
 
@@ -55,6 +104,7 @@ impl SinkSpec {
         match self {
             Self::Log(spec) => spec.enabled,
             Self::Http(spec) => spec.enabled,
+            Self::Broker(spec) => spec.enabled,
         }
     }
 
@@ -63,6 +113,7 @@ impl SinkSpec {
         match self {
             Self::Log(spec) => spec.ordered.as_ref(),
             Self::Http(spec) => spec.ordered.as_ref(),
+            Self::Broker(spec) => spec.ordered.as_ref(),
         }
     }
 }
@@ -244,29 +295,7 @@ impl HttpSinkSpec {
     ///
     /// The first of their keys that is out of bounds.
     pub fn policy(&self) -> Result<SinkPolicy, SinkSpecError> {
-        let retry = self.retry.unwrap_or_default();
-        for (key, value, min, max) in [
-            ("concurrency", self.concurrency.map(u64::from), 1, MAX_COUNT.into()),
-            ("retry.base_ms", retry.base_ms, 1, MAX_RETRY_MS),
-            ("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1), MAX_RETRY_MS),
-            ("retry.max_attempts", retry.max_attempts.map(u64::from), 1, MAX_COUNT.into()),
-        ] {
-            if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
-                return Err(SinkSpecError::new(
-                    key,
-                    format!("must be {min} to {max}, got {value}"),
-                ));
-            }
-        }
-        let rate_limit = self.rate_limit.map_or(Ok(None), SinkRateLimit::limiter);
-        Ok(SinkPolicy {
-            concurrency: self.concurrency.and_then(|limit| usize::try_from(limit).ok()),
-            rate_limit: rate_limit.map_err(|error| {
-                SinkSpecError::new(format!("rate_limit.{}", error.field), error.text)
-            })?,
-            retry,
-            timeout_ms: Some(self.timeout_ms),
-        })
+        policy(self.concurrency, self.rate_limit, self.retry, self.timeout_ms)
     }
 
     /// Builds the signer for the sink's deliveries. Returns `None` if it has no secret and may send unsigned.
@@ -295,6 +324,34 @@ impl HttpSinkSpec {
             .map_err(|(index, why)| SinkSpecError::new(secret.key(index), why.to_string()))
     }
 }
+
+/// Validates the keys that dispatch applies.
+fn policy(concurrency: Option<u32>, rate_limit: Option<SinkRateLimit>, retry: Option<SinkRetry>, timeout_ms: u64) -> Result<SinkPolicy, SinkSpecError> {
+        let retry = retry.unwrap_or_default();
+        for (key, value, min, max) in [
+            ("concurrency", concurrency.map(u64::from), 1, MAX_COUNT.into()),
+            ("retry.base_ms", retry.base_ms, 1, MAX_RETRY_MS),
+            ("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1), MAX_RETRY_MS),
+            ("retry.max_attempts", retry.max_attempts.map(u64::from), 1, MAX_COUNT.into()),
+        ] {
+            if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
+                return Err(SinkSpecError::new(
+                    key,
+                    format!("must be {min} to {max}, got {value}"),
+                ));
+            }
+        }
+        let rate_limit = rate_limit.map_or(Ok(None), SinkRateLimit::limiter);
+        Ok(SinkPolicy {
+            concurrency: concurrency.and_then(|limit| usize::try_from(limit).ok()),
+            rate_limit: rate_limit.map_err(|error| {
+                SinkSpecError::new(format!("rate_limit.{}", error.field), error.text)
+            })?,
+            retry,
+            is_pipelined: false,
+            timeout_ms: Some(timeout_ms),
+        })
+    }
 
 impl fmt::Debug for HttpSinkSpec {
     /// Omits values that must not be logged: secrets, header values, and the URL, which may contain credentials.

@@ -54,6 +54,33 @@ pub trait Sink: Send + Sync + 'static {
         (self.deliver(delivery).await, None)
     }
 
+    /// [`Sink::attempt`] with the reference (`urn:ankusa:claim:...`) of the hook's checked-in body, if it has one. A sink
+    /// that [needs a claim](Sink::needs_claim) and gets none sends the body inline if it fits, and otherwise fails
+    /// permanently.
+    async fn attempt_with_claim(
+        &self,
+        delivery: &Delivery,
+        _claim: Option<&str>,
+    ) -> (Outcome, Option<String>) {
+        self.attempt(delivery).await
+    }
+
+    /// The size of the largest body that is sent inline, or `None` for a sink that never uses claims.
+    fn inline_max_bytes(&self) -> Option<usize> {
+        None
+    }
+
+    /// Whether the body must be checked in before this delivery: it exceeds [`Sink::inline_max_bytes`], or the message
+    /// would exceed the broker's limit.
+    fn needs_claim(&self, delivery: &Delivery) -> bool {
+        self.inline_max_bytes().is_some_and(|max| delivery.envelope.body.len() > max)
+    }
+
+    /// Whether the receiver keeps a hook that it has confirmed. False for `log` and `redis`.
+    fn is_durable(&self) -> bool {
+        true
+    }
+
     /// The receiver's address, such as `host:port`. It is logged, so it must not contain a secret.
     fn destination(&self) -> Option<&str> {
         None
