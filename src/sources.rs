@@ -58,7 +58,8 @@ impl SourceRules {
             let key = element("egress.allow", error.index);
             ConfigError::at(key, format!("{:?} {}", error.entry, error.problem))
         })?;
-        let mut outbound = Outbound::new(egress, Arc::clone(clock));
+        let mut outbound = Outbound::new(egress, Arc::clone(clock))
+            .with_node(&config.node.instance, config.dispatch.sink_concurrency);
         if let Some(proxy) = config.egress.proxy.as_ref().filter(|proxy| !proxy.0.is_empty()) {
             let invalid = |text: String| ConfigError::at("egress.proxy", text);
             let options = ProxyOptions {
@@ -100,12 +101,13 @@ impl SourceRules {
     }
 
     fn sink(&self, spec: &SinkSpec, origin: Origin) -> Result<Arc<dyn Sink>, SinkSpecError> {
-        if let (SinkSpec::Http(http), Origin::Api) = (spec, origin)
-            && let Some(tls) = &http.tls
-        {
+        if origin == Origin::Config {
+            return sinks::build(spec, &self.outbound);
+        }
+        if let Some(tls) = spec.tls() {
             tls.check_confined(self.api_tls_dir.as_deref())?;
         }
-        sinks::build(spec, &self.outbound)
+        sinks::build_guarded(spec, &self.outbound)
     }
 
     /// Returns the smallest `bytes_burst` that a source's rate limit may have.

@@ -1,5 +1,8 @@
 //! Delivery destinations: the adapters that implement [`ankusa_actors::ports::Sink`].
 
+// Only the adapters use some of it, and each of those is optional.
+#[cfg_attr(not(feature = "brokers"), allow(dead_code, unused))]
+mod broker;
 mod client_tls;
 mod connection;
 mod connector;
@@ -11,6 +14,8 @@ mod log;
 mod outbound;
 mod pool;
 mod proxy;
+#[cfg(feature = "redis")]
+mod redis;
 mod response;
 mod stream;
 mod tls;
@@ -29,11 +34,28 @@ use self::log::NamedLogSink;
 pub use self::outbound::Outbound;
 pub use self::proxy::ProxyOptions;
 
-/// Builds a sink from its configuration.
+/// Builds a sink of the configuration file.
 ///
 /// # Errors
 /// The invalid key of `spec`, relative to the sink.
 pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
+    build_as(spec, outbound, false)
+}
+
+/// Builds a sink of an API-managed source. The egress guard applies also to a broker, and the sink cannot use the node's
+/// own cloud credentials.
+///
+/// # Errors
+/// As [`build`].
+pub fn build_guarded(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
+    build_as(spec, outbound, true)
+}
+
+fn build_as(
+    spec: &SinkSpec,
+    outbound: &Outbound,
+    is_guarded: bool,
+) -> Result<Arc<dyn Sink>, SinkSpecError> {
     if let Some(by) = spec.ordered() {
         by.check()?;
     }
@@ -43,5 +65,6 @@ pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, Sink
         }
         SinkSpec::Log(_) => Ok(Arc::new(LogSink)),
         SinkSpec::Http(spec) => Ok(Arc::new(HttpSink::new(spec, outbound)?)),
+        SinkSpec::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, is_guarded)?)),
     }
 }

@@ -1,4 +1,4 @@
-//! The egress guard, the proxy and the connections that all HTTP sinks of a node share.
+//! The egress guard, the proxy and the connections that all sinks of a node share.
 //!
 //! They are shared because loading the system's root certificates is expensive (measured: 137 KiB, and tens of
 //! milliseconds in a debug build), and a node may have a sink for each of ten thousand sources.
@@ -17,6 +17,7 @@ use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use ankusa_actors::ports::{Clock, Events};
 
+use super::broker::Brokers;
 use super::connector::{Connector, Route};
 use super::egress::{GuardedResolver, Lookup, SystemLookup};
 use super::pool::Pool;
@@ -24,12 +25,13 @@ use super::proxy::{Proxy, ProxyOptions};
 use super::tls::{self, TlsClient, Trust};
 use super::urls;
 
-/// The shared state of all [`super::HttpSink`]s. Built once per node.
+/// The shared state of all sinks. Built once per node.
 pub struct Outbound {
     clock: Arc<dyn Clock>,
     events: Option<Arc<dyn Events>>,
-    resolver: GuardedResolver,
+    pub(super) resolver: GuardedResolver,
     proxy: Option<Arc<Proxy>>,
+    pub(super) brokers: Brokers,
     /// Loaded on first use, so that a node that does not need them can run on a host without root certificates.
     system_roots: OnceLock<Result<Arc<Verifier>, rustls::Error>>,
     /// The client of the sinks that have no `tls` files.
@@ -60,13 +62,23 @@ impl Outbound {
             events: None,
             resolver: GuardedResolver { egress: Arc::new(egress), lookup },
             proxy: None,
+            brokers: Brokers::default(),
             system_roots: OnceLock::new(),
             default_tls: OnceLock::new(),
             pools: Mutex::default(),
         }
     }
 
-    /// Reports dropped headers to `events`.
+    /// Sets `node.instance`, which queue messages contain, and `dispatch.sink_concurrency`, the default of
+    /// `batch_max_inflight`.
+    #[must_use]
+    pub fn with_node(mut self, instance: &str, sink_concurrency: Option<usize>) -> Self {
+        self.brokers.instance = instance.into();
+        self.brokers.sink_concurrency = sink_concurrency;
+        self
+    }
+
+    /// Reports dropped headers and the events of broker sinks to `events`.
     #[must_use]
     pub fn with_events(self, events: Arc<dyn Events>) -> Self {
         Self { events: Some(events), ..self }
@@ -76,7 +88,8 @@ impl Outbound {
     ///
     /// # Errors
     /// The proxy uses TLS, and the host has no root certificates.
-    pub fn with_proxy(self, options: &ProxyOptions) -> Result<Self, String> {
+    pub fn with_proxy(mut self, options: &ProxyOptions) -> Result<Self, String> {
+        self.brokers.proxy = Some((options.url.clone(), options.resolves_names));
         let tls = self.tls_client(&options.url, &SinkTls::default());
         let proxy = Proxy::new(options, tls.map_err(|error| error.problem)?);
         Ok(Self { proxy: Some(Arc::new(proxy)), ..self })
@@ -133,13 +146,17 @@ impl Outbound {
         url: &Url,
         files: &SinkTls,
     ) -> Result<Option<Arc<TlsClient>>, SinkSpecError> {
-        let build = || TlsClient::new(files.clone(), self.trust(files)?).map(Arc::new);
         match (url.scheme() == "https", files.is_empty()) {
             (false, true) => Ok(None),
             (false, false) => Err(SinkSpecError::new("tls", "requires an https:// url")),
-            (true, true) => self.default_tls.get_or_init(build).clone().map(Some),
-            (true, false) => build().map(Some),
+            (true, _) => self.tls(files).map(Some),
         }
+    }
+
+    /// Returns a TLS client that uses `files`, and the system's root certificates if they name no others.
+    pub(super) fn tls(&self, files: &SinkTls) -> Result<Arc<TlsClient>, SinkSpecError> {
+        let build = || TlsClient::new(files.clone(), self.trust(files)?).map(Arc::new);
+        if files.is_empty() { self.default_tls.get_or_init(build).clone() } else { build() }
     }
 
     fn trust(&self, files: &SinkTls) -> Result<Trust, SinkSpecError> {

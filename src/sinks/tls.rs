@@ -74,11 +74,16 @@ impl TlsClient {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let connector = TlsConnector::from(self.config().await);
+        Ok(Box::new(connector.connect(name, stream).await?))
+    }
+
+    /// Returns the settings for a new connection.
+    pub(super) async fn config(&self) -> Arc<ClientConfig> {
         if self.claim_reload() {
             self.reload().await;
         }
-        let connector = TlsConnector::from(Arc::clone(&self.loaded().config));
-        Ok(Box::new(connector.connect(name, stream).await?))
+        Arc::clone(&self.loaded().config)
     }
 
     /// Returns true to one caller each time that the files are due to be reread.

@@ -7,6 +7,7 @@ mod archive;
 mod audit;
 mod backup;
 mod blob;
+mod brokers;
 mod claim_reads;
 mod detail;
 mod dispatch;

@@ -25,7 +25,7 @@ use crate::model::keys::{
 use crate::model::ops::{Claimed, Member, RowPlace};
 use crate::model::ordering::{LaneRules, fold_ordering_keys};
 use crate::model::sink_binding::RowSink;
-use crate::model::sink_spec::{HTTP_MODULE, LOG_MODULE, SinkSpec};
+use crate::model::sink_spec::SinkSpec;
 use crate::model::value_version::ValueVersion;
 use crate::ports::KvError;
 
@@ -127,13 +127,6 @@ fn stored_sinks(spec: &[u8]) -> Option<Vec<SinkSpec>> {
     spec.get("sinks")?.as_array()?.iter().map(reduced).collect()
 }
 
-const fn module(sink: &SinkSpec) -> &'static str {
-    match sink {
-        SinkSpec::Log(_) => LOG_MODULE,
-        SinkSpec::Http(_) => HTTP_MODULE,
-    }
-}
-
 fn lanes(hook: &Envelope, sinks: &[SinkSpec]) -> Vec<Option<u128>> {
     LaneRules::of(sinks).lanes(&hook.source_id, &hook.headers, &hook.body)
 }
@@ -156,7 +149,7 @@ fn expand(page: &mut Converter<'_>, found: &Found<'_>, sinks: &[SinkSpec]) -> Do
             continue;
         }
         let lane = lanes.get(usize::from(sink)).copied().flatten();
-        let (module, source_id) = (Some(module(spec).to_owned()), Some(hook.source_id.clone()));
+        let (module, source_id) = (Some(spec.module().to_owned()), Some(hook.source_id.clone()));
         let bound = DeliveryRow { module, source_id, lane, at_ms, ..row.clone() };
         let bound = bound.with_sink_name(spec.name());
         page.ops.batch_mut().put(Cf::Deliveries, &key, &bound.encode(ValueVersion::V0));
@@ -175,7 +168,7 @@ fn expand(page: &mut Converter<'_>, found: &Found<'_>, sinks: &[SinkSpec]) -> Do
 /// so the row stays in its old one.
 fn move_to_lane(page: &mut Converter<'_>, found: Found<'_>, sinks: &[SinkSpec]) {
     let Found { at, place, row, hook } = found;
-    let candidates = sinks.iter().enumerate().map(|(at, sink)| (module(sink), sink.name(), at));
+    let candidates = sinks.iter().enumerate().map(|(at, sink)| (sink.module(), sink.name(), at));
     let sink = RowSink::of(at.sink, &row).bind(&hook.source_id, candidates).ok();
     let new = sink.and_then(|sink| *lanes(&hook, sinks).get(sink)?);
     let Some((old, lane)) = row.lane.zip(new).filter(|(old, new)| old != new) else { return };

@@ -75,7 +75,9 @@ impl Draft<'_> {
         };
         let payload = match claim.filter(|_| self.needs_claim()) {
             Some(claim) => Payload::Claim(claim),
-            None if self.envelope.body.len() > max => return Err(too_large(self.envelope.body.len())),
+            None if self.envelope.body.len() > max => {
+                return Err(too_large(self.envelope.body.len()));
+            }
             None => Payload::Inline,
         };
         let message = self.encode(payload);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::sha256_hex;
 use super::sink_binding::RowSink;
-use super::sink_spec::{HTTP_MODULE, LOG_MODULE, SinkSpec};
+use super::sink_spec::SinkSpec;
 use super::source::SourceSpec;
 
 /// The properties of a sink that identify it across a change. It contains no secret.
@@ -28,15 +28,15 @@ impl SinkSummary {
     }
 
     fn of(sink: &SinkSpec) -> Self {
-        let (module, url, headers) = match sink {
-            SinkSpec::Log(_) => (LOG_MODULE, "", String::new()),
+        let (url, headers) = match sink {
+            SinkSpec::Log(_) => (String::new(), String::new()),
             SinkSpec::Http(spec) => {
-                let headers = serde_json::to_string(&spec.headers).unwrap_or_default();
-                (HTTP_MODULE, spec.url.as_str(), headers)
+                (spec.url.clone(), serde_json::to_string(&spec.headers).unwrap_or_default())
             }
+            SinkSpec::Broker(spec) => (spec.broker.location(), String::new()),
         };
         Self {
-            module: module.to_owned(),
+            module: sink.module().to_owned(),
             name: sink.name().map(str::to_owned),
             url_sha256: sha256_hex(url.as_bytes()),
             headers_sha256: sha256_hex(headers.as_bytes()),

@@ -82,6 +82,14 @@ impl SinkSpec {
         }
     }
 
+    pub const fn tls(&self) -> Option<&SinkTls> {
+        match self {
+            Self::Log(_) => None,
+            Self::Http(spec) => spec.tls.as_ref(),
+            Self::Broker(spec) => spec.tls.as_ref(),
+        }
+    }
+
     /// Whether the receiver keeps a hook that it has confirmed.
     pub const fn is_durable(&self) -> bool {
         match self {
@@ -326,32 +334,34 @@ impl HttpSinkSpec {
 }
 
 /// Validates the keys that dispatch applies.
-fn policy(concurrency: Option<u32>, rate_limit: Option<SinkRateLimit>, retry: Option<SinkRetry>, timeout_ms: u64) -> Result<SinkPolicy, SinkSpecError> {
-        let retry = retry.unwrap_or_default();
-        for (key, value, min, max) in [
-            ("concurrency", concurrency.map(u64::from), 1, MAX_COUNT.into()),
-            ("retry.base_ms", retry.base_ms, 1, MAX_RETRY_MS),
-            ("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1), MAX_RETRY_MS),
-            ("retry.max_attempts", retry.max_attempts.map(u64::from), 1, MAX_COUNT.into()),
-        ] {
-            if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
-                return Err(SinkSpecError::new(
-                    key,
-                    format!("must be {min} to {max}, got {value}"),
-                ));
-            }
+fn policy(
+    concurrency: Option<u32>,
+    rate_limit: Option<SinkRateLimit>,
+    retry: Option<SinkRetry>,
+    timeout_ms: u64,
+) -> Result<SinkPolicy, SinkSpecError> {
+    let retry = retry.unwrap_or_default();
+    for (key, value, min, max) in [
+        ("concurrency", concurrency.map(u64::from), 1, MAX_COUNT.into()),
+        ("retry.base_ms", retry.base_ms, 1, MAX_RETRY_MS),
+        ("retry.max_ms", retry.max_ms, retry.base_ms.unwrap_or(1), MAX_RETRY_MS),
+        ("retry.max_attempts", retry.max_attempts.map(u64::from), 1, MAX_COUNT.into()),
+    ] {
+        if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
+            return Err(SinkSpecError::new(key, format!("must be {min} to {max}, got {value}")));
         }
-        let rate_limit = rate_limit.map_or(Ok(None), SinkRateLimit::limiter);
-        Ok(SinkPolicy {
-            concurrency: concurrency.and_then(|limit| usize::try_from(limit).ok()),
-            rate_limit: rate_limit.map_err(|error| {
-                SinkSpecError::new(format!("rate_limit.{}", error.field), error.text)
-            })?,
-            retry,
-            is_pipelined: false,
-            timeout_ms: Some(timeout_ms),
-        })
     }
+    let rate_limit = rate_limit.map_or(Ok(None), SinkRateLimit::limiter);
+    Ok(SinkPolicy {
+        concurrency: concurrency.and_then(|limit| usize::try_from(limit).ok()),
+        rate_limit: rate_limit.map_err(|error| {
+            SinkSpecError::new(format!("rate_limit.{}", error.field), error.text)
+        })?,
+        retry,
+        is_pipelined: false,
+        timeout_ms: Some(timeout_ms),
+    })
+}
 
 impl fmt::Debug for HttpSinkSpec {
     /// Omits values that must not be logged: secrets, header values, and the URL, which may contain credentials.

@@ -47,6 +47,6 @@ pub(in crate::sinks) trait Client: Send + Sync + 'static {
         false
     }
 
-    /// Discards unsent messages and disconnects. The client is dropped afterwards, on a runtime thread.
+    /// Discards unsent messages and disconnects. It may be called more than once. The client is dropped afterwards, on a runtime thread.
     async fn close(&self) {}
 }

@@ -8,30 +8,71 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::model::message::PublishError;
-use ankusa_actors::model::sink_spec::SinkTls;
-use ankusa_actors::model::sink_spec::broker::Address;
+use ankusa_actors::model::sink_spec::broker::{Address, Broker, BrokerSinkSpec};
+use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use url::Url;
 
-use crate::sinks::egress::GuardedResolver;
+use crate::sinks::connector::Route;
+use crate::sinks::egress::{GuardedResolver, check_url};
+use crate::sinks::outbound::Outbound;
 use crate::sinks::stream::Stream;
 use crate::sinks::tls::TlsClient;
 
 /// The idle time before the first TCP keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
+const UNGUARDED_PROXY: &str = "egress denied: egress.proxy would resolve this name, so the guard cannot check it; list \
+                               the host in egress.no_proxy, or set egress.proxy_dns if the proxy checks addresses";
+
 #[derive(Clone)]
 pub(in crate::sinks) struct Network {
-    pub(super) resolver: GuardedResolver,
-    pub(super) is_guarded: bool,
-    pub(super) tls: Option<(SinkTls, Arc<TlsClient>)>,
+    resolver: GuardedResolver,
+    is_guarded: bool,
+    tls: Option<(SinkTls, Arc<TlsClient>)>,
+    /// The proxy of HTTP requests, with its credentials.
+    proxy: Option<Url>,
 }
 
 impl Network {
+    /// Loads the TLS files, and checks `addresses` as far as is possible without a DNS lookup.
+    pub(super) fn new(
+        spec: &BrokerSinkSpec,
+        addresses: &[Address],
+        outbound: &Outbound,
+        is_guarded: bool,
+    ) -> Result<Self, SinkSpecError> {
+        let is_http = matches!(spec.broker, Broker::Sqs(_) | Broker::PubSub(_));
+        let mut proxy = None;
+        for address in addresses {
+            let invalid = |problem: String| SinkSpecError::new(&address.key, problem);
+            // `egress.allow_http` concerns only HTTP.
+            let scheme = if is_http && !address.is_tls { "http" } else { "https" };
+            let url = Url::parse(&format!("{scheme}://{address}"))
+                .map_err(|error| invalid(error.to_string()))?;
+            if is_guarded {
+                check_url(outbound.egress(), &url).map_err(invalid)?;
+            }
+            if let Some((proxy_url, resolves_names)) = &outbound.brokers.proxy
+                && is_http
+                && !matches!(outbound.route(&url, false), Route::Direct)
+            {
+                if is_guarded && !resolves_names && url.domain().is_some() {
+                    return Err(invalid(UNGUARDED_PROXY.to_owned()));
+                }
+                proxy = Some(proxy_url.clone());
+            }
+        }
+        let load = |files: SinkTls| outbound.tls(&files).map(|client| (files, client));
+        let tls = spec.tls_files().map(load).transpose()?;
+        Ok(Self { resolver: outbound.resolver.clone(), is_guarded, tls, proxy })
+    }
+
     /// Whether the egress guard applies. An adapter must then connect only to addresses that [`Self::check`] or
     /// [`Self::resolve`] has permitted, or else reject the sink.
     pub(in crate::sinks) const fn is_guarded(&self) -> bool {
@@ -42,7 +83,9 @@ impl Network {
     pub(in crate::sinks) fn check(&self, address: IpAddr) -> Result<(), PublishError> {
         let checked = if self.is_guarded { self.resolver.egress.check(address) } else { Ok(()) };
         checked.map_err(|denied| {
-            PublishError::transient(format!("egress denied: {denied}, unless egress.allow names it"))
+            PublishError::transient(format!(
+                "egress denied: {denied}, unless egress.allow names it"
+            ))
         })
     }
 
@@ -58,7 +101,9 @@ impl Network {
             self.resolver.resolve(host).await.map_err(PublishError::transient)?
         } else {
             let found = self.resolver.lookup.lookup(host).await;
-            found.map_err(|error| PublishError::transient(format!("cannot resolve {host}: {error}")))?
+            found.map_err(|error| {
+                PublishError::transient(format!("cannot resolve {host}: {error}"))
+            })?
         };
         Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect())
     }
@@ -76,7 +121,10 @@ impl Network {
     }
 
     /// [`Self::tcp`], followed by the TLS handshake if the sink uses TLS.
-    pub(in crate::sinks) async fn connect(&self, address: &Address) -> Result<Stream, PublishError> {
+    pub(in crate::sinks) async fn connect(
+        &self,
+        address: &Address,
+    ) -> Result<Stream, PublishError> {
         let socket = self.tcp(address).await?;
         let Some(config) = self.tls_config().await else { return Ok(Box::new(socket)) };
         let failed = |error: &dyn std::error::Error| {
@@ -100,19 +148,28 @@ impl Network {
         Some(config)
     }
 
-    /// Builds an HTTP client that applies the guard and the TLS files, and uses no redirects or proxy.
+    /// Builds an HTTP client that applies the guard, `egress.proxy` and the TLS files, and follows no redirects.
     pub(in crate::sinks) async fn http_client(&self) -> Result<reqwest::Client, PublishError> {
         let builder = reqwest::Client::builder()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
-            .tcp_keepalive(KEEPALIVE)
-            .dns_resolver(Arc::new(self.clone()));
+            .tcp_keepalive(KEEPALIVE);
+        let failed = |error: reqwest::Error| {
+            PublishError::transient(format!(
+                "cannot build the HTTP client: {}",
+                error.without_url()
+            ))
+        };
+        let builder = match &self.proxy {
+            Some(proxy) => builder.proxy(reqwest::Proxy::all(proxy.clone()).map_err(failed)?),
+            None => builder.dns_resolver(Arc::new(self.clone())),
+        };
         let builder = match self.tls_config().await {
             Some(config) => builder.tls_backend_preconfigured(config),
             // The system's roots are not loaded, because a host that needs none may have none.
             None => builder.tls_certs_only([]),
         };
-        builder.build().map_err(|error| PublishError::transient(format!("cannot build the HTTP client: {error}")))
+        builder.build().map_err(failed)
     }
 }
 

@@ -11,6 +11,7 @@ use ankusa_actors::model::forward::DropReason;
 use ankusa_actors::ports::{DeliveryResult, DispatchEvent};
 
 use super::Registrar;
+use super::brokers::BrokerSeries;
 use super::series::Family;
 
 /// The states of rows that can be purged.
@@ -30,6 +31,7 @@ pub(super) struct DispatchSeries {
     purged: BTreeMap<&'static str, Counter>,
     pub(super) replayed: Counter,
     headers_dropped: BTreeMap<DropReason, Counter>,
+    brokers: BrokerSeries,
 }
 
 impl DispatchSeries {
@@ -74,6 +76,7 @@ impl DispatchSeries {
                     .map(|reason| (reason, dropped.of([("reason", reason.as_str())])))
                     .into()
             },
+            brokers: BrokerSeries::new(to),
         }
     }
 
@@ -82,6 +85,7 @@ impl DispatchSeries {
             DispatchEvent::Limited { sink, reason } => {
                 self.limited.of([("sink", sink), ("reason", reason)]).inc();
             }
+            DispatchEvent::Broker { sink, event } => self.brokers.emit(sink, event),
             DispatchEvent::HeadersDropped { reason, headers } => {
                 if let Some(dropped) = self.headers_dropped.get(&reason) {
                     dropped.inc_by(headers);

@@ -148,6 +148,14 @@ impl Broker {
         }
     }
 
+    /// Describes the servers and the destination, without credentials.
+    pub fn location(&self) -> String {
+        let servers: Vec<_> = self.addresses().iter().flatten().map(Address::to_string).collect();
+        let exchange = if let Self::RabbitMq(spec) = self { spec.exchange.as_str() } else { "" };
+        let project = if let Self::PubSub(spec) = self { spec.project.as_str() } else { "" };
+        format!("{}/{exchange}{project}/{}", servers.join(","), self.destination(""))
+    }
+
     /// Returns the settings without those that each message carries. Sinks for which they are equal can share a client.
     #[must_use]
     pub fn connection(&self) -> Self {

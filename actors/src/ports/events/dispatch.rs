@@ -39,4 +39,23 @@ pub enum DispatchEvent {
     Limited { sink: &'static str, reason: &'static str },
     /// Headers of a provider's request do not reach the worker.
     HeadersDropped { reason: DropReason, headers: u64 },
+    /// An event of a broker sink of this type.
+    Broker { sink: &'static str, event: BrokerEvent },
+}
+
+/// An event of a broker sink or its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerEvent {
+    /// A delivery was dead-lettered because of the credentials or the destination.
+    ConfigError,
+    /// A client was opened (1) or closed (-1).
+    Clients { change: i64, is_batcher: bool },
+    /// The change in the messages that wait for a client.
+    Queued { entries: i64, bytes: i64 },
+    /// A message was refused because the client's queue is full.
+    Refused,
+    /// A batcher sent a request.
+    Request { entries: u64 },
+    /// A rejected batch was split.
+    Bisected,
 }

@@ -24,7 +24,7 @@ pub use audit::AuditEvent;
 pub use backup::BackupEvent;
 pub use blob::BlobEvent;
 pub use claim_read::ClaimReadEvent;
-pub use dispatch::{DeliveryResult, DispatchEvent, DlqEviction};
+pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use hook::{HookEvent, HookStep};
 pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};

@@ -36,8 +36,12 @@ struct Syntax {
     forms: &'static str,
 }
 
-const KAFKA: Syntax =
-    Syntax { plain: ("", 9_092), secure: ("", 9_092), allows_credentials: false, forms: "host:port" };
+const KAFKA: Syntax = Syntax {
+    plain: ("", 9_092),
+    secure: ("", 9_092),
+    allows_credentials: false,
+    forms: "host:port",
+};
 const NATS: Syntax = Syntax {
     plain: ("nats", 4_222),
     secure: ("tls", 4_222),
@@ -99,7 +103,10 @@ impl Syntax {
         let parse = |(index, entry): (usize, &String)| {
             let (scheme, rest) = entry.split_once("://").unwrap_or((BARE, entry));
             let rest = Some(rest).filter(|rest| !rest.trim_end_matches('/').contains('/'));
-            self.url(&format!("{key}[{index}]"), &format!("{scheme}://{}", rest.unwrap_or_default()))
+            self.url(
+                &format!("{key}[{index}]"),
+                &format!("{scheme}://{}", rest.unwrap_or_default()),
+            )
         };
         entries.iter().enumerate().map(parse).collect()
     }

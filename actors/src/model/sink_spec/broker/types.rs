@@ -175,7 +175,8 @@ impl SqsSpec {
 
     /// Returns the URL that receives the requests: `endpoint`, or else the origin of `queue_url`.
     pub fn endpoint_url(&self) -> String {
-        let origin = || url::Url::parse(&self.queue_url).map(|url| url.origin().ascii_serialization());
+        let origin =
+            || url::Url::parse(&self.queue_url).map(|url| url.origin().ascii_serialization());
         self.endpoint.clone().unwrap_or_else(|| origin().unwrap_or_default())
     }
 
@@ -207,26 +208,39 @@ pub struct PubSubSpec {
     /// The limit of a message's data, attributes and ordering key together.
     #[serde(default = "forms::size::<10_000_000>")]
     pub max_message_bytes: usize,
-    #[serde(default)]
-    pub auth: PubSubAuth,
+    /// See [`Self::auth`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<PubSubAuth>,
     /// The bearer token of `auth: token`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Credential>,
+    /// The JSON key of `auth: service_account`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account_key: Option<Credential>,
 }
 
 impl PubSubSpec {
+    /// Returns `auth`, or else the method of the credential that is set, or else the metadata server.
+    pub fn auth(&self) -> PubSubAuth {
+        self.auth.unwrap_or(match (&self.token, &self.service_account_key) {
+            (Some(_), _) => PubSubAuth::Token,
+            (None, Some(_)) => PubSubAuth::ServiceAccount,
+            (None, None) => PubSubAuth::Metadata,
+        })
+    }
+
     /// Returns `endpoint`, or else Google's global endpoint.
     pub fn endpoint_url(&self) -> String {
         self.endpoint.clone().unwrap_or_else(|| "https://pubsub.googleapis.com".to_owned())
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum PubSubAuth {
     /// A token from the instance's metadata server.
-    #[default]
     Metadata,
+    ServiceAccount,
     Token,
     /// For an emulator.
     None,

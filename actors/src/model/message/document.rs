@@ -1,0 +1,136 @@
+//! The JSON document of a queue message, version 1.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+use super::{Draft, digest_form, trace};
+use crate::model::digest::sha256_hex;
+use crate::model::envelope::VerificationTerm;
+use crate::model::idempotency::{dedupe_key, header_form};
+
+/// The way that a message carries the hook's body.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Payload<'a> {
+    Inline,
+    Claim(&'a str),
+}
+
+#[derive(Serialize)]
+pub(super) struct Document<'a> {
+    v: u8,
+    pub(super) id: &'a str,
+    pub(super) source_id: &'a str,
+    pub(super) tenant_id: Option<&'a str>,
+    received_at: u64,
+    content_type: Option<Cow<'a, str>>,
+    size: usize,
+    sha256: String,
+    pub(super) idempotency_key: Cow<'a, str>,
+    pub(super) dedupe_key: Option<String>,
+    pub(super) replay_id: Option<&'a str>,
+    headers: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
+    verification: Verification,
+    instance: &'a str,
+    /// The node has no setting for these two.
+    region: Option<&'a str>,
+    event_type: Option<&'a str>,
+    pub(super) traceparent: Option<String>,
+    pub(super) tracestate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ordering_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    claim: Option<&'a str>,
+    #[serde(skip)]
+    inline: Option<&'a [u8]>,
+}
+
+#[derive(Serialize)]
+struct Verification {
+    status: &'static str,
+    flagged: bool,
+}
+
+impl<'a> Document<'a> {
+    pub(super) fn new(draft: &Draft<'a>, payload: Payload<'a>) -> Self {
+        let envelope = draft.envelope;
+        let (id, source_id) = (envelope.id.as_str(), envelope.source_id.as_str());
+        let dedupe_key = dedupe_key(envelope).map(key_text);
+        let scoped = |key: &String| format!("{}:{source_id}:{key}", envelope.tenant()).into();
+        let term =
+            envelope.verification.as_deref().and_then(|term| VerificationTerm::decode(term).ok());
+        let (traceparent, tracestate) = trace::context(envelope);
+        let (claim, inline) = match payload {
+            Payload::Inline => (None, Some(&*envelope.body)),
+            Payload::Claim(claim) => (Some(claim), None),
+        };
+        Self {
+            v: 1,
+            id,
+            source_id,
+            tenant_id: envelope.tenant_id.as_deref(),
+            received_at: envelope.received_at_ms,
+            content_type: envelope.content_type.as_deref().map(header_text),
+            size: envelope.body.len(),
+            sha256: sha256_hex(&envelope.body),
+            idempotency_key: dedupe_key.as_ref().map_or(id.into(), scoped),
+            dedupe_key,
+            replay_id: draft.replay_id,
+            headers: draft
+                .forwarded
+                .iter()
+                .map(|(name, value)| (header_text(name), header_text(value)))
+                .collect(),
+            verification: Verification {
+                status: term.as_ref().map_or("skipped", |term| term.status.as_str()),
+                flagged: term.is_some_and(|term| term.flagged),
+            },
+            instance: draft.instance,
+            region: None,
+            event_type: None,
+            traceparent,
+            tracestate,
+            ordering_key: draft
+                .sink
+                .ordered
+                .as_ref()
+                .map(|by| key_text(&by.delivered_key(envelope))),
+            claim,
+            inline,
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Vec<u8> {
+        // Strings and numbers always serialize.
+        let mut json = serde_json::to_string(self).unwrap_or_default();
+        // Base64 needs no escaping, so the body is encoded in place instead of passing through the serializer.
+        if let Some(body) = self.inline {
+            const MEMBER: &str = r#","body_base64":""#;
+            json.pop();
+            json.reserve_exact(MEMBER.len() + body.len().div_ceil(3) * 4 + 2);
+            json.push_str(MEMBER);
+            STANDARD.encode_string(body, &mut json);
+            json.push_str("\"}");
+        }
+        json.into_bytes()
+    }
+}
+
+/// Returns a key as text that every broker carries unchanged. Any other key is replaced by its digest, so that two keys
+/// never become equal.
+fn key_text(key: &[u8]) -> String {
+    let is_portable = |text: &String| {
+        !text.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'))
+    };
+    let text = String::from_utf8(header_form(key).into_owned()).ok();
+    text.filter(is_portable).unwrap_or_else(|| digest_form(key))
+}
+
+/// Decodes a header as UTF-8, or else as ISO-8859-1, which keeps every byte recoverable.
+fn header_text(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes)
+        .map_or_else(|_| bytes.iter().copied().map(char::from).collect(), Cow::Borrowed)
+}

@@ -1,0 +1,131 @@
+//! The parts that all broker sinks share.
+//!
+//! A [`BrokerSink`] builds the queue message and passes it to a *publisher*, the task that owns one client. Sinks with the
+//! same connection settings share a publisher. The publisher queues messages, forms batches, and opens and closes the
+//! client through the broker's [`Adapter`].
+
+mod adapter;
+mod network;
+mod publisher;
+mod queue;
+mod request;
+mod sink;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use ankusa_actors::model::sink_spec::SinkSpecError;
+use ankusa_actors::model::sink_spec::broker::{Address, Broker, BrokerSinkSpec};
+use ankusa_actors::ports::{BrokerEvent, DispatchEvent, Event, Events};
+use serde_json::json;
+use url::Url;
+
+pub(super) use self::adapter::{Adapter, Client, ErrorClass, Message, PublishError, Published};
+pub(super) use self::network::Network;
+use self::publisher::{Publisher, Settings};
+use self::sink::BrokerSink;
+use super::outbound::Outbound;
+
+/// The node's settings that broker sinks use, and their publishers.
+#[derive(Default)]
+pub(super) struct Brokers {
+    pub(super) instance: Arc<str>,
+    pub(super) sink_concurrency: Option<usize>,
+    /// `egress.proxy` and `egress.proxy_dns`.
+    pub(super) proxy: Option<(Url, bool)>,
+    /// By connection settings. Only used while sinks are built. A publisher is dropped with its last sink.
+    publishers: Mutex<BTreeMap<String, Weak<Publisher>>>,
+}
+
+impl Brokers {
+    /// Returns the publisher that has these connection settings, which is `new` if there was none.
+    fn shared(&self, settings: String, new: Publisher) -> Arc<Publisher> {
+        let mut publishers = self.publishers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(publisher) = publishers.get(&settings).and_then(Weak::upgrade) {
+            return publisher;
+        }
+        // Do not prune on every insert: a boot may create ten thousand publishers.
+        if publishers.len().is_power_of_two() {
+            publishers.retain(|_, publisher| publisher.strong_count() > 0);
+        }
+        let publisher = Arc::new(new);
+        publishers.insert(settings, Arc::downgrade(&publisher));
+        publisher
+    }
+}
+
+/// Reports the events of one type of sink.
+#[derive(Clone)]
+struct Reporter {
+    sink: &'static str,
+    events: Option<Arc<dyn Events>>,
+}
+
+impl Reporter {
+    fn emit(&self, event: BrokerEvent) {
+        if let Some(events) = &self.events {
+            events.emit(&Event::Dispatch(DispatchEvent::Broker { sink: self.sink, event }));
+        }
+    }
+}
+
+/// Builds a sink without connecting. `is_guarded` is true for an API-managed source.
+pub(super) fn build(
+    spec: &BrokerSinkSpec,
+    outbound: &Outbound,
+    is_guarded: bool,
+) -> Result<BrokerSink, SinkSpecError> {
+    spec.check()?;
+    if is_guarded {
+        spec.check_own_credentials()?;
+    }
+    let addresses = spec.broker.addresses()?;
+    let network = Network::new(spec, &addresses, outbound, is_guarded)?;
+    let settings = Settings {
+        servers: addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(","),
+        limits: spec.limits(outbound.brokers.sink_concurrency),
+        timeout: Duration::from_millis(spec.broker.timeout_ms().1),
+        idle_timeout: (spec.idle_timeout_ms > 0)
+            .then(|| Duration::from_millis(spec.idle_timeout_ms)),
+        reporter: Reporter { sink: spec.broker.kind(), events: outbound.events() },
+    };
+    let key = json!([
+        spec.broker.connection(),
+        spec.tls_files(),
+        settings.limits,
+        spec.idle_timeout_ms,
+        is_guarded
+    ]);
+    // Built even if the publisher exists, so that each sink is validated.
+    let adapter = adapter_of(&spec.broker, addresses, network, outbound)?;
+    let publisher = outbound.brokers.shared(key.to_string(), Publisher::new(adapter, settings));
+    BrokerSink::new(spec, Arc::clone(&outbound.brokers.instance), publisher)
+}
+
+#[allow(
+    unreachable_patterns,
+    unused_variables,
+    clippy::wildcard_enum_match_arm,
+    reason = "depends on the features"
+)]
+fn adapter_of(
+    broker: &Broker,
+    addresses: Vec<Address>,
+    network: Network,
+    outbound: &Outbound,
+) -> Result<Arc<dyn Adapter>, SinkSpecError> {
+    match broker {
+        // Each arm is the only reference to an optional module.
+        #[cfg(feature = "redis")]
+        Broker::Redis(spec) => Ok(Arc::new(super::redis::adapter(spec, addresses, network)?)),
+        // No feature for this broker.
+        other => {
+            let (kind, feature) = (other.kind(), other.kind().replace('_', "-"));
+            let problem = format!(
+                "this build has no {kind} sink; use the image or a package, or build with `--features {feature}`"
+            );
+            Err(SinkSpecError::new("type", problem))
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! The task that owns a broker client. It starts with the first message, and ends with the last sink that uses it.
+//!
+//! An attempt that times out cannot recall a message that is already on its way. Two rules keep that message from arriving
+//! after a later one of its lane:
+//!
+//! * A message whose attempt has ended is dropped if it is still queued.
+//! * A request outlives its attempts, and occupies their lanes until the broker responds. If the broker does not respond
+//!   within [`Settings::patience`], the client is closed before the lanes are released.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ankusa_actors::model::sink_spec::broker::BatchLimits;
+use ankusa_actors::ports::BrokerEvent;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{Id, JoinError, JoinSet};
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{debug, warn};
+
+use super::queue::{Amount, Entry, Queue};
+use super::{Adapter, Client, Message, PublishError, Published, Reporter, request};
+
+/// The shortest wait for a response before the connection is considered dead.
+const MIN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The number of messages that are received before requests are started.
+const RECEIVE_MAX: usize = 1_024;
+
+pub(super) struct Settings {
+    /// `host:port,...`, for logs and failure reasons.
+    pub(super) servers: String,
+    pub(super) limits: BatchLimits,
+    /// The timeout of an attempt.
+    pub(super) timeout: Duration,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) reporter: Reporter,
+}
+
+impl Settings {
+    pub(super) const fn is_batcher(&self) -> bool {
+        self.limits.max_entries > 1
+    }
+
+    fn patience(&self) -> Duration {
+        MIN_PATIENCE.max(self.timeout * 2)
+    }
+}
+
+/// The handle of the task.
+pub(super) struct Publisher {
+    adapter: Arc<dyn Adapter>,
+    settings: Arc<Settings>,
+    /// Unbounded, because each message belongs to an attempt, and the caller bounds those.
+    mailbox: OnceLock<mpsc::UnboundedSender<Entry>>,
+}
+
+impl Publisher {
+    pub(super) fn new(adapter: Arc<dyn Adapter>, settings: Settings) -> Self {
+        Self { adapter, settings: Arc::new(settings), mailbox: OnceLock::new() }
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Publishes a message within the timeout. The future may be dropped at any time.
+    pub(super) async fn publish(
+        &self,
+        message: Message,
+        tenant: &str,
+        lane: Option<String>,
+    ) -> Published {
+        let mailbox = self.mailbox.get_or_init(|| {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            tokio::spawn(State::new(self).run(receiver));
+            sender
+        });
+        let (reply, replied) = oneshot::channel();
+        // A failed send drops `reply`, which is reported below.
+        let _ = mailbox.send(Entry {
+            message,
+            tenant: tenant.into(),
+            lane,
+            queued_at: Instant::now(),
+            reply,
+        });
+        let Settings { servers, timeout: limit, .. } = &*self.settings;
+        match timeout(*limit, replied).await {
+            Ok(Ok(published)) => published,
+            Ok(Err(_dropped)) => {
+                Err(PublishError::transient(format!("the client of {servers} failed")))
+            }
+            Err(_elapsed) => Err(PublishError::transient(format!(
+                "no confirmation from {servers} within {} ms",
+                limit.as_millis()
+            ))),
+        }
+    }
+}
+
+/// The result of one of the publisher's own tasks. They are tasks so that a panic in a client fails only its messages.
+enum Done {
+    Connected(Result<Box<dyn Client>, PublishError>),
+    Sent,
+    /// The broker did not respond, and this client was closed.
+    Abandoned(Arc<dyn Client>),
+    Closed,
+}
+
+struct State {
+    adapter: Arc<dyn Adapter>,
+    settings: Arc<Settings>,
+    queue: Queue,
+    /// The content of the queue according to the metrics.
+    reported: Amount,
+    client: Option<Arc<dyn Client>>,
+    tasks: JoinSet<Done>,
+    connecting: Option<Id>,
+    /// The requests in flight, with the lanes that they occupy.
+    requests: HashMap<Id, Vec<String>>,
+    /// The time at which a task last ended.
+    active_at: Instant,
+}
+
+impl State {
+    fn new(publisher: &Publisher) -> Self {
+        Self {
+            adapter: Arc::clone(&publisher.adapter),
+            settings: Arc::clone(&publisher.settings),
+            queue: Queue::new(publisher.settings.limits),
+            reported: Amount::default(),
+            client: None,
+            tasks: JoinSet::new(),
+            connecting: None,
+            requests: HashMap::new(),
+            active_at: Instant::now(),
+        }
+    }
+
+    async fn run(mut self, mut mailbox: mpsc::UnboundedReceiver<Entry>) {
+        let mut received = Vec::new();
+        loop {
+            let wake_at = self.advance();
+            self.report_queue();
+            tokio::select! {
+                biased;
+                Some(done) = self.tasks.join_next_with_id() => self.finish(done),
+                count = mailbox.recv_many(&mut received, RECEIVE_MAX) => if count == 0 { break },
+                () = async { sleep_until(wake_at.unwrap_or_else(Instant::now)).await }, if wake_at.is_some() => {}
+            }
+            while let Some(done) = self.tasks.try_join_next_with_id() {
+                self.finish(done);
+            }
+            for entry in received.drain(..) {
+                self.admit(entry);
+            }
+        }
+        // Every attempt holds its sink, so none is waiting for a result.
+        self.tasks.shutdown().await;
+        self.queue = Queue::new(self.settings.limits);
+        self.report_queue();
+        self.close();
+        self.tasks.detach_all();
+    }
+
+    fn admit(&mut self, entry: Entry) {
+        if self.queue.admits(&entry) {
+            return self.queue.push(entry);
+        }
+        self.settings.reporter.emit(BrokerEvent::Refused);
+        let reason = format!(
+            "batch_queue_full: too many messages are waiting for {}",
+            self.settings.servers
+        );
+        let _ = entry.reply.send(Err(PublishError::throttled(reason)));
+    }
+
+    /// Starts whatever is due, and returns the time at which more will be due without any event.
+    fn advance(&mut self) -> Option<Instant> {
+        if self.client.as_ref().is_some_and(|client| client.is_closed()) {
+            self.close();
+        }
+        let Some(client) = self.client.clone() else {
+            if self.connecting.is_none() && self.queue.front().is_some() {
+                self.connect();
+            }
+            return None;
+        };
+        let limits = self.settings.limits;
+        while self.requests.len() < limits.max_inflight
+            && let Some(front) = self.queue.front()
+        {
+            let linger_until = front.queued_at + Duration::from_millis(limits.linger_ms);
+            // A message that is alone is sent immediately: only a busy client waits for a batch to fill.
+            if !self.requests.is_empty()
+                && !self.queue.fills_a_batch()
+                && Instant::now() < linger_until
+            {
+                return Some(linger_until);
+            }
+            self.send(&client);
+        }
+        let idle_timeout = self.settings.idle_timeout.filter(|_| self.requests.is_empty())?;
+        let idle_at = self.active_at.checked_add(idle_timeout)?;
+        if Instant::now() < idle_at {
+            return Some(idle_at);
+        }
+        self.close();
+        None
+    }
+
+    fn connect(&mut self) {
+        let (adapter, settings) = (Arc::clone(&self.adapter), Arc::clone(&self.settings));
+        let task = self.tasks.spawn(async move {
+            // Ends before the first attempt does, so that its failure reason names the cause.
+            let limit = settings.timeout - settings.timeout / 20;
+            Done::Connected(timeout(limit, adapter.connect()).await.unwrap_or_else(|_elapsed| {
+                let (servers, ms) = (&settings.servers, limit.as_millis());
+                Err(PublishError::transient(format!("cannot connect to {servers} within {ms} ms")))
+            }))
+        });
+        self.connecting = Some(task.id());
+    }
+
+    fn send(&mut self, client: &Arc<dyn Client>) {
+        let (batch, lanes) = self.queue.take_batch();
+        if batch.is_empty() {
+            return;
+        }
+        let (client, settings) = (Arc::clone(client), Arc::clone(&self.settings));
+        let task = self.tasks.spawn(async move {
+            let sent =
+                timeout(settings.patience(), request::send(&*client, &settings, batch)).await;
+            if sent.is_ok() {
+                return Done::Sent;
+            }
+            let _ = timeout(settings.timeout, client.close()).await;
+            Done::Abandoned(client)
+        });
+        self.requests.insert(task.id(), lanes);
+    }
+
+    fn finish(&mut self, done: Result<(Id, Done), JoinError>) {
+        self.active_at = Instant::now();
+        let id = done.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
+        let was_connecting = self.connecting.take_if(|connecting| *connecting == id).is_some();
+        if let Some(lanes) = self.requests.remove(&id) {
+            self.queue.release(&lanes);
+        }
+        let (sink, servers) = (self.settings.reporter.sink, &self.settings.servers);
+        match done.map(|(_, done)| done) {
+            Ok(Done::Connected(Ok(client))) => {
+                debug!(sink, %servers, "opened a broker client");
+                self.client = Some(client.into());
+                self.report_clients(1);
+            }
+            Ok(Done::Connected(Err(error))) => self.fail_queued(&error),
+            Ok(Done::Abandoned(client)) => {
+                if self.client.take_if(|current| Arc::ptr_eq(current, &client)).is_some() {
+                    warn!(sink, %servers, "the broker does not respond; replacing the connection");
+                    self.report_clients(-1);
+                }
+            }
+            Ok(Done::Sent | Done::Closed) => {}
+            Err(_panic) if was_connecting => {
+                self.fail_queued(&PublishError::transient("the client panicked while connecting"))
+            }
+            // The state of the client is unknown.
+            Err(_panic) => self.close(),
+        }
+    }
+
+    fn fail_queued(&mut self, error: &PublishError) {
+        for entry in self.queue.drain() {
+            let _ = entry.reply.send(Err(error.clone()));
+        }
+    }
+
+    fn close(&mut self) {
+        let Some(client) = self.client.take() else { return };
+        debug!(sink = self.settings.reporter.sink, servers = %self.settings.servers, "closing a broker client");
+        self.report_clients(-1);
+        let limit = self.settings.timeout;
+        self.tasks.spawn(async move {
+            let _ = timeout(limit, client.close()).await;
+            Done::Closed
+        });
+    }
+
+    fn report_clients(&self, change: i64) {
+        self.settings
+            .reporter
+            .emit(BrokerEvent::Clients { change, is_batcher: self.settings.is_batcher() });
+    }
+
+    fn report_queue(&mut self) {
+        let now = self.queue.total();
+        let before = std::mem::replace(&mut self.reported, now);
+        if now != before {
+            let change = |now: usize, before: usize| {
+                (now as u64).cast_signed() - (before as u64).cast_signed()
+            };
+            let (entries, bytes) =
+                (change(now.entries, before.entries), change(now.bytes, before.bytes));
+            self.settings.reporter.emit(BrokerEvent::Queued { entries, bytes });
+        }
+    }
+}
