@@ -1,5 +1,6 @@
 //! Validates source specifications and builds sources from them. The configuration and the API share these rules.
 
+mod claim_expiry;
 mod view;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use ankusa_actors::sources::{BuildSource, LaneRules, Source, StoredSource, Switc
 use serde_json::{Map, Value};
 use tracing::warn;
 
+use self::claim_expiry::ClaimExpiry;
 use crate::config::key::{child, element};
 use crate::config::{self, Config, ConfigError, ConfigErrors, HttpConfig, SourceContext};
 use crate::sinks::{self, Outbound, ProxyOptions};
@@ -38,6 +40,7 @@ pub(crate) struct SourceRules {
     outbound: Outbound,
     api_tls_dir: Option<PathBuf>,
     max_body_bytes: u64,
+    claim_expiry: Option<ClaimExpiry>,
     body_limits: BodyLimits,
     store_headers: StoreHeadersConfig,
 }
@@ -81,6 +84,7 @@ impl SourceRules {
             context: SourceContext::of(config),
             outbound,
             api_tls_dir,
+            claim_expiry: ClaimExpiry::of(config),
             prefix: config.http.ingest().prefix,
             max_body_bytes,
             body_limits: BodyLimits {

@@ -7,6 +7,7 @@ mod archive;
 mod audit;
 mod backlogs;
 mod backup;
+mod claims;
 mod dlq;
 mod edge;
 mod erase;
@@ -143,6 +144,7 @@ impl Tree {
             children.extend([self.rate_limiter(), self.quarantine(), self.quarantine_reaper()]);
         }
         children.extend(self.archive_children());
+        children.extend(self.claim_sweeper());
         // The eraser starts before dispatch, so that no row of a closed tenant is claimed after a boot.
         children.push(self.eraser());
         if roles.dispatch {
@@ -206,6 +208,7 @@ impl Tree {
             url_tenants: self.settings.ingest.routing == Routing::TenantPath,
             version: self.settings.value_version,
             handle: self.handles.dispatch.clone(),
+            check_in: self.handles.check_in.clone(),
         };
         let slot = self.handles.dispatch.slot().clone();
         ChildSpec::new("dispatch", Shutdown::Drain(drain), &slot, move || (Dispatch, args.clone()))

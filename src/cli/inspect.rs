@@ -1,4 +1,7 @@
-//! `ankusa inspect`: reads archive objects and backup manifests from disk, without a node. [`salvage`] reads a store.
+//! `ankusa inspect`: reads archive objects, backup manifests and claim packs from disk, without a node. [`salvage`] reads
+//! a store.
+
+mod pack;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,7 +26,7 @@ use crate::rocks::StoreReader;
 
 #[derive(Debug, Args)]
 pub(super) struct InspectArgs {
-    /// A segment (.seg), an index (.idx), a day manifest, a backup's manifest.json, a directory of them at any depth, or the directory of a store
+    /// A segment (.seg), an index (.idx), a day manifest, a backup's manifest.json, a claim pack, a directory of them at any depth, or the directory of a store
     #[arg(required_unless_present = "config")]
     path: Option<PathBuf>,
     /// Read the store of this configuration, if no path is given
@@ -50,10 +53,14 @@ enum Kind {
     Index,
     Manifest,
     Backup,
+    Pack,
 }
 
 impl Kind {
     fn by_name(path: &Path) -> Option<Self> {
+        if pack::id_of(path).is_some() {
+            return Some(Self::Pack);
+        }
         match path.extension()?.to_str()? {
             "seg" => Some(Self::Segment),
             "idx" => Some(Self::Index),
@@ -66,6 +73,7 @@ impl Kind {
     fn by_content(object: &[u8]) -> Self {
         match object {
             [b'A', b'N', b'K', b'I', ..] | [131, ..] => Self::Index,
+            [b'P', b'K', ..] => Self::Pack,
             [b'{', ..] if object.windows(7).any(|word| word == b"\"files\"") => Self::Backup,
             [b'{', ..] => Self::Manifest,
             _other => Self::Segment,
@@ -125,7 +133,7 @@ impl<W: Write> Inspection<'_, W> {
         if files.is_empty() && self.errors == 0 {
             self.fail(
                 path,
-                "the directory has no .seg, .idx, _manifest.json or manifest.json file, and is not a store",
+                "the directory has no .seg, .idx, _manifest.json or manifest.json file and no claim pack, and is not a store",
             );
         }
         for file in &files {
@@ -206,6 +214,7 @@ impl<W: Write> Inspection<'_, W> {
             Kind::Index => self.index(path, &object),
             Kind::Manifest => self.manifest(path, &object),
             Kind::Backup => self.backup(path, &object),
+            Kind::Pack => self.pack(path, &object),
         }
     }
 

@@ -169,6 +169,7 @@ impl Config {
             ref_ttl: claims.ref_ttl_ms.map(ms),
             accept_unsigned_refs: claims.accept_unsigned_refs,
             retention_days: claims.retention_days,
+            bucket_expiry_days: claims.bucket_expiry_days,
             sweep_interval: ms(claims.sweep_interval_ms),
             sweep_max_objects: claims.sweep_max_objects,
             redeem_grace: ms(claims.redeem_grace_ms),

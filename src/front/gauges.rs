@@ -110,6 +110,9 @@ impl GaugesState {
         if let Ok(size) = DlqSize::read(&admin.handles.store) {
             metrics.dlq.set(size.rows, size.bytes, admin.handles.dlq.full().is_some());
         }
+        if let Ok(leases) = admin.counter(Field::ClaimLeases) {
+            metrics.claims.set_leases(u64::try_from(leases).unwrap_or(0));
+        }
         if let Some(lag_ms) = admin.lifecycle_lag_ms() {
             metrics.lifecycle.set_lag_ms(lag_ms);
         }

@@ -57,6 +57,7 @@ pub(crate) fn options(
         audit: config.audit.clone(),
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
         intake: None,
+        claims: Some(objects.claims.clone()),
         dlq: config.queue.dlq.clone(),
         secrets,
     })

@@ -99,6 +99,16 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     if let (Some(lifecycle), Ok(rules)) = (&config.lifecycle, &rules) {
         rules.check(LifecycleConfig::KEY, &lifecycle.as_source(), &mut errors);
     }
+    if let Ok(rules) = &rules {
+        let of_source =
+            |(id, spec): (&String, _)| rules.source_claim_expiry(&child("sources", id), spec);
+        errors.extend(
+            rules
+                .node_claim_expiry()
+                .into_iter()
+                .chain(config.sources.iter().filter_map(of_source)),
+        );
+    }
     errors.extend(rules.err());
     ConfigErrors::none_of(errors)
 }

@@ -9,6 +9,7 @@ mod backup;
 mod blob;
 mod brokers;
 mod claim_reads;
+mod claims;
 mod detail;
 mod dispatch;
 mod dlq;
@@ -51,6 +52,7 @@ pub use audit::AuditSeries;
 pub use backup::BackupSeries;
 use blob::BlobSeries;
 use claim_reads::ClaimReadSeries;
+pub use claims::ClaimSeries;
 use detail::Detail;
 use dispatch::DispatchSeries;
 pub use dlq::DlqGauges;
@@ -101,6 +103,7 @@ pub struct Metrics {
     dispatch: DispatchSeries,
     sources: SourceStoreSeries,
     erases: EraseSeries,
+    pub claims: ClaimSeries,
     reloads: ReloadSeries,
     blob: BlobSeries,
     pub(crate) claim_reads: ClaimReadSeries,
@@ -172,6 +175,7 @@ impl Metrics {
             detail,
             sources: SourceStoreSeries::new(to),
             erases: EraseSeries::new(to),
+            claims: ClaimSeries::new(to),
             reloads: ReloadSeries::new(to),
             blob: BlobSeries::new(to),
             claim_reads: ClaimReadSeries::new(to),
@@ -335,6 +339,7 @@ impl Events for Metrics {
             Event::SourcesNeedingRewrap { sources } => self.sources.needing_rewrap(sources),
             Event::SourceChanged { source_id: _, what } => self.sources.changed(what),
             Event::Erase(event) => self.record_erase(event),
+            Event::Claim(event) => self.claims.emit(event),
             Event::Archive(event) => self.archive.emit(event),
             Event::Replay(event) => self.replay.emit(event),
             Event::Audit(event) => self.audit.emit(event),

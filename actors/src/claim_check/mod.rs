@@ -1,10 +1,18 @@
 //! The claim check: large bodies in the object store. [`model::claim`](crate::model::claim) defines its terms and formats.
 
+mod check_in;
+pub(crate) mod leases;
 mod read;
+mod retention;
 mod stores;
+pub mod sweeper;
 
+pub(crate) use check_in::TRUSTED_FOR;
+pub use check_in::{CheckIn, CheckInError, CheckInStatus, Upload};
 pub use read::{ClaimBytes, ClaimReaderArgs, ClaimReaderHandle, FoundClaim};
 pub use stores::{
     ClaimCheckSettings, ClaimStore, ClaimStores, IntegrityCheck, Location, ReadError, ReadSettings,
     StorePlacement,
 };
+
+const DAY_MS: u64 = 86_400_000;

@@ -25,13 +25,16 @@ pub(super) struct Commits {
 impl Commits {
     /// Hooks up to `mark` are found by the scans at startup.
     pub(super) fn new(messages: Receiver<Arc<Synced>>, mark: Seq) -> Self {
+        let mut sole_rows = SoleRows::default();
+        // A predecessor may have checked these in.
+        sole_rows.forget_through(mark);
         Self {
             messages,
             through: mark,
             checked_mark: mark,
             arrivals: Arrivals::default(),
             joined: JoinedLanes::default(),
-            sole_rows: SoleRows::default(),
+            sole_rows,
         }
     }
 

@@ -15,6 +15,8 @@
 //! Claims find rows through *active markers*, index keys that record that a tenant may have rows due in a given second. A
 //! *watermark* is an in-memory lower bound that lets a scan skip the tombstones of finished rows.
 //!
+//! A row whose body is too large for its sink waits in `check_ins` before its attempt, until the body is in a claim store.
+//!
 //! `rows` has the types that all three steps use, `lanes` orders the rows that share an ordering key, `operator` serves
 //! requests such as purge and replay, `inspect` reads rows for operators, `health` tracks and logs the results of each sink,
 //! and `state` is the actor's loop.
@@ -24,13 +26,14 @@
 //! failed write does not repeat the attempt.
 //!
 //! * **Owns:** the claimed rows, their attempts and outcomes. Rows whose state is lost with it are due at the next start.
-//! * **Talks to:** the store and the sinks; receives `Synced` from the Syncer. The batchers read its linger request.
+//! * **Talks to:** the store, the sinks and the claim stores; receives `Synced` from the Syncer. The batchers read its linger request.
 //! * **Supervised by:** `services`, one_for_one; drained for up to the attempt timeout. It runs on dedicated workers if the
 //!   host has them ([`Cpu::dispatch_workers`]).
 
 mod attempt;
 mod backpressure;
 mod canary;
+mod check_ins;
 mod claim;
 mod commits;
 mod config;
@@ -71,6 +74,7 @@ pub use rows::stored::RowCursor;
 pub use state::{DispatchState, TENANTS_SHOWN};
 
 use crate::audit::AuditHandle;
+use crate::claim_check::CheckIn;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, Cpu, Entropy, Events, KvError};
 use crate::queue::SyncedMark;
@@ -86,7 +90,7 @@ pub enum DispatchMsg {
     Wake,
     /// A claim, a write or housekeeping is due.
     Timer,
-    /// Attempts have ended. Their results are buffered outside the mailbox.
+    /// Attempts or check-ins have ended. Their results are buffered outside the mailbox.
     Finished,
     /// Remove a chunk of a tenant's rows.
     Purge(PurgeStep, RpcReplyPort<Result<PurgeChunk, KvError>>),
@@ -138,6 +142,8 @@ pub struct DispatchArgs {
     /// The format in which rows are written.
     pub version: ValueVersion,
     pub handle: DispatchHandle,
+    /// Without it, sinks get no claims.
+    pub check_in: Option<CheckIn>,
 }
 
 pub struct Dispatch;

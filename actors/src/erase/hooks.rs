@@ -13,9 +13,8 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{
     ActiveKey, ClaimedKey, CounterKey, DeadByTenantKey, DedupeKey, DueKey, ExpiryKey, Held,
-    LaneMarkerKey, LaneMemberKey, LeaseKey, QuarantineKey, QuarantinePart,
+    LaneMarkerKey, LaneMemberKey, QuarantineKey, QuarantinePart,
 };
-use crate::model::ops::Ops;
 use crate::model::quarantine::{HeldKey, StoredSummary, size_of};
 use crate::ports::{KvError, Moment, Pair};
 use crate::queue::ExpiredKey;
@@ -144,18 +143,6 @@ impl StageRun {
         self.writer.apply(batch).await?;
         let bytes = hooks.iter().fold(0_u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
         Ok(PenSize { entries: hooks.len() as u64, bytes })
-    }
-
-    /// Deletes the leases on claim packs, which only a store of the Elixir implementation has.
-    pub(super) async fn claims(&mut self) -> Result<(), Incomplete> {
-        let (tenant, mut pages) = (self.ordinal()?, self.keyed_by_name(LeaseKey::TAG));
-        while let Some(rows) = pages.next(&self.args.store).await? {
-            let mut ops = Ops::default();
-            rows.iter().for_each(|(key, _)| ops.end_lease(tenant, key));
-            self.writer.apply(ops.finish()).await?;
-            self.progress.count("claims", rows.len() as u64);
-        }
-        Ok(())
     }
 
     /// Has the Writer delete the dedupe keys. Each key holds its expiry time, so the expiry index needs no scan.

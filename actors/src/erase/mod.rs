@@ -16,6 +16,7 @@
 //! * **Talks to:** the store, Audit, the Writer, and every actor that owns rows of a tenant.
 //! * **Supervised by:** `services`, one_for_one. A successor repeats the stage that was in progress.
 
+mod claims;
 mod handle;
 mod hooks;
 mod named;
@@ -33,6 +34,8 @@ pub use state::EraserState;
 
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
+use crate::claim_check::CheckIn;
+use crate::claim_check::sweeper::SweeperHandle;
 use crate::dispatch::DispatchHandle;
 use crate::edge::{
     IngestConfig, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle,
@@ -82,6 +85,8 @@ pub struct EraserArgs {
     pub(crate) dispatch: Option<DispatchHandle>,
     pub(crate) replays: Option<ReplayHandle>,
     pub(crate) compactor: Option<ArchiveHandle>,
+    pub(crate) check_in: Option<CheckIn>,
+    pub(crate) claim_sweeper: Option<SweeperHandle>,
     pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) handle: EraseHandle,
 }

@@ -41,6 +41,18 @@ impl RetryPolicy {
         Next::RetryIn(if self.jitter { jittered(wait_ms, unit) } else { wait_ms })
     }
 
+    /// Returns the sum of all waits without jitter, in milliseconds.
+    pub fn horizon_ms(&self) -> u64 {
+        let plain = Self { jitter: false, ..*self };
+        let wait_ms = |attempt| match plain.after(attempt, 0.0) {
+            Next::RetryIn(wait_ms) => wait_ms,
+            Next::GiveUp => 0,
+        };
+        // From attempt 65 on, every wait is `max_ms`.
+        let capped_ms = self.max_ms.saturating_mul(self.max_attempts.saturating_sub(65).into());
+        (1..65).map(wait_ms).fold(capped_ms, u64::saturating_add)
+    }
+
     /// Like [`RetryPolicy::after`], when the receiver requested a wait of `asked_ms`. Uses the longer of the backoff and
     /// the request, which is capped at one hour.
     pub fn after_asked(&self, attempt: u32, unit: f64, asked_ms: u64) -> Next {

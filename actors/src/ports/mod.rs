@@ -32,6 +32,7 @@ pub use cpu::Cpu;
 pub use disk::{DiskUsage, SharedVolume, wal_limit_bytes};
 pub use entropy::Entropy;
 pub use events::BrokerEvent;
+pub use events::ClaimEvent;
 pub use events::ClaimReadEvent;
 pub use events::{
     ArchiveEvent, AuditEvent, BackupEvent, BlobEvent, DeliveryResult, DispatchEvent, DlqEviction,

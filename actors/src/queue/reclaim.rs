@@ -12,6 +12,8 @@
 //!    every row it deletes afterwards is deleted knowing that `?a` is gone.
 //! 3. Either actor may delete a marked hook that has no obligation. Deletes are idempotent and change no counter.
 //!
+//! The claim row (`?k`) is deleted with its hook. Its lease is left to the claim sweeper.
+//!
 //! A delivery therefore writes no marker, and a hook that is delivered before it is archived never gets one. Each actor
 //! reads again after its write, the Compactor in [`reclaim`] and Dispatch in [`Owed::recheck`], so the later of the two
 //! deletes a hook caught in the race. After a crash or an error, the next [`Sweep`] does.
@@ -126,8 +128,10 @@ impl Owed {
         seqs: &BTreeSet<Seq>,
     ) -> Result<Self, KvError> {
         let others: BTreeSet<Seq> = seqs.difference(&archive).copied().collect();
-        let (rows, refs, marker_keys) = tokio::join!(
-            keys_of(store, Cf::Deliveries, &others, |seq| DeliveryKey { seq, sink: 0 }.encode()),
+        let lowest_row = |seq| DeliveryKey { seq, sink: 0 }.encode();
+        let rows = keys_of(store, Cf::Deliveries, &others, lowest_row).await?;
+        // Dispatch can add a claim row for as long as the hook has a delivery row, so this order misses none.
+        let (refs, marker_keys) = tokio::join!(
             with(store, &others, |seq| ClaimRefKey(seq).encode()),
             keys_of(store, Cf::Index, &others, |seq| ClearedKey::delivery(seq, 0).encode()),
         );
@@ -135,7 +139,7 @@ impl Owed {
         let markers = marker_keys.iter().filter_map(|key| ClearedKey::decode(key));
         Ok(Self {
             archive,
-            rows: rows?.iter().filter_map(|key| DeliveryKey::decode(key)).collect(),
+            rows: rows.iter().filter_map(|key| DeliveryKey::decode(key)).collect(),
             claim_refs: refs?,
             markers: by_hook(markers.filter(|marker| others.contains(&marker.seq))),
             _lease: lease,

@@ -2,7 +2,7 @@
 //!
 //! Before Dispatch deletes a hook with a row, it reads the hook's other obligations: a seek in every level of
 //! `deliveries`. Obligations are never added, so a hook that was committed with a sole row needs no read. Any other hook
-//! is read.
+//! is read, and so is one that may have got a claim row since.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,6 +17,8 @@ const MAX_RUNS: usize = 16_384;
 pub struct SoleRows {
     /// Ascending.
     runs: VecDeque<Range<Seq>>,
+    /// No hook up to this one counts as sole.
+    forgotten: Seq,
 }
 
 impl SoleRows {
@@ -32,11 +34,16 @@ impl SoleRows {
         self.runs.drain(..too_many);
     }
 
+    /// Excludes the hooks up to `seq`, even if they are added later.
+    pub fn forget_through(&mut self, seq: Seq) {
+        self.forgotten = self.forgotten.max(seq);
+    }
+
     /// Returns those of `hooks` that may have more obligations than one row.
     pub fn others(&self, hooks: impl IntoIterator<Item = Seq>) -> Vec<Seq> {
         let is_sole = |seq: &Seq| {
             let run = self.runs.get(self.runs.partition_point(|run| run.end <= *seq));
-            run.is_some_and(|run| run.contains(seq))
+            *seq > self.forgotten && run.is_some_and(|run| run.contains(seq))
         };
         hooks.into_iter().filter(|seq| !is_sole(seq)).collect()
     }

@@ -29,6 +29,8 @@ impl Tree {
             dispatch: roles.dispatch.then(|| handles.dispatch.clone()),
             replays: roles.dispatch.then(|| handles.replays.clone()),
             compactor: self.writable_archive().map(|_| handles.archive.clone()),
+            check_in: handles.check_in.clone(),
+            claim_sweeper: self.swept_stores().map(|_| handles.claim_sweeper.clone()),
             stopping: handles.stopping.clone(),
             handle: handles.erases.clone(),
         };

@@ -12,6 +12,8 @@ use super::settings::{Mode, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveHandle};
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
+use crate::claim_check::sweeper::SweeperHandle;
+use crate::claim_check::{CheckIn, ClaimStores};
 use crate::dispatch::DispatchHandle;
 use crate::edge::{
     AckPath, Admitted, Guard, Ingest, LimitsHandle, Outgoing, QuarantineHandle, RequestHead,
@@ -48,6 +50,9 @@ pub struct Handles {
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,
     pub backup: BackupHandle,
+    /// `None` without claim stores.
+    pub check_in: Option<CheckIn>,
+    pub claim_sweeper: SweeperHandle,
     pub lifecycle: LifecycleHandle,
     pub dlq: DlqHandle,
     pub erases: EraseHandle,
@@ -88,6 +93,7 @@ impl Handles {
         let quarantine =
             QuarantineHandle::new(&settings.quarantine, patience, settings.value_version, &store);
         let table = source_table(sources);
+        let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
         let mark = SyncedMark::default();
@@ -99,6 +105,8 @@ impl Handles {
             board: Board::default(),
             archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
             backup: BackupHandle::new(options.backup.as_ref(), &ports.cpu, &ports.events),
+            check_in,
+            claim_sweeper: SweeperHandle::default(),
             readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),
             store,
             mark,
@@ -195,6 +203,11 @@ fn ingest(
         events: Arc::clone(&ports.events),
         turn: AtomicUsize::new(0),
     }
+}
+
+fn check_in(stores: &ClaimStores, ports: &Ports) -> CheckIn {
+    let Ports { clock, cpu, entropy, events, engine: _ } = ports.clone();
+    CheckIn::new(stores.clone(), clock, cpu, entropy, events)
 }
 
 fn source_table(sources: &SourceSetup) -> SourceTable {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::archive::ArchiveSetup;
 use crate::audit::AuditConfig;
 use crate::backup::BackupSetup;
+use crate::claim_check::ClaimStores;
 use crate::dispatch::DispatchConfig;
 use crate::edge::source_store::SecretsSetup;
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
@@ -93,6 +94,8 @@ pub struct NodeOptions {
     pub backup: Option<BackupSetup>,
     /// With it, the node is in dual mode. The store must have been recovered from this log.
     pub intake: Option<IntakeSetup>,
+    /// Without them, no body is checked in.
+    pub claims: Option<ClaimStores>,
     /// The enabled sinks of lifecycle events. Without the list, no event is recorded.
     pub lifecycle: Option<Vec<LifecycleSink>>,
     pub dlq: DlqConfig,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use ankusa_actors::model::backup::BackupId;
+use ankusa_actors::model::claim;
 use ankusa_actors::ports::{BlobError, BlobKey};
 use rustix::fs::{AtFlags, unlinkat};
 
@@ -63,13 +64,18 @@ impl RootDir {
         let (above, name) = split(key);
         let Some(directory) = self.root()?.descend(above)? else { return Ok(()) };
         directory.remove(name, key)?;
-        // Every backup adds a directory, which would slow each later listing. Its name is never used again, so unlike other
-        // directories it can be removed without racing a write. This fails while it has files.
+        // Every backup and every day of claims adds a directory, which would slow each later listing. Nothing is written to
+        // one that is being emptied, so unlike other directories it can be removed. This fails while it has files.
         let (parent, directory) = above.rsplit_once('/').unwrap_or(("", above));
-        if directory.parse::<BackupId>().is_ok()
+        let is_day = above.starts_with(claim::PREFIX) && directory.starts_with("dt=");
+        if (is_day || directory.parse::<BackupId>().is_ok())
             && let Some(parent) = self.root()?.descend(parent)?
         {
-            let _ = unlinkat(parent.fd(), directory, AtFlags::REMOVEDIR);
+            // A directory that is created again can get the same inode.
+            let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+            if unlinkat(parent.fd(), directory, AtFlags::REMOVEDIR).is_ok() {
+                durable.remove(above);
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::{AdminError, Deliveries, SourceError};
 use ankusa_actors::edge::{SourceChange, SourceStoreError};
+use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::stored_source::SourceName;
 use ankusa_actors::sources::{SourceSet, StoredSource};
 use axum::Json;
@@ -45,9 +46,9 @@ pub(super) fn routes() -> Table<Api> {
     let (all, named) = ("/v1/tenants/{tenant}/sources", "/v1/tenants/{tenant}/sources/{name}");
     Table::new()
         .row(GET, all, list, "sources:read", &[200, 400, 503])
-        .row(POST, all, create, "sources:write", &[201, 400, 409, 413, 503])
+        .row(POST, all, create, "sources:write", &[201, 400, 409, 413, 422, 503])
         .row(GET, named, one, "sources:read", &[200, 400, 404, 500, 503])
-        .row(PUT, named, replace, "sources:write", &[200, 400, 404, 409, 412, 413, 503])
+        .row(PUT, named, replace, "sources:write", &[200, 400, 404, 409, 412, 413, 422, 503])
         .row(DELETE, named, delete, "sources:write", &[204, 400, 404, 409, 412, 503])
 }
 
@@ -104,8 +105,7 @@ async fn create(
     if api.sources.is_configured(&name) {
         return Err(store_refused(&SourceStoreError::Exists));
     }
-    let (spec, warnings) =
-        api.sources.rules.read(&tenant, body).map_err(|all| not_a_source(&all))?;
+    let (spec, warnings) = api.sources.read(&tenant, body)?;
     let change = SourceChange::Create { name, spec: Box::new(spec) };
     let created = api.admin.change_source(change).await.map_err(refused)?;
     Ok(shown(StatusCode::CREATED, &api, created.as_deref(), &warnings))
@@ -155,8 +155,7 @@ async fn replace(
         // Otherwise this request could undo a concurrent rotation of the secrets.
         expected = expected.or(Some(stored.revision));
     }
-    let (spec, mut warnings) =
-        api.sources.rules.read(&name.tenant, body).map_err(|all| not_a_source(&all))?;
+    let (spec, mut warnings) = api.sources.read(&name.tenant, body)?;
     let (replaced, of_deliveries) =
         api.admin.replace_source(name, Box::new(spec), expected).await.map_err(refused)?;
     warnings.extend(of_deliveries);
@@ -184,6 +183,20 @@ async fn delete(
 }
 
 impl SourcesApi {
+    /// Parses and validates a submitted source, and returns it with its warnings.
+    fn read(
+        &self,
+        tenant: &str,
+        body: Map<String, Value>,
+    ) -> Result<(SourceSpec, Vec<String>), Refusal> {
+        let (spec, warnings) = self.rules.read(tenant, body).map_err(|all| not_a_source(&all))?;
+        let Some(error) = self.rules.source_claim_expiry("", &spec) else {
+            return Ok((spec, warnings));
+        };
+        let body = json!({"error": "retry_exceeds_claim_expiry", "message": error.to_string()});
+        Err(Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, &body))
+    }
+
     fn is_configured(&self, name: &SourceName) -> bool {
         self.config.now().sources.get(&name.name).is_some_and(|spec| spec.tenant == name.tenant)
     }

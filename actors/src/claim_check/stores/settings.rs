@@ -29,6 +29,8 @@ pub struct ClaimCheckSettings {
     pub accept_unsigned_refs: bool,
     /// The age at which the sweeper deletes unleased packs from local stores; `None` to keep them.
     pub retention_days: Option<u32>,
+    /// The age at which the lifecycle rule of a bucket deletes packs, if it is known.
+    pub bucket_expiry_days: Option<u32>,
     pub sweep_interval: Duration,
     /// The limit of lease rows, and of objects, that one sweep handles.
     pub sweep_max_objects: usize,
@@ -90,6 +92,7 @@ impl Default for ClaimCheckSettings {
             ref_ttl: None,
             accept_unsigned_refs: false,
             retention_days: None,
+            bucket_expiry_days: None,
             sweep_interval: Duration::from_secs(3_600),
             sweep_max_objects: 10_000,
             redeem_grace: DAY,

@@ -226,7 +226,7 @@ impl Claiming<'_> {
         match self.targets.bind(&envelope.source_id, RowSink::of(claimed.sink, &row)) {
             Ok(target) => {
                 let target = Arc::clone(target);
-                Ok(Job { claimed, ticket: 0, lane, row, envelope, target })
+                Ok(Job { claimed, ticket: 0, lane, row, envelope, target, claim: None })
             }
             Err(why) => Err(Box::new(NoTarget { sink: claimed.sink, row, envelope, why })),
         }
@@ -250,12 +250,12 @@ impl Claiming<'_> {
         }
     }
 
-    /// Binds a queued job again, after its source has changed.
+    /// Binds a queued job again, after its source has changed. The job loses its claim.
     ///
     /// # Errors
     /// The row's outcome, if it no longer has a sink or its sink is paused.
     pub(crate) fn rebind(&self, job: Job) -> Result<Job, Box<Settled>> {
-        let Job { claimed, ticket, lane, row, envelope, target: _ } = job;
+        let Job { claimed, ticket, lane, row, envelope, target: _, claim: _ } = job;
         match self.bind(claimed, lane, row, envelope) {
             Ok(job) => Ok(Job { ticket, ..job }),
             Err(no_target) => {
@@ -266,7 +266,7 @@ impl Claiming<'_> {
     }
 
     fn park(&self, job: Job, until_ms: u64, ops: &mut Ops, into: &mut Claimable) {
-        let Job { claimed, lane, row, envelope, target, ticket: _ } = job;
+        let Job { claimed, lane, row, envelope, target, ticket: _, claim: _ } = job;
         let first = Parked { rows: 0, hook: envelope, target };
         into.parked.entry(claimed.tenant).or_insert(first).rows += 1;
         into.parked_replays.extend(row.replay.clone());

@@ -25,6 +25,7 @@ use super::canary;
 use super::config::DispatchConfig;
 use super::rows::due::{Due, Share, TenantScan, Until};
 use super::rows::inflight::{Amount, InflightRows};
+use super::rows::job::Job;
 use super::rows::outcome::{DeadLetter, OutcomeRules, Settled};
 use super::rows::targets::{Targets, owners};
 use super::shares::{Page, Weighted, window};
@@ -61,9 +62,10 @@ pub(crate) struct ClaimContext<'a> {
 }
 
 /// The result of a claim.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ClaimReport {
     pub(crate) claimed: usize,
+    pub(crate) to_check_in: Vec<Job>,
     pub(crate) dead: Vec<DeadLetter>,
     /// Lane heads that were settled without an attempt.
     pub(crate) settled: Vec<Settled>,
@@ -382,7 +384,7 @@ async fn claim_rows(
     for mut job in claimable.jobs.drain(..) {
         job.ticket = inflight.insert(&job.claimed);
         let weight = weights.of(job.claimed.tenant);
-        attempts.push(job, weight);
+        if job.needs_claim() { report.to_check_in.push(job) } else { attempts.push(job, weight) }
     }
     report.claimed = count;
     report.dead.append(&mut claimable.dead);

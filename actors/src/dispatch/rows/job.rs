@@ -19,9 +19,17 @@ pub(crate) struct Job {
     pub(crate) row: DeliveryRow,
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) target: Arc<Target>,
+    /// The URN of the checked-in body.
+    pub(crate) claim: Option<String>,
 }
 
 impl Job {
+    /// Whether the body has to be checked in before the attempt.
+    pub(crate) fn needs_claim(&self) -> bool {
+        let sink = &self.target.sink;
+        sink.inline_max_bytes().is_some() && sink.needs_claim(&self.delivery())
+    }
+
     pub(crate) fn delivery(&self) -> Delivery {
         Delivery {
             envelope: Arc::clone(&self.envelope),

@@ -48,6 +48,7 @@ impl DispatchState {
             self.sweep.begin();
         }
         self.outcomes.extend(report.settled);
+        report.to_check_in.into_iter().for_each(|job| self.queue(job));
         // An unrequested scan that found nothing must not delay the next hook.
         if was_requested || report.claimed > 0 {
             let pause = (began.elapsed() * SCAN_PAUSE_FACTOR).min(MAX_SCAN_PAUSE);

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::DispatchState;
+use crate::dispatch::check_ins::CheckIns;
 use crate::dispatch::{DispatchMsg, DispatchSnapshot};
 use crate::ports::KvError;
 
@@ -24,6 +25,9 @@ impl DispatchState {
         let mut at = self.next_housekeeping;
         if let Some(deadline) = self.outcomes.deadline() {
             at = at.min(deadline);
+        }
+        if let Some(step) = self.check_ins.as_ref().and_then(CheckIns::next_step) {
+            at = at.min(step);
         }
         if self.has_capacity() {
             let wait_ms = self.next_scan_ms.saturating_sub(self.clock.now_ms());

@@ -1,5 +1,6 @@
 //! The state of the Dispatch actor, and one turn of its work.
 
+mod check_ins;
 mod claiming;
 mod lifecycle;
 mod operator;
@@ -25,6 +26,7 @@ use super::attempt::runner::{Attempts, AttemptsArgs};
 use super::attempt::scheduler::{Limits, Scheduler};
 use super::backpressure::{Pressure, Reading};
 use super::canary;
+use super::check_ins::CheckIns;
 use super::claim::Claims;
 use super::claim::load::Claiming;
 use super::claim::unclaimed::Unclaimed;
@@ -78,6 +80,7 @@ pub struct DispatchState {
     targets: Targets,
     rules: OutcomeRules,
     attempts: Attempts,
+    check_ins: Option<CheckIns>,
     health: Health,
     resuming: Resuming,
     writer: RowWriter,
@@ -154,6 +157,7 @@ impl DispatchState {
         let retry = RetryPolicy::from(config.retry);
         let attempt_timeout_ms = config.attempt_timeout_ms;
         Self {
+            check_ins: args.check_in.clone().map(|it| CheckIns::new(it, config, myself.clone())),
             myself,
             audit: None,
             targets: Targets::new(args.sources.now()),
@@ -251,6 +255,7 @@ impl DispatchState {
         self.restore_markers().await?;
         self.continue_resuming().await?;
         for _ in 0..STEPS_PER_TURN {
+            self.check_in().await?;
             self.flush_due().await?;
             if !self.wants_to_claim() {
                 break;
@@ -316,10 +321,7 @@ impl DispatchState {
                 .outcomes
                 .write(writer, inflight, &mut self.lanes, &handover, sole_rows)
                 .await?;
-            for job in next.jobs {
-                let weight = self.claims.weight(job.claimed.tenant);
-                self.attempts.push(job, weight);
-            }
+            next.jobs.into_iter().for_each(|job| self.queue(job));
             self.promoted(next.tenants, now_ms);
             self.written(written);
             if self.outcomes.unwritten() == 0 {

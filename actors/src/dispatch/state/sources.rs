@@ -27,17 +27,13 @@ impl DispatchState {
             attempts: &self.attempts,
             now_ms: self.clock.now_ms(),
         };
-        let mut settled = Vec::new();
-        for job in waiting {
-            match claiming.rebind(job) {
-                Ok(job) => {
-                    let weight = self.claims.weight(job.claimed.tenant);
-                    self.attempts.push(job, weight);
-                }
-                Err(change) => settled.push(*change),
+        let rebound: Vec<_> = waiting.into_iter().map(|job| claiming.rebind(job)).collect();
+        for job in rebound {
+            match job {
+                Ok(job) => self.queue(job),
+                Err(settled) => self.outcomes.extend([*settled]),
             }
         }
-        self.outcomes.extend(settled);
         self.scan_requested = true;
     }
 

@@ -16,6 +16,6 @@ mod row;
 pub use id::{ClaimId, InvalidClaimId, PackId};
 pub use key::{KeyLayout, PREFIX, PackKey, tenant_prefix};
 pub use reference::{
-    Claim, ClaimRef, InvalidClaimRef, REF_KEY_MIN_BYTES, RefKeys, RefRejection, Signature,
+    ClaimRef, InvalidClaimRef, REF_KEY_MIN_BYTES, RefKeys, RefRejection, Signature,
 };
 pub use row::{ClaimRow, LeaseValue};

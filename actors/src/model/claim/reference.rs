@@ -27,14 +27,6 @@ const MAX_EXP_S: u64 = 999_999_999_999;
 
 pub const REF_KEY_MIN_BYTES: usize = 16;
 
-/// The fields that replace the body in a queue message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    pub reference: ClaimRef,
-    /// The digest of the body, in lowercase hex.
-    pub sha256: String,
-}
-
 /// A reference to a claim. `Display` writes the URN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimRef {

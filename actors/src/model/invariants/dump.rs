@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::cf::Cf;
+use crate::model::claim::{ClaimRow, LeaseValue};
 use crate::model::counters;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
@@ -45,7 +46,10 @@ pub struct Dump {
     pub(super) active: BTreeSet<ActiveKey>,
     pub(super) archive: BTreeMap<Seq, ArchiveValue>,
     pub(super) cleared: BTreeSet<ClearedKey>,
-    pub(super) claim_refs: BTreeSet<Seq>,
+    /// `None` if the value is not a valid claim row.
+    pub(super) claim_refs: BTreeMap<Seq, Option<ClaimRow>>,
+    /// The leases, by their encoded keys.
+    pub(super) lease_values: BTreeMap<Vec<u8>, LeaseValue>,
     pub(super) lane_members: BTreeMap<LaneMemberKey, SizeValue>,
     pub(super) lane_heads: BTreeMap<LaneHeadKey, LaneHeadValue>,
     pub(super) lane_markers: BTreeSet<LaneMarkerKey>,
@@ -144,7 +148,9 @@ impl Dump {
                 self.cleared.insert(ClearedKey::decode(key)?);
             }
             ClaimRefKey::TAG => {
-                self.claim_refs.insert(ClaimRefKey::decode(key)?.0);
+                let row = ClaimRow::decode(value).ok();
+                self.claim_refs.insert(ClaimRefKey::decode(key)?.0, row.clone());
+                row?;
             }
             LaneMemberKey::TAG => {
                 self.lane_members.insert(LaneMemberKey::decode(key)?, SizeValue::decode(value)?);
@@ -161,7 +167,10 @@ impl Dump {
                 let Held::By(value) = Held::read(Some(value)) else { return None };
                 self.key_expires.insert(untagged(dedupe), value.expires_at_ms);
             }
-            LeaseKey::TAG => count(&mut self.leases, LeaseKey::decode(key)?.tenant),
+            LeaseKey::TAG => {
+                count(&mut self.leases, LeaseKey::decode(key)?.tenant);
+                self.lease_values.insert(key.to_vec(), LeaseValue::decode(value)?);
+            }
             ExpiryKey::TAG => {
                 let ExpiryKey { expires_at_ms, dedupe } = ExpiryKey::decode(key)?;
                 self.expiries.insert((untagged(dedupe), expires_at_ms));

@@ -16,6 +16,7 @@ use super::keys::{
 };
 use super::quarantine::{StoredSummary, says_its_size};
 
+mod claims;
 mod dump;
 mod recount;
 mod rows;
@@ -41,6 +42,8 @@ pub enum Violation {
     ClearedWithoutHook(ClearedKey),
     #[error("the claim-check reference of {0} has no hook")]
     ClaimRefWithoutHook(Seq),
+    #[error("the claim of hook {seq} {what}")]
+    Claim { seq: Seq, what: &'static str },
 
     #[error("{0:?} has no row")]
     DueWithoutRow(DueKey),
@@ -130,6 +133,7 @@ pub fn check(dump: &Dump) -> Vec<Violation> {
     let unreadable = dump.unreadable.iter();
     found.extend(unreadable.map(|(cf, key)| Violation::Unreadable { cf: *cf, key: key.clone() }));
     rows::check(dump, &mut found);
+    claims::check(dump, &mut found);
     check_lanes(dump, &mut found);
     check_quarantine(dump, &mut found);
     check_keys(dump, &mut found);

@@ -44,7 +44,7 @@ fn check_hooks(dump: &Dump, found: &mut Vec<Violation>) {
     found.extend(owed.map(|seq| Violation::ArchiveWithoutHook(*seq)));
     let cleared = dump.cleared.iter().filter(|cleared| gone(&cleared.seq));
     found.extend(cleared.map(|cleared| Violation::ClearedWithoutHook(*cleared)));
-    let refs = dump.claim_refs.iter().filter(|seq| gone(seq));
+    let refs = dump.claim_refs.keys().filter(|seq| gone(seq));
     found.extend(refs.map(|seq| Violation::ClaimRefWithoutHook(*seq)));
 
     for (seq, owed) in &dump.archive {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::model::claim::{ClaimRow, PackId};
 use crate::model::counters;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -48,6 +49,14 @@ fn due(seq: u64, sink: u16) -> DueKey {
     DueKey { tenant: ACME, at_ms: NOW_MS, seq: Seq(seq), sink }
 }
 
+fn claim(tenant: &str) -> ClaimRow {
+    ClaimRow {
+        tenant: tenant.to_owned(),
+        id: PackId::new(NOW_MS, 1).claim(0),
+        sha256: "0".repeat(64),
+    }
+}
+
 fn row_key(seq: u64, sink: u16) -> DeliveryKey {
     DeliveryKey { seq: Seq(seq), sink }
 }
@@ -86,7 +95,7 @@ fn sound() -> MapStore {
     let done = ops.claim(&due(3, 0), value);
     ops.delivered(&done);
     ops.set_next_seq(Seq(4));
-    ops.batch_mut().put(Cf::Index, &ClaimRefKey(Seq(1)).encode(), b"a term");
+    ops.put_claim(ACME, Seq(1), &claim("acme"));
     let mut store = MapStore::default();
     store.apply(&ops.finish());
     store
@@ -241,13 +250,25 @@ fn every_counter_is_recounted_from_its_rows() {
     store.put(Cf::Index, &member.encode(), &SizeValue(size()).encode());
 
     let size = i64::from(size());
-    let acme = [0, 1, 1, 1, 4 * size, 1, 0, size, 0, 1, 1, 1];
+    let acme = [0, 1, 1, 1, 4 * size, 1, 0, size, 1, 1, 1, 1];
     let other = [0, 0, 0, 0, 0, 0, 1, 0, 1, 0, 0, 0];
-    let node = [0, 1, 1, 1, 4 * size, 1, 1, size, 1, 1, 1, 1];
+    let node = [0, 1, 1, 1, 4 * size, 1, 1, size, 2, 1, 1, 1];
     let counts = [(TenantOrd::NODE, node), (ACME, acme), (OTHER, other)];
     let recounted = recount(&store.dump());
     assert_eq!(recounted.counts, BTreeMap::from(counts));
     assert!(recounted.nameless.is_empty());
+}
+
+#[test]
+fn a_claim_has_a_live_lease_and_the_tenant_of_its_hook() {
+    let wrong = |what| Violation::Claim { seq: Seq(1), what };
+    let lease = claim("acme").lease(Seq(1)).encode();
+    let found = after(|store| store.put(Cf::Index, &lease, &u64_value(9)));
+    assert_eq!(found, [wrong("has no live lease")]);
+    let row = ClaimRefKey(Seq(1)).encode();
+    let found = after(|store| store.put(Cf::Index, &row, &claim("other").encode()));
+    assert_eq!(found, [wrong("has no live lease"), wrong("belongs to another tenant")]);
+    assert_eq!(after(|store| store.delete(Cf::Index, &row)), []);
 }
 
 #[test]

@@ -121,8 +121,8 @@ impl ClearedKey {
     }
 }
 
-/// `?k`: the location of a hook's body, if it is stored externally. The value is a term. This release never writes the key,
-/// and skips the lookup when it reclaims a hook that it committed with a single row.
+/// `?k`: the location of a hook's body, if it is stored externally. The value is a
+/// [`ClaimRow`](crate::model::claim::ClaimRow).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimRefKey(pub Seq);
 
@@ -148,8 +148,8 @@ impl ClaimRefKey {
 /// The length of a claim pack's id, in characters.
 const PACK_ID_SIZE: usize = 26;
 
-/// `?l`: a hook's lease on a claim pack. The value is a u64: 0 while the hook exists, then the end of its grace period in
-/// Unix milliseconds.
+/// `?l`: a hook's lease on a claim pack. The value is a u64: 0 until the sweeper finds the hook deleted, then the end of
+/// its grace period in Unix milliseconds.
 ///
 /// The Elixir implementation's layout is unspecified. This one is tenant, 00, the 26 characters of the pack id, seq, so the
 /// leases of one pack form one range.
@@ -179,6 +179,10 @@ impl<'a> LeaseKey<'a> {
 
     pub fn all() -> Range<Vec<u8>> {
         starting_with(&[Self::TAG], 0)
+    }
+
+    pub fn of_tenant(tenant: &str) -> Range<Vec<u8>> {
+        starting_with(&Self::pack_prefix(tenant, &[]), PACK_ID_SIZE + HookKey::SIZE)
     }
 
     pub fn of_pack(tenant: &str, pack_id: &[u8; PACK_ID_SIZE]) -> Range<Vec<u8>> {

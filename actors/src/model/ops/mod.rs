@@ -16,6 +16,7 @@ use super::keys::{
     SizeValue,
 };
 
+mod claims;
 mod commit;
 mod dedupe;
 mod dispatch;

@@ -6,6 +6,7 @@ mod archive;
 mod audit;
 mod backup;
 mod blob;
+mod claim;
 mod claim_read;
 mod dispatch;
 mod erase;
@@ -23,6 +24,7 @@ pub use archive::ArchiveEvent;
 pub use audit::AuditEvent;
 pub use backup::BackupEvent;
 pub use blob::BlobEvent;
+pub use claim::ClaimEvent;
 pub use claim_read::ClaimReadEvent;
 pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
@@ -149,6 +151,7 @@ pub enum Event<'a> {
     Dispatch(DispatchEvent),
     Erase(EraseEvent<'a>),
     Archive(ArchiveEvent),
+    Claim(ClaimEvent),
     Replay(ReplayEvent),
     Audit(AuditEvent),
     Backup(BackupEvent),

@@ -61,11 +61,11 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
         shared.emit_breaker_state(&job.target, "half_open");
     }
     let (delivery, sink) = (job.delivery(), Arc::clone(&job.target.sink));
-    let begun = Instant::now();
+    let (claim, begun) = (job.claim.clone(), Instant::now());
     let mut running_attempt =
         Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun };
     let deadline = begun + shared.attempt_timeout;
-    let mut answer = pin!(sink.attempt(&delivery));
+    let mut answer = pin!(sink.attempt_with_claim(&delivery, claim.as_deref()));
     let mut until = begun + STALLED_AFTER;
     let (end, response) = loop {
         match timeout_at(until.min(deadline), &mut answer).await {

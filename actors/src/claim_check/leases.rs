@@ -1,0 +1,119 @@
+//! Leases (`?l`): a pack is kept while it has one.
+//!
+//! | Step | Writer |
+//! |---|---|
+//! | The lease is written as live, in one synced batch with the hook's claim row (`?k`) | Dispatch |
+//! | The claim row is deleted with its hook, or replaced by a new check-in | Whichever actor does that |
+//! | A live lease without its claim row gets an expiry, one grace period ahead | The sweeper |
+//! | The expired lease is deleted | The sweeper |
+//!
+//! The grace period therefore starts no earlier than the hook's deletion, on every path that deletes a hook. Only one actor
+//! changes an existing lease, so none can be counted twice or written again after its deletion.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::claim::{ClaimRow, LeaseValue, PackId};
+use crate::model::ids::TenantOrd;
+use crate::model::keys::{ClaimRefKey, LeaseKey, TenantNameKey, is_sentinel};
+use crate::model::ops::Ops;
+use crate::ports::{KvError, Page};
+use crate::store::{RowWriter, StoreHandle, after, scan};
+
+/// The most leases in one batch.
+pub(super) const PAGE_ROWS: usize = 1_000;
+
+/// The result of [`sweep`].
+pub(super) struct Swept {
+    pub(super) deleted: u64,
+    /// The start of the next page.
+    pub(super) next: Option<Vec<u8>>,
+}
+
+/// Sweeps a page of leases. Those whose hook is gone will expire at `expiry_ms`.
+pub(super) async fn sweep(
+    writer: &mut RowWriter,
+    (from, max_rows): (Vec<u8>, usize),
+    now_ms: u64,
+    expiry_ms: u64,
+) -> Result<Swept, KvError> {
+    let store = writer.store().clone();
+    // Prevents a reopen, which could bring back a hook that these reads saw as deleted.
+    let _open = store.lease()?;
+    let page = read(writer, from..LeaseKey::all().end, max_rows).await?;
+    let (mut ops, mut deleted) = (Ops::default(), 0);
+    let (mut live, mut ordinals) = (Vec::new(), BTreeMap::new());
+    for (key, value) in &page.pairs {
+        let Some(lease) = LeaseKey::decode(key) else { continue };
+        match LeaseValue::decode(value) {
+            Some(LeaseValue::Until(ms)) if ms <= now_ms => {
+                if !ordinals.contains_key(lease.tenant) {
+                    ordinals.insert(lease.tenant, ordinal(&store, lease.tenant)?);
+                }
+                ops.end_lease(ordinals.get(lease.tenant).copied().flatten(), key);
+                deleted += 1;
+            }
+            Some(LeaseValue::Until(_)) => {}
+            // A corrupt value protects its pack like a live lease.
+            Some(LeaseValue::Live) | None => live.push(lease),
+        }
+    }
+    let keys = live.iter().map(|lease| ClaimRefKey(lease.seq).encode().to_vec()).collect();
+    for (lease, row) in live.iter().zip(store.multi_get(Cf::Index, keys).await?) {
+        let is_other = |row: ClaimRow| row.lease(lease.seq) != *lease;
+        if row.is_none_or(|row| ClaimRow::decode(&row).is_ok_and(is_other)) {
+            ops.expire_lease(lease, expiry_ms);
+        }
+    }
+    writer.apply(ops.finish()).await?;
+    let next = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
+    Ok(Swept { deleted, next })
+}
+
+/// Deletes a page of a tenant's leases, and returns their number. Call it only if no other actor sweeps leases.
+pub(crate) async fn delete_of_tenant(writer: &mut RowWriter, tenant: &str) -> Result<u64, KvError> {
+    let store = writer.store().clone();
+    let _open = store.lease()?;
+    let page = read(writer, LeaseKey::of_tenant(tenant), PAGE_ROWS).await?;
+    let (mut ops, ordinal) = (Ops::default(), ordinal(&store, tenant)?);
+    page.pairs.iter().for_each(|(key, _)| ops.end_lease(ordinal, key));
+    writer.apply(ops.finish()).await?;
+    Ok(page.pairs.len() as u64)
+}
+
+pub(super) async fn is_leased(
+    store: &StoreHandle,
+    tenant: &str,
+    pack: PackId,
+) -> Result<bool, KvError> {
+    let leases = scan(Cf::Index, LeaseKey::of_pack(tenant, &pack.text()), 1);
+    Ok(!store.scan(leases).await?.pairs.is_empty())
+}
+
+/// Reads leases once the outcome of every earlier write is known, because deleting one twice would count twice.
+async fn read(
+    writer: &mut RowWriter,
+    range: Range<Vec<u8>>,
+    max_rows: usize,
+) -> Result<Page, KvError> {
+    loop {
+        writer.check_reopened()?;
+        let page = writer.store().scan(scan(Cf::Index, range.clone(), max_rows)).await?;
+        let is_empty = page.pairs.iter().all(|(key, value)| is_sentinel(Cf::Index, key, value));
+        if is_empty || writer.is_settled() {
+            return Ok(page);
+        }
+        // Writes are ordered, so one that a killed predecessor left in flight lands before this one.
+        let mut barrier = Batch::default();
+        barrier.delete(Cf::Index, &LeaseKey::of_tenant("").start);
+        writer.apply(barrier).await?;
+        writer.settled();
+    }
+}
+
+fn ordinal(store: &StoreHandle, tenant: &str) -> Result<Option<TenantOrd>, KvError> {
+    let stored = store.get(Cf::Tenants, &TenantNameKey(tenant).encode())?;
+    Ok(stored.as_deref().and_then(TenantNameKey::read_value))
+}

@@ -1,0 +1,206 @@
+//! Ends the leases of deleted hooks, and deletes old packs that have no lease.
+//!
+//! A *sweep* reads all leases, a page per step. With `retention_days`, it then prunes the local stores, a tenant per step.
+//! Buckets are left to their lifecycle rules. If a lease cannot be read, its pack is kept.
+//!
+//! * **Owns:** every existing lease, and the deletion of packs by age. Killing it loses nothing: a new sweep starts.
+//! * **Talks to:** the store and the local claim stores. The Eraser has it delete a tenant's leases.
+//! * **Supervised by:** `services`, one_for_one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::rpc::CallResult;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use tracing::{info, warn};
+
+use super::retention::{Partition, Pruned, SweepError};
+use super::{ClaimStores, DAY_MS, leases};
+use crate::model::archive::Day;
+use crate::model::claim::PREFIX;
+use crate::model::keys::LeaseKey;
+use crate::ports::{BlobError, ClaimEvent, Clock, Event, Events, KvError};
+use crate::store::{RowWriter, StoreHandle, not_settled};
+use crate::supervision::{Crash, Slot, told_to_crash};
+
+/// The pause between two steps.
+const STEP_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after `sweep_max_objects` deletions, or while the store is unavailable.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+
+pub enum SweeperMsg {
+    /// Take one step, and schedule the next.
+    Step,
+    /// Delete a page of a tenant's leases, and reply with their number.
+    DeleteLeases(String, RpcReplyPort<Result<u64, KvError>>),
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for SweeperMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+/// Cheap to clone; survives restarts.
+#[derive(Clone, Default)]
+pub struct SweeperHandle(Slot<SweeperMsg>);
+
+impl SweeperHandle {
+    pub fn slot(&self) -> &Slot<SweeperMsg> {
+        &self.0
+    }
+
+    /// Deletes a page of a tenant's leases, and returns their number.
+    pub(crate) async fn delete_leases(&self, tenant: &str) -> Result<u64, KvError> {
+        let ended =
+            || KvError { detail: "the claim sweeper is restarting".into(), ..not_settled() };
+        let sweeper = self.0.get().ok_or_else(ended)?;
+        match sweeper.call(|reply| SweeperMsg::DeleteLeases(tenant.into(), reply), None).await {
+            Ok(CallResult::Success(deleted)) => deleted,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => Err(ended()),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct SweeperArgs {
+    pub(crate) stores: ClaimStores,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) events: Arc<dyn Events>,
+    pub(crate) store: StoreHandle,
+}
+
+pub struct SweeperState {
+    args: SweeperArgs,
+    writer: RowWriter,
+    /// The next lease to read; `None` once all are read.
+    from: Option<Vec<u8>>,
+    /// The tenants still to prune.
+    partitions: Vec<Partition>,
+    /// The objects deleted in this sweep, and since the last long pause.
+    deleted: u64,
+    spent: u64,
+}
+
+pub struct Sweeper;
+
+impl Actor for Sweeper {
+    type Msg = SweeperMsg;
+    type State = SweeperState;
+    type Arguments = SweeperArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<SweeperMsg>,
+        args: SweeperArgs,
+    ) -> Result<SweeperState, ActorProcessingErr> {
+        myself.cast(SweeperMsg::Step)?;
+        let (writer, from) = (RowWriter::new(args.store.clone()), Some(LeaseKey::all().start));
+        Ok(SweeperState { args, writer, from, partitions: Vec::new(), deleted: 0, spent: 0 })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<SweeperMsg>,
+        message: SweeperMsg,
+        state: &mut SweeperState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            SweeperMsg::Step => {
+                // The store reports its own failures.
+                let pause = state.step().await.unwrap_or(LONG_PAUSE);
+                myself.send_after(pause, || SweeperMsg::Step);
+            }
+            SweeperMsg::DeleteLeases(tenant, reply) => {
+                let _ = reply.send(leases::delete_of_tenant(&mut state.writer, &tenant).await);
+            }
+            SweeperMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+}
+
+impl SweeperState {
+    /// Returns the pause before the next step.
+    async fn step(&mut self) -> Result<Duration, KvError> {
+        let backlog = match self.from.clone() {
+            Some(from) => self.sweep_leases(from).await.map(|()| 0)?,
+            None => self.prune().await?,
+        };
+        self.emit(ClaimEvent::SweepLeft { backlog, partitions: self.partitions.len() as u64 });
+        if backlog > 0 {
+            self.spent = 0;
+            return Ok(LONG_PAUSE);
+        }
+        if self.from.is_some() || !self.partitions.is_empty() {
+            return Ok(STEP_PAUSE);
+        }
+        let deleted = std::mem::take(&mut self.deleted);
+        if deleted > 0 {
+            info!(deleted, "deleted expired claim packs");
+        }
+        self.emit(ClaimEvent::Swept { deleted });
+        (self.from, self.spent) = (Some(LeaseKey::all().start), 0);
+        Ok(self.args.stores.settings().sweep_interval)
+    }
+
+    async fn sweep_leases(&mut self, from: Vec<u8>) -> Result<(), KvError> {
+        let (settings, now_ms) = (self.args.stores.settings(), self.args.clock.now_ms());
+        let grace_ms = u64::try_from(settings.redeem_grace.as_millis()).unwrap_or(u64::MAX);
+        let page = (from, settings.sweep_max_objects.clamp(1, leases::PAGE_ROWS));
+        let expiry_ms = now_ms.saturating_add(grace_ms);
+        let swept = leases::sweep(&mut self.writer, page, now_ms, expiry_ms).await?;
+        self.emit(ClaimEvent::LeasesPruned { leases: swept.deleted });
+        self.from = swept.next;
+        if self.from.is_none() && settings.retention_days.is_some() {
+            let stores = &self.args.stores;
+            for store in stores.all().filter(|store| store.is_local).collect::<Vec<_>>() {
+                match Partition::all(stores, store).await {
+                    Ok(partitions) => self.partitions.extend(partitions),
+                    Err(error) => self.failed(PREFIX, &error),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Prunes one tenant, and returns its backlog.
+    async fn prune(&mut self) -> Result<u64, KvError> {
+        let settings = self.args.stores.settings();
+        let Some((days, partition)) = settings.retention_days.zip(self.partitions.last()) else {
+            return Ok(0);
+        };
+        self.writer.check_reopened()?;
+        let retention_ms = u64::from(days).saturating_mul(DAY_MS);
+        let cutoff = Day::of_ms(self.args.clock.now_ms().saturating_sub(retention_ms));
+        let budget = (settings.sweep_max_objects as u64).max(1).saturating_sub(self.spent);
+        let mut pruned = Pruned::default();
+        let result = partition.prune(&self.args.store, (cutoff, budget), &mut pruned).await;
+        self.emit(ClaimEvent::Pruned { objects: pruned.deleted });
+        self.deleted += pruned.deleted;
+        self.spent += pruned.deleted;
+        match (result, pruned.error) {
+            (Err(SweepError::Store(error)), _) => return Err(error),
+            (Err(SweepError::Blob(error)), _) | (Ok(()), Some(error)) => {
+                self.failed(&partition.prefix, &error);
+            }
+            (Ok(()), None) => {}
+        }
+        if pruned.backlog == 0 {
+            self.partitions.pop();
+        }
+        Ok(pruned.backlog)
+    }
+
+    fn failed(&self, directory: &str, error: &BlobError) {
+        warn!(?directory, %error, "cannot delete expired claim packs; the next sweep tries again");
+        self.emit(ClaimEvent::SweepFailed);
+    }
+
+    fn emit(&self, event: ClaimEvent) {
+        self.args.events.emit(&Event::Claim(event));
+    }
+}

@@ -1,0 +1,322 @@
+//! The jobs whose body has to be in a claim store before their attempt.
+//!
+//! A job *waits* here between its claim and its attempt. If its hook's pack is known to exist, it continues immediately.
+//! Otherwise a task uploads the waiting bodies of its tenant as one pack, and the actor then records the claims. All sinks,
+//! retries and replays of a hook share one claim.
+//!
+//! Invariants:
+//!
+//! 1. The actor never waits for a claim store.
+//! 2. A claim row and its lease are written in one batch, only while the hook has a delivery row. Only this actor deletes
+//!    those, so the hook cannot disappear in between. The batch is synced before the reference is sent.
+//! 3. While the stores are slow, waiting jobs keep only a small part of the in-flight limits. The others are parked, as are
+//!    the jobs of a failed upload. Neither uses an attempt or counts against the sink. The upload of a parked job continues.
+
+mod upload;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ractor::ActorRef;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::upload::{Hook, Uploaded};
+use super::rows::inflight::{Amount, InflightRows};
+use super::rows::job::Job;
+use super::{DispatchConfig, DispatchMsg};
+use crate::claim_check::{CheckIn, TRUSTED_FOR};
+use crate::model::cf::Cf;
+use crate::model::claim::{ClaimRow, PackId, pack};
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::ClaimRefKey;
+use crate::model::ops::{Claimed, Ops};
+use crate::ports::{KvError, Lane};
+use crate::store::{RowWriter, StoreHandle};
+
+/// The most packs that are uploaded concurrently.
+const MAX_UPLOADS: usize = 16;
+
+/// The uploads hold at most `dispatch.max_inflight_bytes` divided by this, or one hook.
+const UPLOAD_SHARE: usize = 2;
+
+/// The stores are slow once a job has waited this long.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
+
+/// The jobs that keep waiting for slow stores use at most the in-flight limits divided by this.
+const SLOW_SHARE: usize = 16;
+
+/// The bounds of the time for which a job is parked. Between them, it is half as long as the stores have been in trouble.
+const MIN_PARK: Duration = Duration::from_millis(500);
+const MAX_PARK: Duration = Duration::from_secs(30);
+
+/// The most packs that are remembered to exist.
+const MAX_KNOWN: usize = 16_384;
+
+/// The reason stored for a row that is parked because the stores are slow.
+const SLOW: &str = "claim check-in is slow";
+
+struct Waiting {
+    job: Job,
+    since: Instant,
+    /// The hook's claim, if it has one that must be verified first.
+    old: Option<ClaimRow>,
+}
+
+/// The jobs that have stopped waiting.
+#[derive(Default)]
+pub(super) struct Released {
+    /// Each with the URN of its claim.
+    pub(super) ready: Vec<(Job, String)>,
+    /// Each with the reason.
+    pub(super) parked: Vec<(Job, String)>,
+}
+
+/// Owned by the actor. Dropping it aborts every upload.
+pub(super) struct CheckIns {
+    check_in: CheckIn,
+    owner: ActorRef<DispatchMsg>,
+    max_upload_bytes: usize,
+    slow_limit: Amount,
+    /// Jobs whose claim rows have not been read.
+    new: Vec<Job>,
+    /// Oldest first.
+    waiting: Vec<Waiting>,
+    /// The hooks of the uploads that are running or not yet recorded, each with the row that started it.
+    uploading: BTreeMap<Seq, Claimed>,
+    tasks: JoinSet<()>,
+    /// The number of uploads without a result.
+    running: usize,
+    results: (mpsc::UnboundedSender<Uploaded>, mpsc::UnboundedReceiver<Uploaded>),
+    unrecorded: BTreeMap<Seq, ClaimRow>,
+    /// The packs that were written or found, with the time. Any other may be gone: a claim row can come from a restored
+    /// backup, or name a store that is no longer configured.
+    known: BTreeMap<PackId, Instant>,
+    /// The first failure or slowness since the stores last kept up.
+    trouble_since: Option<Instant>,
+    /// Jobs were parked for slowness, and no upload has ended since.
+    is_slow: bool,
+}
+
+impl CheckIns {
+    pub(super) fn new(
+        check_in: CheckIn,
+        config: &DispatchConfig,
+        owner: ActorRef<DispatchMsg>,
+    ) -> Self {
+        let rows = config.tenants.max_inflight.unwrap_or(usize::MAX).min(config.max_inflight);
+        let bytes = config.max_inflight_bytes;
+        Self {
+            check_in,
+            owner,
+            max_upload_bytes: bytes / UPLOAD_SHARE,
+            slow_limit: Amount { rows: rows / SLOW_SHARE, bytes: bytes / SLOW_SHARE },
+            new: Vec::new(),
+            waiting: Vec::new(),
+            uploading: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            running: 0,
+            results: mpsc::unbounded_channel(),
+            unrecorded: BTreeMap::new(),
+            known: BTreeMap::new(),
+            trouble_since: None,
+            is_slow: false,
+        }
+    }
+
+    pub(super) fn push(&mut self, job: Job) {
+        self.new.push(job);
+    }
+
+    /// The time of the next step that no message announces.
+    pub(super) fn next_step(&self) -> Option<Instant> {
+        let now = Instant::now();
+        if !self.new.is_empty() {
+            return Some(now);
+        }
+        self.waiting.iter().map(|waiting| waiting.since + SLOW_AFTER).find(|at| *at > now)
+    }
+
+    /// The time for which to park a job now, before jitter.
+    pub(super) fn park_time(&self) -> Duration {
+        let trouble = self.trouble_since.map(|since| since.elapsed()).unwrap_or_default();
+        (trouble / 2).clamp(MIN_PARK, MAX_PARK)
+    }
+
+    /// Records finished uploads, and starts new ones.
+    ///
+    /// # Errors
+    /// `released` has the jobs that were released before the store failed. A later step repeats the rest.
+    pub(super) async fn step(
+        &mut self,
+        writer: &mut RowWriter,
+        inflight: &InflightRows,
+        released: &mut Released,
+    ) -> Result<(), KvError> {
+        // Drop the jobs of purged rows.
+        let is_current = |job: &Job| inflight.is_current_claim(&job.claimed.key(), job.ticket);
+        self.new.retain(is_current);
+        self.waiting.retain(|waiting| is_current(&waiting.job));
+        self.collect(released);
+        self.record(writer, released).await?;
+        self.look_up(writer.store(), released).await?;
+        self.start_uploads();
+        self.shed(released);
+        Ok(())
+    }
+
+    fn collect(&mut self, released: &mut Released) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            // The jobs of an upload that panicked would wait forever. A restart makes their rows due again.
+            if let Err(Ok(panic)) = ended.map_err(tokio::task::JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+        while let Ok(Uploaded { claims, failed }) = self.results.1.try_recv() {
+            (self.running, self.is_slow) = (self.running.saturating_sub(1), false);
+            if self.known.len() >= MAX_KNOWN {
+                self.known.clear();
+            }
+            self.known.extend(claims.iter().map(|(_, row)| (row.id.pack(), Instant::now())));
+            self.unrecorded.extend(claims);
+            let Some((seqs, error)) = failed else {
+                if self.waiting.iter().all(|it| self.uploading.contains_key(&it.job.claimed.seq)) {
+                    self.trouble_since = None;
+                }
+                continue;
+            };
+            self.trouble_since.get_or_insert_with(Instant::now);
+            self.uploading.retain(|seq, _| !seqs.contains(seq));
+            let failed = self.waiting.extract_if(.., |it| seqs.contains(&it.job.claimed.seq));
+            released.parked.extend(failed.map(|waiting| (waiting.job, error.to_string())));
+        }
+    }
+
+    /// Writes the claims of finished uploads, and releases their jobs.
+    async fn record(
+        &mut self,
+        writer: &mut RowWriter,
+        released: &mut Released,
+    ) -> Result<(), KvError> {
+        if self.unrecorded.is_empty() {
+            return Ok(());
+        }
+        let store = writer.store().clone();
+        let _open = store.lease()?;
+        let rows = self.waiting.iter().map(|waiting| &waiting.job.claimed);
+        let rows = rows.chain(self.uploading.values());
+        let rows: Vec<_> = rows.filter(|row| self.unrecorded.contains_key(&row.seq)).collect();
+        let keys = rows.iter().map(|row| row.row().encode().to_vec()).collect();
+        let found = rows.into_iter().zip(store.multi_get(Cf::Deliveries, keys).await?);
+        let live: BTreeMap<Seq, TenantOrd> =
+            found.filter_map(|(row, value)| value.map(|_| (row.seq, row.tenant))).collect();
+        // A reused claim has its lease, and so has one whose failed write was applied.
+        let keys = self.unrecorded.iter().map(|(seq, row)| row.lease(*seq).encode()).collect();
+        let mut ops = Ops::default();
+        for ((seq, row), lease) in
+            self.unrecorded.iter().zip(store.multi_get(Cf::Index, keys).await?)
+        {
+            if let (Some(tenant), None) = (live.get(seq), lease) {
+                ops.put_claim(*tenant, *seq, row);
+            }
+        }
+        if !ops.is_empty() {
+            writer.apply_synced(ops.finish(), Lane::Background).await?;
+        }
+        let recorded = std::mem::take(&mut self.unrecorded);
+        self.uploading.retain(|seq, _| !recorded.contains_key(seq));
+        for waiting in std::mem::take(&mut self.waiting) {
+            match recorded.get(&waiting.job.claimed.seq) {
+                Some(row) => released.ready.push((waiting.job, self.urn(row))),
+                None => self.waiting.push(waiting),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the claim rows of the new jobs. One that cannot be decoded is replaced.
+    async fn look_up(
+        &mut self,
+        store: &StoreHandle,
+        released: &mut Released,
+    ) -> Result<(), KvError> {
+        if self.new.is_empty() {
+            return Ok(());
+        }
+        let keys = self.new.iter().map(|job| ClaimRefKey(job.claimed.seq).encode().to_vec());
+        let values = store.multi_get(Cf::Index, keys.collect()).await?;
+        let since = Instant::now();
+        for (job, value) in std::mem::take(&mut self.new).into_iter().zip(values) {
+            match value.and_then(|value| ClaimRow::decode(&value).ok()) {
+                Some(row) if self.is_known(row.id.pack()) => {
+                    released.ready.push((job, self.urn(&row)));
+                }
+                old => self.waiting.push(Waiting { job, since, old }),
+            }
+        }
+        Ok(())
+    }
+
+    fn is_known(&self, pack: PackId) -> bool {
+        self.known.get(&pack).is_some_and(|at| at.elapsed() < TRUSTED_FOR)
+    }
+
+    fn urn(&self, row: &ClaimRow) -> String {
+        self.check_in.reference(row).to_string()
+    }
+
+    /// Starts an upload for the tenant that has waited longest, until a limit is reached.
+    fn start_uploads(&mut self) {
+        while self.running < MAX_UPLOADS {
+            let mut seen = BTreeSet::new();
+            let is_next = |it: &&Waiting| {
+                let seq = it.job.claimed.seq;
+                !self.uploading.contains_key(&seq) && seen.insert(seq)
+            };
+            let mut next = self.waiting.iter().filter(is_next).peekable();
+            let Some(first) = next.peek().map(|it| &it.job) else { return };
+            let mut bytes: usize = self.uploading.values().map(|row| row.size as usize).sum();
+            let fits = |it: &&Waiting| {
+                let is_alone = bytes == 0;
+                bytes = bytes.saturating_add(it.job.claimed.size as usize);
+                is_alone || bytes <= self.max_upload_bytes
+            };
+            let own = next.filter(|it| it.job.claimed.tenant == first.claimed.tenant);
+            let hook = |it: &Waiting| Hook {
+                row: it.job.claimed,
+                item: pack::Item::of(&it.job.envelope),
+                old: it.old.clone(),
+            };
+            let mut hooks: Vec<Hook> = own.take_while(fits).map(hook).collect();
+            let max_bytes = self.check_in.stores().settings().pack_max_bytes;
+            hooks.truncate(pack::split(hooks.iter().map(|hook| hook.item.cost()), max_bytes));
+            if hooks.is_empty() {
+                return;
+            }
+            let upload = self.check_in.begin(first.envelope.tenant());
+            self.uploading.extend(hooks.iter().map(|hook| (hook.row.seq, hook.row)));
+            self.running += 1;
+            let (results, owner) = (self.results.0.clone(), self.owner.clone());
+            self.tasks.spawn(async move {
+                let _ = results.send(upload::run(upload, hooks).await);
+                let _ = owner.cast(DispatchMsg::Finished);
+            });
+        }
+    }
+
+    /// Parks the jobs that wait for slow stores, except for the oldest.
+    fn shed(&mut self, released: &mut Released) {
+        let (mut kept, limit, is_slow) = (Amount::default(), self.slow_limit, self.is_slow);
+        let shed = self.waiting.extract_if(.., |waiting| {
+            kept.add(waiting.job.claimed.size);
+            let is_over = kept.rows > limit.rows || kept.bytes > limit.bytes;
+            is_over && (is_slow || waiting.since.elapsed() >= SLOW_AFTER)
+        });
+        for waiting in shed {
+            self.is_slow = true;
+            self.trouble_since.get_or_insert(waiting.since);
+            released.parked.push((waiting.job, SLOW.to_owned()));
+        }
+    }
+}

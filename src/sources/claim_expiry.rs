@@ -1,0 +1,75 @@
+//! The rule of `claim_check.bucket_expiry_days`. A bucket's lifecycle rule ignores leases, so it must keep a pack through
+//! its hook's retries, its time as a dead letter and the grace period.
+
+use ankusa_actors::model::retry::RetryPolicy;
+use ankusa_actors::model::source::SourceSpec;
+
+use super::{Origin, SourceRules};
+use crate::config::key::{child, element};
+use crate::config::{Config, ConfigError, Role, WalType};
+
+const KEY: &str = "claim_check.bucket_expiry_days";
+const DAY_MS: u64 = 86_400_000;
+
+pub(super) struct ClaimExpiry {
+    days: u64,
+    retry: RetryPolicy,
+    /// `None` if this node keeps no deliveries.
+    dlq_days: Option<u64>,
+    grace_days: u64,
+}
+
+impl ClaimExpiry {
+    pub(super) fn of(config: &Config) -> Option<Self> {
+        let has_queue = config.has_role(Role::Dispatch) && config.wal.kind != WalType::None;
+        Some(Self {
+            days: config.claim_check.bucket_expiry_days?.into(),
+            retry: config.dispatch.retry.into(),
+            dlq_days: has_queue.then_some(config.queue.dlq.retention_days),
+            grace_days: config.claim_check.redeem_grace_ms.div_ceil(DAY_MS),
+        })
+    }
+
+    /// Describes the days that a pack is needed for under `retry`, if they exceed the expiry.
+    fn excess(&self, retry: RetryPolicy) -> Option<String> {
+        let Self { days, dlq_days, grace_days, retry: _ } = *self;
+        let grace = format!("{grace_days} for claim_check.redeem_grace_ms");
+        let Some(dlq_days) = dlq_days else { return (grace_days > days).then_some(grace) };
+        let retry_days = retry.horizon_ms().div_ceil(DAY_MS);
+        let needed = retry_days.saturating_add(dlq_days).saturating_add(grace_days);
+        (needed > days).then(|| {
+            format!(
+                "{needed} ({retry_days} for retries, {dlq_days} for queue.dlq.retention_days, {grace})"
+            )
+        })
+    }
+}
+
+impl SourceRules {
+    /// Checks the expiry against `dispatch.retry`.
+    pub(crate) fn node_claim_expiry(&self) -> Option<ConfigError> {
+        let expiry = self.claim_expiry.as_ref()?;
+        let least = format!("at least {}", expiry.excess(expiry.retry)?);
+        Some(ConfigError::must(KEY, least, expiry.days.to_string()))
+    }
+
+    /// Finds a sink that uses claims, and whose own `retry` outlasts the expiry. `key` is as for [`Self::check`].
+    pub(crate) fn source_claim_expiry(
+        &self,
+        key: &str,
+        source: &SourceSpec,
+    ) -> Option<ConfigError> {
+        let expiry = self.claim_expiry.as_ref()?;
+        let origin = if key.is_empty() { Origin::Api } else { Origin::Config };
+        source.sinks.iter().enumerate().find_map(|(at, spec)| {
+            let sink = self.sink(spec, origin).ok().filter(|it| it.inline_max_bytes().is_some())?;
+            let retry = Some(sink.policy().retry.over(expiry.retry));
+            let least = expiry.excess(retry.filter(|retry| *retry != expiry.retry)?)?;
+            let text = format!(
+                "outlasts {KEY} ({}): shorten the retries, or raise the expiry to {least}",
+                expiry.days
+            );
+            Some(ConfigError::at(child(&element(&child(key, "sinks"), at), "retry"), text))
+        })
+    }
+}

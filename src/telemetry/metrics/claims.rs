@@ -1,0 +1,112 @@
+//! The series of claim check-in, leases and the claim sweeper.
+
+use std::sync::atomic::AtomicU64;
+
+use ankusa_actors::ports::ClaimEvent;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::Registrar;
+use super::series::Family;
+
+#[derive(Debug)]
+pub struct ClaimSeries {
+    operations: Family<Counter>,
+    failures: Family<Counter>,
+    claims: Counter,
+    bytes: Counter,
+    deferred: Counter,
+    leases: Gauge<u64, AtomicU64>,
+    leases_pruned: Counter,
+    pruned: Counter,
+    sweeps: Family<Counter>,
+    backlog: Gauge<u64, AtomicU64>,
+    partitions: Gauge<u64, AtomicU64>,
+}
+
+impl ClaimSeries {
+    pub(super) fn new(to: &mut Registrar) -> Self {
+        let series = Self {
+            operations: to.counters("ankusa_claim_check_operations", "Check-ins of claim packs"),
+            failures: to.counters(
+                "ankusa_claim_check_failures",
+                "Failed check-ins, and directories that the claim sweeper could not prune",
+            ),
+            claims: to.add(
+                "ankusa_claim_check_claims",
+                "Bodies written to claim packs",
+                Counter::default(),
+            ),
+            bytes: to.add(
+                "ankusa_claim_check_written_bytes",
+                "Bytes of the claim packs written",
+                Counter::default(),
+            ),
+            deferred: to.add(
+                "ankusa_claim_check_deferred",
+                "Deliveries rescheduled because their check-in failed or was slow",
+                Counter::default(),
+            ),
+            leases: to.add("ankusa_claim_leases", "Leases on claim packs", Gauge::default()),
+            leases_pruned: to.add(
+                "ankusa_claim_check_leases_pruned",
+                "Leases deleted after their grace period",
+                Counter::default(),
+            ),
+            pruned: to.add(
+                "ankusa_claim_check_pruned",
+                "Claim packs and stray files deleted by retention",
+                Counter::default(),
+            ),
+            sweeps: to.counters(
+                "ankusa_claim_sweeps",
+                "Completed claim sweeps, by whether they deleted an object",
+            ),
+            backlog: to.add(
+                "ankusa_claim_check_sweep_backlog",
+                "Expired objects that the claim sweeper has listed and not yet deleted",
+                Gauge::default(),
+            ),
+            partitions: to.add(
+                "ankusa_claim_check_sweep_partitions_left",
+                "Tenant directories that the current claim sweep has not finished",
+                Gauge::default(),
+            ),
+        };
+        for (result, op, deleted) in [("ok", "check_in", "true"), ("error", "sweep", "false")] {
+            series.operations.of([("result", result)]);
+            series.failures.of([("op", op)]);
+            series.sweeps.of([("deleted", deleted)]);
+        }
+        series
+    }
+
+    pub fn set_leases(&self, leases: u64) {
+        self.leases.set(leases);
+    }
+
+    pub(super) fn emit(&self, event: ClaimEvent) {
+        match event {
+            ClaimEvent::CheckedIn { claims, bytes } => {
+                self.operations.of([("result", "ok")]).inc();
+                self.claims.inc_by(claims);
+                self.bytes.inc_by(bytes);
+            }
+            ClaimEvent::CheckInFailed => {
+                self.operations.of([("result", "error")]).inc();
+                self.failures.of([("op", "check_in")]).inc();
+            }
+            ClaimEvent::Deferred { rows } => _ = self.deferred.inc_by(rows),
+            ClaimEvent::LeasesPruned { leases } => _ = self.leases_pruned.inc_by(leases),
+            ClaimEvent::Pruned { objects } => _ = self.pruned.inc_by(objects),
+            ClaimEvent::SweepLeft { backlog, partitions } => {
+                self.backlog.set(backlog);
+                self.partitions.set(partitions);
+            }
+            ClaimEvent::SweepFailed => _ = self.failures.of([("op", "sweep")]).inc(),
+            ClaimEvent::Swept { deleted } => {
+                self.sweeps.of([("deleted", if deleted > 0 { "true" } else { "false" })]).inc();
+            }
+        }
+    }
+}
