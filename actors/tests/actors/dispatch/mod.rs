@@ -5,6 +5,7 @@ mod arrivals;
 mod backlogs;
 mod breakers;
 mod chaos;
+mod check_ins;
 mod claims;
 mod crashes;
 mod damage;

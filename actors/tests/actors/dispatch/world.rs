@@ -64,6 +64,9 @@ pub(crate) struct Probe {
     pub(crate) policy: Mutex<SinkPolicy>,
     /// The outcome of every hook whose body starts with `poison`.
     pub(crate) poison: Mutex<Option<Outcome>>,
+    pub(crate) inline_max_bytes: Mutex<Option<usize>>,
+    /// The claim references of the attempts that had one.
+    pub(crate) claims: Mutex<Vec<String>>,
 }
 
 impl Probe {
@@ -99,6 +102,19 @@ impl Sink for Probe {
 
     fn policy(&self) -> SinkPolicy {
         *self.policy.lock().unwrap()
+    }
+
+    fn inline_max_bytes(&self) -> Option<usize> {
+        *self.inline_max_bytes.lock().unwrap()
+    }
+
+    async fn attempt_with_claim(
+        &self,
+        delivery: &Delivery,
+        claim: Option<&str>,
+    ) -> (Outcome, Option<String>) {
+        self.claims.lock().unwrap().extend(claim.map(str::to_owned));
+        self.attempt(delivery).await
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
@@ -435,6 +451,8 @@ fn probe(clock: &Arc<SimClock>, module: &'static str) -> Arc<Probe> {
         panics: Mutex::default(),
         policy: Mutex::default(),
         poison: Mutex::default(),
+        inline_max_bytes: Mutex::default(),
+        claims: Mutex::default(),
     })
 }
 
