@@ -4,6 +4,8 @@
 #[cfg_attr(not(feature = "brokers"), allow(dead_code, unused))]
 mod broker;
 mod client_tls;
+#[cfg(any(feature = "google-pubsub", feature = "sqs"))]
+mod cloud;
 mod connection;
 mod connector;
 mod egress;
@@ -11,12 +13,20 @@ mod failure;
 mod headers;
 mod http;
 mod log;
+#[cfg(feature = "nats")]
+mod nats;
 mod outbound;
 mod pool;
 mod proxy;
+#[cfg(feature = "google-pubsub")]
+mod pubsub;
+#[cfg(feature = "rabbitmq")]
+mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
 mod response;
+#[cfg(feature = "sqs")]
+mod sqs;
 mod stream;
 mod tls;
 mod urls;

@@ -4,3 +4,5 @@
 #[allow(dead_code, unused_imports, reason = "shared with the `node` tests, which use all of it")]
 #[path = "../node/common/mod.rs"]
 mod common;
+
+mod queues;

@@ -119,6 +119,16 @@ fn adapter_of(
         // Each arm is the only reference to an optional module.
         #[cfg(feature = "redis")]
         Broker::Redis(spec) => Ok(Arc::new(super::redis::adapter(spec, addresses, network)?)),
+        #[cfg(feature = "nats")]
+        Broker::Nats(spec) => Ok(Arc::new(super::nats::adapter(spec, addresses, network)?)),
+        #[cfg(feature = "rabbitmq")]
+        Broker::RabbitMq(spec) => Ok(Arc::new(super::rabbitmq::adapter(spec, addresses, network)?)),
+        #[cfg(feature = "sqs")]
+        Broker::Sqs(spec) => Ok(Arc::new(super::sqs::adapter(spec, network, outbound.clock())?)),
+        #[cfg(feature = "google-pubsub")]
+        Broker::PubSub(spec) => {
+            Ok(Arc::new(super::pubsub::adapter(spec, network, outbound.clock())?))
+        }
         // No feature for this broker.
         other => {
             let (kind, feature) = (other.kind(), other.kind().replace('_', "-"));

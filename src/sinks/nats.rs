@@ -1,0 +1,246 @@
+//! The NATS JetStream adapter: a message is a request, and the stream's acknowledgement is its response.
+//!
+//! A client has exactly one connection, to an address that the egress guard has permitted. It ignores the servers that a
+//! cluster announces. It never reconnects, because it would then send its buffered messages after their successors.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use ankusa_actors::model::sink_spec::SinkSpecError;
+use ankusa_actors::model::sink_spec::broker::{Address, Credential, NatsAuth, NatsSpec};
+use async_nats::client::{RequestError, RequestErrorKind};
+use async_nats::connection::State;
+use async_nats::header::NATS_MESSAGE_ID;
+use async_nats::{
+    Auth, AuthError, ConnectOptions, Event, HeaderMap, HeaderValue, Request, ServerError,
+};
+use async_trait::async_trait;
+use nkeys::KeyPair;
+use serde::Deserialize;
+use tokio::sync::broadcast;
+
+use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
+
+/// The client gives up its connection after three unanswered pings.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The client library keeps an entry for each request without a response, so it is replaced after this many.
+const MAX_UNANSWERED: usize = 10_000;
+
+/// The number of permission errors that a waiting publish can fall behind by.
+const DENIALS_CAPACITY: usize = 256;
+
+/// JetStream's error codes for a message and for headers above the stream's limit.
+const TOO_LARGE: [u64; 2] = [10_054, 10_097];
+
+struct Nats {
+    servers: Vec<Address>,
+    /// Rotates through the servers and their addresses, so that one that hangs does not hide the others.
+    next: AtomicUsize,
+    auth: NatsAuth,
+    timeout: Duration,
+    network: Network,
+}
+
+pub(super) fn adapter(
+    spec: &NatsSpec,
+    servers: Vec<Address>,
+    network: Network,
+) -> Result<impl Adapter + use<>, SinkSpecError> {
+    let auth = spec.auth.clone().unwrap_or_default();
+    login(&auth, b"").map_err(|_| SinkSpecError::new("auth.nkey_seed", "is not an NKey seed"))?;
+    let timeout = Duration::from_millis(spec.publish_timeout_ms);
+    Ok(Nats { servers, next: AtomicUsize::new(0), auth, timeout, network })
+}
+
+/// Builds the credentials for a server's nonce.
+fn login(spec: &NatsAuth, nonce: &[u8]) -> Result<Auth, nkeys::error::Error> {
+    let owned = |secret: &Option<Credential>| secret.as_ref().map(|it| it.expose().to_owned());
+    let mut auth = Auth::new();
+    (auth.username, auth.password) = (spec.username.clone(), owned(&spec.password));
+    (auth.token, auth.jwt) = (owned(&spec.token), owned(&spec.jwt));
+    if let Some(seed) = &spec.nkey_seed {
+        let key = KeyPair::from_seed(seed.expose().trim())?;
+        auth.signature = Some(key.sign(nonce)?);
+        auth.nkey = spec.jwt.is_none().then(|| key.public_key());
+    }
+    Ok(auth)
+}
+
+#[async_trait]
+impl Adapter for Nats {
+    async fn connect(&self) -> Result<Box<dyn Client>, PublishError> {
+        let mut failures = Vec::new();
+        for _ in &self.servers {
+            let (turn, count) = (self.next.fetch_add(1, Relaxed), self.servers.len());
+            let server = &self.servers[turn % count];
+            let addresses = self.network.resolve(&server.host, server.port).await;
+            let mut addresses =
+                addresses.map_err(|error| failures.push(error.reason)).unwrap_or_default();
+            let first = (turn / count).checked_rem(addresses.len()).unwrap_or(0);
+            addresses.rotate_left(first);
+            for address in addresses {
+                match self.open(server, address).await {
+                    Ok(connection) => return Ok(Box::new(connection)),
+                    Err(reason) => failures.push(format!("cannot connect to {server}: {reason}")),
+                }
+            }
+        }
+        failures.dedup();
+        Err(PublishError::transient(failures.join("; ")))
+    }
+}
+
+impl Nats {
+    async fn open(&self, server: &Address, address: SocketAddr) -> Result<Connection, String> {
+        let (auth, has_logged_in) = (self.auth.clone(), AtomicBool::new(false));
+        // Reconnecting cannot be turned off, so its one attempt fails at the login.
+        let options = ConnectOptions::with_auth_callback(move |nonce| {
+            std::future::ready(if has_logged_in.swap(true, Relaxed) {
+                Err(AuthError::new("the sink opens a new client instead of reconnecting"))
+            } else {
+                login(&auth, &nonce).map_err(AuthError::new)
+            })
+        });
+        let denials = broadcast::Sender::new(DENIALS_CAPACITY);
+        let sender = denials.clone();
+        let options = options
+            .name("ankusa")
+            .max_reconnects(1)
+            .ignore_discovered_servers()
+            .tls_server_name(&server.host)
+            .ping_interval(PING_INTERVAL)
+            // Leaves time for a second server.
+            .connection_timeout(self.timeout / if self.servers.len() > 1 { 2 } else { 1 })
+            // Messages on one connection stay in order, so the lane need not wait for a lost acknowledgement.
+            .request_timeout(Some(self.timeout * 2))
+            .event_callback(move |event| {
+                if let Event::ServerError(ServerError::Other(text)) = event {
+                    // Fails only if no publish is waiting.
+                    let _ = sender.send(text.into());
+                }
+                std::future::ready(())
+            });
+        let options = match self.network.tls_config().await {
+            Some(config) => options.require_tls(true).tls_client_config(config),
+            None => options.tls_optional(),
+        };
+        let client =
+            options.connect(address.to_string()).await.map_err(|error| error.to_string())?;
+        Ok(Connection { client, denials, unanswered: AtomicUsize::new(0) })
+    }
+}
+
+struct Connection {
+    client: async_nats::Client,
+    /// The server's errors. It reports a missing permission on the connection, and never responds to the request.
+    denials: broadcast::Sender<Arc<str>>,
+    unanswered: AtomicUsize,
+}
+
+#[async_trait]
+impl Client for Connection {
+    async fn publish(&self, message: &Message) -> Published {
+        let subject = &message.destination;
+        let value = |text: &str| text.parse::<HeaderValue>().map_err(PublishError::permanent);
+        let mut headers = HeaderMap::new();
+        headers.insert(NATS_MESSAGE_ID, value(&message.delivery_id)?);
+        for (name, text) in &message.metadata {
+            headers.insert(*name, value(text)?);
+        }
+        let request = Request::new().headers(headers).payload(message.body.clone());
+        let denials = self.denials.subscribe();
+        tokio::select! {
+            response = self.client.send_request(subject.clone(), request) => match response {
+                Ok(response) => acknowledged(&response.payload, subject),
+                Err(error) => Err(self.failure(&error, subject)),
+            },
+            denial = self.denial(denials, subject) => Err(denial),
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        self.client.connection_state() != State::Connected
+            || self.unanswered.load(Relaxed) >= MAX_UNANSWERED
+    }
+}
+
+impl Connection {
+    /// Waits for a permission error that affects `subject`.
+    async fn denial(
+        &self,
+        mut errors: broadcast::Receiver<Arc<str>>,
+        subject: &str,
+    ) -> PublishError {
+        loop {
+            // The connection holds a sender, so the only error is that this receiver has lagged.
+            let Ok(text) = errors.recv().await else { continue };
+            let unanswered = if text.contains("Violation for Subscription") {
+                // The client subscribes to its inbox once, so it will never receive an acknowledgement.
+                MAX_UNANSWERED
+            } else if text.contains(&format!("Violation for Publish to \"{subject}\"")) {
+                1
+            } else {
+                continue;
+            };
+            self.unanswered.fetch_add(unanswered, Relaxed);
+            return PublishError::transient(text);
+        }
+    }
+
+    fn failure(&self, error: &RequestError, subject: &str) -> PublishError {
+        match error.kind() {
+            RequestErrorKind::NoResponders => PublishError::transient(format!(
+                "no_stream: no available JetStream stream captures the subject {subject}"
+            )),
+            RequestErrorKind::MaxPayloadExceeded => PublishError::permanent(format!(
+                "max_payload_exceeded: the server accepts at most {} bytes",
+                self.client.max_payload()
+            )),
+            RequestErrorKind::InvalidSubject => PublishError::config(error),
+            RequestErrorKind::TimedOut => {
+                self.unanswered.fetch_add(1, Relaxed);
+                PublishError::transient(format!("no acknowledgement on the subject {subject}"))
+            }
+            RequestErrorKind::Other => {
+                PublishError::transient("the connection closed before the acknowledgement")
+            }
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Ack {
+    stream: String,
+    seq: u64,
+    error: Option<AckError>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AckError {
+    code: u16,
+    err_code: u64,
+    description: String,
+}
+
+/// Parses a response. Any subscriber of the subject can respond, so only a stream's name and sequence prove storage.
+fn acknowledged(response: &[u8], subject: &str) -> Published {
+    let ack: Ack = serde_json::from_slice(response).unwrap_or_default();
+    let Some(AckError { code, err_code, description }) = ack.error else {
+        if ack.stream.is_empty() || ack.seq == 0 {
+            let reason = format!("no_stream: the response on {subject} is not from JetStream");
+            return Err(PublishError::transient(reason));
+        }
+        return Ok(());
+    };
+    let reason = format!("JetStream error {err_code}: {description}");
+    Err(match code {
+        _ if TOO_LARGE.contains(&err_code) => PublishError::permanent(reason),
+        429 => PublishError::throttled(reason),
+        _other => PublishError::transient(reason),
+    })
+}

@@ -1,0 +1,243 @@
+//! The RabbitMQ adapter: mandatory, persistent messages with publisher confirms.
+//!
+//! A channel carries one message at a time. RabbitMQ returns an unroutable message and then confirms it, and the client
+//! library attaches a return to the next confirm of its channel. With several messages in flight, an unroutable one could
+//! appear to be delivered. Separate channels also confine a channel error to the message that caused it.
+
+use std::net::Shutdown;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ankusa_actors::model::sink_spec::SinkSpecError;
+use ankusa_actors::model::sink_spec::broker::{Address, ExchangeType, RabbitMqSpec};
+use async_compat::Compat;
+use async_trait::async_trait;
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::uri::AMQPUri;
+use lapin::{
+    AsyncTcpStream, BasicProperties, Channel, Confirmation, ConnectionProperties, ErrorKind,
+    ExchangeKind,
+};
+use socket2::{SockRef, Socket};
+use tokio::time::timeout;
+
+use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
+
+/// The heartbeat timeout of a URL that sets none, in seconds. The server's default takes minutes to detect a lost host.
+const HEARTBEAT_S: u16 = 20;
+
+/// The wait for the server's response to a close.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+const PERSISTENT: u8 = 2;
+const REPLY_SUCCESS: u16 = 200;
+const NOT_FOUND: u16 = 404;
+const PRECONDITION_FAILED: u16 = 406;
+
+struct RabbitMq {
+    uri: AMQPUri,
+    addresses: Vec<Address>,
+    exchange: Exchange,
+    network: Network,
+}
+
+#[derive(Clone)]
+struct Exchange {
+    name: ShortString,
+    kind: ExchangeKind,
+}
+
+pub(super) fn adapter(
+    spec: &RabbitMqSpec,
+    addresses: Vec<Address>,
+    network: Network,
+) -> Result<impl Adapter + use<>, SinkSpecError> {
+    // The parser's error may quote the password.
+    let mut uri: AMQPUri = spec.url.expose().parse().map_err(|_| {
+        SinkSpecError::new("url", "has an invalid user, password, virtual host or query parameter")
+    })?;
+    // A trailing slash means the default virtual host to most clients.
+    if uri.vhost.is_empty() {
+        uri.vhost.push('/');
+    }
+    uri.query.heartbeat.get_or_insert(HEARTBEAT_S);
+    let short = |key: &str, text: &str| {
+        ShortString::try_new(text)
+            .map_err(|_| SinkSpecError::new(key, "has a name above 255 bytes"))
+    };
+    short("url", &uri.vhost)?;
+    let kind = match spec.exchange_type {
+        ExchangeType::Topic => ExchangeKind::Topic,
+        ExchangeType::Direct => ExchangeKind::Direct,
+        ExchangeType::Fanout => ExchangeKind::Fanout,
+        ExchangeType::Headers => ExchangeKind::Headers,
+    };
+    let exchange = Exchange { name: short("exchange", &spec.exchange)?, kind };
+    Ok(RabbitMq { uri, addresses, exchange, network })
+}
+
+#[async_trait]
+impl Adapter for RabbitMq {
+    async fn connect(&self) -> Result<Box<dyn Client>, PublishError> {
+        let address = self.addresses.first().ok_or(PublishError::config("url has no host"))?;
+        let failed = |reason: String| {
+            PublishError::transient(format!("cannot connect to {address}: {reason}"))
+        };
+        let tcp = self.network.tcp(address).await?;
+        let socket =
+            SocketGuard::of(SockRef::from(&tcp)).map_err(|error| failed(error.to_string()))?;
+        let mut stream = AsyncTcpStream::Plain(Compat::new(tcp));
+        if let Some(config) = self.network.tls_config().await {
+            let secured = stream.into_rustls(&config.into(), &address.host).await;
+            stream = secured.map_err(|error| failed(format!("TLS handshake failed: {error}")))?;
+        }
+        // The library gets this one stream, so it can neither resolve the host again nor reconnect.
+        let stream = Mutex::new(Some(stream));
+        let connect = move |_, _| {
+            let closed = || std::io::Error::from(std::io::ErrorKind::NotConnected).into();
+            std::future::ready(lock(&stream).take().ok_or_else(closed))
+        };
+        let runtime =
+            lapin::runtime::default_runtime().map_err(|error| failed(describe(&error)))?;
+        let properties = ConnectionProperties::default().with_connection_name("ankusa".into());
+        let amqp = lapin::Connection::connector(self.uri.clone(), runtime, connect, properties);
+        let amqp = amqp.await.map_err(|error| failed(describe(&error)))?;
+        let exchange = self.exchange.clone();
+        Ok(Box::new(Connection { amqp, socket, exchange, idle: Mutex::default() }))
+    }
+}
+
+/// A second handle of the connection's socket. It resets the connection at the latest when it is dropped, so that neither
+/// the library nor the kernel sends an abandoned message later.
+struct SocketGuard(Mutex<Option<Socket>>);
+
+impl SocketGuard {
+    fn of(socket: SockRef<'_>) -> std::io::Result<Self> {
+        socket.set_linger(Some(Duration::ZERO))?;
+        Ok(Self(Mutex::new(Some(socket.try_clone()?))))
+    }
+
+    fn reset(&self) {
+        if let Some(socket) = lock(&self.0).take() {
+            // Fails only if the connection has ended already.
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+}
+
+impl Drop for SocketGuard {
+    fn drop(&mut self) {
+        self.reset();
+    }
+}
+
+struct Connection {
+    amqp: lapin::Connection,
+    socket: SocketGuard,
+    exchange: Exchange,
+    /// The channels without a message in flight.
+    idle: Mutex<Vec<Channel>>,
+}
+
+#[async_trait]
+impl Client for Connection {
+    async fn publish(&self, message: &Message) -> Published {
+        if self.amqp.status().blocked() {
+            return Err(PublishError::throttled("blocked: the broker has a memory or disk alarm"));
+        }
+        let (exchange, key) = (&self.exchange.name, &message.destination);
+        let routing_key = ShortString::try_new(key).map_err(PublishError::config)?;
+        let confirmation = self.send(routing_key, message).await;
+        match confirmation.map_err(|error| self.failure(&error))? {
+            Confirmation::Ack(None) => Ok(()),
+            Confirmation::Ack(Some(_)) => Err(PublishError::transient(format!(
+                "unroutable: no queue is bound to the exchange {exchange} for the routing key {key}"
+            ))),
+            Confirmation::Nack(_) | Confirmation::NotRequested => Err(PublishError::transient(
+                format!("nack: a queue for the routing key {key} is full or unavailable"),
+            )),
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        !self.amqp.status().connected()
+    }
+
+    async fn close(&self) {
+        // An orderly close only spares the broker a warning in its log.
+        let _ = timeout(CLOSE_TIMEOUT, self.amqp.close(REPLY_SUCCESS, "closing".into())).await;
+        self.socket.reset();
+    }
+}
+
+impl Connection {
+    async fn send(&self, key: ShortString, message: &Message) -> lapin::Result<Confirmation> {
+        let mut headers = FieldTable::default();
+        for (name, value) in &message.metadata {
+            headers.insert((*name).into(), AMQPValue::LongString(value.as_str().into()));
+        }
+        let properties = BasicProperties::default()
+            .with_delivery_mode(PERSISTENT)
+            .with_message_id(message.id.as_str().into())
+            .with_content_type("application/json".into())
+            .with_headers(headers);
+        let options = BasicPublishOptions { mandatory: true, immediate: false };
+        let idle = lock(&self.idle).pop().filter(|channel| channel.status().connected());
+        let channel = match idle {
+            Some(channel) => channel,
+            None => self.open_channel().await?,
+        };
+        let exchange = self.exchange.name.clone();
+        let confirm = channel.basic_publish(exchange, key, options, &message.body, properties);
+        let confirmation = confirm.await?.await?;
+        lock(&self.idle).push(channel);
+        Ok(confirmation)
+    }
+
+    /// Declares the exchange only if it is missing, so that an existing one needs no `configure` permission and may have
+    /// any arguments.
+    async fn open_channel(&self) -> lapin::Result<Channel> {
+        let declare = async |passive: bool| {
+            let (channel, Exchange { name, kind }) =
+                (self.amqp.create_channel().await?, self.exchange.clone());
+            let options = ExchangeDeclareOptions { passive, durable: true, ..Default::default() };
+            // The default exchange has no name, and cannot be declared.
+            if !name.as_str().is_empty() {
+                channel.exchange_declare(name, kind, options, FieldTable::default()).await?;
+            }
+            channel.confirm_select(ConfirmSelectOptions::default()).await.map(|()| channel)
+        };
+        match declare(true).await {
+            Err(error) if reply_code(&error) == Some(NOT_FOUND) => declare(false).await,
+            result => result,
+        }
+    }
+
+    fn failure(&self, error: &lapin::Error) -> PublishError {
+        if self.is_closed() {
+            self.socket.reset();
+        }
+        let reason = describe(error);
+        if reply_code(error) == Some(PRECONDITION_FAILED) && reason.contains("message size") {
+            PublishError::permanent(reason)
+        } else {
+            PublishError::transient(reason)
+        }
+    }
+}
+
+fn reply_code(error: &lapin::Error) -> Option<u16> {
+    let ErrorKind::ProtocolError(reply) = error.kind() else { return None };
+    Some(reply.get_id())
+}
+
+/// Returns the broker's own text, if the error has one.
+fn describe(error: &lapin::Error) -> String {
+    let ErrorKind::ProtocolError(reply) = error.kind() else { return error.to_string() };
+    reply.get_message().to_string()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
