@@ -34,7 +34,7 @@ ENV ANKUSA_CONFIG=/etc/ankusa/ankusa.yml \
 USER ankusa
 VOLUME /var/lib/ankusa
 # The ingest port and the admin port. The admin port listens on loopback unless ANKUSA_ADMIN_IP is set.
-EXPOSE 4000 4002
+EXPOSE 4000 4001 4002
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=3s --start-period=15s CMD ["ankusa", "healthcheck"]
 ENTRYPOINT ["ankusa"]

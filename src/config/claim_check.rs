@@ -1,5 +1,7 @@
 //! The config section `claim_check`. `config/reference.yml` describes its keys.
 
+mod warnings;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -10,9 +12,12 @@ use ankusa_actors::model::claim::{KeyLayout, RefKeys};
 use ankusa_actors::ports::BlobScope;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::secrets::split_keys;
 use super::{ClientAuth, Config, ObjectStore, Secret, SecretTexts, TlsConfig};
+
+pub(super) use warnings::warnings;
 
 /// Section `claim_check`. Build it with `..ClaimCheckConfig::default()`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,14 +152,25 @@ impl ClaimAuthConfig {
 }
 
 impl ClaimTokenConfig {
-    /// Decodes `sha256`. Returns `None` if it is absent or not 64 hex digits.
+    /// Returns the token's SHA-256; `None` if there is no `token`, and `sha256` is not 64 hex digits.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
+        if let Some(token) = &self.token {
+            return Some(Sha256::digest(token.reveal()).into());
+        }
         let mut digest = [0; 32];
         hex::decode_to_slice(self.sha256.as_ref()?.reveal(), &mut digest).ok().map(|()| digest)
     }
 }
 
 impl Config {
+    /// Returns the numbers of local and of remote claim stores.
+    pub(crate) fn local_claim_stores(&self) -> (usize, usize) {
+        let stores = self.object_stores().into_iter().filter(|of| of.scope == BlobScope::Claims);
+        let (local, remote): (Vec<_>, Vec<_>) =
+            stores.partition(|of| of.store.block.transport().is_none());
+        (local.len(), remote.len())
+    }
+
     pub fn claim_check_settings(&self) -> ClaimCheckSettings {
         let (claims, ms) = (&self.claim_check, Duration::from_millis);
         let stores = self.object_stores().into_iter().filter(|of| of.scope == BlobScope::Claims);

@@ -58,6 +58,9 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 fn unmet_conditions(config: &Config, findings: &mut Findings) {
     let archives = config.has_role(Role::Storage);
     let is_persistent = config.source_store.kind == SourceStoreType::Persistent;
+    let claims = &config.claim_check;
+    let serves_storage =
+        config.has_role(Role::ClaimCheck) && claims.store.is_none() && claims.stores.is_empty();
     let (http_tls, admin_tls) = (&config.http.tls, &config.admin.tls);
     #[rustfmt::skip]
     let conditions: [(&[&str], bool, &str); 11] = [
@@ -71,7 +74,7 @@ fn unmet_conditions(config: &Config, findings: &mut Findings) {
             "no client certificate is requested without admin.tls.client_ca_file"),
         (&["egress.no_proxy", "egress.proxy_dns"], config.egress.proxy.is_some(), "egress.proxy is not set"),
         (&["egress.api_tls_dir", "source_store.max_sources", "secrets"], is_persistent, "source_store.type is static"),
-        (&["storage"], archives || config.backup.enabled, "node.roles does not include storage, so no hook is archived"),
+        (&["storage"], archives || config.backup.enabled || serves_storage, "node.roles does not include storage, so no hook is archived"),
         (&["queue.dlq.retention_days"], archives, "only archived dead letters are evicted, and node.roles does not include storage"),
         (&["backup.store"], config.backup.enabled, "no backups are taken unless backup.enabled is true"),
         (&["claim_check.ref_ttl_ms", "claim_check.accept_unsigned_refs"], config.claim_check.ref_signing_keys.is_some(), "claim_check.ref_signing_keys is not set"),

@@ -232,6 +232,7 @@ impl Config {
         }
         warnings.extend(ineffective::warnings(self));
         warnings.extend(lifecycle::warnings(self));
+        warnings.extend(claim_check::warnings(self));
         let context = SourceContext::of(self);
         for (id, source) in &self.sources {
             warnings.extend(context.warnings(&key::child("sources", id), source));

@@ -1,6 +1,8 @@
-//! The node's listeners: [`ingest`] receives hooks, [`api`] serves operators, and both use the [`http`] transport.
+//! The node's listeners: [`ingest`] receives hooks, [`api`] serves operators, `claims` serves claims to
+//! consumers, and all use the [`http`] transport.
 
 pub mod api;
+pub(crate) mod claims;
 pub mod gauges;
 pub mod http;
 pub mod ingest;

@@ -73,6 +73,8 @@ pub(super) async fn start(
         certificates,
         stop,
         stores: objects.stores,
+        claims: objects.claims,
+        cpu: Arc::clone(&ports.cpu),
         handover: watch::Sender::default(),
     };
     if !config.has_store() {

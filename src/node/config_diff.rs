@@ -13,6 +13,7 @@ pub(super) fn reloadable(old: &Config, new: &Config) -> Vec<String> {
         ("log.level", old.log.level != new.log.level),
         ("admin.tokens", old.admin.tokens != new.admin.tokens),
         ("admin.allowed_hosts", old.admin.allowed_hosts != new.admin.allowed_hosts),
+        ("claim_check.auth", old.claim_check.auth != new.claim_check.auth),
         ("rate_limits", old.rate_limits != new.rate_limits),
     ];
     let keys = keys.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key.to_owned());
@@ -58,6 +59,7 @@ fn without_reloadable(config: &Config) -> Config {
     config.log.level = Default::default();
     config.admin.tokens.clear();
     config.admin.allowed_hosts.clear();
+    config.claim_check.auth = Default::default();
     config.rate_limits = Default::default();
     config.sources.clear();
     config

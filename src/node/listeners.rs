@@ -1,13 +1,16 @@
 //! The children of `front`: the reloader, the listeners and the gauge sampler.
 
+mod claims;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
+use ankusa_actors::claim_check::ClaimStores;
 use ankusa_actors::node::{Handles, NodeSettings};
-use ankusa_actors::ports::{BlobStores, Clock};
+use ankusa_actors::ports::{BlobStores, Clock, Cpu};
 use ankusa_actors::supervision::{ChildSpec, Shutdown, Slot};
 use ankusa_actors::tree::Front;
 use serde_json::{Value, json};
@@ -57,6 +60,8 @@ pub(super) struct FrontParts {
     pub(super) certificates: Certificates,
     pub(super) stop: Arc<watch::Sender<bool>>,
     pub(super) stores: BlobStores,
+    pub(super) claims: ClaimStores,
+    pub(super) cpu: Arc<dyn Cpu>,
     /// Raised to end [`crate::front::starting::serve`], which drops its receiver when the sockets are free.
     pub(super) handover: watch::Sender<bool>,
 }
@@ -68,6 +73,7 @@ pub(super) struct Reloadable {
     pub(super) live: LiveConfig,
     /// Shared by the admin port and the routes port.
     authorizer: Authorizer,
+    claim_authorizer: Authorizer,
 }
 
 impl Reloadable {
@@ -76,7 +82,9 @@ impl Reloadable {
         let live = LiveConfig { reloader: Slot::default(), active: active.subscribe() };
         let authorizer = Authorizer::default();
         authorizer.configure(&config.admin);
-        Self { file, active, live, authorizer }
+        let claim_authorizer = Authorizer::default();
+        claim_authorizer.configure_claims(&config.claim_check.auth);
+        Self { file, active, live, authorizer, claim_authorizer }
     }
 }
 
@@ -86,6 +94,7 @@ pub(super) struct Certificates {
     admin: Option<Arc<Tls>>,
     /// Uses the admin port's certificate files.
     routes: Option<Arc<Tls>>,
+    claims: Option<Arc<Tls>>,
 }
 
 impl Certificates {
@@ -97,8 +106,11 @@ impl Certificates {
         let of_routes = metrics.listeners.routes.clone();
         let of_routes = of_routes.map(|series| Tls::open(&admin.tls, false, series));
         let of_routes = of_routes.transpose().map_err(|error| format!("admin.{error}"))?;
+        let claims = metrics.claim_listener.clone();
+        let claims = claims.map(|series| Tls::open(&config.claim_check.tls, false, series));
         Ok(Self {
             routes: of_routes.flatten(),
+            claims: claims.transpose().map_err(|error| format!("claim_check.{error}"))?.flatten(),
             ingest: ingest.map_err(|error| format!("http.{error}"))?,
             admin: of_admin.map_err(|error| format!("admin.{error}"))?,
         })
@@ -117,6 +129,7 @@ impl FrontParts {
         let mut before = vec![self.reloader(&admin), control, self.gauges(&admin)];
         before.extend(self.admin(&admin));
         before.extend(self.routes(&admin));
+        before.extend(self.claim_gateway(&admin).into_iter().flatten());
         Front { before, after: self.ingest(&admin, handles).into_iter().collect() }
     }
 
@@ -152,6 +165,10 @@ impl FrontParts {
                 &series.admin,
                 &full,
             );
+        }
+        if let (Some(socket), Some(series)) = (&sockets.claims, &self.metrics.claim_listener) {
+            let (tls, health) = (certificates.claims.as_ref(), json!({"status": "ok"}));
+            add(Acceptor::tcp(socket)?, self.limits(), tls, series, &health);
         }
         if with_control {
             add(Acceptor::unix(&sockets.control)?, self.limits(), None, &series.control, &full);
@@ -198,12 +215,13 @@ impl FrontParts {
     }
 
     fn reloader(&self, admin: &Admin) -> ChildSpec {
-        let Reloadable { file, active, live, authorizer } = &self.reloadable;
+        let Reloadable { file, active, live, authorizer, claim_authorizer } = &self.reloadable;
         let reloader = Reloader {
             file: file.clone(),
             active: active.clone(),
             rules: Arc::clone(&self.rules),
             authorizer: authorizer.clone(),
+            claim_authorizer: claim_authorizer.clone(),
             admin: admin.clone(),
             metrics: Arc::clone(&self.metrics),
         };

@@ -43,6 +43,7 @@ pub(super) struct Reloader {
     pub(super) active: watch::Sender<Arc<Config>>,
     pub(super) rules: Arc<SourceRules>,
     pub(super) authorizer: Authorizer,
+    pub(super) claim_authorizer: Authorizer,
     pub(super) admin: Admin,
     pub(super) metrics: Arc<Metrics>,
 }
@@ -100,6 +101,7 @@ impl Reloader {
         self.metrics.reconfigure(&config);
         self.admin.reconfigure(&sources, &config.rate_limits);
         self.authorizer.configure(&config.admin);
+        self.claim_authorizer.configure_claims(&config.claim_check.auth);
         logs::set_level(config.log.level);
         self.active.send_replace(Arc::clone(&config));
 
@@ -159,6 +161,9 @@ impl Reloader {
             warnings.push(
                 "admin.tokens is now empty: every local user can use the admin API".to_owned(),
             );
+        }
+        if config.claim_check.auth.is_open() && !old.claim_check.auth.is_open() {
+            warnings.push("claim_check.auth now requires no credential".to_owned());
         }
         let running = self.admin.handles.sources.table().now();
         let source = |(id, spec): (&String, &SourceSpec)| match running

@@ -21,6 +21,8 @@ pub(super) struct Sockets {
     pub(super) admin: Option<Arc<TcpListener>>,
     /// `None` without the route guard.
     pub(super) routes: Option<Arc<TcpListener>>,
+    /// `None` without the role `claim_check`.
+    pub(super) claims: Option<Arc<TcpListener>>,
     pub(super) control: Arc<UnixListener>,
     pub(super) control_path: PathBuf,
 }
@@ -46,13 +48,15 @@ impl Sockets {
         let has_guard = edge && routes.enabled;
         let bound = || tcp("routes.admin.port", routes.admin.ip, routes.admin.port);
         let routes = has_guard.then(bound).transpose()?;
+        let bound = || tcp("claim_check.port", config.claim_check.ip, config.claim_check.port);
+        let claims = config.has_role(Role::ClaimCheck).then(bound).transpose()?;
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
             key: "control.socket",
             address: control_path.display().to_string(),
             error,
         })?;
-        Ok(Self { ingest, admin, routes, control: Arc::new(control), control_path })
+        Ok(Self { ingest, admin, routes, claims, control: Arc::new(control), control_path })
     }
 }
 

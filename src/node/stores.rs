@@ -46,7 +46,9 @@ pub(crate) fn open(config: &Config, world: &World) -> Result<Opened, String> {
     let mut folders: BTreeMap<PathBuf, Arc<dyn Blob>> = BTreeMap::new();
     // A configured root for backups is never created, not even by the archive: it may be a volume that is not mounted.
     let backups = named.iter().filter(|of| of.scope == BlobScope::Backup && config.backup.enabled);
-    let roots = backups.filter_map(|of| of.store.local_root(&config.local_root()));
+    // Nor does a node that only serves claims create theirs: a missing volume would make every claim a permanent 404.
+    let served = named.iter().filter(|of| of.scope == BlobScope::Claims && !config.has_store());
+    let roots = backups.chain(served).filter_map(|of| of.store.local_root(&config.local_root()));
     for root in roots.filter(|root| *root != config.local_root()) {
         folders.insert(root.clone(), Arc::new(LocalFs::existing(&LocalFsSpec { root })));
     }

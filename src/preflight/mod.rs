@@ -1,6 +1,7 @@
 //! Validates a configuration after each key has passed the schema: constraints between keys, and everything that the node
 //! builds from them (certificates, sinks and object stores). It depends on those adapters, so that `config` does not.
 
+mod gateway;
 mod routes;
 mod scopes;
 mod stores;
@@ -80,6 +81,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     check_limits(config, &mut errors);
     config.secrets.check(&mut errors);
     routes::check(config, &mut errors);
+    gateway::check(config, &mut errors);
     stores::check(config, &environment.of_stores(), &mut errors);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let rules = SourceRules::new(config, &clock);

@@ -43,8 +43,8 @@ use prometheus_client::registry::{Metric, Registry};
 use ankusa_actors::ports::{Clock, Event, Events, HookEvent};
 
 use super::tail::Tail;
-use crate::config::Config;
 use crate::config::schema::{KEYS, Kind};
+use crate::config::{Config, Role};
 use crate::host::HostClock;
 
 pub use archive::ArchiveSeries;
@@ -89,6 +89,8 @@ pub struct Metrics {
     detail: Arc<Detail>,
     /// The connection series of each listener.
     pub listeners: Listeners,
+    /// The same for the claim gateway, if the node has that role.
+    pub(crate) claim_listener: Option<Arc<ListenerSeries>>,
     /// Bytes of the bodies that are being received.
     pub body_memory: Gauge<u64, AtomicU64>,
     pub archive: ArchiveSeries,
@@ -123,8 +125,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    fn new(to: &mut Registrar, config: &Config) -> Self {
-        let families = ListenerFamilies::new(to);
+    fn new(families: &ListenerFamilies, config: &Config) -> Self {
         let of = |listener| Arc::new(families.of(listener));
         let routes = config.routes.enabled.then(|| of("routes_admin"));
         Self { ingest: of("ingest"), admin: of("admin"), control: of("control"), routes }
@@ -165,6 +166,8 @@ impl Metrics {
         let mut registrar =
             Registrar(Registry::with_labels([instance].into_iter()), Arc::clone(&detail));
         let to = &mut registrar;
+        let listeners = ListenerFamilies::new(to);
+        let serves_claims = config.has_role(Role::ClaimCheck);
         let metrics = Self {
             ingest: IngestSeries::new(to, config),
             limits: LimitSeries::new(to, config),
@@ -200,7 +203,8 @@ impl Metrics {
                 "ankusa_instance_subtree_down",
                 "Times that a failure domain exceeded its restart limit",
             ),
-            listeners: Listeners::new(to, config),
+            listeners: Listeners::new(&listeners, config),
+            claim_listener: serves_claims.then(|| Arc::new(listeners.of("claim_check"))),
             body_memory: to.add(
                 "ankusa_ingest_body_memory_bytes",
                 "Bytes of the bodies that are being received",

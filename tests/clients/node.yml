@@ -1,5 +1,5 @@
 # The node that the clients are run against. run.sh fills the names in @ in.
-node: {data_dir: "@DATA@"}
+node: {data_dir: "@DATA@", roles: [edge, dispatch, claim_check]}
 log: {level: warning}
 http: {ip: 127.0.0.1, port: @INGEST@, max_body_bytes: 100000}
 admin: {ip: 127.0.0.1, port: @ADMIN@}
@@ -9,6 +9,11 @@ routes:
   admin: {port: @ROUTES@}
   seed:
     - {id: everything, path: "/*", methods: [POST, GET, PUT, PATCH, DELETE]}
+claim_check:
+  port: @CLAIMS@
+  store: {type: local, root: "@DATA@-claims"}
+  auth:
+    tokens: [{id: clients, token: token-for-the-clients, scopes: [claims:read, tenant:acme]}]
 source_store: {type: persistent, max_sources: 500}
 egress: {allow_http: true, allow_private: true}
 sources:

@@ -987,7 +987,7 @@ fn every_shipped_file_loads() {
     for (name, text) in files {
         let loaded = Config::parse(&text, &name, &variables_of(&text));
         let config = loaded.unwrap_or_else(|errors| panic!("{name}:\n{errors}"));
-        assert!(!config.sources.is_empty(), "{name}");
+        assert!(!config.sources.is_empty() || !config.has_store(), "{name}");
     }
 }
 

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod backup;
+mod claim_check;
 mod command_line;
 mod conventions;
 mod file;

@@ -6,6 +6,7 @@ mod answers;
 mod archive;
 mod audit;
 mod backup;
+mod claim_gateway;
 mod cli;
 mod common;
 mod control_socket;

@@ -1,4 +1,4 @@
-//! The check for a root that holds backups. A volume that is not mounted must not look like a store without backups.
+//! The check for a root that is never created. A volume that is not mounted must not look like an empty store.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,7 @@ pub(super) fn check(root: &Path) -> Result<(), BlobError> {
     let shown = root.display();
     let root = fs::canonicalize(root).map_err(|error| {
         BlobError::Misconfigured(format!(
-            "the backup directory {shown} is not accessible ({error}); mount its volume, or create it if this is \
-             the first backup"
+            "the directory {shown} is not accessible ({error}); mount its volume, or create it if the store is new"
         ))
     })?;
     let (Ok(fstab), Ok(mounts)) =
@@ -21,8 +20,7 @@ pub(super) fn check(root: &Path) -> Result<(), BlobError> {
         return Ok(());
     };
     unmounted(&root, &fstab, &mounts).map_or(Ok(()), |point| {
-        let why =
-            format!("the backup directory {shown} is on {}, which is not mounted", point.display());
+        let why = format!("the directory {shown} is on {}, which is not mounted", point.display());
         Err(BlobError::Misconfigured(why))
     })
 }

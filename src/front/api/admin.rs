@@ -1,5 +1,5 @@
-//! An operator-facing listener: the admin port, or the route guard's management port. Binds to loopback unless tokens
-//! protect it.
+//! A listener that serves a router: the admin port, the route guard's management port or the claim gateway. Binds to
+//! loopback unless credentials protect it.
 //!
 //! * **Owns:** its connections; the listening socket outlives it.
 //! * **Talks to:** the actors that its routes call.

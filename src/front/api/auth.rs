@@ -1,5 +1,7 @@
 //! Access control of the admin and routes ports: bearer tokens, their scopes, and the allowed hosts.
 
+mod claims;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -27,6 +29,8 @@ struct Rules {
     tokens: Vec<Token>,
     /// `None` if every `Host` and `Origin` is accepted.
     hosts: Option<AllowedHosts>,
+    /// Only the claim gateway sets and checks this.
+    requires_certificate: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -108,7 +112,7 @@ impl Rules {
             digest: Sha256::digest(config.token.reveal().as_bytes()).into(),
             scopes: config.scopes.clone(),
         };
-        Self { tokens: tokens.iter().map(token).collect(), hosts }
+        Self { tokens: tokens.iter().map(token).collect(), hosts, requires_certificate: false }
     }
 
     fn check_token(
@@ -116,6 +120,13 @@ impl Rules {
         headers: &HeaderMap,
         scope: &'static str,
     ) -> Result<Option<Principal>, Refused> {
+        let Some(Token { name, scopes, .. }) = self.authenticate(headers)? else { return Ok(None) };
+        let covers = scopes.iter().any(|granted| covers(granted, scope));
+        covers.then(|| Some(Principal(name.clone()))).ok_or(Refused::Forbidden(scope))
+    }
+
+    /// Returns the request's token, or `None` if no token is configured.
+    fn authenticate(&self, headers: &HeaderMap) -> Result<Option<&Token>, Refused> {
         if self.tokens.is_empty() {
             return Ok(None);
         }
@@ -127,9 +138,7 @@ impl Rules {
         let digest: [u8; 32] =
             Sha256::digest(given.ok_or(Refused::Unauthorized)?.as_bytes()).into();
         let known = self.tokens.iter().find(|token| token.digest == digest);
-        let Token { name, scopes, .. } = known.ok_or(Refused::Unauthorized)?;
-        let covers = scopes.iter().any(|granted| covers(granted, scope));
-        covers.then(|| Some(Principal(name.clone()))).ok_or(Refused::Forbidden(scope))
+        known.map(Some).ok_or(Refused::Unauthorized)
     }
 }
 

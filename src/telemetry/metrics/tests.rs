@@ -6,6 +6,7 @@ use ankusa_actors::admin::{Backlog, SinkReport, SinkStatus};
 use ankusa_actors::audit::AuditStatus;
 use ankusa_actors::dispatch::SinkHealth;
 use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::ports::ClaimReadEvent;
 use ankusa_actors::ports::{
     ArchiveEvent, AuditEvent, BackupEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult,
     DispatchEvent, DlqEviction, IngestOutcome, LifecycleEvent, QuarantineDeletion, RefusedReason,
@@ -203,6 +204,16 @@ fn every_series_comes_out_as_documented() {
     ] {
         metrics.emit(&Event::Backup(event));
     }
+    for event in [
+        ClaimReadEvent::Read { kind: "claim", source: "cache", result: "ok" },
+        ClaimReadEvent::Load { store: "claims", limit: 48, inflight: 2, queued: 3 },
+        ClaimReadEvent::Cooldown { store: "claims", state: "open" },
+        ClaimReadEvent::Cache { bytes: 4 },
+    ] {
+        metrics.emit(&Event::ClaimRead(event));
+    }
+    metrics.claim_reads.active().inc();
+    metrics.claim_reads.responded("200", "ok", ms(3));
     metrics.backup.set_age(Duration::from_secs(39));
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {

@@ -49,6 +49,11 @@ impl ReadError {
         }
     }
 
+    /// Returns whether a store rejected the credentials.
+    pub const fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Store { error: BlobError::Forbidden(_), .. })
+    }
+
     /// Returns whether a store was unreachable, as opposed to rejecting the read.
     const fn is_silence(&self) -> bool {
         matches!(self, Self::Store { error: BlobError::Deadline | BlobError::Transport(_), .. })
@@ -96,8 +101,8 @@ impl ClaimStores {
                 }
             }
         }
-        // A store that is forbidden asks for a long pause, which would delay a claim in a store that soon recovers.
-        let failure = failures.into_values().min_by_key(|it| it.as_str() == "store_forbidden");
+        // Prefer a transient failure: clients pause for a minute after `store_forbidden`.
+        let failure = failures.into_values().min_by_key(ReadError::is_forbidden);
         Err(failure.unwrap_or(ReadError::NotFound))
     }
 

@@ -1,0 +1,160 @@
+//! The claim gateway: the read-only port at which consumers redeem claim references.
+//!
+//! A request is authenticated, authorized and checked against its signature before any store is read.
+
+mod range;
+mod response;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::claim_check::{ClaimReaderHandle, ClaimStores, ReadError};
+use ankusa_actors::model::claim::{ClaimRef, RefRejection, Signature};
+use ankusa_actors::model::ids::is_name;
+use ankusa_actors::ports::Clock;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router, middleware};
+use percent_encoding::percent_decode_str;
+use prometheus_client::metrics::gauge::Gauge;
+use serde_json::json;
+use tracing::{error, warn};
+
+use super::api::auth::Authorizer;
+use super::http::listener::Origin;
+use crate::telemetry::metrics::Metrics;
+use range::Selection;
+use response::Failure;
+
+const OPENAPI: &str = include_str!("../../../openapi/claim_check.v1.json");
+
+pub(crate) struct Gateway {
+    pub(crate) admin: Admin,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) reader: ClaimReaderHandle,
+    pub(crate) stores: ClaimStores,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// 0 for no limit.
+    pub(crate) max_concurrent_reads: usize,
+    /// The Unix second in which a failed read was last logged.
+    pub(crate) logged_s: AtomicU64,
+}
+
+/// Counts a request as in progress until its response has been sent or dropped.
+struct Active(Gauge<u64, AtomicU64>);
+
+impl Drop for Active {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+pub(crate) fn routes(gateway: Gateway) -> Router {
+    let not_found = async || Failure::Read(ReadError::NotFound);
+    Router::new()
+        .route("/health", get(async || Json(json!({"status": "ok"}))))
+        .route("/ready", get(ready))
+        .route("/openapi.json", get(async || ([(CONTENT_TYPE, "application/json")], OPENAPI)))
+        .route("/v1/claims/{tenant}/{claim_id}", get(claim))
+        .fallback(not_found)
+        .method_not_allowed_fallback(not_found)
+        .layer(middleware::map_response(response::forbid_rendering))
+        .with_state(Arc::new(gateway))
+}
+
+async fn ready(State(gateway): State<Arc<Gateway>>) -> Response {
+    super::ready(&gateway.admin).await.map(Body::new)
+}
+
+async fn claim(State(gateway): State<Arc<Gateway>>, request: Parts) -> Response {
+    let started = Instant::now();
+    let redeemed = gateway.redeem(&request).await;
+    let result = redeemed.as_ref().map_or_else(Failure::as_str, |_| "ok");
+    let response = redeemed.into_response();
+    gateway.metrics.claim_reads.responded(response.status().as_str(), result, started.elapsed());
+    response
+}
+
+impl Gateway {
+    async fn redeem(&self, request: &Parts) -> Result<Response, Failure> {
+        let reference = self.admit(request)?;
+        let active = Active(self.metrics.claim_reads.active());
+        let others = active.0.inc();
+        if self.max_concurrent_reads > 0 && others >= self.max_concurrent_reads as u64 {
+            return Err(Failure::Read(ReadError::Overloaded));
+        }
+        let failed = |error| self.failed(&reference, error);
+        let is_head = request.method == Method::HEAD;
+        let claim =
+            self.reader.find(&reference.tenant, reference.id, !is_head).await.map_err(failed)?;
+        if is_head {
+            return Ok(response::head(&claim));
+        }
+        let (status, range) = match range::select(&request.headers, claim.length()) {
+            Selection::All => (StatusCode::OK, 0..claim.length()),
+            Selection::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
+            Selection::Unsatisfiable => return Err(Failure::Range { length: claim.length() }),
+        };
+        let bytes = self.reader.read(&claim, range.clone()).await.map_err(failed)?;
+        Ok(response::content(status, &claim, &range, bytes, active))
+    }
+
+    /// Returns the request's reference, if the caller may redeem it.
+    fn admit(&self, request: &Parts) -> Result<ClaimRef, Failure> {
+        // axum's extractor rejects a segment that is not UTF-8 before the caller is authenticated.
+        let mut segments = request.uri.path().rsplit('/');
+        let mut segment = || percent_decode_str(segments.next().unwrap_or("")).decode_utf8_lossy();
+        let (id, tenant) = (segment(), segment());
+        let tenant = Some(&*tenant).filter(|tenant| is_name(tenant));
+        let is_certified = request.extensions.get::<Origin>().is_some_and(|it| it.peer.is_some());
+        let missing = self.authorizer.missing_claim_scope(&request.headers, is_certified, tenant);
+        if let Some(scope) = missing.map_err(|_| Failure::Unauthenticated)? {
+            return Err(Failure::Forbidden { scope });
+        }
+        let reference = ClaimRef {
+            tenant: tenant.ok_or(Failure::InvalidTenant)?.to_owned(),
+            id: id.parse().map_err(|_| Failure::InvalidId)?,
+            signature: signature(request.uri.query().unwrap_or("")).map_err(Failure::Reference)?,
+        };
+        let (settings, now_s) = (self.stores.settings(), self.clock.now_ms() / 1_000);
+        let keys = &settings.ref_signing_keys;
+        keys.verify(&reference, now_s, settings.accept_unsigned_refs)
+            .map_err(Failure::Reference)?;
+        Ok(reference)
+    }
+
+    /// Logs the cause of a failed read, which the response omits, at most once per second.
+    fn failed(&self, reference: &ClaimRef, error: ReadError) -> Failure {
+        let now_s = self.clock.now_ms() / 1_000;
+        let (tenant, claim) = (&reference.tenant, reference.id);
+        if error != ReadError::NotFound && self.logged_s.swap(now_s, Ordering::Relaxed) != now_s {
+            if matches!(error, ReadError::Corrupt(_)) {
+                error!(tenant, %claim, %error, "cannot serve a claim");
+            } else {
+                warn!(tenant, %claim, %error, "cannot serve a claim");
+            }
+        }
+        Failure::Read(error)
+    }
+}
+
+/// Parses the parameters `exp` and `sig`, of which a query has either one each or none.
+fn signature(query: &str) -> Result<Option<Signature>, RefRejection> {
+    let values = |name: &str| -> Vec<_> {
+        let pairs = url::form_urlencoded::parse(query.as_bytes());
+        pairs.filter(|(key, _)| key == name).map(|(_, value)| value).collect()
+    };
+    match (values("exp").as_slice(), values("sig").as_slice()) {
+        ([], []) => Ok(None),
+        ([exp], [sig]) => Signature::parse(exp, sig).map(Some).ok_or(RefRejection::BadSignature),
+        (_, _) => Err(RefRejection::BadSignature),
+    }
+}
