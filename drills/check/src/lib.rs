@@ -24,6 +24,6 @@ pub use archive::Bucket;
 pub use dump::{Dump, DumpError, Family, Row};
 pub use judge::{
     Evidence, Invariant, LaneRequest, Moment, SeqHistory, Violation, judge, judge_lanes,
-    judge_rows, judge_with_archive, only_stalled_lanes,
+    judge_receipts, judge_rows, judge_with_archive, only_stalled_lanes,
 };
 pub use ledger::{Delivery, Digest, Outcome, Request};

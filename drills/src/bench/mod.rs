@@ -5,6 +5,7 @@
 
 mod backup;
 mod blob;
+mod brokers;
 mod clients;
 mod dedupe;
 mod erase;
@@ -35,7 +36,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 9] = [
+pub const BENCHES: [Bench; 10] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -50,6 +51,11 @@ pub const BENCHES: [Bench; 9] = [
         name: "blob",
         what: "the local object store compared with cp and fsync, the S3 adapter compared with the object_store crate on a real server, and the memory use of a large upload",
         run: blob::run,
+    },
+    Bench {
+        name: "brokers",
+        what: "delivery to Kafka and NATS compared with HTTP, acks with an intake log on Kafka compared with disk mode, and the speed of a recovery",
+        run: brokers::run,
     },
     Bench {
         name: "dedupe",

@@ -49,6 +49,8 @@ pub enum Needs {
     UserNamespace,
     /// SeaweedFS, as `scripts/setup.sh --test` installs it.
     S3Server,
+    /// The brokers and the other servers that `scripts/setup.sh --servers` installs.
+    Brokers,
 }
 
 impl Needs {
@@ -61,6 +63,7 @@ impl Needs {
             Self::RootAndLoop => "root and loop devices",
             Self::UserNamespace => "root or user namespaces",
             Self::S3Server => "SeaweedFS",
+            Self::Brokers => "the broker servers",
         }
     }
 
@@ -93,6 +96,8 @@ impl Needs {
                 let works = tried.is_ok_and(|status| status.success());
                 (!works).then(|| "needs user namespaces (unshare -Urm)".to_owned())
             }
+            Self::Brokers => (!ankusa_drills_brokers::cache_dir().join("kafka/installed").exists())
+                .then(|| "needs the broker servers: run scripts/setup.sh --servers".to_owned()),
             Self::S3Server => {
                 crate::harness::seaweedfs::program().err().map(|error| error.to_string())
             }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::journal::Journal;
-use crate::harness::timings::End;
+use crate::harness::timings::{End, millis};
 
 pub use super::plan::{
     CROWDED, HOLDING, KEY_HEADER, LANE_HEADER, LoadPlan, ORDERED_SOURCE, PREFIX, SOURCES,
@@ -39,6 +39,7 @@ const AFTER_REFUSAL: Duration = Duration::from_millis(20);
 pub struct Load {
     clients: JoinSet<()>,
     stop: Arc<AtomicBool>,
+    pace_ms: Arc<AtomicU64>,
 }
 
 impl Load {
@@ -54,6 +55,7 @@ impl Load {
         journal: &Arc<Journal>,
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
+        let pace_ms = Arc::<AtomicU64>::default();
         let mut running = JoinSet::new();
         for _ in 0..clients {
             let client = Client {
@@ -63,10 +65,18 @@ impl Load {
                 end,
                 journal: Arc::clone(journal),
                 stop: Arc::clone(&stop),
+                pace_ms: Arc::clone(&pace_ms),
             };
             running.spawn(client.run());
         }
-        Self { clients: running, stop }
+        Self { clients: running, stop, pace_ms }
+    }
+
+    /// Makes each client wait this long after every response.
+    #[must_use]
+    pub fn paced(self, delay: Duration) -> Self {
+        self.pace_ms.store(millis(delay), Ordering::SeqCst);
+        self
     }
 
     /// Stops each client after its current request.
@@ -88,6 +98,7 @@ struct Client {
     end: u64,
     journal: Arc<Journal>,
     stop: Arc<AtomicBool>,
+    pace_ms: Arc<AtomicU64>,
 }
 
 impl Client {
@@ -126,6 +137,8 @@ impl Client {
             self.journal.answered(number, outcome);
             if refused {
                 sleep(AFTER_REFUSAL).await;
+            } else if let pace_ms @ 1.. = self.pace_ms.load(Ordering::SeqCst) {
+                sleep(Duration::from_millis(pace_ms)).await;
             }
         }
     }
@@ -177,9 +190,13 @@ struct Accepted {
     status: String,
 }
 
-/// Classifies a response: 201 is an ack, 202 means quarantined, and any other status means that nothing was stored.
+/// Classifies a response: 201 is an ack, 202 means quarantined, 502 and 504 are a load balancer's reports of no
+/// response, and any other status means that nothing was stored.
 pub(crate) fn outcome(answer: Result<Answer, NoAnswer>) -> Outcome {
     let Ok(Answer { status, body }) = answer else { return Outcome::Unknown };
+    if matches!(status, StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT) {
+        return Outcome::Unknown;
+    }
     if status == StatusCode::ACCEPTED {
         return Outcome::Held;
     }

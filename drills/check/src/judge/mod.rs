@@ -4,12 +4,14 @@ mod archive;
 mod counters;
 mod lanes;
 mod promises;
+mod receipts;
 mod structure;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 pub use lanes::{LaneRequest, judge_lanes};
+pub use receipts::judge_receipts;
 
 use crate::archive::Bucket;
 use crate::dump::Dump;

@@ -13,7 +13,7 @@ mod fill;
 mod node;
 pub mod part;
 mod report;
-mod sink;
+pub(super) mod sink;
 mod timed;
 
 use std::io::{self, Write};

@@ -17,14 +17,14 @@ const REQUEST_BYTES: usize = 16_384;
 
 /// A minimal HTTP server that counts requests and responds immediately. It runs on the load generator's thread, because a
 /// separate thread would take a core from the node for every other request.
-pub(super) struct Sink {
-    pub(super) port: u16,
+pub(in crate::bench) struct Sink {
+    pub(in crate::bench) port: u16,
     listener: std::net::TcpListener,
     taken: Rc<Cell<u64>>,
 }
 
 impl Sink {
-    pub(super) fn bind() -> Result<Self, CannotInject> {
+    pub(in crate::bench) fn bind() -> Result<Self, CannotInject> {
         let listener = std::net::TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         let listener = listener.or_cannot("listen as the sink")?;
         listener.set_nonblocking(true).or_cannot("listen as the sink")?;
@@ -33,7 +33,7 @@ impl Sink {
     }
 
     /// Serves until the enclosing [`clients::on_this_thread`] returns.
-    pub(super) fn serve(&self) -> Result<(), CannotInject> {
+    pub(in crate::bench) fn serve(&self) -> Result<(), CannotInject> {
         let listener = self.listener.try_clone().and_then(TcpListener::from_std);
         let (listener, taken) = (listener.or_cannot("start the sink")?, Rc::clone(&self.taken));
         spawn_local(async move {
@@ -45,7 +45,7 @@ impl Sink {
     }
 
     /// The number of requests served so far.
-    pub(super) fn taken(&self) -> u64 {
+    pub(in crate::bench) fn taken(&self) -> u64 {
         self.taken.get()
     }
 }

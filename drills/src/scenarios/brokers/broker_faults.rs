@@ -1,0 +1,217 @@
+//! Pauses, kills and restarts a real broker while a node publishes to it under load.
+//!
+//! An independent consumer must then find every acked hook with its exact bytes, and the first copy of each hook of a lane
+//! in order. The node must accept hooks throughout. Redis keeps no message for a subscriber, so the drill lets the
+//! subscriber catch up before it kills Redis.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use ankusa_drills_brokers::{Broker, Kafka, Nats, PubSub, RabbitMq, Redis, Sqs};
+use ankusa_drills_check::{Digest, Outcome, judge_lanes, judge_receipts};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::harness::drill::{
+    Broken, CannotInject, Ci, Drill, DrillOptions, Form, Needs, OrCannot, Report,
+};
+use crate::harness::load::{LANE_HEADER, Load, LoadPlan, ORDERED_SOURCE, SOURCES};
+use crate::harness::node::Node;
+use crate::harness::scratch::Scratch;
+use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
+
+pub const DRILL: Drill = Drill {
+    name: "broker_faults",
+    what: "each broker is paused, killed and restarted under load: acks continue, every acked hook arrives with its exact bytes, and lanes keep their order",
+    cycles_are: "brokers, in turn from the one that the seed selects (default: all six)",
+    needs: Needs::Brokers,
+    ci: Some(Ci { form: Form::cycles(1), budget_s: 45 }),
+    canaries: &[],
+    canary_form: Form::DEFAULT,
+    run,
+};
+
+const BROKERS: [&str; 6] = ["kafka", "nats", "rabbitmq", "redis", "sqs", "google_pubsub"];
+
+const CLIENTS: usize = 4;
+
+/// The delay between a client's requests. It keeps the backlog of an outage small enough for the slowest test server.
+const PACE: Duration = Duration::from_millis(40);
+
+/// The duration of a pause, in milliseconds. It exceeds the sinks' timeout, so that attempts are abandoned.
+const PAUSE_MS: Range<u64> = 5_500..7_000;
+
+/// The time that a killed broker stays down, in milliseconds.
+const DOWN_MS: Range<u64> = 200..1_500;
+
+/// The fields of the queue message that the drill checks.
+#[derive(Deserialize)]
+struct QueueMessage {
+    id: String,
+    body_base64: String,
+}
+
+fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
+    on_a_runtime(async {
+        let (mut report, began) = (Report::new(DRILL.name, options.seed), Instant::now());
+        let first = usize::try_from(options.seed % BROKERS.len() as u64).unwrap_or(0);
+        let count = options.cycles.and_then(|cycles| usize::try_from(cycles).ok());
+        for name in BROKERS.into_iter().cycle().skip(first).take(count.unwrap_or(BROKERS.len())) {
+            let broker = start(name).await.or_cannot(format_args!("start {name}"))?;
+            let mut one = Round::new(name, broker, options).await?.run().await?;
+            report.acked += one.acked;
+            report.refused += one.refused;
+            report.unknown += one.unknown;
+            one.count("acked", one.acked);
+            report.count(name, json!(one.counts));
+            report.take(one);
+        }
+        report.elapsed_ms = began.elapsed().as_millis();
+        Ok(report)
+    })
+}
+
+async fn start(name: &str) -> ankusa_drills_brokers::Result<Box<dyn Broker>> {
+    Ok(match name {
+        "kafka" => Box::new(Kafka::start().await?),
+        "nats" => Box::new(Nats::start().await?),
+        "rabbitmq" => Box::new(RabbitMq::start().await?),
+        "redis" => Box::new(Redis::start().await?),
+        "sqs" => Box::new(Sqs::start().await?),
+        _ => Box::new(PubSub::start().await?),
+    })
+}
+
+/// The faults of one broker.
+struct Round {
+    name: &'static str,
+    broker: Box<dyn Broker>,
+    stage: Stage,
+    /// The ids of the hooks that the consumer has received.
+    received: BTreeSet<String>,
+}
+
+impl Round {
+    async fn new(
+        name: &'static str,
+        broker: Box<dyn Broker>,
+        options: &DrillOptions,
+    ) -> Result<Self, CannotInject> {
+        let mut stage = Stage::plain(DRILL.name, options, Scratch::in_memory()?).await?;
+        let source = |id: &str| {
+            let mut sink = broker.sink();
+            if id == ORDERED_SOURCE {
+                sink["ordered"] = json!({"by": {"header": LANE_HEADER}});
+            }
+            (id.to_owned(), json!({"sinks": [sink]}))
+        };
+        stage.setup = stage.setup.clone().with_config(&json!({
+            "node": {"roles": ["edge", "dispatch"]},
+            "dispatch": {"retry": {"max_ms": 500, "max_attempts": 100_000}},
+            "sources": Value::from_iter(SOURCES.map(|plan| source(plan.id))),
+        }))?;
+        Ok(Self { name, broker, stage, received: BTreeSet::new() })
+    }
+
+    async fn run(mut self) -> Result<Report, CannotInject> {
+        let Some(node) = self.stage.start(self.name).await? else {
+            return Ok(self.stage.conclude(0));
+        };
+        let load = self.load();
+        self.await_arrivals("at the start").await?;
+
+        self.broker.pause().await.or_cannot("pause the broker")?;
+        self.outage("while paused", &PAUSE_MS).await;
+        self.broker.resume().await.or_cannot("resume the broker")?;
+        self.await_arrivals("after the pause").await?;
+
+        let load = if self.broker.is_durable() {
+            Some(load)
+        } else {
+            self.drain(load, &node).await?;
+            None
+        };
+        self.broker.kill().await.or_cannot("kill the broker")?;
+        let load = load.unwrap_or_else(|| self.load());
+        self.outage("while down", &DOWN_MS).await;
+        self.broker.restart().await.or_cannot("restart the broker")?;
+        self.await_arrivals("after the restart").await?;
+        self.drain(load, &node).await?;
+
+        self.judge();
+        self.stage.stop(node, self.name).await?;
+        Ok(self.stage.conclude(1))
+    }
+
+    fn load(&self) -> Load {
+        self.stage.load(CLIENTS).paced(PACE)
+    }
+
+    /// Lets an outage last, and checks that the node accepts hooks meanwhile.
+    async fn outage(&mut self, place: &str, lasting_ms: &Range<u64>) {
+        let (began, lasting) = (Instant::now(), self.stage.draw_ms(lasting_ms));
+        self.stage.takes_hooks_again(&format!("{}, {place}", self.name), began).await;
+        sleep(lasting.saturating_sub(began.elapsed())).await;
+    }
+
+    /// Waits until the consumer has received more hooks, which shows that the sink publishes.
+    async fn await_arrivals(&mut self, place: &str) -> Result<(), CannotInject> {
+        let wanted = self.received.len() + 20;
+        if !self.consume_until(|received| received.len() >= wanted).await? {
+            self.stage.report.violated_by(format!("{}, {place}: no hooks arrive", self.name));
+        }
+        Ok(())
+    }
+
+    /// Stops the load, and waits until the node has published and the consumer has received every acked hook.
+    async fn drain(&mut self, load: Load, node: &Node) -> Result<(), CannotInject> {
+        load.stop().await;
+        if !node.drain(AGAIN_WITHIN).await? {
+            self.stage.report.violated_by(format!("{}: the queue does not drain", self.name));
+        }
+        let answers = self.stage.journal.answers();
+        // The final check names the hooks that are still missing after the timeout.
+        let has_all = |received: &BTreeSet<String>| {
+            let is_missing =
+                |it: &Outcome| matches!(it, Outcome::Acked { id } if !received.contains(id));
+            !answers.values().any(is_missing)
+        };
+        self.consume_until(has_all).await.map(drop)
+    }
+
+    /// Records messages in the journal until `is_done`. Returns false on timeout.
+    async fn consume_until(
+        &mut self,
+        is_done: impl Fn(&BTreeSet<String>) -> bool,
+    ) -> Result<bool, CannotInject> {
+        let began = Instant::now();
+        while !is_done(&self.received) && began.elapsed() < AGAIN_WITHIN {
+            for message in self.broker.receive().await.or_cannot("consume from the broker")? {
+                let decoded = serde_json::from_slice::<QueueMessage>(&message.payload).ok();
+                // An undecodable message is recorded as a body that no client sent.
+                let (id, body) = decoded
+                    .and_then(|it| Some((it.id, BASE64_STANDARD.decode(it.body_base64).ok()?)))
+                    .unwrap_or(("undecodable".to_owned(), message.payload));
+                self.stage.journal.seen(&id, Digest::of(&body), |_| true);
+                self.received.insert(id);
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(is_done(&self.received))
+    }
+
+    fn judge(&mut self) {
+        let Stage { journal, report, options, .. } = &mut self.stage;
+        let (plan, mut deliveries) = (LoadPlan::new(options.seed), journal.deliveries());
+        let mut violations = judge_receipts(&journal.requests(&plan), &deliveries);
+        deliveries.retain(|delivery| delivery.attempt == 1);
+        violations.extend(judge_lanes(&journal.lane_requests(&plan), &deliveries));
+        if let Some(broken) = Broken::by(violations) {
+            report.violated(self.name, &broken);
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Loses the host of a node in dual mode under load, and boots a replacement on an empty volume.
+//!
+//! The sink is slower than the clients, so most acked hooks exist only on the lost volume, in a backup or in Kafka. The
+//! cycles take turns: the host is lost while Kafka is frozen; the replacement is killed during its recovery; and the host
+//! is lost soon after an outage of Kafka has ended. Finally the sink must have every hook that got a 201, and none that
+//! got a 503.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use ankusa_drills_brokers::{Broker, Kafka};
+use ankusa_drills_check::{Moment, judge_rows};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::dual;
+use crate::harness::drill::{
+    Broken, CannotInject, Ci, Drill, DrillOptions, Form, Needs, OrCannot, Report,
+};
+use crate::harness::node::Node;
+use crate::harness::scratch::Scratch;
+use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
+use crate::harness::{archive, backup};
+
+pub const DRILL: Drill = Drill {
+    name: "lose_host",
+    what: "a node with an intake log on Kafka is killed under load and its volume deleted, also while Kafka is frozen and during recovery: every acked hook is delivered with its exact bytes, and no rejected hook is",
+    cycles_are: "lost hosts",
+    needs: Needs::Brokers,
+    ci: Some(Ci { form: Form::cycles(3), budget_s: 50 }),
+    canaries: &["canary-ack-before-log"],
+    canary_form: Form::cycles(1),
+    run,
+};
+
+const CYCLES: u64 = 50;
+
+const CLIENTS: usize = 16;
+
+/// The delay between a client's requests. It bounds the backlog of a long run.
+const PACE: Duration = Duration::from_millis(20);
+
+/// With [`SLOW_DISPATCH`], the sink accepts about 100 hooks per second.
+const SINK_DELAY_MS: Range<u64> = 10..30;
+const SLOW_DISPATCH: u64 = 2;
+const FAST_DISPATCH: u64 = 128;
+
+/// The time before the kill, in milliseconds. It is sometimes long enough for a backup.
+const KILL_AFTER_MS: Range<u64> = 0..2_500;
+
+/// The longest time that Kafka is frozen while the drill waits for a rejection.
+const GATE_WITHIN: Duration = Duration::from_secs(10);
+
+/// The timeout of the final drain.
+const DRAINED_WITHIN: Duration = Duration::from_mins(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+struct Host {
+    stage: Stage,
+    kafka: Kafka,
+    volume: PathBuf,
+    replayed: f64,
+    kills_during_recovery: u64,
+}
+
+fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
+    on_a_runtime(async { Host::new(options).await?.run().await })
+}
+
+impl Host {
+    async fn new(options: &DrillOptions) -> Result<Self, CannotInject> {
+        let (kafka, scratch) = (dual::start_kafka(1).await?, Scratch::in_memory()?);
+        let (volume, bucket) = (scratch.subdirectory("data")?, scratch.subdirectory("bucket")?);
+        let mut stage = Stage::new(DRILL.name, options, scratch, &volume, SINK_DELAY_MS).await?;
+        let setup = stage.setup.clone().with_config(&archive::rolling())?;
+        stage.setup = setup
+            .with_config(&archive::in_directory(&bucket))?
+            .with_config(&dual::config(&kafka, archive::NODE))?
+            .with_config(&json!({"dispatch": {"concurrency": SLOW_DISPATCH}}))?;
+        Ok(Self { stage, kafka, volume, replayed: 0.0, kills_during_recovery: 0 })
+    }
+
+    async fn run(mut self) -> Result<Report, CannotInject> {
+        let mut running = self.stage.start("the first start").await?;
+        let mut cycles = 0;
+        while let Some(node) = running.take() {
+            cycles += 1;
+            let place = format!("cycle {cycles}");
+            self.lose(node, cycles, &place).await?;
+            let is_last = !self.stage.goes_on(cycles, CYCLES);
+            if is_last {
+                let fast = json!({"dispatch": {"concurrency": FAST_DISPATCH}});
+                self.stage.setup = self.stage.setup.clone().with_config(&fast)?;
+            }
+            if cycles % 3 == 2 {
+                self.kill_during_recovery().await?;
+            }
+            let Some(node) = self.stage.start(&place).await? else { break };
+            let applied = [("result", "applied")];
+            let series = node.series().await?;
+            self.replayed += series.sum("ankusa_intake_replay_total", &applied).unwrap_or(0.0);
+            if is_last {
+                self.finish(node).await?;
+            } else {
+                running = Some(node);
+            }
+        }
+        self.stage.report.count("replayed_from_the_log", self.replayed);
+        self.stage.report.count("kills_during_recovery", self.kills_during_recovery);
+        Ok(self.stage.conclude(cycles))
+    }
+
+    /// Loads the node, kills it and deletes its volume.
+    async fn lose(&mut self, node: Node, cycle: u64, place: &str) -> Result<(), CannotInject> {
+        let load = self.stage.load(CLIENTS).paced(PACE);
+        self.stage.takes_hooks_again(place, Instant::now()).await;
+        if cycle.is_multiple_of(3) {
+            self.freeze_kafka(place).await?;
+            self.kafka.resume().await.or_cannot("resume Kafka")?;
+            self.stage.takes_hooks_again(place, Instant::now()).await;
+        }
+        sleep(self.stage.draw_ms(&KILL_AFTER_MS)).await;
+        if cycle % 3 == 1 {
+            self.freeze_kafka(place).await?;
+        }
+        node.kill()?;
+        load.stop().await;
+        self.kafka.resume().await.or_cannot("resume Kafka")?;
+        backup::empty(&self.volume)
+    }
+
+    /// Freezes Kafka, and waits until the node rejects hooks.
+    async fn freeze_kafka(&mut self, place: &str) -> Result<(), CannotInject> {
+        self.kafka.pause().await.or_cannot("pause Kafka")?;
+        let frozen = Instant::now();
+        while self.stage.since(frozen).refused < CLIENTS {
+            if frozen.elapsed() > GATE_WITHIN {
+                self.stage.report.violated_by(format!("{place}: no 503 while Kafka is frozen"));
+                break;
+            }
+            sleep(POLL_INTERVAL * 10).await;
+        }
+        Ok(())
+    }
+
+    /// Starts a replacement, and kills it soon after it reports that it is recovering.
+    async fn kill_during_recovery(&mut self) -> Result<(), CannotInject> {
+        let (node, began) = (self.stage.setup.spawn().or_cannot("start the node")?, Instant::now());
+        let is_recovering = async || {
+            let ready = node.ready().await.ok()?;
+            let recovers = ready.body.to_string().contains("recovering");
+            (recovers || ready.is_ready()).then_some(recovers)
+        };
+        while is_recovering().await.is_none() && began.elapsed() < AGAIN_WITHIN {
+            sleep(POLL_INTERVAL).await;
+        }
+        sleep(self.stage.draw_ms(&(0..300))).await;
+        self.kills_during_recovery += u64::from(is_recovering().await == Some(true));
+        node.kill()
+    }
+
+    async fn finish(&mut self, node: Node) -> Result<(), CannotInject> {
+        if !node.drain(DRAINED_WITHIN).await? {
+            self.stage.report.violated_by("the queue does not drain".to_owned());
+        }
+        dual::judge(&self.stage.journal, &mut self.stage.report);
+        let rows = judge_rows(&node.settled_dump().await?, Moment::Drained);
+        if let Some(broken) = Broken::by(rows) {
+            self.stage.report.violated("the last store", &broken);
+        }
+        self.stage.stop(node, "at the end").await
+    }
+}
