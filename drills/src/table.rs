@@ -5,7 +5,7 @@ use crate::scenarios::at_rest::{flip_objects, flip_store};
 use crate::scenarios::brokers::{broker_faults, fleet, lose_host};
 use crate::scenarios::live::{
     clock, crash_tree, cut_ext4, cut_fuse, dead_disk, drain, full_disk, hostile, kill9,
-    kill9_replay, noisy_neighbour, pause, slow_disk, starve,
+    kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, starve,
 };
 use crate::scenarios::nth;
 use crate::scenarios::object_stores::{
@@ -159,6 +159,7 @@ pub const DRILLS: &[Drill] = &[
         canary_form: Form::DEFAULT,
         run: pause::run,
     },
+    sink_down::DRILL,
     Drill {
         name: "slow_disk",
         what: "fsyncs of 50 and 500 ms, and one that stalls: hooks are accepted at the disk's pace and rejected during the stall, and requests do not pile up",
@@ -221,8 +222,8 @@ pub const DRILLS: &[Drill] = &[
     },
     Drill {
         name: "flip_objects",
-        what: "flipped bits, truncations and deletions in segments, indexes, day manifests and backups: verify reports each, and a fetch or a restore returns the exact data or a named error",
-        cycles_are: "random corruptions of the archive; backups get half as many",
+        what: "flipped bits, truncations and deletions in segments, indexes, day manifests, backups and claim packs: verify or inspect reports each, and a fetch, a restore or a redeem returns the exact data or a named error",
+        cycles_are: "random corruptions of the archive; backups and packs get half as many",
         needs: Needs::Nothing,
         ci: Some(Ci { form: Form::cycles(10), budget_s: 20 }),
         canaries: &["canary-skip-sha"],

@@ -58,7 +58,7 @@ async fn a_large_body_is_redeemed_at_the_gateway_until_its_tenant_is_erased() {
         assert_eq!(answer.value()["error"] == "retry_exceeds_claim_expiry", status == 422);
     }
 
-    let erased = node.ctl(&["tenants", "erase", "acme", "--yes"]).await;
+    let erased = node.ctl(&["tenants", "erase", "acme", "--json"]).await;
     assert_eq!(erased.code, Some(0), "{erased:?}");
     until("the lease is gone", async || {
         (node.status().await["claims"]["leases"] == 0).then_some(())

@@ -5,4 +5,5 @@
 #[path = "../node/common/mod.rs"]
 mod common;
 
+mod claims;
 mod queues;

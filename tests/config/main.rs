@@ -3,6 +3,7 @@
 
 mod backup;
 mod claim_check;
+mod claim_expiry;
 mod command_line;
 mod conventions;
 mod file;

@@ -45,6 +45,23 @@ pub struct Delivery {
     pub size: u64,
 }
 
+/// The location and digest of a checked-in body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub tenant: String,
+    pub id: String,
+    pub body: Digest,
+}
+
+/// A lease on a claim pack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lease {
+    pub tenant: String,
+    pub pack: String,
+    /// The end of the grace period, in Unix milliseconds; 0 while the lease is live.
+    pub until: u64,
+}
+
 /// A row of the index column family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Index {
@@ -72,8 +89,10 @@ pub enum Index {
     DedupeKey { tenant: String, key: Vec<u8>, expires_at: u64 },
     /// `e`: the expiry time of a dedupe key.
     DedupeExpiry { key: Vec<u8>, expires_at: u64 },
-    /// A well-formed claim reference, which no invariant checks yet.
-    Other,
+    /// `k`: the hook's body is in a claim pack.
+    Claim { seq: u64, claim: Claim },
+    /// `l`: a hook's lease on a pack.
+    Lease { seq: u64, lease: Lease },
 }
 
 /// Bytes of a hook's id.
@@ -282,6 +301,22 @@ pub fn delivery(value: &[u8]) -> Result<Delivery, Refusal> {
     Ok(Delivery { state, at: required_number(&term, "at")?, size: required_number(&term, "size")? })
 }
 
+fn claim(value: &[u8]) -> Result<Claim, Refusal> {
+    let term = term::read(value).map_err(|error| error.to_string())?;
+    let text = |name| required(&term, "ref", |it| it.get(name)?.as_text()).map(str::to_owned);
+    let body = required(&term, "sha256", |it| it.as_text()?.parse().ok())?;
+    Ok(Claim { tenant: text("tenant_id")?, id: text("claim_id")?, body })
+}
+
+fn lease(key: &mut Fields<'_>, until: u64) -> Result<Index, Refusal> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let end = key.0.iter().position(|byte| *byte == 0).ok_or("has no tenant")?;
+    let tenant = text(&key.0[..end]);
+    key.0 = &key.0[end + 1..];
+    let pack = text(&key.array::<26>()?);
+    Ok(Index::Lease { seq: key.u64()?, lease: Lease { tenant, pack, until } })
+}
+
 /// Decodes a row of the index column family.
 ///
 /// # Errors
@@ -325,11 +360,8 @@ pub fn index(key: &[u8], value: &[u8]) -> Result<Index, Refusal> {
             Index::Head { slot: of_value.slot()?, ord, lane }
         }
         b'P' => Index::LaneMarker { ord: fields.u32()?, lane: fields.u128()? },
-        b'k' => {
-            fields.u64()?;
-            of_value.0 = &[];
-            Index::Other
-        }
+        b'k' => Index::Claim { seq: fields.u64()?, claim: claim(std::mem::take(&mut of_value.0))? },
+        b'l' => lease(&mut fields, of_value.u64()?)?,
         b'u' => {
             let key = std::mem::take(&mut fields.0);
             let tenant = dedupe_tenant(key)?;

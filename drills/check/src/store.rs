@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::objects::{self, Catalogued};
 use crate::dump::{Dump, Family, Row};
-use crate::rows::{self, Delivery, HeldKey, Hook, Index, Refusal, Slot};
+use crate::rows::{self, Claim, Delivery, HeldKey, Hook, Index, Lease, Refusal, Slot};
 
 /// An index key that refers to a delivery row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,9 @@ pub struct Store {
     /// The catalogue, by the first seq of each segment.
     pub catalogue: BTreeMap<u64, Catalogued>,
     pub cleared: BTreeSet<u64>,
+    /// Claim rows and leases, by seq.
+    pub claims: BTreeMap<u64, Claim>,
+    pub leases: BTreeMap<u64, Vec<Lease>>,
     /// The row that is the head of each busy lane.
     pub heads: BTreeMap<Lane, Slot>,
     /// Lanes with members.
@@ -178,7 +181,8 @@ impl Store {
             Index::DedupeExpiry { key, expires_at } => {
                 self.dedupe_expiries.insert((key, expires_at));
             }
-            Index::Other => {}
+            Index::Claim { seq, claim } => drop(self.claims.insert(seq, claim)),
+            Index::Lease { seq, lease } => self.leases.entry(seq).or_default().push(lease),
         }
     }
 

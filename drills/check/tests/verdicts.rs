@@ -246,6 +246,27 @@ fn the_next_seq_never_goes_back_behind_what_was_durable() {
 // I7
 
 #[test]
+fn a_claim_needs_its_hook_and_a_live_lease() {
+    use scene::etf::{binary, map, term};
+    let pack = "01M39VMD8RA3C5HR4RBV67Y000";
+    let verdict = |seq: u64, until: u64| {
+        let mut scene = Scene::in_order();
+        let reference =
+            map(&[("claim_id", binary(pack.as_bytes())), ("tenant_id", binary(b"acme"))]);
+        let claim =
+            map(&[("ref", reference), ("sha256", binary(digest(2).to_string().as_bytes()))]);
+        scene.put(Family::Index, &key(b'k', &[&seq.to_be_bytes()]), &term(&claim));
+        let lease = key(b'l', &[b"acme\0", pack.as_bytes(), &seq.to_be_bytes()]);
+        scene.put(Family::Index, &lease, &until.to_be_bytes());
+        [0, scene::ord("acme")].into_iter().for_each(|ord| scene.set_counter(ord, 9, 1));
+        scene.verdict()
+    };
+    assert_eq!(verdict(2, 0), Vec::<String>::new());
+    assert_eq!(verdict(2, 9), ["I7: the claim of hook 2 has no live lease"]);
+    assert_eq!(verdict(1, 0), ["I7: hook 1 has a claim and is not stored"]);
+}
+
+#[test]
 fn a_hook_nobody_owes_anything_for_is_gone() {
     let mut scene = Scene::in_order();
     scene.remove(Family::Index, &key(b'a', &[&6_u64.to_be_bytes()]));

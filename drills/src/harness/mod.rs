@@ -4,6 +4,7 @@
 pub mod archive;
 pub mod backup;
 mod cannot_inject;
+pub mod claims;
 pub mod control;
 pub mod drill;
 pub mod http;

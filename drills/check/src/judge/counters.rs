@@ -6,8 +6,8 @@ use super::{Findings, Invariant};
 use crate::rows::State;
 use crate::store::{PlaceKind, Store};
 
-/// The counter fields, by number and name. Other fields may exist but are not recounted yet.
-const FIELDS: [(u8, &str); 11] = [
+/// The counter fields, by number and name.
+const FIELDS: [(u8, &str); 12] = [
     (1, "pending"),
     (2, "scheduled"),
     (3, "inflight"),
@@ -16,6 +16,7 @@ const FIELDS: [(u8, &str); 11] = [
     (6, "archive_pending"),
     (7, "dedupe"),
     (8, "dead_bytes"),
+    (9, "claim_leases"),
     (10, "lanes"),
     (11, "lanes_blocked"),
     (12, "lane_members"),
@@ -89,6 +90,11 @@ fn recount(store: &Store) -> Counts {
         // Another check reports a tenant without an ordinal.
         if let Some(ord) = store.ordinals.get(tenant) {
             count(*ord, 7, 1);
+        }
+    }
+    for lease in store.leases.values().flatten() {
+        if let Some(ord) = store.ordinals.get(&lease.tenant) {
+            count(*ord, 9, 1);
         }
     }
     for obligation in store.archive.values() {

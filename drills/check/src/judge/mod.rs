@@ -1,6 +1,7 @@
 //! The invariants, each stated once.
 
 mod archive;
+mod claims;
 mod counters;
 mod lanes;
 mod promises;

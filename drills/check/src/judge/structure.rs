@@ -23,6 +23,7 @@ pub(super) fn judge(moment: Moment, store: &Store, findings: &mut Findings) {
     }
     held_hooks_are_two_rows(store, findings);
     obligations_have_their_hooks(store, findings);
+    super::claims::judge(store, findings);
     lanes_are_busy_or_idle(store, findings);
     keys_and_their_expiry_agree(store, findings);
     tenants_and_ordinals_agree(store, findings);

@@ -4,9 +4,10 @@
 //! reject a corrupt segment or index. A fetch returns the exact body or names the object; it never returns other bytes or
 //! "not found". Two nodes fetch: the writer through its catalogue, and one on an empty volume through the day scan.
 //!
-//! The objects of a backup follow; see [`backups`].
+//! The objects of a backup and claim packs follow; see [`backups`] and [`packs`].
 
 mod backups;
+mod packs;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -88,6 +89,7 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         }
         stage.report.count("reasons", json!(drill.reasons));
         backups::corrupt(&mut stage, &writer, &backups, cycles.div_ceil(2)).await?;
+        packs::corrupt(&mut stage, cycles.div_ceil(2)).await?;
         stage.drain_and_judge(&writer, "at the end").await?;
         stage.stop(writer, "at the end").await?;
         Ok(stage.conclude(cycles))

@@ -12,5 +12,6 @@ pub mod kill9;
 pub mod kill9_replay;
 pub mod noisy_neighbour;
 pub mod pause;
+pub mod sink_down;
 pub mod slow_disk;
 pub mod starve;

@@ -68,7 +68,7 @@ fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
 impl Outages {
     async fn outage(&mut self, place: &str) -> Result<(), CannotInject> {
         self.claims.redis.kill().await.or_cannot("kill Redis")?;
-        let Some(mut node) = self.stage.start(place).await? else { return Ok(()) };
+        let Some(node) = self.stage.start(place).await? else { return Ok(()) };
         self.stage.send(4, HOOKS).await;
         let mut store = Store::default();
         let is_checked_in = eventually(async || {
