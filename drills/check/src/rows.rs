@@ -2,6 +2,10 @@
 //!
 //! Numbers in keys are big endian and fixed-width, so a key of the wrong length is invalid.
 
+mod claims;
+
+pub use self::claims::{Claim, Lease};
+use self::claims::{claim, lease};
 use crate::dump::{Family, Row};
 use crate::ledger::Digest;
 use crate::term::{self, Term};
@@ -43,23 +47,6 @@ pub struct Delivery {
     pub at: u64,
     /// Bytes of the stored hook.
     pub size: u64,
-}
-
-/// The location and digest of a checked-in body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    pub tenant: String,
-    pub id: String,
-    pub body: Digest,
-}
-
-/// A lease on a claim pack.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lease {
-    pub tenant: String,
-    pub pack: String,
-    /// The end of the grace period, in Unix milliseconds; 0 while the lease is live.
-    pub until: u64,
 }
 
 /// A row of the index column family.
@@ -299,22 +286,6 @@ pub fn delivery(value: &[u8]) -> Result<Delivery, Refusal> {
         other => return Err(format!("has the state {other:?}")),
     };
     Ok(Delivery { state, at: required_number(&term, "at")?, size: required_number(&term, "size")? })
-}
-
-fn claim(value: &[u8]) -> Result<Claim, Refusal> {
-    let term = term::read(value).map_err(|error| error.to_string())?;
-    let text = |name| required(&term, "ref", |it| it.get(name)?.as_text()).map(str::to_owned);
-    let body = required(&term, "sha256", |it| it.as_text()?.parse().ok())?;
-    Ok(Claim { tenant: text("tenant_id")?, id: text("claim_id")?, body })
-}
-
-fn lease(key: &mut Fields<'_>, until: u64) -> Result<Index, Refusal> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let end = key.0.iter().position(|byte| *byte == 0).ok_or("has no tenant")?;
-    let tenant = text(&key.0[..end]);
-    key.0 = &key.0[end + 1..];
-    let pack = text(&key.array::<26>()?);
-    Ok(Index::Lease { seq: key.u64()?, lease: Lease { tenant, pack, until } })
 }
 
 /// Decodes a row of the index column family.
