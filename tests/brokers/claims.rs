@@ -15,7 +15,6 @@ async fn a_large_body_is_redeemed_at_the_gateway_until_its_tenant_is_erased() {
     let mut node = TestNode::new(json!({
         "node": {"roles": ["edge", "dispatch", "claim_check"]},
         "source_store": {"type": "persistent"},
-        "sources": {"demo": {"tenant": "acme", "sinks": [redis.sink()]}},
     }));
     let root = node.path("packs");
     node.configure(json!({"claim_check": {
@@ -26,8 +25,17 @@ async fn a_large_body_is_redeemed_at_the_gateway_until_its_tenant_is_erased() {
         "bucket_expiry_days": 32,
     }}));
     node.boot().await;
+    let mut sink = redis.sink();
+    for (base_ms, status) in [(86_400_000, 422), (1_000, 201)] {
+        sink["retry"] = json!({"base_ms": base_ms, "max_attempts": 3});
+        let source = json!({"name": "orders", "sinks": [sink]}).to_string();
+        let answer = Client::once(node.admin_port, "POST", SOURCES, &[], &source).await;
+        assert_eq!(answer.status, status, "{}", answer.text());
+        assert_eq!(answer.value()["error"] == "retry_exceeds_claim_expiry", status == 422);
+    }
+
     let body = Chance::of(1).bytes(300_000);
-    let id = node.accepted(&body).await;
+    let id = node.post("/webhooks/acme.orders", &body).await.id();
     let message = until("the message arrives", async || redis.receive().await.unwrap().pop()).await;
     let message: Value = serde_json::from_slice(&message.payload).unwrap();
     assert_eq!((&message["id"], message.get("body_base64")), (&json!(id), None));
@@ -48,15 +56,6 @@ async fn a_large_body_is_redeemed_at_the_gateway_until_its_tenant_is_erased() {
     let mut inspect = node.command();
     inspect.arg("inspect").arg(&pack).args(["--id", &id, "--body"]);
     assert!(inspect.output().unwrap().stdout == body);
-
-    let mut sink = redis.sink();
-    for (base_ms, status) in [(86_400_000, 422), (1_000, 201)] {
-        sink["retry"] = json!({"base_ms": base_ms, "max_attempts": 3});
-        let source = json!({"name": "orders", "sinks": [sink]}).to_string();
-        let answer = Client::once(node.admin_port, "POST", SOURCES, &[], &source).await;
-        assert_eq!(answer.status, status, "{}", answer.text());
-        assert_eq!(answer.value()["error"] == "retry_exceeds_claim_expiry", status == 422);
-    }
 
     let erased = node.ctl(&["tenants", "erase", "acme", "--json"]).await;
     assert_eq!(erased.code, Some(0), "{erased:?}");

@@ -331,7 +331,8 @@ async fn retention_deletes_only_old_days_of_local_stores_at_a_limited_rate() {
 async fn an_erase_waits_for_uploads_and_empties_every_store_and_layout() {
     let (local, bucket) = (Arc::<SimBlob>::default(), Arc::<SimBlob>::default());
     let settings = ClaimCheckSettings { retention_days: None, ..settings() };
-    let world = with_stores(World::new(&[1]), &[&local, &bucket], settings);
+    let mut world = with_stores(World::new(&[1]), &[&local, &bucket], settings);
+    world.owners(&["default"]);
     let node = world.start().await;
     bucket.plant(&KeyLayout::Sharded.key("acme", PackId::new(EPOCH_MS, 1)), "x");
     world.send(&node, "large 0").await;
