@@ -123,6 +123,6 @@ impl Node {
         if !self.task.is_finished() {
             let _ = (&mut self.task).await;
         }
-        self.handles.ledger.abandon_callers();
+        self.handles.ledger.close();
     }
 }

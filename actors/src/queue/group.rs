@@ -1,18 +1,21 @@
 //! Builds a group: assigns seqs, tenant ordinals and timestamps, and puts all its rows and counter updates in one batch.
 //! Performs no I/O other than replying to callers.
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::arrivals::Arrivals;
 use super::canary;
 use super::key_quota::KeyQuota;
 use super::ledger::{Caller, Group};
+use super::logged::{LoggedGroup, LoggedHook};
 use super::recent_keys::{KeyClaim, RecentKeys};
 use super::reply::{CommitAnswer, Refusal};
 use super::synced::Hints;
 use super::tenants::{Resolved, Tenants};
 use super::writer_handle::{CommitEntry, Origin};
 use crate::model::batch::Batch;
+use crate::model::delivery::PendingRow;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DedupeKey, DedupeValue, Held};
 use crate::model::ops::{NewHook, Ops};
@@ -79,43 +82,94 @@ struct Making<'k> {
 }
 
 impl GroupPlan {
-    /// Builds a group from the entries whose callers are still waiting.
-    pub(super) fn build(self, entries: Vec<CommitEntry>, known: &mut Known) -> Built {
+    /// Builds a group from the entries whose callers are still waiting. In dual mode, `logged` receives the duplicates and
+    /// the hooks that get a record.
+    pub(super) fn build(
+        self,
+        entries: Vec<CommitEntry>,
+        known: &mut Known,
+        mut logged: Option<&mut LoggedGroup<'_>>,
+    ) -> Built {
         let now = Instant::now();
-        let ops = Ops::with_capacity(entries.len() * 4 + 32, entries.len() * 512 + 1024);
-        let callers = Vec::with_capacity(entries.len());
-        let (next, repeated, sole_rows) = (self.first, Vec::new(), Vec::new());
-        let mut making = Making { plan: self, known, ops, next, callers, repeated, sole_rows };
+        let mut making = self.begin(entries.len(), known);
         for entry in entries {
             if now <= entry.deadline && entry.reply.start() {
-                making.take(entry);
+                making.take(entry, logged.as_deref_mut());
             }
         }
-        making.done(now)
+        let next_seq = making.next;
+        making.done(now, next_seq)
+    }
+
+    /// Builds a fenced group again, with the seqs below `end`. `held` has the current value of each of its dedupe keys.
+    ///
+    /// The hooks were admitted the first time, so no limit applies. Those of an erased tenant are dropped.
+    pub(super) fn rebuild(
+        self,
+        hooks: &[LoggedHook],
+        held: Vec<Held>,
+        (end, next_seq): (Seq, Seq),
+        known: &mut Known,
+    ) -> Option<NewGroup> {
+        let mut making = Self { max_tenants: u32::MAX, ..self }.begin(hooks.len(), known);
+        let mut held = held.into_iter();
+        for hook in hooks {
+            let key = hook.key.as_deref().and_then(|claim| Some((claim, held.next()?)));
+            if making.known.tenants.is_erased(&hook.tenant, hook.received_at_ms) {
+                continue;
+            }
+            let Some(tenant) = making.ordinal(&hook.tenant) else { continue };
+            making.write(hook.seq, tenant, (&hook.value, &hook.rows), self.archive);
+            if let Some((claim, held)) = key {
+                making.take_key(hook.seq, tenant, claim.clone(), held);
+            }
+        }
+        // The counters of these tenants had not been read.
+        making.known.quota.forget();
+        making.next = end;
+        making.done(Instant::now(), next_seq).new
+    }
+
+    fn begin(self, hooks: usize, known: &mut Known) -> Making<'_> {
+        let ops = Ops::with_capacity(hooks * 4 + 32, hooks * 512 + 1024);
+        let callers = Vec::with_capacity(hooks);
+        let (next, repeated, sole_rows) = (self.first, Vec::new(), Vec::new());
+        Making { plan: self, known, ops, next, callers, repeated, sole_rows }
     }
 }
 
 impl Making<'_> {
-    fn take(&mut self, entry: CommitEntry) {
+    fn take(&mut self, mut entry: CommitEntry, mut logged: Option<&mut LoggedGroup<'_>>) {
         if self.known.tenants.is_erased(&entry.tenant, entry.received_at_ms) {
             return entry.reply.send(CommitAnswer::Refused(Refusal::TenantErasing));
         }
         let held = match self.verdict(&entry) {
-            Some(Verdict::Repeats(value, seq)) => return self.repeat(entry, value, seq),
+            Some(Verdict::Repeats(value, seq)) => return self.repeat(entry, value, seq, logged),
             Some(Verdict::TooMany) => {
                 return entry.reply.send(CommitAnswer::Refused(Refusal::DedupeQuota));
             }
             Some(Verdict::New(held)) => Some(held),
             None => None,
         };
+        let admitted = logged.as_mut().map(|logged| logged.admit(&entry, self.plan.archive));
+        let logged = match admitted {
+            Some(Err(refusal)) => return entry.reply.send(CommitAnswer::Refused(refusal)),
+            Some(Ok(true)) => logged,
+            Some(Ok(false)) | None => None,
+        };
         let Some(tenant) = self.ordinal(&entry.tenant) else {
             return entry.reply.send(CommitAnswer::Refused(Refusal::TenantLimit));
         };
         let seq = self.next;
         self.next = self.next.plus(1);
-        self.write(seq, tenant, &entry);
-        if let (Some(claim), Some(held)) = (entry.key, held) {
+        let archive = self.plan.archive && entry.origin != Origin::Copy;
+        self.write(seq, tenant, (&entry.value, &entry.rows), archive);
+        let claim = if logged.is_some() { entry.key.clone() } else { entry.key.take() };
+        if let (Some(claim), Some(held)) = (claim, held) {
             self.take_key(seq, tenant, *claim, held);
+        }
+        if let Some(logged) = logged {
+            return logged.push(seq, entry);
         }
         let answer = CommitAnswer::Committed(seq);
         self.callers.push(Caller { reply: entry.reply, answer, permit: entry.permit });
@@ -141,18 +195,21 @@ impl Making<'_> {
         Some(Verdict::New(held))
     }
 
-    fn repeat(&mut self, entry: CommitEntry, value: DedupeValue, seq: Option<Seq>) {
+    fn repeat(
+        &mut self,
+        entry: CommitEntry,
+        value: DedupeValue,
+        seq: Option<Seq>,
+        logged: Option<&mut LoggedGroup<'_>>,
+    ) {
         let answer = CommitAnswer::Duplicate(value.original);
-        match seq {
-            None => entry.reply.send(answer),
-            Some(seq) => {
-                let caller = Caller { reply: entry.reply, answer, permit: entry.permit };
-                if seq < self.plan.first {
-                    self.repeated.push((seq, caller));
-                } else {
-                    self.callers.push(caller);
-                }
-            }
+        let caller = Caller { reply: entry.reply, answer, permit: entry.permit };
+        match (logged, seq) {
+            // A synced original may still lack its record.
+            (Some(logged), _) => logged.repeat(value.original, seq, caller),
+            (None, None) => caller.reply.send(answer),
+            (None, Some(seq)) if seq < self.plan.first => self.repeated.push((seq, caller)),
+            (None, Some(_)) => self.callers.push(caller),
         }
     }
 
@@ -168,17 +225,22 @@ impl Making<'_> {
     }
 
     /// A hook without obligations is acked with a seq but not stored.
-    fn write(&mut self, seq: Seq, tenant: TenantOrd, entry: &CommitEntry) {
-        let archive = self.plan.archive && entry.origin != Origin::Copy;
+    fn write(
+        &mut self,
+        seq: Seq,
+        tenant: TenantOrd,
+        (value, rows): (&Bytes, &[(u16, PendingRow)]),
+        archive: bool,
+    ) {
         self.ops.commit_hook(NewHook {
             seq,
             tenant,
             at_ms: self.plan.at_ms,
-            value: entry.value.clone(),
-            rows: &entry.rows,
+            value: value.clone(),
+            rows,
             archive,
         });
-        if entry.rows.len() == 1 && !archive {
+        if rows.len() == 1 && !archive {
             self.sole_rows.push(seq);
         }
     }
@@ -195,14 +257,14 @@ impl Making<'_> {
         self.known.keys.change(claim.key, Held::By(value), seq);
     }
 
-    fn done(mut self, now: Instant) -> Built {
-        let (first, next_seq) = (self.plan.first, self.next);
-        if next_seq == first {
+    fn done(mut self, now: Instant, next_seq: Seq) -> Built {
+        let first = self.plan.first;
+        if self.next == first {
             return Built { new: None, repeated: self.repeated };
         }
         self.ops.set_next_seq(next_seq);
         self.ops.set_synced_through(self.plan.synced_through);
-        let last = Seq(next_seq.0.saturating_sub(1));
+        let last = Seq(self.next.0.saturating_sub(1));
         let lanes = self.ops.marked_lanes();
         let batch = self.ops.finish();
         let hints = Hints { due: Arrivals::in_batch(&batch), lanes, sole_rows: self.sole_rows };

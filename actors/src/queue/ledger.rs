@@ -4,6 +4,9 @@
 //! callers in one block without an await. The groups that remain after a failure, or when a Writer starts, are exactly
 //! those that must be fenced: deleted durably, and only then rejected. The ledger is created with the supervision tree,
 //! so a crash of either actor loses neither the groups nor their callers.
+//!
+//! In dual mode, the callers of hooks with a record wait in the [pending set](crate::intake) instead. A fence rejects none
+//! of them, and a slow intake log does not count as a stall.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -14,6 +17,7 @@ use tokio::time::Instant;
 use super::admission::Permit;
 use super::reply::{CommitAnswer, Refusal, Reply};
 use super::synced::Hints;
+use crate::intake::IntakeHandle;
 use crate::model::ids::Seq;
 use crate::sync::{Arc, Mutex, MutexGuard};
 
@@ -56,6 +60,8 @@ struct Groups {
     fenced: Vec<Group>,
     /// Set by the first failure. No group is entered or synced until the fence completes.
     failed: bool,
+    /// A fence has begun since the last fsync did. That fsync covers nothing, even if its seqs are entered again.
+    is_sync_stale: bool,
     /// The due time of the newest group's rows, in Unix milliseconds.
     stamp_ms: u64,
     entered: u64,
@@ -77,9 +83,19 @@ pub struct LedgerTotals {
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     groups: Arc<Mutex<Groups>>,
+    intake: Option<IntakeHandle>,
 }
 
 impl Ledger {
+    pub(crate) fn with_intake(intake: Option<IntakeHandle>) -> Self {
+        Self { intake, ..Self::default() }
+    }
+
+    /// The state of dual mode; `None` in other modes.
+    pub fn intake(&self) -> Option<&IntakeHandle> {
+        self.intake.as_ref()
+    }
+
     /// Returns the due time for the next group's rows: now, but never earlier than a previous group's, even if the wall
     /// clock steps back or the Writer restarts. Dispatch relies on this to skip ranges that can hold no new rows.
     pub fn stamp(&self, now_ms: u64) -> u64 {
@@ -124,10 +140,11 @@ impl Ledger {
 
     /// The last seq that an fsync starting now would cover; `None` if there is nothing to sync, or after a failure.
     pub fn syncable(&self) -> Option<Seq> {
-        let groups = self.groups();
+        let mut groups = self.groups();
         if groups.failed {
             return None;
         }
+        groups.is_sync_stale = false;
         let last = groups.applied.checked_sub(1)?;
         groups.open.get(last).map(|group| group.last)
     }
@@ -135,7 +152,7 @@ impl Ledger {
     /// Removes every applied group up to `last`. Call it only after the covering fsync has returned.
     pub fn take_synced(&self, last: Seq) -> Vec<Group> {
         let mut groups = self.groups();
-        let applied = groups.applied;
+        let applied = if groups.is_sync_stale { 0 } else { groups.applied };
         let covered =
             groups.open.iter().take(applied).take_while(|group| group.last <= last).count();
         groups.applied -= covered;
@@ -152,9 +169,13 @@ impl Ledger {
         let mut groups = self.groups();
         groups.failed = true;
         groups.applied = 0;
+        groups.is_sync_stale = true;
         groups.fences += 1;
         let open = std::mem::take(&mut groups.open);
         groups.fenced.extend(open);
+        if let Some((intake, oldest)) = self.intake.as_ref().zip(groups.fenced.first()) {
+            intake.fenced(oldest.first);
+        }
         groups.fenced.iter().map(|group| (group.first, group.last)).collect()
     }
 
@@ -181,6 +202,12 @@ impl Ledger {
             caller.reply.send(CommitAnswer::Unknown);
         }
         count
+    }
+
+    /// Replies `Unknown` to every caller that is left when the node has ended.
+    pub(crate) fn close(&self) {
+        self.abandon_callers();
+        self.intake.iter().for_each(IntakeHandle::abandon_callers);
     }
 
     /// For a canary: rejects the callers of the fenced groups before anything is deleted.

@@ -14,7 +14,7 @@ use crate::sync::atomic::{AtomicU8, Ordering};
 /// The outcome of committing one hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAnswer {
-    /// An fsync that covers it has returned.
+    /// An fsync that covers it has returned. In dual mode, the intake log has confirmed it too.
     Committed(Seq),
     /// The hook is not stored, because this earlier hook holds its dedupe key. An fsync has covered the earlier hook.
     Duplicate(HookId),
@@ -40,6 +40,10 @@ pub enum Refusal {
     DlqFull,
     /// The tenant is being erased, or the hook was received before its erase ended: 503 `tenant_erasing`.
     TenantErasing,
+    /// The intake log cannot accept the hook: 503 `intake_unavailable`.
+    IntakeUnavailable { retry_after_s: u32 },
+    /// The hook repeats one that is not yet in both the store and the intake log: 503 `intake_pending`.
+    IntakePending,
 }
 
 const WAITING: u8 = 0;

@@ -143,6 +143,9 @@ impl SyncerState {
                 caller.reply.send(caller.answer);
             }
         }
+        if let Some(intake) = self.args.ledger.intake() {
+            intake.synced(last);
+        }
         let synced = Arc::new(Synced { first, last, hints });
         self.args.subscribers.iter().for_each(|notify| notify(&synced));
     }

@@ -2,7 +2,7 @@
 //!
 //! A group combines all waiting batches, up to the caps, into one atomic store batch. It is applied without an fsync; the
 //! next group is built while the Syncer makes it durable. A group that fails, or that a crash left between apply and ack,
-//! is fenced: deleted durably, and only then rejected.
+//! is fenced: deleted durably, and only then rejected. In dual mode it is written again instead of being rejected.
 //!
 //! * **Owns:** the next seq, the tenant ordinals, the dedupe keys. It loads what it needs of them at the start.
 //! * **Talks to:** the store (apply), the Syncer (through the ledger and a wake-up signal).
@@ -20,21 +20,22 @@ use tracing::{error, info, warn};
 use super::canary;
 use super::config::{BatcherConfig, DedupeConfig, TenantsConfig};
 use super::fence;
-use super::group::{Built, GroupPlan, Known, NewGroup};
-use super::ledger::{Group, Ledger};
+use super::group::Known;
+use super::ledger::Ledger;
 use super::mark::SyncedMark;
 use super::syncer::SyncerHandle;
-use super::writer_handle::{CommitBatch, ExpiredKeys, WriterHandle};
-use crate::model::batch::Batch;
+use super::writer_handle::{ExpiredKeys, WriterHandle};
 use crate::model::ids::Seq;
 use crate::model::ops::Ops;
-use crate::ports::{Clock, Event, Events, KvError, Lane};
+use crate::ports::{Clock, Events, KvError, Lane};
 use crate::store::{RowWriter, SpaceBudget, StoreConfig, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
 mod collect;
+mod commit;
 mod keys;
 mod load;
+mod rewrite;
 
 /// The delay between two attempts to fence, or to load the state.
 const FENCE_RETRY: Duration = Duration::from_millis(50);
@@ -53,6 +54,8 @@ pub enum WriterMsg {
     /// Fence the unacknowledged groups after a failure, and retry until the fence is durable. `after_generation` is the
     /// store generation in which a write failed: the store must first be reopened after it.
     Fence { after_generation: Option<u64> },
+    /// Retry writing the groups that a fence has deleted in dual mode.
+    Rewrite,
     /// Write the synced mark to the WAL. After the last group, nothing else records it.
     NoteSynced,
     /// Remove a chunk of expired dedupe keys.
@@ -100,6 +103,7 @@ pub struct WriterState {
     noted: Seq,
     /// A `NoteSynced` is scheduled.
     noting: bool,
+    is_rewrite_scheduled: bool,
 }
 
 pub struct Writer;
@@ -125,6 +129,7 @@ impl Actor for Writer {
             last_group_hooks: 0,
             noted: Seq(0),
             noting: false,
+            is_rewrite_scheduled: false,
         };
         if state.args.ledger.is_clean() {
             let read = state.read_back().await;
@@ -151,6 +156,10 @@ impl Actor for Writer {
             WriterMsg::Commit => state.commit_waiting(&myself).await,
             WriterMsg::ReadBack => state.begin(&myself).await,
             WriterMsg::Fence { after_generation } => state.fence(after_generation, &myself).await,
+            WriterMsg::Rewrite => {
+                state.is_rewrite_scheduled = false;
+                state.commit_waiting(&myself).await;
+            }
             WriterMsg::NoteSynced => state.note_synced(&myself).await,
             WriterMsg::RemoveExpired(chunk) => state.remove_expired(chunk, &myself).await,
             WriterMsg::CloseTenants(tenants, reply) => state.close_tenants(&tenants, reply),
@@ -182,6 +191,9 @@ impl WriterState {
     async fn commit_waiting(&mut self, myself: &ActorRef<WriterMsg>) {
         self.args.handle.awake();
         for groups in 1_u64.. {
+            if self.lost_from().is_some() {
+                self.rewrite_lost(myself).await;
+            }
             if !self.can_apply() {
                 self.args.handle.refuse_waiting();
                 return;
@@ -203,81 +215,10 @@ impl WriterState {
 
     /// Nothing is applied to a closed store, so that there is nothing to fence and no caller has to wait.
     fn can_apply(&self) -> bool {
-        self.fencing.is_none() && self.known.is_some() && self.args.store.state().open
-    }
-
-    async fn commit(&mut self, batches: Vec<CommitBatch>, myself: &ActorRef<WriterMsg>) {
-        let (mut entries, mut permits) = (Vec::new(), Vec::with_capacity(batches.len()));
-        for batch in batches {
-            entries.extend(batch.entries);
-            permits.push(batch.capacity);
-        }
-        self.reject_without_space(&mut entries).await;
-        self.prepare_keys(&mut entries).await;
-        let Some(known) = &mut self.known else { return };
-        let plan = GroupPlan {
-            first: self.next_seq,
-            at_ms: self.args.ledger.stamp(self.args.clock.now_ms()),
-            archive: self.args.archive,
-            max_tenants: self.args.tenants.max,
-            synced_through: self.args.mark.get(),
-        };
-        let Built { new, repeated } = plan.build(entries, known);
-        for (seq, caller) in repeated {
-            self.args.ledger.join(seq, caller);
-        }
-        let Some(NewGroup { mut group, batch, next_seq }) = new else { return };
-        let hooks = next_seq.0.saturating_sub(plan.first.0);
-        self.next_seq = next_seq;
-        self.last_group_hooks = group.callers.len();
-        let (started, bytes) = (Instant::now(), u64::try_from(batch.bytes()).unwrap_or(u64::MAX));
-        if canary::ACK_BEFORE_APPLY {
-            group.callers.drain(..).for_each(|caller| caller.reply.send(caller.answer));
-        }
-        let applied = self.apply(group, batch, myself).await;
-        drop(permits);
-        if applied {
-            let took = started.elapsed();
-            self.args.events.emit(&Event::CommitApplied { hooks, bytes, took });
-        }
-    }
-
-    /// Applies a group and hands it to the Syncer. Returns false if that failed: the group is rejected or being fenced.
-    async fn apply(
-        &mut self,
-        group: Group,
-        mut batch: Batch,
-        myself: &ActorRef<WriterMsg>,
-    ) -> bool {
-        let (last, hooks) = (group.last, group.callers.len());
-        if let Err(group) = self.args.ledger.enter(group) {
-            // An fsync has failed meanwhile, and its `Fence` is in the mailbox. This group was never applied, so the
-            // state that includes it is wrong. The fence reloads it.
-            self.known = None;
-            group.refuse();
-            return false;
-        }
-        if canary::SPLIT_BATCH {
-            let [hooks, obligations] = batch.split_off_hooks();
-            let _ = self.rows.apply_on(hooks, Lane::Commit).await;
-            batch = obligations;
-        }
-        // The commit: one atomic batch, which the Syncer makes durable.
-        if let Err(error) = self.rows.apply_on(batch, Lane::Commit).await
-            && !canary::IGNORE_ERROR
-        {
-            warn!(%error, hooks, "group commit failed; rolling it back (fence)");
-            self.args.ledger.fail();
-            self.fence(None, myself).await;
-            return false;
-        }
-        if let Some(known) = &mut self.known {
-            known.keys.applied(last, self.args.mark.get());
-        }
-        self.args.ledger.applied();
-        self.args.syncer.wake();
-        self.note_later(myself);
-        true
+        self.fencing.is_none()
+            && self.known.is_some()
+            && self.args.store.state().open
+            && self.lost_from().is_none()
     }
 
     fn note_later(&mut self, myself: &ActorRef<WriterMsg>) {

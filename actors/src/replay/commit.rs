@@ -148,7 +148,9 @@ fn handled(id: HookId, deliveries: u64, answer: CommitAnswer) -> Result<Handled,
             Refusal::Overload
             | Refusal::StoreUnavailable
             | Refusal::TenantOverload
-            | Refusal::DlqFull,
+            | Refusal::DlqFull
+            | Refusal::IntakeUnavailable { .. }
+            | Refusal::IntakePending,
         )
         | CommitAnswer::Unknown => Err(Blocked::by("the store did not confirm the commit")),
     }

@@ -12,6 +12,7 @@ mod dispatch;
 mod erase;
 mod hook;
 mod ingest;
+mod intake;
 mod lifecycle;
 mod replay;
 mod store;
@@ -30,6 +31,7 @@ pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use hook::{HookEvent, HookStep};
 pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};
+pub use intake::{IntakeEvent, IntakeHalf, IntakeRefusal};
 pub use lifecycle::LifecycleEvent;
 pub use replay::{ReplayEvent, ReplayWait};
 pub use store::{ReopenResult, StoreEvent};
@@ -155,6 +157,7 @@ pub enum Event<'a> {
     Replay(ReplayEvent),
     Audit(AuditEvent),
     Backup(BackupEvent),
+    Intake(IntakeEvent),
     Blob(BlobEvent<'a>),
     ClaimRead(ClaimReadEvent<'a>),
     Lifecycle(LifecycleEvent<'a>),

@@ -26,7 +26,7 @@ fn no_tenants() -> Known {
 }
 
 fn build(plan: GroupPlan, entries: Vec<CommitEntry>, known: &mut Known) -> Option<NewGroup> {
-    plan.build(entries, known).new
+    plan.build(entries, known, None).new
 }
 
 fn later() -> Instant {

@@ -54,7 +54,7 @@ fn keyed(tenant: &'static str, key: &'static str, n: u128, held: Held) -> (Commi
 }
 
 fn build(first: u64, entries: Vec<CommitEntry>, known: &mut Known) -> Built {
-    plan(first).build(entries, known)
+    plan(first).build(entries, known, None)
 }
 
 fn of_group(built: &Built) -> Vec<CommitAnswer> {

@@ -81,7 +81,7 @@ impl WriterState {
         let (batch, ended) = end(keys, known, last);
         let (first, opened_at) = (self.next_seq, Instant::now());
         let group = Group { first, last, opened_at, callers: Vec::new(), hints: Box::default() };
-        if self.apply(group, batch, myself).await {
+        if self.enter(group) && self.write(last, batch, myself).await {
             let _ = reply.send(ended);
         }
     }

@@ -25,6 +25,10 @@ impl WriterState {
         // and every seq at or below the mark counts as synced.
         let unused = self.args.mark.get().plus(1);
         self.next_seq = self.next_seq.max(marker).max(last).max(unused);
+        if let Some(intake) = self.args.ledger.intake() {
+            // A group that the store has lost keeps its seqs.
+            self.next_seq = self.next_seq.max(intake.load(store, marker)?.plus(1));
+        }
         let lease = store.lease()?;
         let tenants = Tenants::load(store).await?;
         // The Eraser's last write may be visible but not synced, and a reopen would take it back.
@@ -33,7 +37,7 @@ impl WriterState {
         }
         drop(lease);
         // Everything in a newly opened store is durable: recovery wrote it into synced files.
-        self.args.mark.raise(Seq(self.next_seq.0.saturating_sub(1)));
+        self.args.mark.raise(Seq(self.lost_from().unwrap_or(self.next_seq).0.saturating_sub(1)));
         let keys = RecentKeys::new(self.args.handle.key_epoch().clone());
         let quota = KeyQuota::new(self.args.dedupe.clone());
         self.known = Some(Known { tenants, keys, quota });
@@ -48,10 +52,13 @@ impl WriterState {
         erasing: &BTreeSet<String>,
         reply: oneshot::Sender<Seq>,
     ) {
+        // Once the fence is complete, lost groups are not in the store, and their rewrite skips closed tenants. An erase
+        // must not wait for that rewrite, which may itself be waiting for free space.
+        let end = self.lost_from().filter(|_| !self.args.ledger.is_failed());
         if let Some(known) = &mut self.known
             && known.tenants.close(&self.args.store, erasing).is_ok()
         {
-            let _ = reply.send(Seq(self.next_seq.0.saturating_sub(1)));
+            let _ = reply.send(Seq(end.unwrap_or(self.next_seq).0.saturating_sub(1)));
         }
     }
 }

@@ -1,0 +1,100 @@
+//! The gate: a circuit breaker in front of the intake log. While it is *open*, new hooks get 503 before either half of
+//! their commit has started.
+//!
+//! Every failed group is retried, and a retry that succeeds closes the gate, so no provider's request has to test the
+//! log. The exception is a permanent error, which may concern only that one group: then a new group is the probe.
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::IntakeSettings;
+use crate::ports::{IntakeClass, IntakeError};
+
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    /// Consecutive groups whose first publish failed.
+    failures: u32,
+    /// The partition's leader did not respond to the last poll.
+    is_down: bool,
+    /// The time from which a new group may pass as a probe.
+    probe_at: Option<Instant>,
+    /// Successful publishes so far.
+    confirmations: u64,
+    /// The last error, until the log works again.
+    error: Option<IntakeError>,
+}
+
+impl Gate {
+    pub(super) fn is_open(&self, settings: &IntakeSettings) -> bool {
+        self.is_down || self.failures >= settings.breaker_failures
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down
+    }
+
+    pub(super) fn error(&self) -> Option<&IntakeError> {
+        self.error.as_ref()
+    }
+
+    pub(super) fn confirmations(&self) -> u64 {
+        self.confirmations
+    }
+
+    /// Whether the next group may have new hooks.
+    pub(super) fn admits(&self, settings: &IntakeSettings) -> bool {
+        !self.is_open(settings)
+            || (!self.is_down && self.probe_at.is_some_and(|at| at <= Instant::now()))
+    }
+
+    /// Records that a group has started. Only one probe is in flight at a time.
+    pub(super) fn started(&mut self) {
+        self.probe_at = None;
+    }
+
+    pub(super) fn confirmed(&mut self, settings: &IntakeSettings) {
+        self.change(settings, |gate| {
+            *gate = Self { confirmations: gate.confirmations + 1, ..Self::default() };
+        });
+    }
+
+    pub(super) fn failed(&mut self, settings: &IntakeSettings, error: IntakeError, is_retry: bool) {
+        if self.error.is_none() {
+            warn!(%error, "publish to the intake log failed; retrying in the background");
+        }
+        self.change(settings, |gate| {
+            gate.failures = gate.failures.saturating_add(u32::from(!is_retry));
+            let is_permanent = error.class == IntakeClass::Permanent;
+            gate.probe_at = is_permanent.then(|| Instant::now() + settings.probe);
+            gate.error = Some(error);
+        });
+    }
+
+    /// Records the result of a poll that began at the count `confirmations`. A later confirmation outweighs its failure.
+    pub(super) fn polled(
+        &mut self,
+        settings: &IntakeSettings,
+        confirmations: u64,
+        error: Option<IntakeError>,
+    ) {
+        self.change(settings, |gate| {
+            let error = error.filter(|_| gate.confirmations == confirmations);
+            let was_down = std::mem::replace(&mut gate.is_down, error.is_some());
+            if gate.is_down || (was_down && gate.failures == 0) {
+                gate.error = error;
+            }
+        });
+    }
+
+    fn change(&mut self, settings: &IntakeSettings, change: impl FnOnce(&mut Self)) {
+        let was_open = self.is_open(settings);
+        change(self);
+        match (was_open, self.is_open(settings), &self.error) {
+            (false, true, Some(error)) => {
+                warn!(%error, "intake gate opened; rejecting hooks with 503 intake_unavailable");
+            }
+            (true, false, _) => info!("intake gate closed; accepting hooks"),
+            _unchanged => {}
+        }
+    }
+}

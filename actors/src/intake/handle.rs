@@ -1,0 +1,333 @@
+//! The state of dual mode that the Writer, the Syncer and the intake actor share. Like the ledger, of which it is a part,
+//! it is created with the supervision tree: a crash of any of them loses neither a group nor its callers.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedSender;
+use tracing::error;
+
+use super::actor::IntakeMsg;
+use super::allowance::Allowance;
+use super::gate::Gate;
+use super::pending::{Attached, Pending, PendingTotals, Waiter};
+use super::publish::Publish;
+use super::{IntakeSettings, IntakeSetup, read_meta, read_producer};
+use crate::model::failure::FailureClass;
+use crate::model::ids::{HookId, Seq};
+use crate::model::intake::{IntakeMarks, Producer};
+use crate::model::retry::{Next, RetryPolicy};
+use crate::ports::{
+    Entropy, Event, Events, IntakeClass, IntakeError, IntakeEvent, IntakeHalf, IntakeRefusal,
+    KvError, LogPositions,
+};
+use crate::queue::{Caller, CommitAnswer, LoggedHook, Refusal};
+use crate::store::StoreHandle;
+use crate::supervision::Slot;
+
+/// The backoff of a group's publishes.
+const RETRY: RetryPolicy =
+    RetryPolicy { base_ms: 100, max_ms: 5_000, max_attempts: u32::MAX, jitter: true };
+
+/// The delay after a permanent error.
+const RETRY_PERMANENT: Duration = Duration::from_secs(60);
+
+/// The destination of this node's records.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) partition: u32,
+    pub(super) producer: Producer,
+}
+
+#[derive(Default)]
+struct State {
+    pending: Pending,
+    gate: Gate,
+    /// The intake actor's queue of new groups. The pending set bounds its length.
+    publisher: Option<UnboundedSender<Publish>>,
+}
+
+impl State {
+    fn is_running(&self) -> bool {
+        self.publisher.as_ref().is_some_and(|publisher| !publisher.is_closed())
+    }
+}
+
+struct Shared {
+    setup: IntakeSetup,
+    events: Arc<dyn Events>,
+    entropy: Arc<dyn Entropy>,
+    slot: Slot<IntakeMsg>,
+    /// Set by the first Writer.
+    target: OnceLock<Target>,
+    state: Mutex<State>,
+}
+
+/// The status of dual mode, for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IntakeStatus {
+    pub partition: Option<u32>,
+    pub marks: IntakeMarks,
+    pub pending: PendingTotals,
+    /// New hooks get 503.
+    pub is_gate_open: bool,
+    /// The log is unreachable, or the intake actor is not running.
+    pub is_down: bool,
+    /// The last error, until the log works again.
+    pub error: Option<IntakeError>,
+}
+
+#[derive(Clone)]
+pub struct IntakeHandle(Arc<Shared>);
+
+impl fmt::Debug for IntakeHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("IntakeHandle").field(&self.settings().node_id).finish()
+    }
+}
+
+impl IntakeHandle {
+    pub(crate) fn new(
+        setup: &IntakeSetup,
+        events: &Arc<dyn Events>,
+        entropy: &Arc<dyn Entropy>,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            setup: setup.clone(),
+            events: Arc::clone(events),
+            entropy: Arc::clone(entropy),
+            slot: Slot::default(),
+            target: OnceLock::new(),
+            state: Mutex::default(),
+        }))
+    }
+
+    pub fn settings(&self) -> &IntakeSettings {
+        &self.0.setup.settings
+    }
+
+    pub fn status(&self) -> IntakeStatus {
+        let state = self.state();
+        IntakeStatus {
+            partition: self.target().map(|target| target.partition),
+            marks: state.pending.marks(),
+            pending: state.pending.totals(self.settings()),
+            is_gate_open: state.gate.is_open(self.settings()) || !state.is_running(),
+            is_down: state.gate.is_down() || !state.is_running(),
+            error: state.gate.error().cloned(),
+        }
+    }
+
+    pub(crate) fn slot(&self) -> &Slot<IntakeMsg> {
+        &self.0.slot
+    }
+
+    pub(super) fn setup(&self) -> &IntakeSetup {
+        &self.0.setup
+    }
+
+    pub(super) fn target(&self) -> Option<&Target> {
+        self.0.target.get()
+    }
+
+    pub(super) fn emit(&self, event: IntakeEvent) {
+        self.0.events.emit(&Event::Intake(event));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state, and sends the resulting acks outside the lock.
+    fn settle<T>(&self, change: impl FnOnce(&mut State, &mut Vec<Waiter>) -> T) -> T {
+        let mut acks = Vec::new();
+        let result = change(&mut self.state(), &mut acks);
+        for Waiter { caller, .. } in acks {
+            caller.reply.send(caller.answer);
+        }
+        result
+    }
+}
+
+/// The calls of the Writer and the Syncer.
+impl IntakeHandle {
+    /// Returns the last seq of this process's groups. The first call continues from the rows of a store whose next seq is
+    /// `next_seq`.
+    ///
+    /// # Errors
+    /// A read failed, or the store has not been recovered: new commits would move its marks past records that it lacks.
+    pub(crate) fn load(&self, store: &StoreHandle, next_seq: Seq) -> Result<Seq, KvError> {
+        if self.target().is_none() {
+            let invalid = |detail| KvError { class: FailureClass::Other, op: "load", detail };
+            let (node, meta) = (&self.settings().node_id, read_meta(store)?);
+            meta.check_node(node).map_err(|mismatch| invalid(mismatch.to_string()))?;
+            let partition = meta.partition.filter(|_| meta.marks.watermark.plus(1) >= next_seq);
+            let partition = partition.ok_or_else(|| {
+                invalid("intake_not_recovered: run `ankusa recover` first".to_owned())
+            })?;
+            let target = Target { partition, producer: read_producer(store, node)? };
+            self.state().pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));
+            let _ = self.0.target.set(target);
+        }
+        Ok(self.state().pending.assigned)
+    }
+
+    pub(crate) fn allowance(&self) -> Allowance<'_> {
+        let (state, settings) = (self.state(), self.settings());
+        Allowance {
+            settings,
+            events: &self.0.events,
+            passes_gate: state.is_running() && state.gate.admits(settings),
+            records: state.pending.records,
+            bytes: state.pending.bytes,
+            is_full: false,
+        }
+    }
+
+    /// Enters the group `first..=last` and starts its publish. Returns the marks for its batch.
+    pub(crate) fn start(
+        &self,
+        (first, last): (Seq, Seq),
+        hooks: Vec<LoggedHook>,
+        waiters: Vec<Waiter>,
+    ) -> IntakeMarks {
+        let mut state = self.state();
+        let marks = state.pending.marks();
+        state.pending.assigned = last;
+        if hooks.is_empty() {
+            return marks;
+        }
+        let hooks: Arc<[LoggedHook]> = hooks.into();
+        state.pending.enter(first, Arc::clone(&hooks), waiters);
+        state.gate.started();
+        let publisher = state.publisher.clone();
+        // A publish that is dropped unsent records its failure, which takes the lock.
+        drop(state);
+        let publish = Publish::new(self, first, hooks, false);
+        if let Some(publisher) = publisher {
+            let _ = publisher.send(publish);
+        }
+        marks
+    }
+
+    /// Makes the caller of a duplicate wait for the hook `original`, or rejects it if that hook is being carried.
+    /// Returns the caller if the hook is not pending.
+    pub(crate) fn join(&self, original: HookId, caller: Caller) -> Option<Caller> {
+        let attached = self.state().pending.attach(original, caller);
+        match attached {
+            Attached::Waiting => None,
+            Attached::Carried(caller) => {
+                self.emit(IntakeEvent::Refused(IntakeRefusal::PendingDedupe));
+                caller.reply.send(CommitAnswer::Refused(Refusal::IntakePending));
+                None
+            }
+            Attached::NotPending(caller) => Some(caller),
+        }
+    }
+
+    /// Records an fsync that covers the groups up to `last`.
+    pub(crate) fn synced(&self, last: Seq) {
+        let records = self.settle(|state, acks| state.pending.synced(last, acks));
+        if records > 0 {
+            self.emit(IntakeEvent::Reconciled { half: IntakeHalf::Local, records: records as u64 });
+        }
+    }
+
+    /// Records that a fence deletes every seq from `from` on. The Writer must write those groups again.
+    pub(crate) fn fenced(&self, from: Seq) {
+        self.state().pending.fenced(from);
+    }
+
+    /// The first seq of the oldest fenced group that has not been written again.
+    pub(crate) fn lost_from(&self) -> Option<Seq> {
+        self.state().pending.lost_from
+    }
+
+    /// Returns that group's first seq, its hooks, and the first seq of the next such group.
+    pub(crate) fn oldest_lost(&self) -> Option<(Seq, Arc<[LoggedHook]>, Option<Seq>)> {
+        self.state().pending.oldest_lost()
+    }
+
+    /// Records that the fenced groups before `next` are in the ledger again.
+    pub(crate) fn rewriting_until(&self, next: Option<Seq>) {
+        self.state().pending.lost_from = next;
+    }
+
+    pub(crate) fn abandon_callers(&self) {
+        self.state().pending.abandon_waiters();
+    }
+}
+
+/// The calls of the intake actor.
+impl IntakeHandle {
+    pub(super) fn set_publisher(&self, publisher: Option<UnboundedSender<Publish>>) {
+        let previous = std::mem::replace(&mut self.state().publisher, publisher);
+        // Outside the lock: the last sender of a closed channel drops the publishes that are left in it.
+        drop(previous);
+    }
+
+    pub(super) fn marks(&self) -> IntakeMarks {
+        self.state().pending.marks()
+    }
+
+    /// Records the result of a group's publish.
+    pub(super) fn published(&self, first: Seq, is_retry: bool, result: Result<u64, IntakeError>) {
+        let settings = self.settings();
+        self.settle(|State { pending, gate, .. }, acks| match result {
+            Ok(position) => {
+                gate.confirmed(settings);
+                pending.confirmed(first, position, acks);
+            }
+            Err(error) => {
+                let is_permanent = error.class == IntakeClass::Permanent;
+                gate.failed(settings, error, is_retry);
+                // While the gate is open, the retries are its probes.
+                let longest = if gate.is_open(settings) { settings.probe } else { Duration::MAX };
+                let delay = |failures| match RETRY.after(failures, self.0.entropy.unit()) {
+                    Next::RetryIn(ms) if !is_permanent => Duration::from_millis(ms).min(longest),
+                    Next::RetryIn(_) | Next::GiveUp => RETRY_PERMANENT,
+                };
+                pending.failed(first, is_permanent, delay, acks);
+            }
+        });
+    }
+
+    /// Returns the retries that are due. There are none while the log is unreachable.
+    pub(super) fn take_due(&self) -> Vec<Publish> {
+        let due = {
+            let mut state = self.state();
+            if state.gate.is_down() { Vec::new() } else { state.pending.take_due() }
+        };
+        due.into_iter().map(|(first, hooks)| Publish::new(self, first, hooks, true)).collect()
+    }
+
+    /// Awaits `positions`, which must not have started yet, and records the result.
+    ///
+    /// The offset follows the end of the partition. Otherwise the records of other nodes would leave it behind while this
+    /// node is idle, and a recovery would mistake their expiry for a gap.
+    pub(super) async fn poll(
+        &self,
+        positions: impl Future<Output = Result<LogPositions, IntakeError>>,
+    ) {
+        let (known_end, confirmations) = {
+            let state = self.state();
+            (state.pending.log_end, state.gate.confirmations())
+        };
+        let polled = positions.await;
+        let mut state = self.state();
+        match polled {
+            Ok(LogPositions { end, .. }) if end < known_end => {
+                error!(
+                    end,
+                    known_end,
+                    "the intake log has lost confirmed records; until the next backup they exist only on this host"
+                );
+                state.pending.restart_log_at(end);
+            }
+            Ok(LogPositions { end, .. }) => state.pending.log_end = state.pending.log_end.max(end),
+            Err(_) => {}
+        }
+        state.gate.polled(self.settings(), confirmations, polled.err());
+    }
+}

@@ -1,0 +1,288 @@
+//! The pending set: every group of which the local half or the log half is unfinished.
+//!
+//! The *local half* of a group is its write and fsync, and the *log half* is its publish. Invariants:
+//!
+//! 1. A group stays until both halves are complete. A failed half is repeated, never undone.
+//! 2. A provider gets its ack when both halves are complete. At the first failure it gets no response.
+//! 3. Groups become durable in seq order, and a fence loses a suffix of them. Two seqs therefore describe the local
+//!    halves of all groups.
+//! 4. The offset stays below every position that a group without its local half may have in the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::IntakeSettings;
+use crate::model::ids::{HookId, Seq};
+use crate::model::intake::IntakeMarks;
+use crate::queue::{Caller, CommitAnswer, LoggedHook};
+
+/// The most records, and about the most bytes, that one pass of the reconciler publishes.
+const PASS_RECORDS: usize = 256;
+const PASS_BYTES: usize = 16 << 20;
+
+/// A caller that waits for a group.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) caller: Caller,
+    /// The caller succeeds even if the publish fails.
+    pub(crate) accepts_local_half: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogHalf {
+    Publishing,
+    RetryAt(Instant),
+    Confirmed,
+}
+
+#[derive(Debug)]
+struct Entry {
+    hooks: Arc<[LoggedHook]>,
+    bytes: usize,
+    waiters: Vec<Waiter>,
+    since: Instant,
+    /// A lower bound of the positions of its records, including those of publishes that failed.
+    floor: u64,
+    log: LogHalf,
+    failed_publishes: u32,
+    has_permanent_error: bool,
+    was_fenced: bool,
+}
+
+impl Entry {
+    /// Whether a half has failed, so that the node is completing the group without its providers.
+    fn is_carried(&self) -> bool {
+        self.failed_publishes > 0 || self.was_fenced
+    }
+
+    /// The hooks that hold a dedupe key.
+    fn keyed(&self) -> impl Iterator<Item = HookId> {
+        self.hooks.iter().filter_map(|hook| Some(hook.key.as_ref()?.hook))
+    }
+}
+
+/// The size of the pending set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PendingTotals {
+    pub records: usize,
+    pub bytes: usize,
+    /// Records of which a half has failed.
+    pub carried: usize,
+    /// Records past `reconcile_deadline_ms`, or with a permanent error.
+    pub stuck: usize,
+    /// The age of the oldest carried record.
+    pub oldest_carried: Duration,
+    /// The age of the oldest record without its local half, which holds the offset back.
+    pub offset_lag: Duration,
+}
+
+/// The result of attaching a duplicate to its original.
+pub(super) enum Attached {
+    Waiting,
+    /// The original is carried, and may take long.
+    Carried(Caller),
+    NotPending(Caller),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    /// By the first seq of the group.
+    groups: BTreeMap<Seq, Entry>,
+    /// The group of each hook that holds a dedupe key.
+    keyed: BTreeMap<HookId, Seq>,
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+    /// The last seq of the last group, whether or not it had records.
+    pub(super) assigned: Seq,
+    /// The groups up to this seq are durable in the store.
+    durable_through: Seq,
+    /// The groups from this one on were fenced, and have not been written again.
+    pub(super) lost_from: Option<Seq>,
+    /// One past the highest position known to exist in the log. A new publish is stored at or above it.
+    pub(super) log_end: u64,
+}
+
+impl Pending {
+    pub(super) fn resume(marks: IntakeMarks, assigned: Seq) -> Self {
+        let log_end = marks.offset.map_or(0, |offset| offset.saturating_add(1));
+        Self { assigned, log_end, ..Self::default() }
+    }
+
+    pub(super) fn marks(&self) -> IntakeMarks {
+        // Floors never fall from one group to the next, so the first is the lowest.
+        let end = self.oldest_not_durable().map_or(self.log_end, |entry| entry.floor);
+        let oldest = self.groups.keys().next();
+        IntakeMarks {
+            offset: end.min(self.log_end).checked_sub(1),
+            watermark: oldest.map_or(self.assigned, |first| Seq(first.0.saturating_sub(1))),
+        }
+    }
+
+    fn oldest_not_durable(&self) -> Option<&Entry> {
+        self.groups.range(self.durable_through.plus(1)..).next().map(|(_, entry)| entry)
+    }
+
+    /// Enters a group of which both halves are about to start.
+    pub(super) fn enter(&mut self, first: Seq, hooks: Arc<[LoggedHook]>, waiters: Vec<Waiter>) {
+        let entry = Entry {
+            bytes: hooks.iter().map(|hook| hook.value.len()).sum(),
+            hooks,
+            waiters,
+            since: Instant::now(),
+            floor: self.log_end,
+            log: LogHalf::Publishing,
+            failed_publishes: 0,
+            has_permanent_error: false,
+            was_fenced: false,
+        };
+        self.keyed.extend(entry.keyed().map(|id| (id, first)));
+        self.records += entry.hooks.len();
+        self.bytes += entry.bytes;
+        self.groups.insert(first, entry);
+    }
+
+    /// Attaches the caller of a duplicate to the group of the hook `original`.
+    pub(super) fn attach(&mut self, original: HookId, caller: Caller) -> Attached {
+        match self.keyed.get(&original).and_then(|first| self.groups.get_mut(first)) {
+            None => Attached::NotPending(caller),
+            Some(entry) if entry.is_carried() => Attached::Carried(caller),
+            Some(entry) => {
+                entry.waiters.push(Waiter { caller, accepts_local_half: false });
+                Attached::Waiting
+            }
+        }
+    }
+
+    /// Records an fsync that covers the groups up to `last`. Returns the number of fenced records that it made durable.
+    pub(super) fn synced(&mut self, last: Seq, acks: &mut Vec<Waiter>) -> usize {
+        let mut rewritten = 0;
+        while let Some((&first, entry)) = self.groups.range(self.durable_through.plus(1)..).next()
+            && first <= last
+        {
+            rewritten += if entry.was_fenced { entry.hooks.len() } else { 0 };
+            self.durable_through = first;
+            self.settle(first, acks);
+        }
+        rewritten
+    }
+
+    /// Records that the log holds all records of a group, up to `position`.
+    pub(super) fn confirmed(&mut self, first: Seq, position: u64, acks: &mut Vec<Waiter>) {
+        self.log_end = self.log_end.max(position.saturating_add(1));
+        if let Some(entry) = self.groups.get_mut(&first) {
+            (entry.log, entry.has_permanent_error) = (LogHalf::Confirmed, false);
+        }
+        self.settle(first, acks);
+    }
+
+    /// Records a failed publish. `delay` maps the number of the group's failures to the time until its retry.
+    pub(super) fn failed(
+        &mut self,
+        first: Seq,
+        is_permanent: bool,
+        delay: impl FnOnce(u32) -> Duration,
+        acks: &mut Vec<Waiter>,
+    ) {
+        let Some(entry) = self.groups.get_mut(&first) else { return };
+        entry.failed_publishes = entry.failed_publishes.saturating_add(1);
+        entry.has_permanent_error = is_permanent;
+        entry.log = LogHalf::RetryAt(Instant::now() + delay(entry.failed_publishes));
+        let waiting = entry.waiters.extract_if(.., |waiter| !waiter.accepts_local_half);
+        abandon(waiting);
+        self.settle(first, acks);
+    }
+
+    /// Moves the waiters of a group to `acks` if its halves permit, and removes it if both are complete.
+    fn settle(&mut self, first: Seq, acks: &mut Vec<Waiter>) {
+        let Some(entry) = self.groups.get_mut(&first) else { return };
+        if first > self.durable_through {
+            return;
+        }
+        // After a failed publish, only those that accept the local half are left.
+        if entry.log == LogHalf::Confirmed || entry.failed_publishes > 0 || super::ACK_BEFORE_LOG {
+            acks.append(&mut entry.waiters);
+        }
+        if entry.log == LogHalf::Confirmed
+            && let Some(entry) = self.groups.remove(&first)
+        {
+            self.records -= entry.hooks.len();
+            self.bytes -= entry.bytes;
+            for id in entry.keyed() {
+                self.keyed.remove(&id);
+            }
+        }
+    }
+
+    /// Records that a fence deletes every seq from `from` on.
+    pub(super) fn fenced(&mut self, from: Seq) {
+        for (first, entry) in self.groups.range_mut(from..) {
+            self.lost_from = Some(self.lost_from.map_or(*first, |lost| lost.min(*first)));
+            entry.was_fenced = true;
+            abandon(entry.waiters.drain(..));
+        }
+    }
+
+    /// Returns the oldest fenced group: its first seq, its hooks, and the first seq of the next one.
+    pub(super) fn oldest_lost(&self) -> Option<(Seq, Arc<[LoggedHook]>, Option<Seq>)> {
+        let mut lost = self.groups.range(self.lost_from?..);
+        let (first, entry) = lost.next()?;
+        Some((*first, Arc::clone(&entry.hooks), lost.next().map(|(next, _)| *next)))
+    }
+
+    /// Returns the groups of the reconciler's next pass, which are then being published.
+    pub(super) fn take_due(&mut self) -> Vec<(Seq, Arc<[LoggedHook]>)> {
+        let (now, mut due, mut records, mut bytes) = (Instant::now(), Vec::new(), 0, 0);
+        for (first, entry) in &mut self.groups {
+            if !matches!(entry.log, LogHalf::RetryAt(at) if at <= now) {
+                continue;
+            }
+            (records, bytes) = (records + entry.hooks.len(), bytes + entry.bytes);
+            if !due.is_empty() && (records > PASS_RECORDS || bytes > PASS_BYTES) {
+                break;
+            }
+            entry.log = LogHalf::Publishing;
+            due.push((*first, Arc::clone(&entry.hooks)));
+        }
+        due
+    }
+
+    /// Forgets all positions, because the log has been replaced by one that ends at `end`.
+    pub(super) fn restart_log_at(&mut self, end: u64) {
+        self.log_end = end;
+        self.groups.values_mut().for_each(|entry| entry.floor = 0);
+    }
+
+    /// Leaves every caller without a response.
+    pub(super) fn abandon_waiters(&mut self) {
+        abandon(self.groups.values_mut().flat_map(|entry| entry.waiters.drain(..)));
+    }
+
+    pub(super) fn totals(&self, settings: &IntakeSettings) -> PendingTotals {
+        let mut totals = PendingTotals {
+            records: self.records,
+            bytes: self.bytes,
+            offset_lag: self.oldest_not_durable().map(|it| it.since.elapsed()).unwrap_or_default(),
+            ..PendingTotals::default()
+        };
+        let now = Instant::now();
+        for entry in self.groups.values() {
+            let age = now.duration_since(entry.since);
+            if entry.is_carried() {
+                totals.carried += entry.hooks.len();
+                totals.oldest_carried = totals.oldest_carried.max(age);
+            }
+            if entry.has_permanent_error || age > settings.reconcile_deadline {
+                totals.stuck += entry.hooks.len();
+            }
+        }
+        totals
+    }
+}
+
+/// Closes the callers' connections without a response. Their hooks may still be delivered, so 503 would be wrong.
+fn abandon(waiters: impl Iterator<Item = Waiter>) {
+    waiters.for_each(|waiter| waiter.caller.reply.send(CommitAnswer::Unknown));
+}

@@ -1,0 +1,109 @@
+//! The part of a group that exists only in dual mode: the hooks that get a record in the intake log, and their callers.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use super::ledger::{Caller, Ledger};
+use super::recent_keys::KeyClaim;
+use super::reply::{CommitAnswer, Refusal};
+use super::writer_handle::{CommitEntry, Origin};
+use crate::intake::{Allowance, IntakeHandle, Waiter};
+use crate::model::batch::Batch;
+use crate::model::delivery::PendingRow;
+use crate::model::ids::{HookId, Seq};
+
+/// A hook with a record. It has everything that is needed to repeat either half of its commit.
+#[derive(Debug)]
+pub(crate) struct LoggedHook {
+    pub(crate) seq: Seq,
+    pub(crate) value: Bytes,
+    pub(crate) key: Option<Box<KeyClaim>>,
+    pub(super) tenant: Cow<'static, str>,
+    pub(super) received_at_ms: u64,
+    pub(super) rows: Vec<(u16, PendingRow)>,
+}
+
+/// The caller of a duplicate.
+struct Duplicate {
+    original: HookId,
+    /// The original's seq, unless it is known to be synced.
+    seq: Option<Seq>,
+    caller: Caller,
+}
+
+pub(super) struct LoggedGroup<'a> {
+    intake: &'a IntakeHandle,
+    allowance: Allowance<'a>,
+    hooks: Vec<LoggedHook>,
+    waiters: Vec<Waiter>,
+    duplicates: Vec<Duplicate>,
+}
+
+impl<'a> LoggedGroup<'a> {
+    pub(super) fn new(intake: &'a IntakeHandle, capacity: usize) -> Self {
+        Self {
+            intake,
+            allowance: intake.allowance(),
+            hooks: Vec::with_capacity(capacity),
+            waiters: Vec::with_capacity(capacity),
+            duplicates: Vec::new(),
+        }
+    }
+
+    /// Returns whether a new hook gets a record. A hook without one is committed as in disk mode.
+    ///
+    /// A release needs only its local half, so neither the gate nor its size can block it.
+    ///
+    /// # Errors
+    /// The hook needs a record, and the log cannot accept one now.
+    pub(super) fn admit(&mut self, entry: &CommitEntry, archive: bool) -> Result<bool, Refusal> {
+        let (bytes, is_stored) = (entry.value.len(), archive || !entry.rows.is_empty());
+        match entry.origin {
+            Origin::Ingest if is_stored => self.allowance.admit(bytes).map(|()| true),
+            Origin::Release if is_stored && self.allowance.fits_a_record(bytes) => {
+                self.allowance.reserve(bytes).map(|()| true)
+            }
+            Origin::Ingest | Origin::Release | Origin::Copy => Ok(false),
+        }
+    }
+
+    /// Adds an admitted hook.
+    pub(super) fn push(&mut self, seq: Seq, entry: CommitEntry) {
+        let CommitEntry { origin, tenant, received_at_ms, value, rows, key, reply, permit, .. } =
+            entry;
+        self.hooks.push(LoggedHook { seq, value, key, tenant, received_at_ms, rows });
+        let caller = Caller { reply, answer: CommitAnswer::Committed(seq), permit };
+        self.waiters.push(Waiter { caller, accepts_local_half: origin == Origin::Release });
+    }
+
+    pub(super) fn repeat(&mut self, original: HookId, seq: Option<Seq>, caller: Caller) {
+        self.duplicates.push(Duplicate { original, seq, caller });
+    }
+
+    /// Starts the log half of the group `span`, which is in the ledger, and adds the marks to its batch.
+    pub(super) fn start(mut self, ledger: &Ledger, span: (Seq, Seq), batch: &mut Batch) {
+        let (hooks, waiters) = (std::mem::take(&mut self.hooks), std::mem::take(&mut self.waiters));
+        self.intake.start(span, hooks, waiters).write(batch);
+        self.join_duplicates(ledger);
+    }
+
+    /// Hands each duplicate to its original. One whose original is neither pending nor in the ledger is acked.
+    pub(super) fn join_duplicates(self, ledger: &Ledger) {
+        for Duplicate { original, seq, caller } in self.duplicates {
+            match (self.intake.join(original, caller), seq) {
+                (Some(caller), Some(seq)) => ledger.join(seq, caller),
+                (Some(caller), None) => caller.reply.send(caller.answer),
+                (None, _) => {}
+            }
+        }
+    }
+
+    /// Rejects the callers of a group of which neither half has started.
+    pub(super) fn refuse(self) {
+        let duplicates = self.duplicates.into_iter().map(|duplicate| duplicate.caller);
+        for caller in self.waiters.into_iter().map(|waiter| waiter.caller).chain(duplicates) {
+            caller.reply.send(CommitAnswer::Refused(Refusal::StoreUnavailable));
+        }
+    }
+}
