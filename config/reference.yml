@@ -920,10 +920,66 @@ archive:
   # segment stays while one of its hooks has a pending or dead delivery. Default null: keep them.
   retention_days: null
 
+# The intake log of wal.type dual. Other modes use only node_id. See docs/intake-log.md.
 intake:
-  # This node's name in archive keys: 1 to 64 of a-z 0-9 . _ -. Set it where the host name changes, as in containers, and
-  # give a replacement node the same one. Default null: the host name.
+  # This node's name in archive keys and in the intake log: 1 to 64 of a-z 0-9 . _ -. Set it where the host name changes,
+  # as in containers, and give a replacement node the same one. Required with wal.type dual. Also ANKUSA_INTAKE_NODE_ID.
+  # Default null: the host name.
   node_id: null
+  # The kind of log. Default kafka, which is the only one.
+  type: kafka
+  # The name of the nodes that share a topic. It only sets the default of topic. Default default.
+  fleet: default
+  # The topic, which must exist: `ankusa intake check` prints the command that creates it. Default null:
+  # ankusa.intake.<fleet>.
+  topic: null
+  kafka:
+    # The bootstrap brokers, as in [kafka-1:9092, kafka-2:9092]. Required with wal.type dual.
+    brokers: []
+    # Use TLS with the system's certificate authorities. A file under tls also turns TLS on. Default false.
+    ssl: false
+    tls:
+      # A PEM file of the authorities to trust instead of the system's. Default null.
+      ca_file: null
+      # A PEM file of the client certificate. Requires key_file. Default null.
+      cert_file: null
+      # A PEM file of its unencrypted key. Default null.
+      key_file: null
+    # Set all three keys or none.
+    sasl:
+      # plain, scram_sha_256 or scram_sha_512. Default null.
+      mechanism: null
+      # Default null.
+      username: null
+      # Default null.
+      password: null
+  # The time limit of one publish, 100 to 14999. After it, the connections of the group's hooks are closed without a
+  # response, and the publish is repeated in the background. Default 2000.
+  publish_timeout_ms: 2000
+  # The age at which a hook with an unfinished half is reported as stuck, 1000 to 600000. Retries continue. Default 20000.
+  reconcile_deadline_ms: 20000
+  # Consecutive failed groups that open the gate, 1 to 100. New hooks then get 503 intake_unavailable. Default 3.
+  breaker_failures: 3
+  # The Retry-After of that response, 1 to 300. Default 2.
+  retry_after_s: 2
+  # The time between probes while the gate is open, and between topic checks at boot, 100 to 60000. Default 1000.
+  probe_ms: 1000
+  # The time between writes of the log offset while no commit writes it, 100 to 60000. Hooks above the stored offset can be
+  # delivered again after a crash. Default 1000.
+  offset_flush_ms: 1000
+  # Hooks that are not yet in both the store and the log are kept in memory. Further hooks get 503 intake_unavailable.
+  pending:
+    # 1 to 10000000. Default 50000.
+    max_records: 50000
+    # 1 to 1099511627776. Default 268435456 (256 MiB).
+    max_bytes: 268435456
+  # The size limit of a record, 1 to 536870912: at least http.max_body_bytes + 65536, and at most the topic's
+  # max.message.bytes. It also caps the body limit of every source. Default 10000000.
+  max_record_bytes: 10000000
+  # Replay the log over a restored store at boot. With false, that boot fails until `ankusa recover` has run. Default true.
+  recover_on_boot: true
+  # Check the topic's replication, retention and message size at boot. Turn it off only for tests. Default true.
+  verify_topic: true
 
 # Checkpoints of the store in an object store. See docs/backup-and-restore.md.
 backup:

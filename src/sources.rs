@@ -41,6 +41,7 @@ pub(crate) struct SourceRules {
     api_tls_dir: Option<PathBuf>,
     max_body_bytes: u64,
     claim_expiry: Option<ClaimExpiry>,
+    intake_body_limit: Option<usize>,
     body_limits: BodyLimits,
     store_headers: StoreHeadersConfig,
 }
@@ -87,11 +88,13 @@ impl SourceRules {
             claim_expiry: ClaimExpiry::of(config),
             prefix: config.http.ingest().prefix,
             max_body_bytes,
+            intake_body_limit: config.intake_body_limit(),
             body_limits: BodyLimits {
                 ceiling_bytes: config
                     .batcher
                     .max_queue_bytes
-                    .min(config.http.max_body_memory_bytes),
+                    .min(config.http.max_body_memory_bytes)
+                    .min(config.intake_body_limit().unwrap_or(usize::MAX)),
                 is_global_set: config.http.max_body_bytes_is_set
                     || config.http.max_body_bytes != HttpConfig::default().max_body_bytes,
             },
@@ -124,8 +127,11 @@ impl SourceRules {
         check_spec(self.routing, key, source, errors);
         let ceiling = self.body_limits.ceiling_bytes;
         if let Some(bytes) = source.max_body_bytes.filter(|bytes| *bytes > ceiling) {
-            let bound =
-                format!("<= batcher.max_queue_bytes and http.max_body_memory_bytes ({ceiling})");
+            let bound = if self.intake_body_limit == Some(ceiling) {
+                format!("<= intake.max_record_bytes - 65536 ({ceiling})")
+            } else {
+                format!("<= batcher.max_queue_bytes and http.max_body_memory_bytes ({ceiling})")
+            };
             errors.push(ConfigError::must(child(key, "max_body_bytes"), bound, bytes.to_string()));
         }
         if let Some(limit) = source.rate_limit {

@@ -9,6 +9,7 @@ mod dlq;
 mod dump;
 mod erase;
 mod hooks;
+mod intake;
 mod lifecycle;
 mod purge;
 mod quarantine;

@@ -12,6 +12,7 @@ mod dlq;
 mod edge;
 mod erase;
 pub(crate) mod handles;
+mod intake;
 mod keepers;
 mod lifecycle;
 mod queue;
@@ -125,6 +126,7 @@ impl Tree {
             [self.audit()]
                 .into_iter()
                 .chain(self.backup_children())
+                .chain(self.intake())
                 .chain(self.publisher())
                 .chain(self.services_of_roles())
                 .chain([self.dedupe_sweeper(), self.scrubber(), self.recounter()])

@@ -1,8 +1,9 @@
 //! The canaries: Cargo features that each break one rule deliberately.
 
 /// Each canary's feature, and whether it is enabled in this build.
-pub const ALL: [(&str, bool); 23] = [
+pub const ALL: [(&str, bool); 24] = [
     ("canary-ack-before-apply", cfg!(feature = "canary-ack-before-apply")),
+    ("canary-ack-before-log", cfg!(feature = "canary-ack-before-log")),
     ("canary-ack-before-sync", cfg!(feature = "canary-ack-before-sync")),
     ("canary-clear-before-put", cfg!(feature = "canary-clear-before-put")),
     ("canary-current-first", cfg!(feature = "canary-current-first")),

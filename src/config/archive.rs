@@ -1,4 +1,4 @@
-//! The config sections `archive` and `intake`, and the archive settings that result from them and from `storage`.
+//! The config section `archive`, and the archive settings that result from it, `intake.node_id` and `storage`.
 
 use ankusa_actors::archive::ArchiveConfig;
 use ankusa_actors::model::archive::node_name;
@@ -12,14 +12,6 @@ use super::{Config, ConfigError};
 pub struct ArchiveRetention {
     /// Age in days at which segments are deleted from the object store; `None` keeps them.
     pub retention_days: Option<u32>,
-}
-
-/// Section `intake`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct IntakeConfig {
-    /// Names this node in archive keys; `None` for the host name.
-    pub node_id: Option<String>,
 }
 
 impl Config {

@@ -27,6 +27,7 @@ const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_KEK", "secrets.kek"),
     ("ANKUSA_KEK_PREVIOUS", "secrets.kek_previous"),
     ("ANKUSA_WAL_TYPE", "wal.type"),
+    ("ANKUSA_INTAKE_NODE_ID", "intake.node_id"),
     ("ANKUSA_STORAGE_TYPE", "storage.type"),
     ("ANKUSA_STORAGE_KEY_PREFIX", "storage.key_prefix"),
     ("ANKUSA_S3_BUCKET", "storage.s3.bucket"),

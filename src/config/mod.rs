@@ -15,6 +15,7 @@ mod error;
 mod file;
 mod ineffective;
 mod ingest_warnings;
+pub(crate) mod intake;
 mod interpolate;
 mod json_schema;
 pub(crate) mod key;
@@ -54,7 +55,7 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
-pub use archive::{ArchiveRetention, IntakeConfig};
+pub use archive::ArchiveRetention;
 pub use backup::{BackupConfig, SigningKeyConfig};
 pub(crate) use body::{Part, json_object, stored_source, submitted_source};
 pub use claim_check::{ClaimAuthConfig, ClaimAuthMode, ClaimCheckConfig, ClaimTokenConfig};
@@ -64,6 +65,7 @@ use error::Findings;
 pub use error::{ConfigError, ConfigErrors};
 pub(crate) use file::{read, read_document};
 pub(crate) use ineffective::SourceContext;
+pub use intake::{IntakeConfig, IntakeKafka, IntakePending, IntakeSasl, IntakeTls, IntakeType};
 pub use json_schema::{config_schema, source_schema};
 pub use lifecycle::LifecycleConfig;
 pub use listeners::{
@@ -218,6 +220,7 @@ impl Config {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = backup::warnings(self);
         warnings.extend(ingest_warnings::warnings(self));
+        warnings.extend(intake::warnings(self));
         if !self.has_role(Role::Storage) && self.archive.retention_days.is_some() {
             warnings.push(
                 "archive.retention_days has no effect: node.roles does not include storage"

@@ -4,6 +4,7 @@
 //! format. `tests/config/file.rs` checks that the table, the structs and `config/reference.yml` agree.
 
 mod claim_check;
+mod intake;
 mod lookup;
 mod properties;
 mod sinks;
@@ -88,7 +89,11 @@ const fn over_zero(max: u64) -> Kind {
 
 /// Every leaf key. In a pattern, `*` matches any name and `[]` matches any list index.
 pub static KEYS: LazyLock<Vec<(String, Kind)>> = LazyLock::new(|| {
-    let own = OWN_KEYS.iter().chain(sinks::KEYS).map(|(key, kind)| ((*key).to_owned(), *kind));
+    let own = OWN_KEYS
+        .iter()
+        .chain(intake::KEYS)
+        .chain(sinks::KEYS)
+        .map(|(key, kind)| ((*key).to_owned(), *kind));
     let claims = claim_check::KEYS.iter().map(|(key, kind)| ((*key).to_owned(), *kind));
     own.chain(sinks::of_lifecycle()).chain(stores::keys()).chain(claims).collect()
 });

@@ -82,6 +82,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     config.secrets.check(&mut errors);
     routes::check(config, &mut errors);
     gateway::check(config, &mut errors);
+    config::intake::check(config, &mut errors);
     stores::check(config, &environment.of_stores(), &mut errors);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let rules = SourceRules::new(config, &clock);

@@ -16,6 +16,7 @@ mod dlq;
 mod erase;
 mod gauges;
 mod ingest;
+mod intake;
 mod lifecycle;
 mod limits;
 mod listeners;
@@ -59,6 +60,7 @@ pub use dlq::DlqGauges;
 use erase::EraseSeries;
 pub use gauges::{DispatchGauges, Gauges, QueueGauges};
 use ingest::IngestSeries;
+use intake::IntakeSeries;
 pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
@@ -101,6 +103,7 @@ pub struct Metrics {
     ingest: IngestSeries,
     limits: LimitSeries,
     wal: WalSeries,
+    intake: IntakeSeries,
     store: StoreSeries,
     dispatch: DispatchSeries,
     sources: SourceStoreSeries,
@@ -172,6 +175,7 @@ impl Metrics {
             ingest: IngestSeries::new(to, config),
             limits: LimitSeries::new(to, config),
             wal: WalSeries::new(to),
+            intake: IntakeSeries::new(to, config),
             store: StoreSeries::new(to),
             dispatch: DispatchSeries::new(to),
             sinks: SinkSeries::new(to),
@@ -350,6 +354,7 @@ impl Events for Metrics {
             Event::Backup(event) => self.backup.emit(event),
             Event::Blob(event) => self.blob.emit(event),
             Event::ClaimRead(event) => self.claim_reads.emit(event),
+            Event::Intake(event) => self.intake.emit(event),
             Event::Lifecycle(event) => self.lifecycle.emit(event),
             Event::ChildRestarted { child } => {
                 self.restarts.of([("child", child)]).inc();

@@ -300,11 +300,6 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
 #[test]
 fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
     assert_eq!(refused("health: {}"), "health: not in this release");
-    for key in ["intake.kafka"] {
-        let (section, name) = key.split_once('.').unwrap();
-        let text = format!("{section}: {{{name}: 1}}");
-        assert_eq!(refused(&text), format!("{key}: not in this release"));
-    }
     for (text, line) in [
         (
             "claim_check: {auth: {mode: jwt}}".to_owned(),
@@ -1060,6 +1055,7 @@ fn the_reference_shows_every_key_with_its_default() {
         ("claim_check.auth.tokens[].scopes[]", "claim_check.auth.tokens"),
         ("dispatch.tenants.weights.*", "dispatch.tenants.weights"),
         ("http.trusted_proxies[]", "http.trusted_proxies"),
+        ("intake.kafka.brokers[]", "intake.kafka.brokers"),
         ("http.store_headers.hash[]", "http.store_headers.hash"),
         ("rate_limits.tenants.*", "rate_limits.tenants"),
         ("routes.trusted_proxies[]", "routes.trusted_proxies"),

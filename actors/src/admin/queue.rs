@@ -50,6 +50,6 @@ impl Admin {
             }),
             (Err(_), _) | (_, Err(_)) => json!({}),
         };
-        json!({"instance": self.settings.instance, "wal": wal})
+        self.with_intake(json!({"instance": self.settings.instance, "wal": wal}))
     }
 }

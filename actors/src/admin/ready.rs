@@ -34,6 +34,7 @@ impl Admin {
         } else {
             answer.insert("store".to_owned(), json!("none"));
         }
+        checks.extend(self.intake_check());
         let dlq = self.handles.dlq.full();
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
         let mut is_ready = checks.iter().all(|(_, failure)| failure.is_none());

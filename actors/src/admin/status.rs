@@ -34,7 +34,7 @@ impl Admin {
             .into_iter()
             .map(|field| (field.as_str().to_owned(), json!(self.counter(field).ok())))
             .collect();
-        json!({
+        self.with_intake(json!({
             "instance": self.settings.instance,
             "version": self.version,
             "roles": self.handles.role_names,
@@ -56,7 +56,7 @@ impl Admin {
             "dispatch": self.settings.roles.dispatch.then(|| self.dispatch()),
             "claims": self.claims(),
             "lifecycle": self.lifecycle(),
-        })
+        }))
     }
 
     /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.

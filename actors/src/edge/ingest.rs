@@ -229,6 +229,10 @@ impl Ingest {
             Refusal::DedupeQuota => (IngestOutcome::DedupeQuota, Answer::dedupe_quota()),
             Refusal::DlqFull => (IngestOutcome::DlqFull, Answer::dlq_full()),
             Refusal::TenantErasing => (IngestOutcome::TenantErasing, Answer::tenant_erasing()),
+            Refusal::IntakeUnavailable { retry_after_s } => {
+                (IngestOutcome::IntakeUnavailable, Answer::intake_unavailable(retry_after_s))
+            }
+            Refusal::IntakePending => (IngestOutcome::IntakePending, Answer::intake_pending()),
         }
     }
 }

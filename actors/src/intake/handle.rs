@@ -52,6 +52,10 @@ impl State {
     fn is_running(&self) -> bool {
         self.publisher.as_ref().is_some_and(|publisher| !publisher.is_closed())
     }
+
+    fn is_down(&self) -> bool {
+        self.gate.is_down() || !self.is_running()
+    }
 }
 
 struct Shared {
@@ -107,6 +111,11 @@ impl IntakeHandle {
         &self.0.setup.settings
     }
 
+    /// As [`IntakeStatus::is_down`], without a scan of the pending set.
+    pub(crate) fn is_down(&self) -> bool {
+        self.state().is_down()
+    }
+
     pub fn status(&self) -> IntakeStatus {
         let state = self.state();
         IntakeStatus {
@@ -114,7 +123,7 @@ impl IntakeHandle {
             marks: state.pending.marks(),
             pending: state.pending.totals(self.settings()),
             is_gate_open: state.gate.is_open(self.settings()) || !state.is_running(),
-            is_down: state.gate.is_down() || !state.is_running(),
+            is_down: state.is_down(),
             error: state.gate.error().cloned(),
         }
     }

@@ -20,6 +20,7 @@ use crate::edge::{
     RouteStoreHandle, SourceStoreHandle,
 };
 use crate::erase::EraseHandle;
+use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
 use crate::model::audit::Caller;
 use crate::queue::{
@@ -82,7 +83,8 @@ impl Handles {
     ) -> Self {
         let store = StoreHandle::sharing_volume(ports.engine.shared_volume());
         let audit = AuditHandle::new(&store, options.lifecycle.is_some());
-        let ledger = Ledger::default();
+        let intake = |setup| IntakeHandle::new(setup, &ports.events, &ports.entropy);
+        let ledger = Ledger::with_intake(options.intake.as_ref().map(intake));
         let partitions = if settings.roles.edge { settings.batcher.partitions } else { 0 };
         let dlq = DlqHandle::default();
         let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store).guarded_by(&dlq);

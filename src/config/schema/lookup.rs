@@ -1,6 +1,6 @@
 //! Looks up key patterns in the schema.
 
-use super::{KEYS, Kind, LATER_KEYS, LATER_WORDS, MEANINGLESS_KEYS, stores};
+use super::{KEYS, Kind, LATER_KEYS, LATER_WORDS, MEANINGLESS_KEYS};
 
 /// The schema's entry for a key pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +38,7 @@ pub(in crate::config) fn place(pattern: &str) -> Place {
     if let Some((_, why)) = MEANINGLESS_KEYS.iter().find(|(key, _)| *key == pattern) {
         return Place::Meaningless(why);
     }
-    let is_later = LATER_KEYS.contains(&pattern) || stores::LATER_KEYS.contains(&pattern);
-    if is_later { Place::Later } else { Place::Unknown }
+    if LATER_KEYS.contains(&pattern) { Place::Later } else { Place::Unknown }
 }
 
 /// Returns the key names of a section, in table order.

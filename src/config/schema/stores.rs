@@ -83,7 +83,6 @@ const SECTIONS: &[(&str, Kind)] = &[
     ("storage.max_segments_per_tick", over_zero(10_000)),
     ("storage.catalogue_retention_days", over_zero(MAX_DAYS)),
     ("archive.retention_days", Kind::WholeOrNull { min: 1, max: MAX_DAYS }),
-    ("intake.node_id", Kind::TextOrNull),
     ("backup.enabled", Kind::Flag),
     ("backup.interval_ms", MS),
     ("backup.keep", over_zero(1_000)),
@@ -96,15 +95,6 @@ const SECTIONS: &[(&str, Kind)] = &[
 ];
 
 const MAX_DAYS: u64 = 36_500;
-
-/// Ankusa keys of `intake` that this release does not implement.
-pub(super) const LATER_KEYS: &[&str] = &[
-    "intake.breaker_failures",
-    "intake.kafka",
-    "intake.offset_flush_ms",
-    "intake.retry_after_s",
-    "intake.type",
-];
 
 /// Returns the keys of every store, of the archive and of backups, section by section.
 pub(super) fn keys() -> impl Iterator<Item = (String, Kind)> {

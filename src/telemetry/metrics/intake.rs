@@ -1,0 +1,90 @@
+//! The series of the dual commit. They have samples only in dual mode.
+
+use std::time::Duration;
+
+use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::histogram::Histogram;
+
+use super::Registrar;
+use super::series::{Family, Sampled, SampledAge};
+use crate::config::{Config, WalType};
+
+#[derive(Debug)]
+pub(super) struct IntakeSeries {
+    publishes: Family<Histogram>,
+    failures: Family<Counter>,
+    reconciled: Family<Counter>,
+    refused: Family<Counter>,
+    ready: Sampled,
+    records: Sampled,
+    bytes: Sampled,
+    stuck: Sampled,
+    oldest_carried: SampledAge,
+    offset_lag: SampledAge,
+}
+
+impl IntakeSeries {
+    #[rustfmt::skip]
+    pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
+        let series = Self {
+            publishes: to.histograms("ankusa_intake_publish_duration_seconds", "Duration of each publish of a group to the intake log"),
+            failures: to.counters("ankusa_intake_failures", "Failed publishes to the intake log"),
+            reconciled: to.counters("ankusa_intake_reconciled", "Hooks whose failed half was completed in the background"),
+            refused: to.counters("ankusa_intake_refused", "Hooks rejected before either half of their commit started"),
+            ready: to.add("ankusa_intake_ready", "1 while the intake gate is closed, 0 while it rejects hooks", Sampled::default()),
+            records: to.add("ankusa_intake_pending_records", "Hooks that are not yet in both the store and the intake log", Sampled::default()),
+            bytes: to.add("ankusa_intake_pending_bytes", "Bytes of the pending hooks", Sampled::default()),
+            stuck: to.add("ankusa_intake_reconcile_stuck", "Pending hooks that are past the reconcile deadline or have a permanent error", Sampled::default()),
+            oldest_carried: to.add("ankusa_intake_reconcile_oldest_age_seconds", "Age of the oldest pending hook with a failed half", SampledAge::default()),
+            offset_lag: to.add("ankusa_intake_offset_lag_seconds", "Age of the oldest pending hook that is not durable in the store, which holds the offset back", SampledAge::default()),
+        };
+        // An alert on an increase needs the series before its first failure.
+        if config.wal.kind == WalType::Dual {
+            for class in IntakeClass::ALL {
+                series.failures.of([("class", class.as_str())]);
+            }
+            for half in IntakeHalf::ALL {
+                series.reconciled.of([("half", half.as_str())]);
+            }
+            for reason in IntakeRefusal::ALL {
+                series.refused.of([("reason", reason.as_str())]);
+            }
+        }
+        series
+    }
+
+    pub(super) fn emit(&self, event: IntakeEvent) {
+        match event {
+            IntakeEvent::Published { failure, took } => {
+                let outcome = failure.map_or("ok", IntakeClass::as_str);
+                self.publishes.of([("outcome", outcome)]).observe(took.as_secs_f64());
+                if failure.is_some() {
+                    self.failures.of([("class", outcome)]).inc();
+                }
+            }
+            IntakeEvent::Reconciled { half, records } => {
+                self.reconciled.of([("half", half.as_str())]).inc_by(records);
+            }
+            IntakeEvent::Refused(reason) => {
+                self.refused.of([("reason", reason.as_str())]).inc();
+            }
+            IntakeEvent::Sampled {
+                is_ready,
+                records,
+                bytes,
+                stuck,
+                oldest_carried,
+                offset_lag,
+            } => {
+                let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                self.ready.set(u64::from(is_ready));
+                self.records.set(records as u64);
+                self.bytes.set(bytes as u64);
+                self.stuck.set(stuck as u64);
+                self.oldest_carried.set_ms(ms(oldest_carried));
+                self.offset_lag.set_ms(ms(offset_lag));
+            }
+        }
+    }
+}
