@@ -4,12 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ankusa_actors::intake::IntakeSettings;
+use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkSpec};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::{Config, ConfigError, Role, Secret, WalType};
+use super::{Config, ConfigError, Secret, WalType};
 
 /// The bytes that a record needs in addition to the body: the request's head, and the record's own headers.
-const RECORD_MARGIN_BYTES: usize = 65_536;
+pub(crate) const RECORD_MARGIN_BYTES: usize = 65_536;
+
+const MECHANISMS: [&str; 3] = ["plain", "scram_sha_256", "scram_sha_512"];
 
 /// The keys of the dual commit are described at [`IntakeSettings`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +109,59 @@ impl IntakeConfig {
     pub fn topic(&self) -> String {
         self.topic.clone().unwrap_or_else(|| format!("ankusa.intake.{}", self.fleet))
     }
+
+    /// Returns the topic and its connection in the form of a Kafka sink, so that the same rules apply to both.
+    ///
+    /// # Errors
+    /// The first invalid key.
+    pub fn kafka_spec(&self) -> Result<BrokerSinkSpec, ConfigError> {
+        let IntakeKafka { brokers, ssl, tls, sasl } = &self.kafka;
+        let mut spec = json!({
+            "type": "kafka",
+            "brokers": brokers,
+            "topic": self.topic(),
+            "ssl": ssl,
+            "publish_timeout_ms": self.publish_timeout_ms,
+            "max_record_bytes": self.max_record_bytes,
+        });
+        if *tls != IntakeTls::default() {
+            spec["tls"] = json!(tls);
+        }
+        match (&sasl.mechanism, &sasl.username, &sasl.password) {
+            (None, None, None) => {}
+            (Some(mechanism), ..) if !MECHANISMS.contains(&mechanism.as_str()) => {
+                let (key, constraint) = ("intake.kafka.sasl.mechanism", MECHANISMS.join(", "));
+                return Err(ConfigError::must(
+                    key,
+                    format!("one of {constraint}"),
+                    format!("{mechanism:?}"),
+                ));
+            }
+            (Some(mechanism), Some(username), Some(password)) => {
+                spec["sasl"] = json!({"mechanism": mechanism, "username": username, "password": password.reveal()});
+            }
+            _incomplete => {
+                let text = "requires mechanism, username and password";
+                return Err(ConfigError::at("intake.kafka.sasl", text));
+            }
+        }
+        let spec = match serde_json::from_value(spec) {
+            Ok(SinkSpec::Broker(spec)) => *spec,
+            Ok(SinkSpec::Log(_) | SinkSpec::Http(_)) => {
+                return Err(ConfigError::at("intake.type", "is not a broker"));
+            }
+            Err(error) => return Err(ConfigError::at("intake.kafka", error.to_string())),
+        };
+        spec.check().map_err(|error| {
+            let key = match error.key.as_str() {
+                "topic" if self.topic.is_none() => "intake.fleet".to_owned(),
+                "topic" => "intake.topic".to_owned(),
+                key => format!("intake.kafka.{key}"),
+            };
+            ConfigError::at(key, error.problem)
+        })?;
+        Ok(spec)
+    }
 }
 
 impl Config {
@@ -132,29 +189,6 @@ impl Config {
     pub(crate) fn intake_body_limit(&self) -> Option<usize> {
         let limit = self.intake.max_record_bytes.saturating_sub(RECORD_MARGIN_BYTES);
         (self.wal.kind == WalType::Dual).then_some(limit)
-    }
-}
-
-/// Checks the requirements of dual mode.
-pub(crate) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
-    let Some(body_limit) = config.intake_body_limit() else { return };
-    let intake = &config.intake;
-    #[rustfmt::skip]
-    let requirements = [
-        ("wal.type", cfg!(feature = "kafka"), "dual needs the Kafka client, which this build lacks; build with --features kafka"),
-        ("node.roles", config.has_role(Role::Edge), "must include edge with wal.type dual"),
-        ("intake.node_id", intake.node_id.is_some(), "is required with wal.type dual: a replacement node finds its records by this id"),
-        ("backup.enabled", config.backup.enabled, "must be true with wal.type dual: a recovery replays the log over the latest backup"),
-        ("backup.max_age_ms", config.backup.max_age_ms.is_some(), "is required with wal.type dual: the topic must retain records for twice this time"),
-        ("intake.kafka.brokers", !intake.kafka.brokers.is_empty(), "is required with wal.type dual"),
-    ];
-    let unmet = requirements.into_iter().filter(|(_, is_met, _)| !is_met);
-    errors.extend(unmet.map(|(key, _, text)| ConfigError::at(key, text)));
-    if config.http.max_body_bytes > body_limit {
-        let least = config.http.max_body_bytes + RECORD_MARGIN_BYTES;
-        let constraint = format!(">= http.max_body_bytes + {RECORD_MARGIN_BYTES} ({least})");
-        let got = intake.max_record_bytes.to_string();
-        errors.push(ConfigError::must("intake.max_record_bytes", constraint, got));
     }
 }
 

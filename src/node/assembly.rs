@@ -102,6 +102,7 @@ pub(super) async fn start(
         node.handles().backup.upload_again(TargetName::Primary);
     }
     warn_of_store(config, &store, &node);
+    super::left_dual::report(&node, may_restore);
     probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some((node, live)))
 }

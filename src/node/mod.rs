@@ -4,6 +4,7 @@ mod assembly;
 mod config_diff;
 mod hangups;
 pub(crate) mod keys;
+mod left_dual;
 mod limits;
 mod listeners;
 mod memory;

@@ -2,6 +2,7 @@
 //! builds from them (certificates, sinks and object stores). It depends on those adapters, so that `config` does not.
 
 mod gateway;
+mod intake;
 mod routes;
 mod scopes;
 mod stores;
@@ -82,7 +83,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     config.secrets.check(&mut errors);
     routes::check(config, &mut errors);
     gateway::check(config, &mut errors);
-    config::intake::check(config, &mut errors);
+    intake::check(config, &mut errors);
     stores::check(config, &environment.of_stores(), &mut errors);
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let rules = SourceRules::new(config, &clock);

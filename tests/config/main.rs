@@ -8,6 +8,7 @@ mod command_line;
 mod conventions;
 mod file;
 mod input;
+mod intake;
 mod json_schema;
 mod lifecycle;
 mod provider_warnings;

@@ -10,6 +10,7 @@ mod erase;
 mod etf;
 mod etf_differential;
 mod input;
+mod intake;
 mod keys_golden;
 mod lifecycle;
 mod replay;

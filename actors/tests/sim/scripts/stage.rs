@@ -237,6 +237,11 @@ impl Stage {
                     CommitAnswer::Refused(Refusal::TenantErasing) => {
                         format!("{name}: 503 tenant_erasing")
                     }
+                    CommitAnswer::Refused(
+                        Refusal::IntakeUnavailable { .. } | Refusal::IntakePending,
+                    ) => {
+                        unreachable!("the stories run in disk mode")
+                    }
                     CommitAnswer::Refused(Refusal::DedupeQuota) => {
                         format!("{name}: 503 dedupe_quota")
                     }

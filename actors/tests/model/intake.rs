@@ -1,0 +1,95 @@
+//! The record of the intake log, and the store's intake rows.
+
+use ankusa_actors::model::batch::{Batch, Change};
+use ankusa_actors::model::ids::Seq;
+use ankusa_actors::model::intake::{
+    BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogRecord, Producer,
+};
+use bytes::Bytes;
+use serde_json::{Value, from_value};
+
+fn golden(kind: &str) -> Vec<Value> {
+    let file: Value =
+        serde_json::from_str(include_str!("../../../tests/golden/intake.json")).unwrap();
+    file[kind].as_array().unwrap().clone()
+}
+
+fn record(vector: &Value) -> LogRecord {
+    let headers: Vec<(String, String)> = from_value(vector["headers"].clone()).unwrap();
+    LogRecord {
+        key: vector["key"].as_str().unwrap().to_owned().into(),
+        headers: headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+        value: hex::decode(vector["value"].as_str().unwrap()).unwrap().into(),
+    }
+}
+
+#[test]
+fn records_are_the_golden_bytes() {
+    for vector in golden("records") {
+        let (expected, seq) = (record(&vector), Seq(vector["seq"].as_u64().unwrap()));
+        let [node, incarnation] = ["key", "incarnation"].map(|it| vector[it].as_str().unwrap());
+        let built = Producer::new(node, incarnation).record(seq, expected.value.clone());
+        assert_eq!(built.as_ref(), Ok(&expected));
+        let decoded = expected.decode().unwrap();
+        assert_eq!((decoded.seq, &decoded.value), (seq, &expected.value));
+        assert!(expected.is_of(node) && !expected.is_of("node"));
+    }
+}
+
+#[test]
+fn an_unknown_record_is_distinguished_from_a_malformed_one() {
+    let valid = record(&golden("records")[0]);
+    let with = |name: &str, values: &[&'static str]| {
+        let (mut record, name) = (valid.clone(), Bytes::from(format!("ankusa_intake_{name}")));
+        record.headers.retain(|(key, _)| *key != name);
+        record.headers.extend(values.iter().map(|value| (name.clone(), Bytes::from(*value))));
+        record.decode().map(|record| record.seq)
+    };
+    assert_eq!(with("later", &["x"]), Ok(Seq(1)), "a new header needs no new version");
+    for (name, values) in
+        [("v", &["2"][..]), ("v", &[]), ("kind", &["probe"]), ("kind", &["tombstone"])]
+    {
+        assert_eq!(with(name, values), Err(BadRecord::Unknown), "{name} {values:?}");
+    }
+    for seq in [&[][..], &[""], &["0"], &["+1"], &["-1"], &["1", "2"], &["18446744073709551615"]] {
+        assert_eq!(with("seq", seq), Err(BadRecord::Header("ankusa_intake_seq")), "{seq:?}");
+    }
+    assert_eq!(with("node", &["other"]), Err(BadRecord::Header("ankusa_intake_node")));
+    let other_id = "01890eb6-ac96-7000-8000-000000000000";
+    assert_eq!(with("id", &[other_id]), Err(BadRecord::Header("ankusa_intake_id")));
+    for end in 0..valid.value.len() {
+        let cut = LogRecord { value: valid.value.slice(..end), ..valid.clone() };
+        assert!(matches!(cut.decode(), Err(BadRecord::Value(_))), "{end}");
+    }
+}
+
+#[test]
+fn meta_rows_are_the_golden_bytes() {
+    for vector in golden("meta") {
+        let (node, partition) =
+            (vector["node"].as_str().unwrap(), from_value(vector["partition"].clone()).unwrap());
+        let watermark = Seq(vector["watermark"].as_u64().unwrap());
+        let marks = IntakeMarks { offset: vector["offset"].as_u64(), watermark };
+        let mut batch = Batch::default();
+        IntakeMeta::stamp(node, partition, &mut batch);
+        marks.write(&mut batch);
+        let written = batch.changes().map(|change| match change {
+            Change::Put { key, value, .. } => (key, Some(hex::encode(value))),
+            Change::Delete { key, .. } | Change::Merge { key, .. } => (key, None),
+        });
+        let rows: Vec<(String, Option<String>)> = from_value(vector["rows"].clone()).unwrap();
+        assert!(written.eq(rows.iter().map(|(key, value)| (key.as_bytes(), value.clone()))));
+
+        let values: Vec<_> =
+            rows.iter().map(|(_, it)| it.as_ref().map(|it| hex::decode(it).unwrap())).collect();
+        let values: [Option<&[u8]>; 4] = std::array::from_fn(|at| values[at].as_deref());
+        let expected =
+            IntakeMeta { node: Some(node.to_owned()), partition: Some(partition), marks };
+        assert_eq!(IntakeMeta::decode(values), Ok(expected));
+        for (at, key) in IntakeMeta::KEYS.into_iter().enumerate() {
+            let mut corrupt = values;
+            corrupt[at] = Some(b"\xff\xff\xff");
+            assert_eq!(IntakeMeta::decode(corrupt), Err(BadIntakeRow(key)));
+        }
+    }
+}
