@@ -323,9 +323,7 @@ impl Events for Metrics {
             Event::StoreUnavailable { for_ } => _ = store.unavailable.set(for_.as_secs_f64()),
             Event::Purged { state, rows } => dispatch.purged(state, rows),
             Event::Replayed { rows } => _ = dispatch.replayed.inc_by(rows),
-            Event::CountersRepaired { counters } => {
-                store.counters_repaired.inc_by(counters);
-            }
+            Event::CountersRepaired { counters } => _ = store.counters_repaired.inc_by(counters),
             Event::DedupePruned { keys } => _ = store.dedupe_pruned.inc_by(keys),
             Event::ScrubRead { bytes } => _ = store.scrub_bytes.inc_by(bytes),
             Event::Store(event) => store.emit(event),
@@ -356,9 +354,7 @@ impl Events for Metrics {
             Event::ClaimRead(event) => self.claim_reads.emit(event),
             Event::Intake(event) => self.intake.emit(event),
             Event::Lifecycle(event) => self.lifecycle.emit(event),
-            Event::ChildRestarted { child } => {
-                self.restarts.of([("child", child)]).inc();
-            }
+            Event::ChildRestarted { child } => _ = self.restarts.of([("child", child)]).inc(),
             Event::SubtreeDown { domain } => _ = self.subtrees_down.of([("domain", domain)]).inc(),
         }
     }
