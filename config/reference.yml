@@ -485,7 +485,8 @@ sources:
     # The destinations, at least one. A delivery is bound to a position in this list, so append sinks and do not reorder
     # them.
     sinks:
-      # http: a request to a worker. log: a log line, for testing.
+      # http: a request to a worker. log: a log line, for testing. kafka, nats, rabbitmq, redis, sqs, google_pubsub: a
+      # message to a broker, with the keys that the source `brokers` shows.
       - type: http
         # 1 to 64 of A-Z a-z 0-9 _ -, unique in the source. Deliveries bind to it, so named sinks can be reordered and
         # removed safely. Default: none; deliveries bind to the position in this list.
@@ -555,6 +556,98 @@ sources:
       hash: [x-customer-email]
       drop_query: [key]
     sinks: [{type: log}]
+  # Broker sinks (docs/sinks.md). Each also accepts name, enabled, ordered, tls, concurrency, rate_limit and retry.
+  brokers:
+    sinks:
+      - type: kafka
+        # kafka: the bootstrap brokers, each host:port. Required.
+        brokers: ["kafka.example:9092"]
+        # kafka, google_pubsub: the topic, which must exist. Required.
+        topic: hooks
+        # kafka: a fixed record key. null is <tenant>/<source>, or the lane's key if the sink is ordered.
+        key: null
+        # kafka: murmur2 places keys as the Java client does, and phash2 as the Elixir implementation does.
+        partitioner: murmur2
+        # kafka: the limit of a record's key and value together, 1 to 1073741824.
+        max_record_bytes: 1000000
+        # kafka: the same as tls: true.
+        ssl: false
+        # kafka: SASL authentication. Default: none.
+        sasl:
+          # plain, scram_sha_256, scram_sha_512. Required.
+          mechanism: scram_sha_512
+          # Required.
+          username: ankusa
+          # Required.
+          password: "${KAFKA_PASSWORD}"
+        # Every broker: a larger body goes to the object store, and the message carries its claim. 0 to 1073741824.
+        inline_max_bytes: 65536
+        # Every broker: the connection is closed after this time without a message, in milliseconds. 0 keeps it open.
+        idle_timeout_ms: 600000
+        # kafka, nats, rabbitmq, redis: the timeout of one attempt, in milliseconds, 1 to 600000. The others use timeout_ms.
+        publish_timeout_ms: 5000
+      - type: nats
+        # nats: every server, each host:port, nats://host:port or tls://host:port. Required.
+        servers: ["nats.example:4222"]
+        # nats: a subject that a JetStream stream captures. Required.
+        subject: hooks.github
+        # Every broker but kafka: the limit of a message, 1 to 1073741824. Default: 1048576 for nats and sqs, 134217728 for
+        # rabbitmq, 536870912 for redis, 10000000 for google_pubsub.
+        max_message_bytes: 1048576
+        # nats: username with password, or token, or nkey_seed with an optional jwt. Default: none.
+        # google_pubsub: metadata, service_account, token or none. Default: that of the credential given, else metadata.
+        auth: {username: null, password: null, token: "${NATS_TOKEN}", nkey_seed: null, jwt: null}
+      - type: rabbitmq
+        url: "amqps://ankusa:${RABBITMQ_PASSWORD}@rabbitmq.example/production"
+        # rabbitmq: the exchange. It is declared as durable if it is missing. Required.
+        exchange: hooks
+        # rabbitmq: topic, direct, fanout, headers.
+        exchange_type: topic
+        # rabbitmq: a fixed routing key. null is ankusa.<source>.
+        routing_key: null
+        # rabbitmq: unconfirmed messages on one connection, 1 to 65535.
+        max_inflight: 256
+      - type: redis
+        url: rediss://redis.example
+        # redis: the channel. Redis keeps no message, so an attempt without a subscriber fails. Required.
+        channel: hooks
+      - type: sqs
+        # sqs: the queue, which must exist. A URL that ends in .fifo is a FIFO queue. Required.
+        queue_url: https://sqs.us-east-1.amazonaws.com/123456789012/hooks.fifo
+        # sqs: null is the region in queue_url.
+        region: null
+        # sqs, google_pubsub: the URL of the API. null is the origin of queue_url, or https://pubsub.googleapis.com.
+        endpoint: null
+        # sqs: a fixed message group. On a FIFO queue, null is <tenant>/<source>, or the lane's key if the sink is ordered.
+        message_group_id: null
+        # sqs: static credentials. null uses the node's own, as the S3 store does.
+        access_key_id: null
+        secret_access_key: null
+        session_token: null
+        # sqs, google_pubsub: whether several messages may share one request.
+        batch: true
+        # The longest wait for a batch to fill while another request is in flight, in milliseconds, 0 to 60000.
+        batch_linger_ms: 20
+        # Messages per request. The default is the maximum: 10 for sqs, 1000 for google_pubsub.
+        batch_max_entries: 10
+        # Bytes per request. sqs: up to 1048576. google_pubsub: up to 7500000, which is its default.
+        batch_max_bytes: 262144
+        # Messages that may wait for a request, 1 to 1000000. Further attempts are throttled.
+        batch_queue_max: 4096
+        # The total size of those messages, > 0.
+        batch_queue_max_bytes: 134217728
+        # Messages of one tenant that may wait, 1 to 1000000.
+        batch_queue_tenant_max: 1024
+        # Concurrent requests, 1 to 100000. null is dispatch.sink_concurrency, or 32 if that is not set.
+        batch_max_inflight: null
+      - type: google_pubsub
+        # google_pubsub: the project of the topic. Required. A sink with `ordering_key: TEXT` sends that fixed key.
+        project: example
+        topic: hooks
+        # google_pubsub: the bearer token of auth: token.
+        token: null
+        # google_pubsub: the JSON key of auth: service_account.
+        service_account_key: null
   # A provider that signs with a private key and publishes the public key.
   discord:
     verify:

@@ -28,6 +28,9 @@ fuzz_target!(|bytes: &[u8]| {
 });
 
 fn check(sink: &SinkSpec) {
+    if let SinkSpec::Broker(spec) = sink {
+        let _ = (spec.check(), spec.tls_files(), spec.broker.location());
+    }
     if let Some(ordered) = sink.ordered() {
         let _ = ordered.check();
     }

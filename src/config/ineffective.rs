@@ -163,6 +163,10 @@ impl SourceContext {
             if let Some(OrderBy::Json(path)) = sink.ordered() {
                 path_warning(&format!("sinks[{at}].ordered.by.json"), path, &mut findings);
             }
+            if let SinkSpec::Broker(sink) = sink {
+                let warnings = super::broker_warnings::warnings(sink, self.attempt_timeout_ms);
+                findings.warnings.extend(warnings.map(|text| format!("sinks[{at}].{text}")));
+            }
             let SinkSpec::Http(sink) = sink else { continue };
             if sink.url.contains('#') {
                 findings.warn(

@@ -92,11 +92,27 @@ fn section(pattern: &str, descriptions: &BTreeMap<String, String>) -> Value {
     } else {
         schema["required"] = json!(required);
     }
+    if pattern.ends_with(".sinks[]") {
+        add_other_forms(&mut schema["properties"]);
+    }
     if pattern.is_empty() || pattern == SOURCE {
         schema["patternProperties"] =
             json!({"^x-": {"description": "Ignored. A place for YAML anchors."}});
     }
     schema
+}
+
+/// Adds the forms of a sink's keys that the table cannot express.
+fn add_other_forms(sink: &mut Value) {
+    for (name, other) in [("tls", leaf("", Kind::Flag)), ("auth", word(schema::sinks::PUBSUB_AUTH))]
+    {
+        let mapping = sink[name].take();
+        sink[name] = json!({"anyOf": [mapping, other]});
+    }
+    sink["ordering_key"] = json!({
+        "type": ["object", "string", "null"],
+        "description": "With ordered: true, {header: NAME} or {json: PATH}. For google_pubsub, text is a fixed key.",
+    });
 }
 
 fn object(properties: Map<String, Value>) -> Value {

@@ -38,7 +38,8 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     findings.warnings =
         SourceContext::of(config).warnings(LifecycleConfig::KEY, &lifecycle.as_source());
     for (at, sink) in lifecycle.sinks.iter().enumerate() {
-        let has_concurrency = matches!(sink, SinkSpec::Http(sink) if sink.concurrency.is_some());
+        let has_concurrency = matches!(sink, SinkSpec::Http(sink) if sink.concurrency.is_some())
+            || matches!(sink, SinkSpec::Broker(sink) if sink.concurrency.is_some());
         for (name, is_set) in
             [("ordered", sink.ordered().is_some()), ("concurrency", has_concurrency)]
         {

@@ -8,6 +8,7 @@
 pub(crate) mod archive;
 pub(crate) mod backup;
 mod body;
+mod broker_warnings;
 mod claim_check;
 mod egress;
 mod environment;

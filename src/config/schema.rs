@@ -7,7 +7,7 @@ mod claim_check;
 mod intake;
 mod lookup;
 mod properties;
-mod sinks;
+pub(super) mod sinks;
 mod stores;
 
 use std::sync::LazyLock;
@@ -332,8 +332,6 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 /// Values of Ankusa keys that this release does not implement.
 const LATER_WORDS: &[(&str, &[&str])] = &[
     ("claim_check.auth.mode", &["jwt"]),
-    ("sources.*.sinks[].type", sinks::LATER_TYPES),
-    ("lifecycle.sinks[].type", sinks::LATER_TYPES),
     ("source_store.type", &["redis"]),
     ("wal.type", &["none"]),
 ];

@@ -3,6 +3,7 @@
 
 pub(super) mod number;
 mod ordering_key;
+mod sink;
 pub(super) mod text;
 
 use ankusa_actors::model::dedupe::{self, DedupePreset, MAX_TTL_SECONDS};
@@ -62,6 +63,7 @@ impl Shaper<'_> {
             Place::Section | Place::Map | Place::List if is_null(&value) => {
                 self.empty(key, pattern)
             }
+            Place::Section if pattern.ends_with(".sinks[]") => self.sink(value, key, pattern),
             Place::Section | Place::Map => self.fields(value, key, pattern),
             Place::List => self.list(value, key, &format!("{pattern}[]")),
             Place::Unknown => {
@@ -90,12 +92,9 @@ impl Shaper<'_> {
     }
 
     fn fields(&mut self, value: Value, key: &str, pattern: &str) -> Option<Value> {
-        let Value::Dict(tag, mut dict) = value else {
+        let Value::Dict(tag, dict) = value else {
             return self.must_be_container(key, pattern, "a mapping", &value);
         };
-        if pattern == "sources.*.sinks[]" {
-            self.fold_ordering_key(&mut dict, key);
-        }
         let is_map = schema::place(pattern) == Place::Map;
         let mut shaped = Dict::new();
         for (name, value) in dict {

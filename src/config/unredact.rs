@@ -5,9 +5,12 @@ use serde_json::{Map, Value};
 
 use super::redact::redacted_source;
 
+/// The keys that determine the server that receives a sink's secrets.
+const SERVER_KEYS: [&str; 5] = ["url", "brokers", "servers", "queue_url", "endpoint"];
+
 /// Replaces each value of `body` that is still the redacted form of a value of `stored`. Returns whether there was one.
 ///
-/// A secret never moves: a section must keep its `type`, and a sink its URL. Otherwise a client that may not read secrets
+/// A secret never moves: a section must keep its `type`, and a sink its servers. Otherwise a client that may not read secrets
 /// could have them sent to its own server. A redaction that is left is rejected by validation.
 pub(crate) fn keep_secrets(body: &mut Map<String, Value>, stored: &SourceSpec) -> bool {
     let (shown, actual) =
@@ -37,9 +40,12 @@ fn stored_sink(
     actual: &Value,
 ) -> Option<usize> {
     let stored = shown.as_array()?.len();
-    let has_url =
-        |index: &usize| [shown, actual].iter().any(|sinks| sinks[*index]["url"] == sink["url"]);
-    let mut found: Vec<usize> = (0..stored).filter(has_url).collect();
+    let has_server = |index: &usize| {
+        let is_same =
+            |key: &str| [shown, actual].iter().any(|sinks| sinks[*index][key] == sink[key]);
+        SERVER_KEYS.into_iter().all(is_same)
+    };
+    let mut found: Vec<usize> = (0..stored).filter(has_server).collect();
     // Different URLs can have the same redacted form.
     if found.len() > 1 {
         found.retain(|index| shown[*index]["name"] == sink["name"]);

@@ -7,3 +7,5 @@ mod common;
 
 mod claims;
 mod queues;
+mod contract;
+mod redis_sink;

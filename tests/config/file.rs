@@ -320,8 +320,8 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
             "routes.cache: does not apply: every route is in memory, and changes take effect immediately",
         ),
         (
-            "sources: {a: {sinks: [{type: kafka}]}}".to_owned(),
-            "sources.a.sinks[0].type: kafka is not in this release, only: http, log",
+            "sources: {a: {sinks: [{type: kafka, topic: t}]}}".to_owned(),
+            "sources.a.sinks[0].brokers: is required",
         ),
     ] {
         assert_eq!(refused(&text), line, "{text}");

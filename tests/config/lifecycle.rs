@@ -23,7 +23,7 @@ fn http(keys: &str) -> String {
 fn an_invalid_sink_is_an_error_at_its_key() {
     for (sinks, start) in [
         (String::new(), "lifecycle.sinks: must hold at least one sink"),
-        ("{type: kafka}".to_owned(), "lifecycle.sinks[0].type: kafka is not in this release"),
+        ("{type: kafka}".to_owned(), "lifecycle.sinks[0].brokers: is required"),
         ("{type: log, name: a}, {type: log, name: a}".to_owned(), "lifecycle.sinks[1].name: "),
         (http("name: a"), "lifecycle.sinks[0].secret: is missing"),
         (http("allow_unsigned: true, timeout_ms: 0"), "lifecycle.sinks[0].timeout_ms must be > 0"),

@@ -4,6 +4,7 @@
 mod backup;
 mod claim_check;
 mod claim_expiry;
+mod brokers;
 mod command_line;
 mod conventions;
 mod file;

@@ -5,6 +5,7 @@
 use serde_json::{Map, Value};
 use url::Url;
 
+use super::sink_spec::broker;
 use super::verify::VerifyType;
 
 /// The replacement for a redacted value.
@@ -63,6 +64,25 @@ const SHOWN: &[&str] = &[
     "version",
 ];
 
+/// More keys of a broker sink, its `sasl` and its `auth` that are not redacted.
+const SHOWN_OF_BROKERS: &[&str] = &[
+    "batch",
+    "channel",
+    "exchange",
+    "exchange_type",
+    "key",
+    "mechanism",
+    "message_group_id",
+    "partitioner",
+    "project",
+    "region",
+    "routing_key",
+    "ssl",
+    "subject",
+    "topic",
+    "username",
+];
+
 /// Segments of a sink URL's path that are not redacted, in addition to provider names and those of at most two bytes.
 const SHOWN_SEGMENTS: &[&str] = &[
     "ankusa", "api", "callback", "event", "events", "hook", "hooks", "inbound", "ingest",
@@ -95,7 +115,9 @@ fn visit_source(source: &mut Value, visit: Visit<'_>) {
             }
             ("sinks", Value::Array(sinks)) => {
                 for sink in sinks {
-                    if let Value::Object(options) = sink {
+                    if sink["type"].as_str().is_some_and(|kind| broker::TYPES.contains(&kind)) {
+                        visit_broker(sink, visit);
+                    } else if let Value::Object(options) = sink {
                         visit_options(options, |url| with_redacted_path(&redacted_url(url)), visit);
                     } else {
                         visit(sink, REDACTED);
@@ -121,6 +143,30 @@ fn visit_options(
             ("headers", Value::Object(headers)) => {
                 headers.values_mut().for_each(|value| visit(value, REDACTED));
             }
+            (key, value) => visit_unless_shown(key, value, visit),
+        }
+    }
+}
+
+/// Visits a broker sink, or one of its mappings.
+fn visit_broker(options: &mut Value, visit: Visit<'_>) {
+    for (key, value) in options.as_object_mut().into_iter().flatten() {
+        match (key.as_str(), &mut *value) {
+            ("url", Value::String(url)) => {
+                // After a `/` in a password, the rest of the password is parsed as the path.
+                let is_misread = Url::parse(url).is_ok_and(|url| url.path().contains('@'));
+                let shown = if is_misread { REDACTED.to_owned() } else { redacted_url(url) };
+                visit(value, &shown);
+            }
+            ("sasl" | "auth", Value::Object(_)) => visit_broker(value, visit),
+            // These must not contain credentials, but an invalid configuration is shown too.
+            ("brokers" | "servers" | "queue_url" | "endpoint", address) => {
+                if address.to_string().contains(['@', '?']) {
+                    visit(value, REDACTED);
+                }
+            }
+            ("auth", Value::String(_)) | (_, Value::Number(_)) => {}
+            (key, _) if SHOWN_OF_BROKERS.contains(&key) => {}
             (key, value) => visit_unless_shown(key, value, visit),
         }
     }

@@ -62,6 +62,11 @@ impl<'de> Deserialize<'de> for SinkSpec {
         let kind = sink.get("type").and_then(Value::as_str);
         let spec = if kind.is_some_and(|kind| broker::TYPES.contains(&kind)) {
             Box::deserialize(sink).map(Self::Broker)
+        } else if let Some(kind) = kind.filter(|kind| !matches!(*kind, "log" | "http")) {
+            let brokers = broker::TYPES.join(", ");
+            return Err(D::Error::custom(format!(
+                "unknown variant `{kind}`, expected `log` or `http` or one of {brokers}"
+            )));
         } else {
             Tagged::deserialize(sink).map(|tagged| match tagged {
                 Tagged::Log(spec) => Self::Log(spec),

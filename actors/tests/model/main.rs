@@ -13,6 +13,7 @@ mod input;
 mod intake;
 mod keys_golden;
 mod lifecycle;
+mod message;
 mod replay;
 mod secrets;
 mod stored_values;

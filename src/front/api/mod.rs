@@ -2,6 +2,7 @@
 
 pub mod admin;
 mod archive;
+mod asyncapi;
 mod audit;
 pub mod auth;
 mod backup;

@@ -10,6 +10,8 @@ mod publisher;
 mod queue;
 mod request;
 mod sink;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

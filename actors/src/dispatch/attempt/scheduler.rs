@@ -3,6 +3,8 @@
 //! Runnable sinks form a ring, so finding the next row skips sinks that are empty, at their limit or paused by their
 //! breaker or pacer. No sink or tenant may take the last slots, so a fast sink finds one despite another's backlog. A slow
 //! attempt is *stalled*: it releases its slot and keeps running, so a hanging sink costs memory but delays no others.
+//!
+//! A *pipelined* sink (a broker) confirms many attempts with one round trip. They take no slots, and it has its own ring.
 
 mod sink_state;
 
@@ -94,6 +96,8 @@ pub(crate) struct Scheduler<K, T> {
     sinks: BTreeMap<K, SinkState<T>>,
     /// Sinks that need only a slot.
     ring: VecDeque<K>,
+    /// Pipelined sinks that can start an attempt.
+    pipelined_ring: VecDeque<K>,
     /// Sinks that their pacers hold until a known time. An entry may be stale.
     timers: BTreeSet<(Instant, K)>,
     waiting: usize,
@@ -101,6 +105,9 @@ pub(crate) struct Scheduler<K, T> {
     /// Occupied slots, by tenant.
     by_tenant: BTreeMap<TenantOrd, usize>,
     stalled: usize,
+    /// The attempts of pipelined sinks, which `running` and `stalled` do not include.
+    pipelined_running: usize,
+    pipelined_stalled: usize,
 }
 
 impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
@@ -110,11 +117,14 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             policy,
             sinks: BTreeMap::new(),
             ring: VecDeque::new(),
+            pipelined_ring: VecDeque::new(),
             timers: BTreeSet::new(),
             waiting: 0,
             running: 0,
             by_tenant: BTreeMap::new(),
             stalled: 0,
+            pipelined_running: 0,
+            pipelined_stalled: 0,
         }
     }
 
@@ -187,6 +197,9 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             let (_, key) = self.timers.pop_first()?;
             self.enter_ring(&key, now);
         }
+        if let Some(started) = self.start_pipelined(now) {
+            return Some(started);
+        }
         if self.running >= self.limits.total {
             return None;
         }
@@ -196,6 +209,23 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             let started = self.start_of(&key, now);
             self.enter_ring(&key, now);
             if started.is_some() {
+                return started;
+            }
+        }
+        None
+    }
+
+    fn start_pipelined(&mut self, now: Instant) -> Option<Started<T>> {
+        for _ in 0..self.pipelined_ring.len() {
+            let key = self.pipelined_ring.pop_front()?;
+            let Some(sink) = self.sinks.get_mut(&key) else { continue };
+            sink.in_ring = false;
+            let is_runnable = sink.has_work(self.limits, now) && sink.hold(now).is_none();
+            let started = if is_runnable { sink.start(|_| true, now) } else { None };
+            self.enter_ring(&key, now);
+            if started.is_some() {
+                self.waiting -= 1;
+                self.pipelined_running += 1;
                 return started;
             }
         }
@@ -222,16 +252,21 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
     pub(crate) fn stall(&mut self, key: &K, permit: &mut Permit, now: Instant) -> bool {
         let Some(sink) = self.sinks.get_mut(key) else { return false };
         permit.slow = true;
-        let may_stall =
-            sink.stalled < self.limits.may_stall(self.stalled.saturating_sub(sink.stalled));
+        let may_stall = sink.is_pipelined
+            || sink.stalled < self.limits.may_stall(self.stalled.saturating_sub(sink.stalled));
         if permit.stalled || !may_stall {
             return permit.stalled;
         }
         sink.running = sink.running.saturating_sub(1);
         sink.stalled += 1;
-        self.stalled += 1;
         permit.stalled = true;
-        self.leave_slot(permit.tenant);
+        if sink.is_pipelined {
+            self.pipelined_running = self.pipelined_running.saturating_sub(1);
+            self.pipelined_stalled += 1;
+        } else {
+            self.stalled += 1;
+            self.leave_slot(permit.tenant);
+        }
         self.enter_ring(key, now);
         true
     }
@@ -249,10 +284,11 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         };
         let effects = sink.end(permit, observed, self.limits, &self.policy, now);
         self.waiting -= effects.parked.len();
-        if permit.stalled {
-            self.stalled = self.stalled.saturating_sub(1);
-        } else {
-            self.leave_slot(permit.tenant);
+        match (sink.is_pipelined, permit.stalled) {
+            (true, true) => self.pipelined_stalled = self.pipelined_stalled.saturating_sub(1),
+            (true, false) => self.pipelined_running = self.pipelined_running.saturating_sub(1),
+            (false, true) => self.stalled = self.stalled.saturating_sub(1),
+            (false, false) => self.leave_slot(permit.tenant),
         }
         self.enter_ring(key, now);
         effects
@@ -278,7 +314,8 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             self.timers.extend(hold.until.map(|until| (until, key.clone())));
         } else {
             sink.in_ring = true;
-            self.ring.push_back(key.clone());
+            let ring = if sink.is_pipelined { &mut self.pipelined_ring } else { &mut self.ring };
+            ring.push_back(key.clone());
         }
     }
 
@@ -300,6 +337,7 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
             sink.running + sink.stalled > 0
         });
         self.ring.retain(|key| stays(key));
+        self.pipelined_ring.retain(|key| stays(key));
         self.timers.retain(|(_, key)| stays(key));
         for (key, sink) in &mut self.sinks {
             sink.in_ring &= stays(key);
@@ -312,14 +350,14 @@ impl<K: Clone + Ord, T: Item> Scheduler<K, T> {
         self.waiting
     }
 
-    /// Attempts in slots, which are expected to end soon.
+    /// Attempts that are expected to end soon.
     pub(crate) fn running(&self) -> usize {
-        self.running
+        self.running + self.pipelined_running
     }
 
-    /// Attempts that have released their slots.
+    /// Slow attempts that hold no slot.
     pub(crate) fn stalled(&self) -> usize {
-        self.stalled
+        self.stalled + self.pipelined_stalled
     }
 
     /// Sinks whose breaker is open.

@@ -11,6 +11,12 @@ use crate::dispatch::attempt::sink_queue::{Item, SinkQueue};
 use crate::dispatch::shares::{is_recent, window};
 use crate::model::ids::TenantOrd;
 
+/// The default limit of a pipelined sink's concurrent attempts.
+const PIPELINED_MAX: usize = 1_024;
+
+/// The limit instead while no attempt has ended quickly, so that a broker that hangs costs few attempts and little memory.
+const PIPELINED_START: usize = 32;
+
 #[derive(Debug)]
 pub(super) struct SinkState<T> {
     pub(super) queue: SinkQueue<T>,
@@ -26,6 +32,9 @@ pub(super) struct SinkState<T> {
     pub(super) limited_by: Option<&'static str>,
     /// The sink is in the ring.
     pub(super) in_ring: bool,
+    pub(super) is_pipelined: bool,
+    /// The sink has its own `concurrency`, which the pacer applies.
+    has_concurrency: bool,
 }
 
 impl<T: Item> SinkState<T> {
@@ -40,14 +49,26 @@ impl<T: Item> SinkState<T> {
             pacer: Pacer::new(item.policy(), now),
             limited_by: None,
             in_ring: false,
+            is_pipelined: item.policy().is_pipelined,
+            has_concurrency: item.policy().concurrency.is_some(),
         }
     }
 
-    /// Whether `dispatch.sink_concurrency` and the circuit breaker allow one of the queued items to start.
+    /// The limit of concurrent attempts, apart from the sink's own `concurrency`.
+    fn max_concurrent(&self, limits: Limits, now: Instant) -> usize {
+        match (self.is_pipelined, self.has_concurrency) {
+            (false, _) => limits.per_key,
+            (true, true) => usize::MAX,
+            (true, false) if is_recent(self.ended_at, now) => PIPELINED_MAX,
+            (true, false) => PIPELINED_START,
+        }
+    }
+
+    /// Whether the concurrency limit and the circuit breaker allow one of the queued items to start.
     pub(super) fn has_work(&self, limits: Limits, now: Instant) -> bool {
         let may_run = |item: &T| self.breaker.gate(Some(item.candidate()), now) == Gate::Run;
         self.queue.len() > 0
-            && self.running + self.stalled < limits.per_key
+            && self.running + self.stalled < self.max_concurrent(limits, now)
             && (!self.breaker.is_open() || self.queue.items().any(may_run))
     }
 
@@ -112,6 +133,7 @@ impl<T: Item> SinkState<T> {
         }
         let mut pause = None;
         match observed.answer {
+            Answer::Ok if self.is_pipelined => self.pacer.succeeded(PIPELINED_MAX, now),
             Answer::Ok => self.pacer.succeeded(limits.total, now),
             // A throttled retry delays only itself. Otherwise one hook could pause the sink at each of its retries.
             Answer::Throttled(requested)

@@ -1,0 +1,84 @@
+//! A sink, whose `type` determines its keys and the forms of `tls`, `auth` and `ordering_key`.
+
+use ankusa_actors::model::sink_spec::broker;
+use figment::value::{Dict, Value};
+
+use super::text::{flag_of, word_of};
+use super::{Shaper, is_null, may_be_part_of_secret};
+use crate::config::key::child;
+use crate::config::schema::join;
+use crate::config::schema::sinks::{PUBSUB_AUTH, TYPES, keys_of};
+
+/// The mappings of a sink that have required keys.
+const REQUIRED_BELOW: [(&str, &[&str]); 2] =
+    [("rate_limit", &["rate"]), ("sasl", &["mechanism", "username", "password"])];
+
+impl Shaper<'_> {
+    pub(super) fn sink(&mut self, value: Value, key: &str, pattern: &str) -> Option<Value> {
+        let Value::Dict(tag, mut dict) = value else { return self.fields(value, key, pattern) };
+        let errors_before = self.findings.errors.len();
+        let kind = dict.get("type").and_then(|kind| word_of(kind, TYPES));
+        let special = self.take_special(kind, &mut dict, key);
+        self.fold_ordering_key(&mut dict, key);
+        let (required, known) = kind.map_or_else(|| (vec!["type"], Vec::new()), keys_of);
+        dict.retain(|name, value| {
+            // `fields` has better errors for these.
+            let is_malformed = name.contains(['.', '['])
+                || may_be_part_of_secret(name, value, pattern, &join(pattern, name));
+            let is_kept = kind.is_none() || is_malformed || known.contains(&name.as_str());
+            if !is_kept {
+                self.unknown(&child(key, name), &known);
+            }
+            is_kept
+        });
+        let mut shaped = self.fields(Value::Dict(tag, dict), key, pattern)?.into_dict()?;
+        shaped.extend(special);
+        // An invalid key was removed, and must not also be reported as missing.
+        if self.findings.errors.len() == errors_before {
+            self.require(&shaped, key, &required);
+            for (name, required) in REQUIRED_BELOW {
+                if let Some(below) = shaped.get(name).and_then(Value::as_dict) {
+                    self.require(below, &child(key, name), required);
+                }
+            }
+        }
+        Some(Value::Dict(tag, shaped))
+    }
+
+    /// Removes and converts the values whose form differs from that in the schema.
+    fn take_special(&mut self, kind: Option<&str>, sink: &mut Dict, key: &str) -> Dict {
+        let mut special = Dict::new();
+        if kind.is_some_and(|kind| broker::TYPES.contains(&kind)) {
+            if let Some(is_on) = sink.get("tls").and_then(flag_of) {
+                sink.remove("tls");
+                special.insert("tls".to_owned(), is_on.into());
+            } else if sink.get("tls").is_some_and(is_null) {
+                self.findings.warn(
+                    &child(key, "tls"),
+                    "is empty, so it does not turn TLS on; write `tls: true`",
+                );
+            }
+        }
+        if kind != Some("google_pubsub") {
+            return special;
+        }
+        if let Some(auth) = sink.remove("auth").filter(|auth| !is_null(auth)) {
+            // The value may be a token that was meant for `token`.
+            let constraint = format!("one of {}", PUBSUB_AUTH.join(", "));
+            let word = word_of(&auth, PUBSUB_AUTH)
+                .map(Value::from)
+                .or_else(|| self.must_hidden(&child(key, "auth"), &constraint, &auth));
+            special.extend(word.map(|word| ("auth".to_owned(), word)));
+        }
+        if sink.get("ordering_key").is_some_and(|fixed| fixed.as_str().is_some()) {
+            special.extend(sink.remove_entry("ordering_key"));
+        }
+        special
+    }
+
+    fn require(&mut self, dict: &Dict, key: &str, names: &[&str]) {
+        for name in names.iter().filter(|name| !dict.contains_key(**name)) {
+            self.error(&child(key, name), "is required");
+        }
+    }
+}
