@@ -6,6 +6,6 @@
 mod common;
 
 mod claims;
-mod queues;
 mod contract;
+mod queues;
 mod redis_sink;

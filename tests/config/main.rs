@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod backup;
+mod brokers;
 mod claim_check;
 mod claim_expiry;
-mod brokers;
 mod command_line;
 mod conventions;
 mod file;
