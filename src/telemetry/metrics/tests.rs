@@ -6,6 +6,7 @@ use ankusa_actors::admin::{Backlog, SinkReport, SinkStatus};
 use ankusa_actors::audit::AuditStatus;
 use ankusa_actors::dispatch::SinkHealth;
 use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::ports::BrokerEvent;
 use ankusa_actors::ports::ClaimReadEvent;
 use ankusa_actors::ports::{
     ArchiveEvent, AuditEvent, BackupEvent, BlobEvent, BlobScope, BlobVerb, DeliveryResult,
@@ -89,6 +90,12 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
         Event::Dispatch(DispatchEvent::Limited { sink: "http", reason: "rate_limit" }),
+        broker(BrokerEvent::Clients { change: 1, is_batcher: true }),
+        broker(BrokerEvent::Queued { entries: 2, bytes: 3 }),
+        broker(BrokerEvent::Request { entries: 4 }),
+        broker(BrokerEvent::ConfigError),
+        broker(BrokerEvent::Bisected),
+        broker(BrokerEvent::Refused),
         Event::BreakerMoved { sink: "http", state: "open" },
         Event::DeadLettered { source_id, sink: "http" },
         Event::Purged { state: "dead", rows: 6 },
@@ -120,6 +127,10 @@ fn emit_one_of_each(metrics: &Metrics) {
         remote,
         stored_as,
     });
+}
+
+fn broker(event: BrokerEvent) -> Event<'static> {
+    Event::Dispatch(DispatchEvent::Broker { sink: "sqs", event })
 }
 
 #[test]
