@@ -23,10 +23,10 @@ def write_pack():
     path = pathlib.Path(os.environ["ANKUSA_CLAIMS_ROOT"], "claims/tenant=acme/dt=2023-06-30", f"{PACK}0")
     path.parent.mkdir(parents=True)
     with zipfile.ZipFile(path, "w") as pack:
-        pack.writestr("index.bin", b"".join(struct.pack(">II", row["offset"], row["length"]) for row in rows))
+        pack.writestr(zipfile.ZipInfo("index.bin"), b"".join(struct.pack(">II", row["offset"], row["length"]) for row in rows))
         for row, body in zip(rows, BODIES):
-            pack.writestr(row["claim_id"], body)
-        pack.writestr("manifest.json", json.dumps({"v": 1, "claims": rows}))
+            pack.writestr(zipfile.ZipInfo(row["claim_id"]), body)
+        pack.writestr(zipfile.ZipInfo("manifest.json"), json.dumps({"v": 1, "claims": rows}))
 
 
 write_pack()
