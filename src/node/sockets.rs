@@ -50,6 +50,9 @@ impl Sockets {
         let routes = has_guard.then(bound).transpose()?;
         let bound = || tcp("claim_check.port", config.claim_check.ip, config.claim_check.port);
         let claims = config.has_role(Role::ClaimCheck).then(bound).transpose()?;
+        if let Some(Ok(address)) = claims.as_ref().map(|socket| socket.local_addr()) {
+            tracing::info!(%address, "claim gateway listening");
+        }
         let control_path = config.control_socket();
         let control = control::bind(&control_path).map_err(|error| BindError {
             key: "control.socket",

@@ -135,7 +135,9 @@ fn open_one(
 
 fn distinct(config: &Config, opened: &[(&NamedStore<'_>, Arc<dyn Blob>)]) -> Vec<Distinct> {
     let mut distinct: Vec<(&ObjectStore, Distinct)> = Vec::new();
-    for (of, store) in opened {
+    // A node that only serves claims uses no other store.
+    let used = opened.iter().filter(|(of, _)| config.has_store() || of.scope == BlobScope::Claims);
+    for (of, store) in used {
         if let Some((_, known)) = distinct.iter_mut().find(|(spec, _)| spec.block == of.store.block)
         {
             known.names = format!("{}, {}", known.names, of.name);

@@ -9,7 +9,7 @@ use ankusa_sdk::{ClaimCheckClient, ClaimCheckError, ClientBuilder};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::common::node::merge;
+use crate::common::node::{merge, run};
 use crate::common::tls::Authority;
 use crate::common::{Answer, Client, TestNode, request, until};
 
@@ -149,9 +149,16 @@ async fn a_gateway_alone_serves_claims_and_ranges_without_a_store() {
     let series = r#"ankusa_claim_gateway_requests_total{instance="default",status="206"} 6"#;
     assert!(metrics.contains(series), "{metrics}");
 
+    let mut check = node.command();
+    check.args(["blob-check", "--config"]).arg(node.config_file());
+    let checked = run(check).await;
+    assert!(checked.code == Some(0) && checked.out.starts_with("claims: local"), "{checked:?}");
+
     node.signal(Signal::TERM);
     assert_eq!(node.exit().await.code(), Some(0));
-    assert!(!node.path("data/default/store").exists());
+    assert!(
+        ["store", "segments"].iter().all(|name| !node.path("data/default").join(name).exists())
+    );
 }
 
 #[tokio::test]

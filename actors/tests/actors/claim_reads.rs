@@ -315,8 +315,7 @@ async fn bytes_that_are_still_being_sent_count_against_the_memory_budget() {
     rig.put(1, &[&body, &body]).await.unwrap();
     let first = rig.reader.find("acme", id(1).claim(0), true).await.unwrap();
     let sending = rig.reader.read(&first, 0..first.length()).await.unwrap();
-    assert!(rig.get(1, 1).await.is_err());
+    assert_eq!(rig.get(1, 1).await.err(), Some("overloaded"));
     drop(sending);
-    sleep(MINUTE).await;
     assert!(rig.get(1, 1).await.is_ok());
 }

@@ -157,7 +157,8 @@ impl Loader {
         let length = length.ok_or(PackError::BadIndex)?;
         let share = kib(range.length).min(self.memory_kib);
         let memory = Arc::clone(&self.memory).acquire_many_owned(share);
-        let memory = timeout(self.stores.settings().read.deadline, memory).await;
+        // The other half of the deadline is for the read.
+        let memory = timeout(self.stores.settings().read.deadline / 2, memory).await;
         let memory = memory.ok().and_then(Result::ok).ok_or(ReadError::Overloaded)?;
         let mut all = BytesMut::new();
         loop {
