@@ -49,7 +49,7 @@ impl SourceRules {
     /// Checks the expiry against `dispatch.retry`.
     pub(crate) fn node_claim_expiry(&self) -> Option<ConfigError> {
         let expiry = self.claim_expiry.as_ref()?;
-        let least = format!("at least {}", expiry.excess(expiry.retry)?);
+        let least = format!(">= {}", expiry.excess(expiry.retry)?);
         Some(ConfigError::must(KEY, least, expiry.days.to_string()))
     }
 

@@ -12,7 +12,7 @@ fn the_expiry_covers_retries_dead_letters_and_the_grace_period() {
     assert_eq!(error(32, ""), None);
     assert_eq!(
         error(31, "").unwrap(),
-        "claim_check.bucket_expiry_days must be at least 32 (1 for retries, 30 for \
+        "claim_check.bucket_expiry_days must be >= 32 (1 for retries, 30 for \
          queue.dlq.retention_days, 1 for claim_check.redeem_grace_ms), got 31"
     );
     assert_eq!(error(9, "queue: {dlq: {retention_days: 7}}"), None);
