@@ -163,8 +163,28 @@ metrics:
 
 wal:
   # The storage that makes an accepted hook durable. disk: the local store, fsynced before the 201. dual: the local store
-  # and the replicated log of the section intake.
+  # and the replicated log of the section intake. none: the sinks, which confirm each hook inside its request (direct
+  # mode); the roles dispatch and storage do not run. The other keys of this section apply only to none.
   type: disk
+  # The deadline for the check-in of a large body and all sinks together, in milliseconds, 1 to 600000. Keep it below the
+  # providers' timeouts and shutdown.drain_ms.
+  publish_timeout_ms: 8000
+  # Maximum hooks that are being published, 1 to 1000000. Further hooks get 503 overload.
+  max_inflight: 2048
+  # Maximum body bytes of those hooks, >= http.max_body_bytes.
+  max_inflight_bytes: 268435456
+  # Maximum concurrent publishes to a sink without a concurrency of its own, 1 to 1000000. Below max_inflight, a sink that
+  # hangs leaves capacity for other sources.
+  sink_concurrency: 1024
+  # Consecutive failures that open a sink's circuit breaker, 0 to 1000000; 0 disables the breakers.
+  breaker_failures: 5
+  # Time that an open breaker rejects hooks before it lets one through as a probe, in milliseconds, > 0.
+  breaker_open_ms: 1000
+
+health:
+  # With wal.type none, the time that a sink's failed publish fails /ready unless a later one succeeds, in milliseconds,
+  # >= 0. Set 0 if one tenant's sink must not take the node out of its load balancer.
+  sink_error_window_ms: 5000
 
 batcher:
   # Parallel batchers, 1 to 64. One cannot keep two cores busy; many only contend for the single Writer.

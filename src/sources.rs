@@ -25,7 +25,9 @@ use tracing::warn;
 
 use self::claim_expiry::ClaimExpiry;
 use crate::config::key::{child, element};
-use crate::config::{self, Config, ConfigError, ConfigErrors, HttpConfig, SourceContext};
+use crate::config::{
+    self, Config, ConfigError, ConfigErrors, HttpConfig, LifecycleConfig, SourceContext,
+};
 use crate::sinks::{self, Outbound, ProxyOptions};
 
 /// The rule for source, tenant and instance names, as shown in errors.
@@ -44,6 +46,7 @@ pub(crate) struct SourceRules {
     intake_body_limit: Option<usize>,
     body_limits: BodyLimits,
     store_headers: StoreHeadersConfig,
+    is_direct: bool,
 }
 
 /// The place where a source is defined.
@@ -80,6 +83,9 @@ impl SourceRules {
         }
         let max_body_bytes = config.http.max_body_bytes as u64;
         let store_headers = config.http.store_headers.clone();
+        let direct = config.direct();
+        let inflight_bytes =
+            direct.as_ref().map_or(config.batcher.max_queue_bytes, |it| it.max_inflight_bytes);
         Ok(Self {
             routing: config.http.routing,
             context: SourceContext::of(config),
@@ -90,15 +96,14 @@ impl SourceRules {
             max_body_bytes,
             intake_body_limit: config.intake_body_limit(),
             body_limits: BodyLimits {
-                ceiling_bytes: config
-                    .batcher
-                    .max_queue_bytes
+                ceiling_bytes: inflight_bytes
                     .min(config.http.max_body_memory_bytes)
                     .min(config.intake_body_limit().unwrap_or(usize::MAX)),
                 is_global_set: config.http.max_body_bytes_is_set
                     || config.http.max_body_bytes != HttpConfig::default().max_body_bytes,
             },
             store_headers,
+            is_direct: direct.is_some(),
         })
     }
 
@@ -125,10 +130,16 @@ impl SourceRules {
     /// Collects every error in a well-formed source. `key` is its path in the configuration, or empty for the API.
     pub(crate) fn check(&self, key: &str, source: &SourceSpec, errors: &mut Vec<ConfigError>) {
         check_spec(self.routing, key, source, errors);
+        // Lifecycle events have a queue of their own in every mode.
+        if self.is_direct && key != LifecycleConfig::KEY {
+            errors.extend(config::direct::source_errors(key, source));
+        }
         let ceiling = self.body_limits.ceiling_bytes;
         if let Some(bytes) = source.max_body_bytes.filter(|bytes| *bytes > ceiling) {
             let bound = if self.intake_body_limit == Some(ceiling) {
                 format!("<= intake.max_record_bytes - 65536 ({ceiling})")
+            } else if self.is_direct {
+                format!("<= wal.max_inflight_bytes and http.max_body_memory_bytes ({ceiling})")
             } else {
                 format!("<= batcher.max_queue_bytes and http.max_body_memory_bytes ({ceiling})")
             };
@@ -189,6 +200,11 @@ impl BuildSource for SourceRules {
     fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String> {
         let reviewed = (!is_name(id)).then(|| self.reviewed(id, spec));
         let spec = reviewed.as_ref().unwrap_or(spec);
+        // A source that was stored in another mode has not passed these checks.
+        if self.is_direct && reviewed.is_some() {
+            let errors = config::direct::source_errors("", spec);
+            errors.first().map_or(Ok(()), |error| Err(error.to_string()))?;
+        }
         if has_unverified_url_tenant(self.routing, spec) {
             warn!(
                 source = %id,

@@ -98,6 +98,11 @@ impl Admin {
         Self { handles, settings: Arc::new(settings), version, started: Instant::now() }
     }
 
+    /// Whether the node runs a store. A claim gateway that runs alone does not.
+    pub fn has_store(&self) -> bool {
+        self.settings.roles.need_store()
+    }
+
     /// The handle for reading and changing routes.
     ///
     /// # Errors

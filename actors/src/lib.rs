@@ -8,6 +8,7 @@ pub mod archive;
 pub mod audit;
 pub mod backup;
 pub mod claim_check;
+pub mod direct;
 pub mod dispatch;
 pub mod edge;
 pub mod erase;

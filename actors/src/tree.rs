@@ -8,6 +8,7 @@ mod audit;
 mod backlogs;
 mod backup;
 mod claims;
+mod direct;
 mod dlq;
 mod edge;
 mod erase;
@@ -165,7 +166,7 @@ impl Tree {
             Strategy::OneForOne,
             Intensity { restarts: 10, within: Duration::from_secs(10) },
             Exhausted::RetryLater(Backoff::default()),
-            before.into_iter().chain(batchers).chain(after).collect(),
+            self.direct().into_iter().chain(before).chain(batchers).chain(after).collect(),
         )
     }
 

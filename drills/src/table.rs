@@ -5,7 +5,7 @@ use crate::scenarios::at_rest::{flip_objects, flip_store};
 use crate::scenarios::brokers::{broker_faults, fleet, lose_host};
 use crate::scenarios::live::{
     clock, crash_tree, cut_ext4, cut_fuse, dead_disk, drain, full_disk, hostile, kill9,
-    kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, starve,
+    kill9_direct, kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, starve,
 };
 use crate::scenarios::nth;
 use crate::scenarios::object_stores::{
@@ -25,6 +25,7 @@ pub const DRILLS: &[Drill] = &[
         canary_form: Form::cycles(2),
         run: kill9::run,
     },
+    kill9_direct::DRILL,
     Drill {
         name: "kill9_replay",
         what: "repeated SIGKILL while a dead-letter, an archive and a quarantine replay job run under load: every selected hook is replayed, lanes keep their order, and the counters match the rows",

@@ -61,12 +61,17 @@ fn unmet_conditions(config: &Config, findings: &mut Findings) {
     let claims = &config.claim_check;
     let serves_storage =
         config.has_role(Role::ClaimCheck) && claims.store.is_none() && claims.stores.is_empty();
+    let is_direct = config.direct().is_some();
     let (http_tls, admin_tls) = (&config.http.tls, &config.admin.tls);
     #[rustfmt::skip]
-    let conditions: [(&[&str], bool, &str); 11] = [
+    let conditions: [(&[&str], bool, &str); _] = [
         (&["routes.seed", "routes.ip_rules", "routes.trusted_proxies", "routes.ip_denied_status", "routes.max_routes", "routes.log_sample"],
             config.routes.enabled, "routes.enabled is false"),
         (&["routes.enabled", "rate_limits", "quarantine"], config.has_role(Role::Edge), "node.roles does not include edge"),
+        (&["wal.publish_timeout_ms", "wal.max_inflight", "wal.max_inflight_bytes", "wal.sink_concurrency", "wal.breaker_failures",
+            "wal.breaker_open_ms", "health"], is_direct, "wal.type is not none"),
+        (&["batcher", "dedupe", "tenants", "queue.dlq"], !is_direct, "wal.type is none, so there is no queue"),
+        (&["dispatch"], !is_direct || config.lifecycle.is_some(), "wal.type is none, so the section wal has the limits"),
         (&["admin.tokens", "admin.tls"], config.admin.enabled || config.routes.enabled, "admin.enabled is false"),
         (&["http.tls.client_auth"], http_tls.client_ca_file.is_some() || http_tls.client_auth == ClientAuth::Optional,
             "no client certificate is requested without http.tls.client_ca_file"),

@@ -10,6 +10,7 @@ pub(crate) mod backup;
 mod body;
 mod broker_warnings;
 mod claim_check;
+pub(crate) mod direct;
 mod egress;
 mod environment;
 mod error;
@@ -60,6 +61,7 @@ pub use archive::ArchiveRetention;
 pub use backup::{BackupConfig, SigningKeyConfig};
 pub(crate) use body::{Part, json_object, stored_source, submitted_source};
 pub use claim_check::{ClaimAuthConfig, ClaimAuthMode, ClaimCheckConfig, ClaimTokenConfig};
+pub use direct::HealthConfig;
 pub use egress::EgressSection;
 pub use environment::Environment;
 use error::Findings;
@@ -108,6 +110,7 @@ pub struct Config {
     pub control: ControlConfig,
     pub metrics: MetricsConfig,
     pub wal: WalConfig,
+    pub health: HealthConfig,
     pub batcher: BatcherConfig,
     pub queue: QueueConfig,
     pub store: StoreConfig,
@@ -170,8 +173,8 @@ impl Config {
             }
         }
         // A node that has no `storage` or `archive` section must not start to fill its own disk with segments.
-        let archives = !given.contains("node.roles")
-            && ["storage", "archive"].iter().any(|key| given.contains(key));
+        let names_roles = given.contains("node.roles");
+        let archives = !names_roles && ["storage", "archive"].iter().any(|key| given.contains(key));
         for block in ["s3", "gcs", "azure", "oci"] {
             let key = key::child("storage", block);
             if given.contains(&key) && !given.contains("storage.type") {
@@ -194,6 +197,7 @@ impl Config {
             Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
         config.http.max_body_bytes_is_set = limits_bodies;
         config.node.roles.extend(archives.then_some(Role::Storage));
+        direct::drop_queue_roles(&mut config, names_roles, findings);
         Ok(config)
     }
 
@@ -235,6 +239,7 @@ impl Config {
             );
         }
         warnings.extend(ineffective::warnings(self));
+        warnings.extend(direct::warnings(self));
         warnings.extend(lifecycle::warnings(self));
         warnings.extend(claim_check::warnings(self));
         let context = SourceContext::of(self);
@@ -247,7 +252,8 @@ impl Config {
             .filter(|(_, source)| source.dedupe.is_none())
             .map(|(id, _)| id.as_str())
             .collect();
-        if self.has_role(Role::Edge) && !without_dedupe.is_empty() {
+        if self.has_role(Role::Edge) && self.wal.kind != WalType::None && !without_dedupe.is_empty()
+        {
             warnings.push(format!(
                 "sources without dedupe: {}: a provider's retry after a lost response is stored as a duplicate hook",
                 without_dedupe.join(", ")

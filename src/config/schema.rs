@@ -154,7 +154,14 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("control.socket", Kind::TextOrNull),
     ("control.allow_crash", Kind::Flag),
     ("metrics.detail", Kind::Word(&["none", "tenant", "source"])),
-    ("wal.type", Kind::Word(&["disk", "dual"])),
+    ("wal.type", Kind::Word(&["disk", "dual", "none"])),
+    ("wal.publish_timeout_ms", over_zero(600_000)),
+    ("wal.max_inflight", over_zero(MANY)),
+    ("wal.max_inflight_bytes", over_zero(MAX_BUDGET_BYTES)),
+    ("wal.sink_concurrency", over_zero(MANY)),
+    ("wal.breaker_failures", Kind::Whole { min: 0, max: MANY }),
+    ("wal.breaker_open_ms", MS),
+    ("health.sink_error_window_ms", MS_OR_ZERO),
     ("batcher.partitions", over_zero(64)),
     ("batcher.max_batch", over_zero(65_536)),
     ("batcher.max_delay_ms", MS_OR_ZERO),
@@ -311,13 +318,11 @@ const OWN_KEYS: &[(&str, Kind)] = &[
 
 /// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.
 const LATER_KEYS: &[&str] = &[
-    "health",
     "metrics",
     "source_store.namespace",
     "source_store.tick_ms",
     "source_store.url",
     "sources.*.retry",
-    "wal.publish_timeout_ms",
 ];
 
 /// Ankusa keys that do not apply to this implementation, each with its error message.
@@ -330,11 +335,8 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 ];
 
 /// Values of Ankusa keys that this release does not implement.
-const LATER_WORDS: &[(&str, &[&str])] = &[
-    ("claim_check.auth.mode", &["jwt"]),
-    ("source_store.type", &["redis"]),
-    ("wal.type", &["none"]),
-];
+const LATER_WORDS: &[(&str, &[&str])] =
+    &[("claim_check.auth.mode", &["jwt"]), ("source_store.type", &["redis"])];
 
 /// The fields of a rate limit, with their types.
 pub(super) const LIMIT_FIELDS: &[(&str, Kind)] = &[

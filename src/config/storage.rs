@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use ankusa_actors::direct::DirectConfig;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::upkeep::DlqConfig;
@@ -29,12 +30,33 @@ impl WalType {
     }
 }
 
-/// Section `wal`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Section `wal`. Its other keys apply only to the type `none`: see [`DirectConfig`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WalConfig {
     #[serde(rename = "type")]
     pub kind: WalType,
+    pub publish_timeout_ms: u64,
+    pub max_inflight: usize,
+    pub max_inflight_bytes: usize,
+    pub sink_concurrency: usize,
+    pub breaker_failures: u32,
+    pub breaker_open_ms: u64,
+}
+
+impl Default for WalConfig {
+    fn default() -> Self {
+        let direct = DirectConfig::default();
+        Self {
+            kind: WalType::default(),
+            publish_timeout_ms: direct.publish_timeout_ms,
+            max_inflight: direct.max_inflight,
+            max_inflight_bytes: direct.max_inflight_bytes,
+            sink_concurrency: direct.sink_concurrency,
+            breaker_failures: direct.breaker_failures,
+            breaker_open_ms: direct.breaker_open_ms,
+        }
+    }
 }
 
 /// Section `queue`.

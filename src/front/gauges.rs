@@ -119,6 +119,7 @@ impl GaugesState {
         if let Some(held) = admin.handles.quarantine.size() {
             metrics.gauges.set_quarantine(held.entries, held.bytes);
         }
+        admin.handles.direct.iter().for_each(|direct| metrics.direct.sample(direct));
         let snapshot = admin.handles.dispatch.snapshot();
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let linger =

@@ -31,6 +31,8 @@ fn budget(config: &Config) -> u64 {
     let queued = partitions.saturating_mul(batcher.max_queue_bytes as u64);
     let received = config.http.max_body_memory_bytes as u64;
     let group = 2_u64.saturating_mul(batcher.group_commit_max_bytes as u64);
+    let queued =
+        config.direct().map_or(queued.saturating_add(group), |it| it.max_inflight_bytes as u64);
     let inflight = config.dispatch.max_inflight_bytes as u64;
     let claims = &config.claim_check;
     let of_role = |role, bytes| if config.has_role(role) { bytes } else { 0 };
@@ -38,7 +40,7 @@ fn budget(config: &Config) -> u64 {
         BASE_BYTES,
         MEMTABLES_BYTES,
         config.queue.rocksdb.block_cache_bytes as u64,
-        of_role(Role::Edge, queued.saturating_add(group).saturating_add(received)),
+        of_role(Role::Edge, queued.saturating_add(received)),
         of_role(Role::Dispatch, inflight),
         of_role(Role::ClaimCheck, claims.read_max_memory_bytes + claims.read_cache_bytes),
     ]

@@ -47,9 +47,10 @@ pub(crate) fn options(
 ) -> Result<NodeOptions, String> {
     let blob = Arc::clone(&objects.stores.segments);
     Ok(NodeOptions {
-        mode: match config.wal.kind {
-            WalType::Disk | WalType::None => Mode::Disk,
-            WalType::Dual => Mode::Dual,
+        mode: match config.direct() {
+            Some(direct) => Mode::Direct(direct),
+            None if config.wal.kind == WalType::Dual => Mode::Dual,
+            None => Mode::Disk,
         },
         serves_claims: config.has_role(Role::ClaimCheck),
         lifecycle: config.lifecycle.as_ref().map(|it| lifecycle_sinks(it, rules)).transpose()?,

@@ -74,6 +74,7 @@ impl Config {
 fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors> {
     let mut errors = Vec::new();
     check_node(config, &mut errors);
+    config::direct::check(config, &mut errors);
     check_http(config, &mut errors);
     check_admin(config, &mut errors);
     hosts::check_config(&config.admin, &mut errors);
@@ -118,7 +119,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
 }
 
 fn check_node(config: &Config, errors: &mut Vec<ConfigError>) {
-    if config.node.roles.is_empty() {
+    if config.node.roles.is_empty() && config.direct().is_none() {
         errors.push(ConfigError::at("node.roles", "must name at least one role"));
     }
     if !is_name(&config.node.instance) {

@@ -11,6 +11,7 @@ mod brokers;
 mod claim_reads;
 mod claims;
 mod detail;
+mod direct;
 mod dispatch;
 mod dlq;
 mod erase;
@@ -55,6 +56,7 @@ use blob::BlobSeries;
 use claim_reads::ClaimReadSeries;
 pub use claims::ClaimSeries;
 use detail::Detail;
+pub use direct::DirectSeries;
 use dispatch::DispatchSeries;
 pub use dlq::DlqGauges;
 use erase::EraseSeries;
@@ -88,6 +90,7 @@ pub struct Metrics {
     pub gauges: Gauges,
     pub dlq: DlqGauges,
     pub sinks: SinkSeries,
+    pub direct: DirectSeries,
     detail: Arc<Detail>,
     /// The connection series of each listener.
     pub listeners: Listeners,
@@ -179,6 +182,7 @@ impl Metrics {
             store: StoreSeries::new(to),
             dispatch: DispatchSeries::new(to),
             sinks: SinkSeries::new(to),
+            direct: DirectSeries::new(to),
             detail,
             sources: SourceStoreSeries::new(to),
             erases: EraseSeries::new(to),
@@ -327,6 +331,7 @@ impl Events for Metrics {
             Event::DedupePruned { keys } => _ = store.dedupe_pruned.inc_by(keys),
             Event::ScrubRead { bytes } => _ = store.scrub_bytes.inc_by(bytes),
             Event::Store(event) => store.emit(event),
+            Event::Direct(event) => self.direct.emit(event),
             Event::Dispatch(event) => dispatch.emit(event),
             Event::ScrubFound => _ = store.scrub_findings.inc(),
             Event::ScrubFinished => _ = store.scrub_rounds.inc(),

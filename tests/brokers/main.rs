@@ -7,5 +7,6 @@ mod common;
 
 mod claims;
 mod contract;
+mod direct;
 mod queues;
 mod redis_sink;

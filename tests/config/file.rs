@@ -253,7 +253,7 @@ fn a_value_of_the_wrong_type_is_told_with_what_it_must_be() {
         ("http: {ip: localhost}", "http.ip must be an IPv4 or IPv6 literal, got \"localhost\""),
         ("admin: {ip: 10}", "admin.ip must be an IPv4 or IPv6 literal, got 10"),
         ("admin: {ip: 127.0.0.01}", "admin.ip must be an IPv4 or IPv6 literal, got \"127.0.0.01\""),
-        ("wal: {type: tape}", "wal.type must be one of disk, dual, got \"tape\""),
+        ("wal: {type: tape}", "wal.type must be one of disk, dual, none, got \"tape\""),
     ] {
         assert_eq!(refused(text), line, "{text}");
     }
@@ -299,13 +299,11 @@ fn a_key_nobody_knows_is_refused_with_those_that_are() {
 
 #[test]
 fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
-    assert_eq!(refused("health: {}"), "health: not in this release");
     for (text, line) in [
         (
             "claim_check: {auth: {mode: jwt}}".to_owned(),
             "claim_check.auth.mode: jwt is not in this release, only: auto, none, token, mtls",
         ),
-        ("wal: {publish_timeout_ms: 1}".to_owned(), "wal.publish_timeout_ms: not in this release"),
         (
             "source_store: {type: redis}".to_owned(),
             "source_store.type: redis is not in this release, only: static, persistent",
@@ -933,7 +931,11 @@ fn the_environment_beats_the_file_and_is_named_when_it_is_wrong() {
             "edge,cook",
             "node.roles[1] must be one of edge, dispatch, storage, claim_check, got \"cook\" (from ANKUSA_ROLES)",
         ),
-        ("ANKUSA_WAL_TYPE", "none", "wal.type: none is not in this release, only: disk, dual"),
+        (
+            "ANKUSA_WAL_TYPE",
+            "tape",
+            "wal.type must be one of disk, dual, none, got \"tape\" (from ANKUSA_WAL_TYPE)",
+        ),
     ] {
         let errors = Config::parse("", "test.yml", &environment(&[(name, value)])).unwrap_err();
         assert_eq!(errors.to_string(), line);

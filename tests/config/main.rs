@@ -7,6 +7,7 @@ mod claim_check;
 mod claim_expiry;
 mod command_line;
 mod conventions;
+mod direct;
 mod file;
 mod input;
 mod intake;

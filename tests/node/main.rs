@@ -14,6 +14,7 @@ mod conventions;
 mod crash_children;
 mod damaged_store;
 mod dedupe_http;
+mod direct;
 mod dlq_limits;
 mod docs;
 mod erase;

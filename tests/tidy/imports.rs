@@ -11,6 +11,7 @@ const ROOMS: &[&str] = &[
     "store",
     "queue",
     "edge",
+    "direct",
     "dispatch",
     "erase",
     "archive",

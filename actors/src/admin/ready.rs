@@ -24,17 +24,21 @@ impl Admin {
     /// Readiness: whether a hook sent now would be accepted. The body has a key for each check, `ok` or `failing`, and in
     /// `reasons` one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with
     /// its own reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only
-    /// with `backup.require_fresh`. `store` is `none` if no ack depends on a store.
+    /// with `backup.require_fresh`. `store` is `none` if no ack depends on a store. The check `sinks` appears in
+    /// direct mode.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
         let mut answer = Map::new();
         let mut checks = Vec::new();
-        if self.settings.roles.need_store() {
+        if self.has_store() && self.handles.direct.is_none() {
             checks.extend(self.store_checks().await);
         } else {
             answer.insert("store".to_owned(), json!("none"));
         }
         checks.extend(self.intake_check());
+        if let Some(direct) = &self.handles.direct {
+            checks.push(("sinks", direct.failure().await));
+        }
         let dlq = self.handles.dlq.full();
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
         let mut is_ready = checks.iter().all(|(_, failure)| failure.is_none());

@@ -1,5 +1,6 @@
 //! The health of the sinks, and the requests to retry, pause and resume their deliveries.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -128,10 +129,10 @@ impl Admin {
         let (set, pauses) = (self.sources()?, Pauses::read(&self.handles.store).await?);
         let (health, backlogs) = tokio::join!(
             biased;
-            timeout(REPORT_WAIT, self.handles.dispatch.health()),
+            timeout(REPORT_WAIT, self.sink_health()),
             self.handles.backlogs.latest(REPORT_WAIT),
         );
-        let mut health = health.ok().and_then(Result::ok).unwrap_or_default();
+        let mut health = health.unwrap_or_default();
         let by_sink = backlogs.as_ref().map(|backlogs| backlogs.by_sink(&set));
         let sinks = set.sources.iter().flat_map(|source| SinkRef::all(source)).map(|found| {
             let SinkRef { source, index, sink } = found;
@@ -154,6 +155,13 @@ impl Admin {
             counted_at_ms: backlogs.as_ref().map(|backlogs| backlogs.counted_at_ms),
             now_ms: self.handles.ingest.clock.now_ms(),
         })
+    }
+
+    async fn sink_health(&self) -> BTreeMap<(String, String), SinkHealth> {
+        match &self.handles.direct {
+            Some(direct) => direct.health().await,
+            None => self.handles.dispatch.health().await.unwrap_or_default(),
+        }
     }
 
     /// `GET /v1/sinks`: the sinks of one source, of the sources that one tenant owns, or of all.

@@ -34,7 +34,7 @@ impl Admin {
             .into_iter()
             .map(|field| (field.as_str().to_owned(), json!(self.counter(field).ok())))
             .collect();
-        self.with_intake(json!({
+        let mut status = self.with_intake(json!({
             "instance": self.settings.instance,
             "version": self.version,
             "roles": self.handles.role_names,
@@ -56,7 +56,12 @@ impl Admin {
             "dispatch": self.settings.roles.dispatch.then(|| self.dispatch()),
             "claims": self.claims(),
             "lifecycle": self.lifecycle(),
-        }))
+        }));
+        if let Some(direct) = &self.handles.direct {
+            status["direct"] =
+                json!({"inflight": direct.inflight(), "inflight_bytes": direct.inflight_bytes()});
+        }
+        status
     }
 
     /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.

@@ -134,6 +134,13 @@ impl Answer {
         Self::error(503, json!({"error": error}).to_string(), Some(RETRY_SOON_S))
     }
 
+    /// 503 in direct mode: not every sink has confirmed the hook. A sink that has confirmed it keeps it.
+    pub fn not_published(retry_after_ms: u64) -> Self {
+        let seconds = u32::try_from(retry_after_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
+        let seconds = seconds.clamp(RETRY_SOON_S, RETRY_LATER_S);
+        Self::error(503, r#"{"error":"store_unavailable"}"#.to_owned(), Some(seconds))
+    }
+
     /// 503: the intake log cannot accept the hook now. Nothing was stored.
     pub fn intake_unavailable(retry_after_s: u32) -> Self {
         Self::error(503, r#"{"error":"intake_unavailable"}"#.to_owned(), Some(retry_after_s))

@@ -16,6 +16,7 @@ use super::handshake;
 use super::limits::LimitsHandle;
 use super::pen::{Promise, QuarantineHandle};
 use super::request_head::RequestHead;
+use crate::direct::DirectHandle;
 use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
 use crate::model::forward::DropReason;
@@ -31,18 +32,20 @@ pub(super) type Decided = (IngestOutcome, Answer);
 
 /// The way in which a hook becomes durable before its ack.
 #[derive(Clone, Copy)]
-pub(crate) enum AckPath {
+pub(crate) enum AckPath<'a> {
     Store,
     StoreAndLog,
+    Sinks(&'a DirectHandle),
 }
 
-impl AckPath {
+impl AckPath<'_> {
     /// Returns the value of `ankusa-durability`. The quarantine pen is in the local store in every mode.
     fn durability(self, outcome: IngestOutcome) -> &'static str {
         match self {
             _ if outcome == IngestOutcome::Quarantined => "fsync",
             Self::Store => "fsync",
             Self::StoreAndLog => "fsync+log",
+            Self::Sinks(_) => "sinks",
         }
     }
 }
@@ -71,7 +74,7 @@ impl Ingest {
 
     pub(crate) async fn finish_on(
         &self,
-        path: AckPath,
+        path: AckPath<'_>,
         mut admitted: Admitted,
         head: RequestHead,
         body: Bytes,
@@ -90,7 +93,8 @@ impl Ingest {
         {
             return self.finish_handshake(&admitted, Ok(reply));
         }
-        let decided = self.decide(source, tenant_id, head, body, now_ms, failure).await;
+        let decided =
+            self.decide((path, &admitted.source), tenant_id, head, body, now_ms, failure).await;
         let decided = decided.unwrap_or_else(|refused| refused);
         let durability = path.durability(decided.0);
         Outgoing { durability, ..self.conclude(&admitted, decided, failure) }
@@ -109,7 +113,7 @@ impl Ingest {
     /// Stores or rejects a hook. `failure` is the reason that it failed verification.
     async fn decide(
         &self,
-        source: &Source,
+        (path, source): (AckPath<'_>, &Arc<Source>),
         tenant_id: Option<String>,
         head: RequestHead,
         body: Bytes,
@@ -148,15 +152,18 @@ impl Ingest {
             verification: Some(verification),
         };
         let is_for_the_pen = source.on_verify_failure == OnVerifyFailure::Quarantine;
-        match (failure, place) {
-            (Some(reason), Some(place)) if is_for_the_pen => {
+        match (failure, place, path) {
+            (Some(reason), Some(place), _) if is_for_the_pen => {
                 let decided = self.hold(&envelope, reason, place).await;
                 if decided.0 == IngestOutcome::Quarantined {
                     self.trace(HookStep::Quarantined, source, id, failure);
                 }
                 Ok(decided)
             }
-            (_, place) => {
+            (_, place, AckPath::Sinks(direct)) => {
+                Ok(self.publish(direct, source, envelope, place, failure).await)
+            }
+            (_, place, AckPath::Store | AckPath::StoreAndLog) => {
                 let key_ttl_ms = rule.map(DedupeRule::ttl_ms);
                 let sinks = Arc::clone(&source.modules);
                 let hook = NewHook { envelope, sinks, lanes, key_ttl_ms };

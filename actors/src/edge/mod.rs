@@ -4,6 +4,7 @@ mod admit;
 mod answer;
 mod cells;
 mod config;
+mod direct;
 pub mod guard;
 mod handshake;
 mod ingest;

@@ -27,6 +27,9 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(15);
 impl StageRun {
     pub(super) async fn queue(&mut self) -> Result<(), Incomplete> {
         self.replay_jobs().await?;
+        if let Some(direct) = &self.args.direct {
+            direct.wait_for_publishes().await;
+        }
         if let Some(tenant) = self.ordinal()? {
             self.wait_for_attempts(tenant).await?;
             self.purge(tenant).await?;

@@ -36,6 +36,7 @@ use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
 use crate::claim_check::CheckIn;
 use crate::claim_check::sweeper::SweeperHandle;
+use crate::direct::DirectHandle;
 use crate::dispatch::DispatchHandle;
 use crate::edge::{
     IngestConfig, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle,
@@ -82,6 +83,7 @@ pub struct EraserArgs {
     pub(crate) routes: Option<RouteStoreHandle>,
     pub(crate) limits: Option<LimitsHandle>,
     pub(crate) quarantine: Option<QuarantineHandle>,
+    pub(crate) direct: Option<DirectHandle>,
     pub(crate) dispatch: Option<DispatchHandle>,
     pub(crate) replays: Option<ReplayHandle>,
     pub(crate) compactor: Option<ArchiveHandle>,

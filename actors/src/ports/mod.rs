@@ -39,6 +39,7 @@ pub use events::{
     EraseEvent, Event, Events, HookEvent, HookStep, IngestOutcome, LifecycleEvent,
     QuarantineDeletion, RefusedReason, Rejection, ReopenResult, StoreEvent,
 };
+pub use events::{DirectEvent, DirectFailure};
 pub use events::{IntakeEvent, IntakeHalf, IntakeRefusal};
 pub use events::{ReplayEvent, ReplayWait};
 pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};

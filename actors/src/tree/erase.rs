@@ -26,6 +26,7 @@ impl Tree {
             routes: (roles.edge && settings.routes.is_some()).then(|| handles.routes.clone()),
             limits: roles.edge.then(|| handles.limits.clone()),
             quarantine: roles.edge.then(|| handles.quarantine.clone()),
+            direct: handles.direct.clone(),
             dispatch: roles.dispatch.then(|| handles.dispatch.clone()),
             replays: roles.dispatch.then(|| handles.replays.clone()),
             compactor: self.writable_archive().map(|_| handles.archive.clone()),

@@ -14,6 +14,7 @@ use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
 use crate::claim_check::sweeper::SweeperHandle;
 use crate::claim_check::{CheckIn, ClaimStores};
+use crate::direct::DirectHandle;
 use crate::dispatch::DispatchHandle;
 use crate::edge::{
     AckPath, Admitted, Guard, Ingest, LimitsHandle, Outgoing, QuarantineHandle, RequestHead,
@@ -48,6 +49,8 @@ pub struct Handles {
     pub mark: SyncedMark,
     pub writer: WriterHandle,
     pub syncer: SyncerHandle,
+    /// `None` unless the mode is direct.
+    pub direct: Option<DirectHandle>,
     pub dispatch: DispatchHandle,
     pub archive: ArchiveHandle,
     pub backup: BackupHandle,
@@ -85,7 +88,9 @@ impl Handles {
         let audit = AuditHandle::new(&store, options.lifecycle.is_some());
         let intake = |setup| IntakeHandle::new(setup, &ports.events, &ports.entropy);
         let ledger = Ledger::with_intake(options.intake.as_ref().map(intake));
-        let partitions = if settings.roles.edge { settings.batcher.partitions } else { 0 };
+        let direct = direct(&options.mode);
+        let commits = settings.roles.edge && direct.is_none();
+        let partitions = if commits { settings.batcher.partitions } else { 0 };
         let dlq = DlqHandle::default();
         let batcher = |_| BatcherHandle::new(&settings.batcher, &ledger, &store).guarded_by(&dlq);
         let batchers: Arc<[BatcherHandle]> = (0..partitions).map(batcher).collect();
@@ -114,6 +119,7 @@ impl Handles {
             mark,
             writer: WriterHandle::new(&settings.batcher),
             syncer: SyncerHandle::default(),
+            direct,
             dispatch: DispatchHandle::default(),
             lifecycle: LifecycleHandle::default(),
             scrub: ScrubHandle::default(),
@@ -139,9 +145,10 @@ impl Handles {
 
     /// Verifies a hook, makes it durable in the node's mode, and returns the response.
     pub async fn receive(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
-        let path = match self.mode {
-            Mode::Disk => AckPath::Store,
-            Mode::Dual => AckPath::StoreAndLog,
+        let path = match &self.direct {
+            Some(direct) => AckPath::Sinks(direct),
+            None if self.mode == Mode::Dual => AckPath::StoreAndLog,
+            None => AckPath::Store,
         };
         self.ingest.finish_on(path, admitted, head, body).await
     }
@@ -176,6 +183,13 @@ impl Handles {
             dispatch: self.dispatch.on_behalf_of(&self.audit),
             archive: self.archive.clone(),
         }
+    }
+}
+
+fn direct(mode: &Mode) -> Option<DirectHandle> {
+    match mode {
+        Mode::Direct(config) => Some(DirectHandle::new(config)),
+        Mode::Disk | Mode::Dual => None,
     }
 }
 

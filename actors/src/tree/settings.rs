@@ -6,6 +6,7 @@ use crate::archive::ArchiveSetup;
 use crate::audit::AuditConfig;
 use crate::backup::BackupSetup;
 use crate::claim_check::ClaimStores;
+use crate::direct::DirectConfig;
 use crate::dispatch::DispatchConfig;
 use crate::edge::source_store::SecretsSetup;
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
@@ -50,6 +51,8 @@ pub enum Mode {
     Disk,
     /// The local store and the intake log.
     Dual,
+    /// The sinks. The roles `dispatch` and `storage` should be off.
+    Direct(DirectConfig),
 }
 
 /// The node's adapters to the outside world.

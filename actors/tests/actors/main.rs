@@ -14,6 +14,7 @@ mod claim_reads;
 mod commit;
 mod common;
 mod dedupe;
+mod direct;
 mod disk_space;
 mod dispatch;
 mod edge;

@@ -24,5 +24,6 @@ pub mod router;
 mod secrets;
 pub mod sources;
 pub mod spool;
+mod storeless;
 pub mod table;
 mod tail;

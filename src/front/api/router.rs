@@ -39,6 +39,7 @@ use super::route_guard;
 use super::secrets;
 use super::sources::{self, SourcesApi};
 use super::spool::Spool;
+use super::storeless;
 use super::table::{Endpoint, GET, PUBLIC, Table};
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
@@ -90,7 +91,8 @@ impl Serve for Routes {
 /// The routes of the admin port.
 pub fn admin_routes(api: Api) -> Router {
     let routes = table().router(api.authorizer.clone());
-    routes.fallback(not_found).method_not_allowed_fallback(not_found).with_state(api)
+    let routes = routes.fallback(not_found).method_not_allowed_fallback(not_found);
+    storeless::guard(routes.with_state(api.clone()), &api.admin)
 }
 
 /// Lists the endpoints of the admin port, for its documentation.
@@ -105,7 +107,7 @@ fn table() -> Table<Api> {
         .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
         .row(GET, "/asyncapi.json", super::asyncapi::get, "config:read", &[200])
         .row(GET, "/metrics", metrics, "metrics:read", &[200])
-        .row(GET, "/v1/wal", wal, "wal:read", &[200])
+        .row(GET, "/v1/wal", wal, "wal:read", &[200, 409])
         .merge(reload::routes())
         .merge(queue::routes())
         .merge(deliveries::routes())
@@ -140,6 +142,7 @@ pub fn control_routes(control: Control) -> Router {
         .merge(blob::control_routes())
         .method_not_allowed_fallback(not_found)
         .with_state(control.clone());
+    let local = storeless::guard(local, &control.api.admin);
     let guard = route_guard::control_routes(control.api.admin.clone());
     admin_routes(control.api).merge(local).merge(guard)
 }
@@ -164,8 +167,11 @@ async fn metrics(State(api): State<Api>) -> impl IntoResponse {
     ([(CONTENT_TYPE, "text/plain; version=0.0.4")], api.metrics.encode())
 }
 
-async fn wal(State(api): State<Api>) -> Json<Value> {
-    Json(api.admin.wal().await)
+async fn wal(State(api): State<Api>) -> Response {
+    if api.admin.handles.direct.is_some() {
+        return refuse(StatusCode::CONFLICT, &json!({"error": "wal_disabled"}));
+    }
+    Json(api.admin.wal().await).into_response()
 }
 
 async fn status(State(control): State<Control>) -> Json<Value> {

@@ -8,6 +8,7 @@ mod backup;
 mod blob;
 mod claim;
 mod claim_read;
+mod direct;
 mod dispatch;
 mod erase;
 mod hook;
@@ -27,6 +28,7 @@ pub use backup::BackupEvent;
 pub use blob::BlobEvent;
 pub use claim::ClaimEvent;
 pub use claim_read::ClaimReadEvent;
+pub use direct::{DirectEvent, DirectFailure};
 pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use hook::{HookEvent, HookStep};
@@ -150,6 +152,7 @@ pub enum Event<'a> {
         keys: u64,
     },
     Store(StoreEvent),
+    Direct(DirectEvent),
     Dispatch(DispatchEvent),
     Erase(EraseEvent<'a>),
     Archive(ArchiveEvent),

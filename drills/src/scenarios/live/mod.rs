@@ -9,6 +9,7 @@ pub mod drain;
 pub mod full_disk;
 pub mod hostile;
 pub mod kill9;
+pub mod kill9_direct;
 pub mod kill9_replay;
 pub mod noisy_neighbour;
 pub mod pause;

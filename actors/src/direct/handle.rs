@@ -1,0 +1,141 @@
+//! The handle through which requests publish their hooks, and the node-wide limits that apply before a message is sent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, sleep};
+
+use super::DirectConfig;
+use super::publish::Attempt;
+use crate::dispatch::SinkHealth;
+use crate::model::envelope::Envelope;
+use crate::ports::DirectFailure;
+use crate::sources::Source;
+use crate::supervision::{Crash, Slot};
+
+pub(crate) enum DirectMsg {
+    Publish(Request, oneshot::Sender<Result<(), NotPublished>>),
+    /// A publish has ended. It has one entry per sink, `None` if the sink was not called, and the indexes of its probes.
+    Ended(Arc<Source>, Vec<Option<Attempt>>, Vec<usize>),
+    /// Reply whether the last publish to any sink failed within the error window.
+    IsFailing(oneshot::Sender<bool>),
+    Health(oneshot::Sender<BTreeMap<(String, String), SinkHealth>>),
+    Prune,
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for DirectMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+/// A hook that is within the node-wide limits.
+pub(crate) struct Request {
+    pub(super) source: Arc<Source>,
+    pub(super) envelope: Arc<Envelope>,
+    pub(super) deadline: Instant,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+/// The reason that a hook is not acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NotPublished {
+    pub(crate) reason: DirectFailure,
+    /// The time before which a retry is likely to fail too; 0 if unknown.
+    pub(crate) retry_after_ms: u64,
+}
+
+impl From<DirectFailure> for NotPublished {
+    fn from(reason: DirectFailure) -> Self {
+        Self { reason, retry_after_ms: 0 }
+    }
+}
+
+/// Cheap to clone; survives restarts.
+#[derive(Clone)]
+pub struct DirectHandle {
+    config: DirectConfig,
+    slot: Slot<DirectMsg>,
+    hooks: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+}
+
+impl DirectHandle {
+    pub(crate) fn new(config: &DirectConfig) -> Self {
+        let semaphore =
+            |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        Self {
+            hooks: semaphore(config.max_inflight),
+            bytes: semaphore(config.max_inflight_bytes),
+            config: config.clone(),
+            slot: Slot::default(),
+        }
+    }
+
+    pub(crate) fn slot(&self) -> &Slot<DirectMsg> {
+        &self.slot
+    }
+
+    pub(super) const fn config(&self) -> &DirectConfig {
+        &self.config
+    }
+
+    /// The number of hooks that are being published.
+    pub fn inflight(&self) -> usize {
+        self.config.max_inflight.saturating_sub(self.hooks.available_permits())
+    }
+
+    /// The body bytes of those hooks.
+    pub fn inflight_bytes(&self) -> usize {
+        self.config.max_inflight_bytes.saturating_sub(self.bytes.available_permits())
+    }
+
+    /// Returns once every sink of `source` has confirmed the hook, or at the latest at the deadline.
+    pub(crate) async fn publish(
+        &self,
+        source: Arc<Source>,
+        envelope: Envelope,
+    ) -> Result<(), NotPublished> {
+        let bytes = u32::try_from(envelope.body.len()).unwrap_or(u32::MAX);
+        let hook = Arc::clone(&self.hooks).try_acquire_owned();
+        let hook = hook.map_err(|_full| DirectFailure::MaxInflight)?;
+        let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
+        let bytes = bytes.map_err(|_full| DirectFailure::MaxInflightBytes)?;
+        let deadline = Instant::now() + self.config.publish_timeout();
+        let request =
+            Request { source, envelope: Arc::new(envelope), deadline, _permits: [hook, bytes] };
+        let published = self.call(|reply| DirectMsg::Publish(request, reply)).await;
+        published.unwrap_or(Err(DirectFailure::NotRunning.into()))
+    }
+
+    /// Returns the reason that `/ready` fails its check `sinks`, if it does.
+    pub(crate) async fn failure(&self) -> Option<&'static str> {
+        match self.call(DirectMsg::IsFailing).await {
+            Some(is_failing) => is_failing.then_some("publish_failed"),
+            None => Some("not_running"),
+        }
+    }
+
+    /// Returns the health of every sink, by source id and sink id. Empty while the actor restarts.
+    pub(crate) async fn health(&self) -> BTreeMap<(String, String), SinkHealth> {
+        self.call(DirectMsg::Health).await.unwrap_or_default()
+    }
+
+    /// Returns once every publish that is in flight now has ended.
+    pub(crate) async fn wait_for_publishes(&self) {
+        let until = Instant::now() + self.config.publish_timeout();
+        while self.inflight() > 0 && Instant::now() <= until {
+            sleep(self.config.publish_timeout() / 100).await;
+        }
+    }
+
+    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> DirectMsg) -> Option<T> {
+        let (reply, response) = oneshot::channel();
+        // A message that cannot be sent is dropped, and so is `reply`.
+        self.slot.cast(message(reply));
+        response.await.ok()
+    }
+}

@@ -1,0 +1,191 @@
+//! Direct mode: publishes each hook to its sinks while the request waits, instead of queueing it.
+//!
+//! Invariants:
+//!
+//! 1. A publish succeeds only if every sink has confirmed the hook before one deadline.
+//! 2. A hook that a limit or a circuit breaker rejects reaches no sink. After any other failure, sinks may have it.
+//! 3. A publish that has started runs to its end even if the client disconnects, so every result reaches its breaker.
+//!
+//! * **Owns:** the task of each publish in flight, and each sink's circuit breaker and health.
+//! * **Talks to:** the sinks, the claim stores and the Eraser's status. It reads the store only when it starts.
+//! * **Supervised by:** `front`, one_for_one, so a failing disk does not affect it. After a crash, the requests in flight
+//!   get 503.
+
+mod config;
+mod handle;
+mod publish;
+mod sink_state;
+mod stranded;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+pub use config::DirectConfig;
+pub use handle::DirectHandle;
+pub(crate) use handle::NotPublished;
+
+use self::handle::{DirectMsg, Request};
+use self::publish::{Attempt, Publish};
+use self::sink_state::SinkState;
+use crate::claim_check::CheckIn;
+use crate::dispatch::{SinkHealth, SinkRef};
+use crate::erase::EraseHandle;
+use crate::ports::{Clock, DirectFailure, Events};
+use crate::sources::{Source, SourceTable};
+use crate::store::StoreHandle;
+use crate::supervision::told_to_crash;
+
+/// The interval at which the state of replaced and deleted sources is dropped.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct DirectArgs {
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) events: Arc<dyn Events>,
+    pub(crate) store: StoreHandle,
+    pub(crate) sources: SourceTable,
+    pub(crate) erases: EraseHandle,
+    pub(crate) check_in: Option<CheckIn>,
+    pub(crate) handle: DirectHandle,
+}
+
+/// One version of a source. A change to the source starts with closed breakers.
+struct SourceState {
+    /// Keeps the address, which is this entry's key, from being reused.
+    source: Arc<Source>,
+    sinks: Vec<SinkState>,
+}
+
+fn key(source: &Arc<Source>) -> usize {
+    Arc::as_ptr(source).addr()
+}
+
+pub(crate) struct DirectState {
+    args: DirectArgs,
+    sources: BTreeMap<usize, SourceState>,
+    tasks: JoinSet<()>,
+}
+
+pub(crate) struct Direct;
+
+impl Actor for Direct {
+    type Msg = DirectMsg;
+    type State = DirectState;
+    type Arguments = DirectArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<DirectMsg>,
+        args: DirectArgs,
+    ) -> Result<DirectState, ActorProcessingErr> {
+        stranded::check(&args.store)?;
+        myself.send_interval(PRUNE_INTERVAL, || DirectMsg::Prune);
+        Ok(DirectState { args, sources: BTreeMap::new(), tasks: JoinSet::new() })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<DirectMsg>,
+        message: DirectMsg,
+        state: &mut DirectState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            DirectMsg::Publish(request, reply) => state.publish(myself, request, reply),
+            DirectMsg::Ended(source, attempts, probes) => state.ended(&source, attempts, &probes),
+            DirectMsg::IsFailing(reply) => _ = reply.send(state.is_failing()),
+            DirectMsg::Health(reply) => _ = reply.send(state.health()),
+            DirectMsg::Prune => state.prune(),
+            DirectMsg::Crash => told_to_crash(),
+        }
+        // A task that panicked has not released its sinks, so the actor must restart.
+        while let Some(ended) = state.tasks.try_join_next() {
+            ended?;
+        }
+        Ok(())
+    }
+}
+
+impl DirectState {
+    fn publish(
+        &mut self,
+        myself: ActorRef<DirectMsg>,
+        request: Request,
+        reply: oneshot::Sender<Result<(), NotPublished>>,
+    ) {
+        match self.admit(&request) {
+            Ok(probes) => {
+                let (events, check_in) =
+                    (Arc::clone(&self.args.events), self.args.check_in.clone());
+                let publish = Publish { request, probes, events, check_in };
+                self.tasks.spawn(publish.run(myself, reply));
+            }
+            Err(refusal) => _ = reply.send(Err(refusal)),
+        }
+    }
+
+    /// Reserves a slot of every sink, or of none. Returns the indexes of the sinks that this publish probes.
+    fn admit(&mut self, request: &Request) -> Result<Vec<usize>, NotPublished> {
+        let (args, source, now) = (&self.args, &request.source, Instant::now());
+        if let Some(tenant) = &request.envelope.tenant_id
+            && args.erases.erasing(tenant).is_ok_and(|erase| erase.is_some())
+        {
+            return Err(DirectFailure::TenantErasing.into());
+        }
+        let state = self.sources.entry(key(source)).or_insert_with(|| SourceState {
+            sinks: SinkRef::all(source).map(|sink| SinkState::new(sink, args)).collect(),
+            source: Arc::clone(source),
+        });
+        if !source.sinks.iter().any(|sink| sink.is_durable()) {
+            return Err(DirectFailure::Sink.into());
+        }
+        state.sinks.iter().try_for_each(|sink| sink.admits(now))?;
+        let sinks = state.sinks.iter_mut().enumerate();
+        Ok(sinks.filter_map(|(index, sink)| sink.begin(args).then_some(index)).collect())
+    }
+
+    fn ended(&mut self, source: &Arc<Source>, attempts: Vec<Option<Attempt>>, probes: &[usize]) {
+        let Some(state) = self.sources.get_mut(&key(source)) else { return };
+        for (index, (sink, attempt)) in state.sinks.iter_mut().zip(attempts).enumerate() {
+            sink.end(attempt, probes.contains(&index), &self.args);
+        }
+    }
+
+    fn is_failing(&self) -> bool {
+        let window = Duration::from_millis(self.args.handle.config().sink_error_window_ms);
+        self.sources.values().any(|state| {
+            state.sinks.iter().any(|sink| sink.failed_within(window))
+                && is_current(&self.args.sources, &state.source)
+        })
+    }
+
+    fn health(&self) -> BTreeMap<(String, String), SinkHealth> {
+        let (set, mut health) = (self.args.sources.now(), BTreeMap::new());
+        for source in set.sources.iter() {
+            let state = self.sources.get(&key(source));
+            for sink in SinkRef::all(source) {
+                let known = state.and_then(|state| state.sinks.get(sink.index));
+                let idle = || SinkHealth { breaker: "closed", ..SinkHealth::default() };
+                let id = (source.id.clone(), sink.id());
+                health.insert(id, known.map_or_else(idle, SinkState::health));
+            }
+        }
+        health
+    }
+
+    fn prune(&mut self) {
+        self.sources.retain(|_, state| {
+            is_current(&self.args.sources, &state.source)
+                || state.sinks.iter().any(SinkState::is_busy)
+        });
+    }
+}
+
+fn is_current(table: &SourceTable, source: &Arc<Source>) -> bool {
+    table.look(|set| set.sources.get(&source.id).is_some_and(|now| Arc::ptr_eq(now, source)))
+}

@@ -1,0 +1,170 @@
+//! The task of one publish: checks a large body in once, then calls all sinks concurrently.
+
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use ractor::ActorRef;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::handle::{DirectMsg, NotPublished, Request};
+use crate::claim_check::CheckIn;
+use crate::model::delivery::response_text;
+use crate::model::ids::HookId;
+use crate::ports::{
+    Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, Outcome, Sink,
+};
+
+/// The longest that a request waits for a probe. A slower probe continues, and its request gets 503.
+const PROBE_WAIT: Duration = Duration::from_secs(1);
+
+const TIMED_OUT: &str = "not confirmed within wal.publish_timeout_ms";
+
+type Reply = oneshot::Sender<Result<(), NotPublished>>;
+
+/// One call of one sink.
+pub(crate) struct Attempt {
+    pub(super) hook: HookId,
+    pub(super) started: Instant,
+    pub(super) took: Duration,
+    /// `None` if the sink confirmed the hook.
+    pub(super) failure: Option<Failure>,
+}
+
+pub(super) struct Failure {
+    pub(super) error: String,
+    /// The start of the receiver's response. It is never logged.
+    pub(super) response: Option<String>,
+    /// The receiver is up: it rejected this hook, or requested fewer hooks.
+    pub(super) is_reachable: bool,
+    retry_after_ms: u64,
+}
+
+impl Failure {
+    fn unreachable(error: &str) -> Self {
+        Self { error: error.to_owned(), response: None, is_reachable: false, retry_after_ms: 0 }
+    }
+
+    fn of(sink: &dyn Sink, (outcome, response): (Outcome, Option<String>)) -> Option<Self> {
+        let is_throttle = sink.is_throttle(&outcome);
+        let (error, is_reachable, retry_after_ms) = match outcome {
+            Outcome::Ok => return None,
+            Outcome::Permanent(reason) => (reason, true, 0),
+            Outcome::RetryAfter { ms, reason } => (reason, is_throttle, ms),
+            Outcome::Retry(reason) => (reason, is_throttle, 0),
+        };
+        let response = response.as_deref().and_then(response_text);
+        Some(Self { error, response, is_reachable, retry_after_ms })
+    }
+}
+
+pub(super) struct Publish {
+    pub(super) request: Request,
+    /// The indexes of the sinks whose circuit breakers this publish probes.
+    pub(super) probes: Vec<usize>,
+    pub(super) events: Arc<dyn Events>,
+    pub(super) check_in: Option<CheckIn>,
+}
+
+impl Publish {
+    pub(super) async fn run(self, actor: ActorRef<DirectMsg>, reply: Reply) {
+        let source = Arc::clone(&self.request.source);
+        let mut attempts: Vec<Option<Attempt>> = source.sinks.iter().map(|_| None).collect();
+        let mut reply = Some(reply);
+        let result = self.publish(&mut attempts, &mut reply).await;
+        if result.is_err() && attempts.iter().flatten().any(|attempt| attempt.failure.is_none()) {
+            self.events.emit(&Event::Direct(DirectEvent::Partial));
+        }
+        // Release the capacity and report the results first, so that the client's next request sees both.
+        let _ = actor.cast(DirectMsg::Ended(source, attempts, self.probes));
+        drop(self.request);
+        if let Some(reply) = reply {
+            let _ = reply.send(result);
+        }
+    }
+
+    async fn publish(
+        &self,
+        attempts: &mut [Option<Attempt>],
+        reply: &mut Option<Reply>,
+    ) -> Result<(), NotPublished> {
+        let Request { source, envelope, .. } = &self.request;
+        let forwarded = source.forwarded_headers(envelope);
+        let delivery =
+            Delivery { envelope: Arc::clone(envelope), attempt: 1, replay_id: None, forwarded };
+        let claim = self.check_in(&delivery).await?;
+        let claim = claim.as_deref();
+        // Probe first, so that during an outage the healthy sinks get no hooks that the provider will send again.
+        if !self.probes.is_empty() {
+            let mut probing = pin!(self.call(true, &delivery, claim, attempts));
+            let Ok(probed) = timeout(PROBE_WAIT, &mut probing).await else {
+                let refusal = Err(DirectFailure::BreakerOpen.into());
+                let _ = reply.take().map(|reply| reply.send(refusal));
+                return probing.await.and(refusal);
+            };
+            probed?;
+        }
+        self.call(false, &delivery, claim, attempts).await
+    }
+
+    /// Returns the reference to the body in the claim store, if a sink needs one.
+    async fn check_in(&self, delivery: &Delivery) -> Result<Option<String>, NotPublished> {
+        let Request { source, envelope, deadline, .. } = &self.request;
+        let needs_claim = source.sinks.iter().any(|sink| sink.needs_claim(delivery));
+        let Some(check_in) = self.check_in.as_ref().filter(|_| needs_claim) else {
+            return Ok(None);
+        };
+        // The check-in logs its own failures.
+        match timeout_at(*deadline, check_in.one(envelope)).await {
+            Ok(Ok(reference)) => Ok(Some(reference.to_string())),
+            Ok(Err(_)) | Err(_) => Err(DirectFailure::CheckIn.into()),
+        }
+    }
+
+    /// Calls the probed sinks, or the others. A failure does not cancel the calls of other sinks.
+    async fn call(
+        &self,
+        is_probe: bool,
+        delivery: &Delivery,
+        claim: Option<&str>,
+        attempts: &mut [Option<Attempt>],
+    ) -> Result<(), NotPublished> {
+        let sinks = self.request.source.sinks.iter().zip(attempts.iter_mut()).enumerate();
+        let mut calls = Vec::new();
+        for (index, (sink, attempt)) in sinks {
+            if self.probes.contains(&index) == is_probe {
+                calls.push(async move {
+                    *attempt = Some(self.attempt(sink.as_ref(), delivery, claim).await);
+                });
+            }
+        }
+        join_all(calls).await;
+        let failures = attempts.iter().flatten().filter_map(|attempt| attempt.failure.as_ref());
+        match failures.map(|failure| failure.retry_after_ms).max() {
+            Some(retry_after_ms) => {
+                Err(NotPublished { reason: DirectFailure::Sink, retry_after_ms })
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn attempt(&self, sink: &dyn Sink, delivery: &Delivery, claim: Option<&str>) -> Attempt {
+        let started = Instant::now();
+        let call = AssertUnwindSafe(sink.attempt_with_claim(delivery, claim)).catch_unwind();
+        let (failure, failed_as) = match timeout_at(self.request.deadline, call).await {
+            Ok(Ok(returned)) => (Failure::of(sink, returned), DeliveryResult::Error),
+            Ok(Err(_panic)) => {
+                (Some(Failure::unreachable("the sink panicked")), DeliveryResult::Error)
+            }
+            Err(_elapsed) => (Some(Failure::unreachable(TIMED_OUT)), DeliveryResult::Timeout),
+        };
+        let result = if failure.is_some() { failed_as } else { DeliveryResult::Ok };
+        let took = started.elapsed();
+        self.events.emit(&Event::Delivered { sink: sink.kind(), result, took });
+        Attempt { hook: delivery.envelope.id, started, took, failure }
+    }
+}

@@ -1,0 +1,46 @@
+//! The response to a hook in direct mode.
+
+use std::sync::Arc;
+
+use super::answer::Answer;
+use super::ingest::{Decided, Ingest};
+use super::pen::Promise;
+use crate::direct::{DirectHandle, NotPublished};
+use crate::model::envelope::Envelope;
+use crate::model::verify::Reason;
+use crate::ports::{DirectEvent, DirectFailure, Event, HookStep, IngestOutcome};
+use crate::queue::Refusal;
+use crate::sources::Source;
+
+impl Ingest {
+    pub(super) async fn publish(
+        &self,
+        direct: &DirectHandle,
+        source: &Arc<Source>,
+        envelope: Envelope,
+        place: Option<Promise>,
+        failure: Option<Reason>,
+    ) -> Decided {
+        let id = envelope.id;
+        let Err(NotPublished { reason, retry_after_ms }) =
+            direct.publish(Arc::clone(source), envelope).await
+        else {
+            place.into_iter().for_each(Promise::keep);
+            self.trace(HookStep::Accepted, source, id, failure);
+            return (IngestOutcome::Committed, Answer::accepted(id));
+        };
+        self.events.emit(&Event::Direct(DirectEvent::Failed(reason)));
+        match reason {
+            DirectFailure::MaxInflight
+            | DirectFailure::MaxInflightBytes
+            | DirectFailure::SinkConcurrency => self.refused(Refusal::Overload),
+            DirectFailure::TenantErasing => self.refused(Refusal::TenantErasing),
+            DirectFailure::BreakerOpen
+            | DirectFailure::CheckIn
+            | DirectFailure::Sink
+            | DirectFailure::NotRunning => {
+                (IngestOutcome::StoreUnavailable, Answer::not_published(retry_after_ms))
+            }
+        }
+    }
+}

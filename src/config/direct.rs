@@ -1,0 +1,130 @@
+//! Direct mode (`wal.type: none`): the section `health`, and the settings that the mode rejects or ignores.
+
+use ankusa_actors::direct::DirectConfig;
+use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::source::SourceSpec;
+use serde::{Deserialize, Serialize};
+
+use super::error::Findings;
+use super::key::{child, element};
+use super::{Config, ConfigError, Role, WalType};
+
+/// The keys of a sink that need a queue, each with the reason.
+const QUEUE_KEYS: [(&str, &str); 5] = [
+    ("ordered", "concurrent requests are published in any order"),
+    (
+        "enabled",
+        "there is no dead-letter queue for a disabled sink's hooks; remove the sink, or disable the source",
+    ),
+    ("retry", "the provider retries, not the node"),
+    ("permanent_statuses", "every failure is a 503, and there is no dead-letter queue"),
+    ("rate_limit", "no hook can wait for the sink; set the source's rate_limit"),
+];
+
+/// Section `health`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct HealthConfig {
+    /// In direct mode, the time for which a sink's failed publish fails `/ready`, in milliseconds; 0 disables this.
+    pub sink_error_window_ms: u64,
+}
+
+impl Default for HealthConfig {
+    fn default() -> Self {
+        Self { sink_error_window_ms: DirectConfig::default().sink_error_window_ms }
+    }
+}
+
+impl Config {
+    /// Returns the settings of direct mode, or `None` in another mode.
+    pub fn direct(&self) -> Option<DirectConfig> {
+        let wal = &self.wal;
+        (wal.kind == WalType::None).then_some(DirectConfig {
+            publish_timeout_ms: wal.publish_timeout_ms,
+            max_inflight: wal.max_inflight,
+            max_inflight_bytes: wal.max_inflight_bytes,
+            sink_concurrency: wal.sink_concurrency,
+            breaker_failures: wal.breaker_failures,
+            breaker_open_ms: wal.breaker_open_ms,
+            sink_error_window_ms: self.health.sink_error_window_ms,
+        })
+    }
+}
+
+/// Removes the roles that need a queue. `is_explicit` is whether `node.roles` is set.
+pub(super) fn drop_queue_roles(config: &mut Config, is_explicit: bool, findings: &mut Findings) {
+    if config.wal.kind != WalType::None {
+        return;
+    }
+    for role in [Role::Dispatch, Role::Storage] {
+        if config.node.roles.remove(&role) && is_explicit {
+            let text =
+                format!("{} has no effect: wal.type is none, so there is no queue", role.as_str());
+            findings.warn("node.roles", text);
+        }
+    }
+}
+
+pub(crate) fn check(config: &Config, errors: &mut Vec<ConfigError>) {
+    let Some(direct) = config.direct() else { return };
+    if config.node.roles.is_empty() {
+        let text = "must include edge: wal.type none runs neither dispatch nor storage";
+        errors.push(ConfigError::at("node.roles", text));
+    }
+    // Otherwise the largest body is always rejected with `overload`, which providers keep retrying.
+    let body_bytes = config.http.max_body_bytes;
+    if direct.max_inflight_bytes < body_bytes {
+        let (bound, got) =
+            (format!(">= http.max_body_bytes ({body_bytes})"), direct.max_inflight_bytes);
+        errors.push(ConfigError::must("wal.max_inflight_bytes", bound, got.to_string()));
+    }
+}
+
+/// Returns the errors of a source in direct mode. `key` is its path in the configuration, or empty for the API.
+pub(crate) fn source_errors(key: &str, source: &SourceSpec) -> Vec<ConfigError> {
+    let unsupported =
+        |key, why| ConfigError::at(key, format!("is not supported with wal.type none: {why}"));
+    let (list, mut errors) = (child(key, "sinks"), Vec::new());
+    if source.dedupe.is_some() {
+        let why =
+            "the node stores no keys; deduplicate in the consumer, by the provider's event id";
+        errors.push(unsupported(child(key, "dedupe"), why));
+    }
+    if !source.sinks.is_empty() && !source.sinks.iter().any(SinkSpec::is_durable) {
+        let text =
+            "must include a durable sink with wal.type none: log and redis do not store a hook";
+        errors.push(ConfigError::at(&list, text));
+    }
+    for (at, sink) in source.sinks.iter().enumerate() {
+        // Every type of sink serializes these keys only if they differ from their defaults.
+        let given = serde_json::to_value(sink).unwrap_or_default();
+        for (name, why) in QUEUE_KEYS.into_iter().filter(|(name, _)| given.get(name).is_some()) {
+            errors.push(unsupported(child(&element(&list, at), name), why));
+        }
+    }
+    errors
+}
+
+/// Reports timeouts that end a publish earlier than another setting suggests.
+pub(super) fn warnings(config: &Config) -> Vec<String> {
+    let Some(DirectConfig { publish_timeout_ms: deadline, .. }) = config.direct() else {
+        return Vec::new();
+    };
+    let mut findings = Findings::default();
+    if config.shutdown.drain_ms < deadline {
+        let text = format!(
+            "is less than wal.publish_timeout_ms ({deadline}): a stop can cut off a publish"
+        );
+        findings.warn("shutdown.drain_ms", text);
+    }
+    for (id, source) in &config.sources {
+        for (at, sink) in source.sinks.iter().enumerate() {
+            if matches!(sink, SinkSpec::Http(http) if http.timeout_ms > deadline) {
+                let key = format!("{}.sinks[{at}].timeout_ms", child("sources", id));
+                findings
+                    .warn(&key, format!("has no effect above wal.publish_timeout_ms ({deadline})"));
+            }
+        }
+    }
+    findings.warnings
+}
