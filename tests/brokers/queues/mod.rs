@@ -14,20 +14,14 @@ use serde_json::{Map, Value, json};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use crate::common::node::merge;
 use crate::common::{TestNode, request, until};
+use crate::contract::with;
 
 /// The attempts that a transient failure uses before it becomes a dead letter.
 const RETRIED: u64 = 2;
 
 /// The attempts of a permanent failure.
 const NOT_RETRIED: u64 = 1;
-
-/// Returns `sink` with `changes`.
-fn with(mut sink: Value, changes: Value) -> Value {
-    merge(&mut sink, changes);
-    sink
-}
 
 /// Returns `sink` with one lane for each value of the header `x-key`.
 fn ordered(sink: Value) -> Value {

@@ -13,6 +13,13 @@ use super::{
 };
 use crate::common::TestNode;
 use crate::common::node::run;
+use crate::contract;
+
+#[tokio::test]
+async fn the_sink_meets_the_contract() {
+    contract::run(&mut Nats::start().await.unwrap(), "no_stream: no available JetStream stream")
+        .await;
+}
 
 #[tokio::test]
 async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
@@ -32,7 +39,6 @@ async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     let node = start(json!({
         "keyed": ordered(nats.sink()),
         "second_server": with(nats.sink(), json!({"servers": servers})),
-        "missing": nats.sink_without_destination(),
         "core": with(nats.sink(), json!({"subject": "core.in"})),
         "large": with(nats.sink(), large),
     }))
@@ -42,7 +48,6 @@ async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     assert_eq!(message.metadata["Nats-Msg-Id"], id);
     assert_eq!(message.metadata["ankusa_ordering_key"], "order-7");
     assert_delivers(&node, &mut nats, "second_server").await;
-    assert_fails(&node, "missing", b"", RETRIED, "no_stream: no available JetStream stream").await;
     assert_fails(&node, "core", b"", RETRIED, "not from JetStream").await;
     assert_fails(&node, "large", &vec![0; 500_000], NOT_RETRIED, "JetStream error 10054").await;
     assert_fails(&node, "large", &vec![0; 900_000], NOT_RETRIED, "max_payload_exceeded").await;

@@ -9,6 +9,12 @@ use super::{
     NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, dead_letters, id_of,
     ordered, post, start, start_in, with,
 };
+use crate::contract;
+
+#[tokio::test]
+async fn the_sink_meets_the_contract() {
+    contract::run(&mut PubSub::start().await.unwrap(), "NOT_FOUND").await;
+}
 
 #[tokio::test]
 async fn the_emulator_of_google_accepts_the_requests() {

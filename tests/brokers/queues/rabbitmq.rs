@@ -8,6 +8,7 @@ use super::{
     NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, dead_letters, id_of,
     ordered, post, start, with,
 };
+use crate::contract;
 
 /// One test, because the server starts slowly.
 #[tokio::test]
@@ -21,6 +22,7 @@ async fn messages_are_routed_confirmed_authenticated_and_ordered() {
     let url = format!("amqp://ankusa:secret@127.0.0.1:{}", relay.port());
     let sink = with(rabbit.sink(), json!({"url": url, "publish_timeout_ms": 1_000}));
     assert_no_overtaking(&mut rabbit, &relay, sink).await;
+    contract::run(&mut rabbit, "unroutable").await;
 }
 
 async fn only_a_routed_message_is_confirmed(rabbit: &mut RabbitMq) {

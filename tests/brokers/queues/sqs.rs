@@ -8,6 +8,7 @@ use super::{
     NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, dead_letter,
     dead_letters, ordered, post, start, start_in, with,
 };
+use crate::contract;
 
 /// One test, because the server starts slowly.
 #[tokio::test]
@@ -28,6 +29,7 @@ async fn messages_are_signed_batched_verified_and_ordered() {
     let endpoint = format!("http://127.0.0.1:{}", relay.port());
     let sink = with(sqs.sink(), json!({"endpoint": endpoint, "timeout_ms": 1_000}));
     assert_no_overtaking(&mut sqs, &relay, sink).await;
+    contract::run(&mut sqs, "The specified queue does not exist").await;
 }
 
 async fn requests_are_signed_and_use_tls(sqs: &mut Sqs) {
