@@ -6,6 +6,9 @@ mod cli;
 pub mod config;
 pub mod front;
 pub mod host;
+mod intake;
+#[cfg(feature = "kafka")]
+mod kafka;
 pub mod node;
 mod preflight;
 pub mod rocks;

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "sim")]
 mod builder;
+mod recovery;
 mod restored;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub use crate::tree::handles::Handles;
 pub use crate::tree::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
+pub use recovery::recover;
 pub use restored::{PrepareError, StoreOrigin, prepare_store};
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.

@@ -17,6 +17,7 @@ mod intake;
 mod keepers;
 mod lifecycle;
 mod queue;
+mod recovery;
 mod replay;
 pub(crate) mod settings;
 mod upkeep;

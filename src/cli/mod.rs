@@ -21,10 +21,12 @@ mod handover;
 mod healthcheck;
 mod http;
 mod inspect;
+mod intake;
 mod migrate;
 mod output;
 mod print_config;
 mod recount;
+mod recover;
 mod salvage;
 mod secret;
 mod secrets;
@@ -98,6 +100,11 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restore a backup into an empty directory. Never overwrites a database. A node on an empty volume does this itself
     Restore(backup::RestoreArgs),
+    /// Check the Kafka topic of wal.type: dual
+    #[command(subcommand)]
+    Intake(intake::IntakeCommand),
+    /// Replay the intake log into a stopped node's store, after restoring the backup if there is no store. A boot does this too
+    Recover(recover::RecoverArgs),
     /// Inspect or control a running node through its control socket or its admin port
     Ctl(Box<ctl::CtlArgs>),
 }
@@ -135,6 +142,8 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
         Command::Salvage(args) => salvage::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore(&args),
+        Command::Intake(command) => intake::run(&command),
+        Command::Recover(args) => recover::run(&args),
         Command::Ctl(args) => ctl::run(&args),
     }
 }

@@ -1,4 +1,4 @@
-//! Serves `/health` and `/ready` while the node restores its store or replays the WAL, before the listeners exist.
+//! Serves `/health` and `/ready` while the node restores or recovers its store, before the listeners exist.
 //!
 //! Every other request gets 503. A boot that takes less than [`GRACE`] serves nothing here: connections wait in the
 //! kernel's queue until the real listeners accept them.
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ankusa_actors::archive::ReconcileReport;
 use ankusa_actors::backup::Progress;
+use ankusa_actors::intake::recovery::RecoveryProgress;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -32,6 +33,8 @@ pub(crate) enum Phase {
     Preparing,
     Restoring(watch::Receiver<Progress>),
     Reconciling(watch::Receiver<ReconcileReport>),
+    /// Waiting for the intake log, or replaying it.
+    Recovering(watch::Receiver<RecoveryProgress>),
     /// Opening the store, which replays `wal_bytes` of WAL.
     Opening {
         wal_bytes: u64,
@@ -49,6 +52,10 @@ impl Phase {
             Self::Reconciling(report) => {
                 let ReconcileReport { catalogued, days_done, days, .. } = *report.borrow();
                 json!({"phase": "reconciling", "segments": catalogued, "days_done": days_done, "days": days})
+            }
+            Self::Recovering(progress) => {
+                let RecoveryProgress { is_waiting, position, end, .. } = *progress.borrow();
+                json!({"phase": "recovering", "waiting_for_log": is_waiting, "position": position, "end": end})
             }
             Self::Opening { wal_bytes } => json!({"phase": "opening", "wal_bytes": wal_bytes}),
         }
@@ -94,6 +101,15 @@ impl Starting {
             "/health" if method == Method::GET || method == Method::HEAD => {
                 return super::json(StatusCode::OK, &self.health);
             }
+            "/ready" if startup["phase"] == "recovering" => json!({
+                "status": "unavailable",
+                "instance": self.health["instance"],
+                "store": "failing",
+                "disk": "ok",
+                "intake": "failing",
+                "reasons": {"store": "not_running", "intake": "recovering"},
+                "startup": startup,
+            }),
             "/ready" => json!({
                 "status": "unavailable",
                 "instance": self.health["instance"],

@@ -21,7 +21,7 @@ use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
 use super::upgrade::Upgrading;
-use super::{keys, sink_history, stores, volume};
+use super::{keys, recovery, sink_history, stores, volume};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, Phase};
@@ -35,7 +35,7 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) type BootError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Returns `None` if `stop` was raised during a restore.
+/// Returns `None` if `stop` was raised during a restore or a recovery.
 pub(super) async fn start(
     config: &Config,
     file: Option<PathBuf>,
@@ -61,7 +61,6 @@ pub(super) async fn start(
     let engine = engine(config, &store, is_first_boot).await?;
     let ports = ports(config, engine, cpu, &metrics);
     let (settings, options) = (settings(config), options(config, &objects, secrets, &rules)?);
-    let stop_requested = stop.subscribe();
     let parts = FrontParts {
         config: config.clone(),
         reloadable: Reloadable::new(config, file),
@@ -85,12 +84,13 @@ pub(super) async fn start(
     let may_restore =
         (is_first_boot && config.backup.enabled) || store.join(RESTORE_MARKER).exists();
     let (phase, mut early) = (watch::Sender::new(Phase::Preparing), JoinSet::new());
-    let listeners = parts.early_listeners(may_restore)?;
+    let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
-    let node = (ports.clone(), settings, options.clone());
-    let booted = restore::at_boot(&store, node, &phase, &stop_requested).await?;
-    if booted == Booted::Interrupted {
+    let (node, stop) = ((ports.clone(), settings, options.clone()), parts.stop.subscribe());
+    let booted = restore::at_boot(&store, node.clone(), &phase, &stop).await?;
+    let recovered = recovery::at_boot(node, &sources, &parts, &phase, &stop);
+    if booted == Booted::Interrupted || !recovered.await? {
         return Ok(None);
     }
     let wal_bytes = ports.engine.room().await.map_or(0, |room| room.wal_bytes);
@@ -107,7 +107,12 @@ pub(super) async fn start(
     Ok(Some((node, live)))
 }
 
-fn ports(config: &Config, engine: RocksEngine, cpu: HostCpu, metrics: &Arc<Metrics>) -> Ports {
+pub(super) fn ports(
+    config: &Config,
+    engine: RocksEngine,
+    cpu: HostCpu,
+    metrics: &Arc<Metrics>,
+) -> Ports {
     Ports {
         cpu: Arc::new(cpu),
         engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(metrics) as _), config)),
@@ -152,7 +157,11 @@ fn warn_of_public_store(store: &Path) {
 }
 
 /// Builds the store's engine, after checking its volume.
-async fn engine(config: &Config, store: &Path, is_new: bool) -> Result<RocksEngine, String> {
+pub(super) async fn engine(
+    config: &Config,
+    store: &Path,
+    is_new: bool,
+) -> Result<RocksEngine, String> {
     let engine = RocksEngine::new(store, rocks_options(config));
     if !config.has_store() {
         return Ok(engine);

@@ -10,6 +10,7 @@ mod listeners;
 mod memory;
 pub(crate) mod parts;
 mod probing;
+pub(crate) mod recovery;
 mod reloader;
 pub(crate) mod restore;
 mod runtimes;
@@ -116,7 +117,7 @@ async fn run(
     let (node, live) = match booted {
         Ok(Some(started)) => started,
         Ok(None) => {
-            info!("stopped during the restore; the next start resumes it");
+            info!("stopped during the restore or the recovery; the next start resumes it");
             return ExitCode::SUCCESS;
         }
         Err(error) => {

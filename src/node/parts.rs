@@ -57,8 +57,8 @@ pub(crate) fn options(
         archive: Some(ArchiveSetup { blob, config: config.archive_config() }),
         audit: config.audit.clone(),
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
-        intake: None,
         claims: Some(objects.claims.clone()),
+        intake: super::recovery::open_log(config)?,
         dlq: config.queue.dlq.clone(),
         secrets,
     })

@@ -104,7 +104,7 @@ pub(crate) async fn download(
     first_error.map_or(Ok(None), |error| Err(error.into()))
 }
 
-async fn stopped(mut stop: watch::Receiver<bool>) {
+pub(super) async fn stopped(mut stop: watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
         std::future::pending::<()>().await;
     }

@@ -12,6 +12,8 @@ mod egress;
 mod failure;
 mod headers;
 mod http;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod log;
 #[cfg(feature = "nats")]
 mod nats;

@@ -21,6 +21,7 @@ mod intake;
 mod lifecycle;
 mod limits;
 mod listeners;
+mod recovery;
 mod reload;
 mod replay;
 mod series;
@@ -67,6 +68,7 @@ pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
 pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
+use recovery::RecoverySeries;
 use reload::ReloadSeries;
 use replay::ReplaySeries;
 use series::{Family, SumCounter, count};
@@ -115,6 +117,7 @@ pub struct Metrics {
     reloads: ReloadSeries,
     blob: BlobSeries,
     pub(crate) claim_reads: ClaimReadSeries,
+    recovery: RecoverySeries,
     replay: ReplaySeries,
     restarts: Family<Counter>,
     subtrees_down: Family<Counter>,
@@ -191,6 +194,7 @@ impl Metrics {
             blob: BlobSeries::new(to),
             claim_reads: ClaimReadSeries::new(to),
             archive: ArchiveSeries::new(to),
+            recovery: RecoverySeries::new(to),
             replay: ReplaySeries::new(to),
             audit: AuditSeries::new(to),
             backup: BackupSeries::new(to, &config.backup),

@@ -8,5 +8,7 @@ mod common;
 mod claims;
 mod contract;
 mod direct;
+mod kafka;
+mod kafka_intake;
 mod queues;
 mod redis_sink;

@@ -29,7 +29,9 @@ const COMMON: [&str; 6] = ["model", "ports", "supervision", "sources", "steady",
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 4] = ["tree", "node", "admin", ""];
 /// What touches the world: each knows nothing but its port.
-const ADAPTERS: [&str; 4] = ["rocks", "sinks", "intake", "host"];
+const ADAPTERS: [&str; 5] = ["rocks", "sinks", "intake", "host", SHARED_CLIENT];
+/// The client that both `sinks` and `intake` use.
+const SHARED_CLIENT: &str = "kafka";
 /// The parts of the drills that judge the node.
 const INDEPENDENT: [&str; 5] =
     ["drills/check", "drills/shim", "drills/replay", "drills/fs", "drills/proxy"];
@@ -169,7 +171,7 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
         for path in paths(source, "src/") {
             let other = path.segment(1);
             match path.segment(0) {
-                "crate" | "ankusa_node" if other != module => {
+                "crate" | "ankusa_node" if other != module && other != SHARED_CLIENT => {
                     failures.push(not_allowed(
                         source,
                         &path,

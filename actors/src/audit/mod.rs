@@ -17,6 +17,7 @@ mod actions;
 mod config;
 mod handle;
 mod incarnation;
+mod offline;
 mod prune;
 mod read;
 mod trail;
@@ -30,6 +31,7 @@ use tracing::warn;
 pub use actions::Pending;
 pub use config::AuditConfig;
 pub use handle::{AuditHandle, AuditStatus};
+pub(crate) use offline::commit_without_actor;
 pub use read::{AuditPage, StoredRow};
 
 use self::actions::{Finished, Waiting};

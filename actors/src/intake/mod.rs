@@ -11,6 +11,7 @@ mod gate;
 mod handle;
 mod pending;
 mod publish;
+pub mod recovery;
 mod settings;
 mod stored;
 

@@ -40,6 +40,7 @@ pub mod ordering;
 pub mod pause;
 pub mod peer_identity;
 pub mod percent;
+pub mod phash2;
 pub mod quarantine;
 pub mod rate_limit;
 pub mod reason;

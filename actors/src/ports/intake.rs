@@ -105,4 +105,9 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     ) -> Result<LogPage, IntakeError>;
 
     async fn topic(&self) -> Result<TopicSettings, IntakeError>;
+
+    /// Returns the number of partitions, which needs fewer permissions than [`Self::topic`].
+    async fn partitions(&self) -> Result<u32, IntakeError> {
+        Ok(self.topic().await?.partitions)
+    }
 }

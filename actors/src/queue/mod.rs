@@ -44,4 +44,5 @@ pub use reply::{CommitAnswer, Refusal, Reply, Waiting};
 pub use sole_rows::SoleRows;
 pub use synced::{Hints, Subscriber, Synced};
 pub use syncer::SyncerHandle;
+pub(crate) use tenants::{Resolved, Tenants};
 pub use writer_handle::{Ended, ExpiredKey, ExpiredKeys, WriterHandle};

@@ -30,6 +30,7 @@ mod queue_batcher;
 mod queue_fence;
 mod queue_writer;
 mod recount;
+mod recovery;
 mod route_store;
 mod scrubber;
 mod secrets;

@@ -119,6 +119,8 @@ fn adapter_of(
 ) -> Result<Arc<dyn Adapter>, SinkSpecError> {
     match broker {
         // Each arm is the only reference to an optional module.
+        #[cfg(feature = "kafka")]
+        Broker::Kafka(spec) => Ok(Arc::new(super::kafka::adapter(spec, addresses, network)?)),
         #[cfg(feature = "redis")]
         Broker::Redis(spec) => Ok(Arc::new(super::redis::adapter(spec, addresses, network)?)),
         #[cfg(feature = "nats")]

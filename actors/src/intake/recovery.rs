@@ -1,0 +1,227 @@
+//! Recovery: makes the store and the intake log agree, before any hook is accepted or delivered.
+//!
+//! 1. Check the node id and the topic.
+//! 2. Check that the log still contains the position after the stored offset.
+//! 3. Replay this node's records from there. Each chunk is one synced batch, together with its offset.
+//! 4. Republish the stored hooks above the watermark that the replay did not find in the log.
+//! 5. Move the offset to the end of the log, and the watermark to the last seq.
+//!
+//! Every step can be repeated, so an interrupted recovery is simply run again. Only the store and the source store run
+//! meanwhile, because recovery writes hooks below the highest seq, where dispatch and the Compactor would miss them.
+
+mod archived;
+mod checks;
+mod replay;
+mod report;
+mod republish;
+mod topic;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use self::replay::Replay;
+pub use self::report::{
+    RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary, ReplayFrom,
+};
+pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
+use super::{IntakeSetup, read_meta};
+use crate::archive::ArchiveHandle;
+use crate::audit::{AuditArgs, commit_without_actor};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::intake::{IntakeMarks, IntakeMeta};
+use crate::model::keys::{HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64};
+use crate::model::ops::Ops;
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, Scan};
+use crate::sources::SourceTable;
+use crate::store::{StoreHandle, scan};
+
+/// Present until the first recovery of a restored or new store has finished. A gap in the log loses hooks only then.
+const META_RECOVERING: &[u8] = b"m:intake_recovering";
+
+/// The records of one replayed batch.
+const CHUNK_RECORDS: usize = 500;
+
+/// The time for which a read or a publish is retried.
+const STALL_LIMIT: Duration = Duration::from_secs(60);
+
+/// The inputs of a recovery.
+pub(crate) struct Recovery<'a> {
+    pub(crate) intake: &'a IntakeSetup,
+    pub(crate) request: &'a RecoveryRequest,
+    pub(crate) progress: &'a watch::Sender<RecoveryProgress>,
+    pub(crate) store: &'a StoreHandle,
+    pub(crate) sources: &'a SourceTable,
+    /// `None` without the storage role.
+    pub(crate) archive: Option<&'a ArchiveHandle>,
+    pub(crate) audit: AuditArgs,
+    pub(crate) version: ValueVersion,
+}
+
+/// The relation of the store to the log, as it changes during a recovery.
+struct Position {
+    partition: u32,
+    marks: IntakeMarks,
+    next_seq: Seq,
+    /// The seqs above the watermark whose hooks were found in the log.
+    confirmed: BTreeSet<Seq>,
+}
+
+impl Recovery<'_> {
+    pub(crate) async fn run(&self) -> Result<RecoverySummary, RecoveryError> {
+        self.wait_for_store().await?;
+        let meta = read_meta(self.store)?;
+        meta.check_node(&self.intake.settings.node_id)?;
+        let (partition, extent) = self.wait_for_log(meta.partition).await?;
+        let is_restored = self.begin(&meta).await?;
+        let (marked_seq, next_seq) = self.next_seq().await?;
+        let watermark = meta.marks.watermark.min(Seq(next_seq.0.saturating_sub(1)));
+        let marks = IntakeMarks { watermark, ..meta.marks };
+        let mut at = Position { partition, marks, next_seq, confirmed: BTreeSet::new() };
+
+        let start = self.start_position(&meta, extent, is_restored, &mut at).await?;
+        let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
+        let only_counts = is_restored && is_manual;
+        self.replay(start..extent.end, self.request.dry_run || only_counts, &mut at).await?;
+        let summary = self.progress.borrow().summary;
+        if only_counts && summary.records > summary.present + summary.skipped {
+            return Err(RecoveryError::NotReplayed(
+                summary.records - summary.present - summary.skipped,
+            ));
+        }
+        self.republish(&mut at).await?;
+
+        at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
+        let is_unchanged =
+            !is_restored && at.marks == meta.marks && marked_seq == Some(at.next_seq);
+        if !self.request.dry_run && !is_unchanged {
+            let mut batch = self.finish(Ops::default(), &at);
+            batch.delete(Cf::Default, META_RECOVERING);
+            self.write(batch).await?;
+        }
+        Ok(self.progress.borrow().summary)
+    }
+
+    /// Returns whether the store may lack hooks that were acked. If so, records that fact, and then begins the restored
+    /// store's incarnation, which erases the other evidence.
+    async fn begin(&self, meta: &IntakeMeta) -> Result<bool, KvError> {
+        let is_pending = self.store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some();
+        let is_marked = self.store.get(Cf::Default, META_RECOVERING)?.is_some();
+        let is_restored =
+            is_pending || is_marked || meta.node.is_none() || self.request.is_restored;
+        if is_restored && !self.request.dry_run {
+            if !is_marked {
+                let mut batch = Batch::default();
+                batch.put(Cf::Default, META_RECOVERING, &[]);
+                self.store.apply_synced(batch, Lane::Background).await?;
+            }
+            if is_pending {
+                commit_without_actor(self.audit.clone(), None).await?;
+            }
+        }
+        Ok(is_restored)
+    }
+
+    /// Returns `m:next_seq`, and the lowest seq above it and above every stored hook.
+    async fn next_seq(&self) -> Result<(Option<Seq>, Seq), KvError> {
+        let marked =
+            self.store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64).map(Seq);
+        let from = marked.unwrap_or(Seq::FIRST);
+        let above = scan(Cf::Hooks, HookKey(from).encode().to_vec()..HookKey::all().end, 2);
+        let last = self.store.scan(Scan { direction: Direction::Reverse, ..above }).await?.pairs;
+        let last = last.iter().find(|(key, value)| !is_sentinel(Cf::Hooks, key, value));
+        let last = last.and_then(|(key, _)| HookKey::decode(key));
+        Ok((marked, last.map_or(from, |HookKey(seq)| seq.plus(1))))
+    }
+
+    async fn replay(
+        &self,
+        positions: Range<u64>,
+        only_counts: bool,
+        at: &mut Position,
+    ) -> Result<(), RecoveryError> {
+        let (mut next, end, partition) = (positions.start, positions.end, at.partition);
+        self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
+        if next >= end {
+            return Ok(());
+        }
+        info!(partition, from = next, end, "replaying the intake log");
+        let mut replay = Replay::new(self, only_counts).await?;
+        while next < end {
+            let page = self.retry(|| self.read(partition, next)).await?;
+            next = page.next;
+            at.marks.offset = at.marks.offset.max(next.checked_sub(1));
+            let ops = replay.chunk(page.records, at).await?;
+            // A chunk without a hook is written with the next one.
+            if !only_counts && !ops.is_empty() {
+                self.write(self.finish(ops, at)).await?;
+            }
+            self.progress.send_modify(|progress| progress.position = next);
+        }
+        replay.warn_of_unroutable();
+        Ok(())
+    }
+
+    async fn read(&self, partition: u32, from: u64) -> Result<LogPage, IntakeError> {
+        let page = self.intake.log.read(partition, from, CHUNK_RECORDS).await?;
+        if page.next > from {
+            return Ok(page);
+        }
+        Err(IntakeError::new(
+            IntakeClass::Unavailable,
+            format!("the log returned nothing at position {from}"),
+        ))
+    }
+
+    /// Repeats a call of the log until it succeeds, fails permanently or reaches [`STALL_LIMIT`].
+    async fn retry<T, F: Future<Output = Result<T, IntakeError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Result<T, IntakeError> {
+        let began = Instant::now();
+        loop {
+            let timed_out = |_| Err(IntakeError::new(IntakeClass::Unavailable, "timed out"));
+            match timeout(STALL_LIMIT / 3, call()).await.unwrap_or_else(timed_out) {
+                Err(error)
+                    if error.class != IntakeClass::Permanent && began.elapsed() < STALL_LIMIT =>
+                {
+                    warn!(%error, "the intake log failed during recovery; retrying");
+                    sleep(self.intake.settings.probe).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Completes a batch with the rows that describe `at`.
+    fn finish(&self, mut ops: Ops, at: &Position) -> Batch {
+        ops.set_next_seq(at.next_seq);
+        IntakeMeta::stamp(&self.intake.settings.node_id, at.partition, ops.batch_mut());
+        at.marks.write(ops.batch_mut());
+        ops.finish()
+    }
+
+    /// A failed write may have landed, so it ends the recovery. The next one reads the store again.
+    async fn write(&self, batch: Batch) -> Result<(), KvError> {
+        self.store.apply_synced(batch, Lane::Background).await
+    }
+}
+
+impl Position {
+    /// Records that the log contains the hook with this seq.
+    fn confirm(&mut self, seq: Seq) {
+        if seq > self.marks.watermark {
+            self.confirmed.insert(seq);
+        }
+        while self.confirmed.remove(&self.marks.watermark.plus(1)) {
+            self.marks.watermark = self.marks.watermark.plus(1);
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Applies records of the log to the store, by one rule:
+//!
+//! | The row at the record's seq | Effect |
+//! | --- | --- |
+//! | None | The hook is written under that seq |
+//! | The same hook id | Nothing |
+//! | Another hook | The hook is written under a new seq, unless the store has it already |
+//!
+//! A repeated or reordered record therefore changes nothing. A hook that was delivered and deleted has no row, so it is
+//! delivered again, with the same id.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tracing::{error, warn};
+
+use super::archived::Archived;
+use super::republish::StoredHooks;
+use super::{Position, Recovery, RecoverySummary};
+use crate::model::cf::Cf;
+use crate::model::delivery::{DeliveryRow, PendingRow, RowState};
+use crate::model::envelope::Envelope;
+use crate::model::failure::FailureClass;
+use crate::model::ids::{HookId, Seq, TenantOrd};
+use crate::model::intake::{BadRecord, LogRecord, Record};
+use crate::model::keys::{DedupeKey, DedupeValue, Held, HookKey};
+use crate::model::ops::{NewHook, Ops, stored_size};
+use crate::ports::KvError;
+use crate::queue::{Resolved, Tenants};
+use crate::sources::{Source, SourceSet};
+
+/// The sink of the dead letter that keeps an unroutable hook on a node without an archive.
+const ASSUMED_SINK: &str = "Elixir.Ankusa.Sink.Http";
+
+/// The maximum number of sources in the warning about unroutable hooks.
+const NAMED_SOURCES: usize = 20;
+
+pub(super) struct Replay<'a> {
+    recovery: &'a Recovery<'a>,
+    only_counts: bool,
+    sources: Arc<SourceSet>,
+    tenants: Tenants,
+    /// The hooks that are not visible in the store yet: those of this chunk, or all of a dry run.
+    written: BTreeMap<Seq, HookId>,
+    /// The dedupe keys that this chunk has taken.
+    taken_keys: BTreeSet<Vec<u8>>,
+    /// The id of every stored hook. The store has no index by id, so this is read at the first collision.
+    stored_ids: Option<BTreeSet<HookId>>,
+    unroutable: BTreeSet<String>,
+    summary: RecoverySummary,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) async fn new(
+        recovery: &'a Recovery<'a>,
+        only_counts: bool,
+    ) -> Result<Self, KvError> {
+        let tenants = Tenants::load(recovery.store).await?;
+        Ok(Self {
+            recovery,
+            only_counts,
+            sources: recovery.sources.now(),
+            tenants,
+            written: BTreeMap::new(),
+            taken_keys: BTreeSet::new(),
+            stored_ids: None,
+            unroutable: BTreeSet::new(),
+            summary: recovery.progress.borrow().summary,
+        })
+    }
+
+    /// Returns the changes for one page of the log. The caller must write them before the next call.
+    pub(super) async fn chunk(
+        &mut self,
+        page: Vec<(u64, LogRecord)>,
+        at: &mut Position,
+    ) -> Result<Ops, KvError> {
+        self.taken_keys.clear();
+        if !self.only_counts {
+            self.written.clear();
+        }
+        let (store, records) = (self.recovery.store, self.decode(page));
+        let keys = records.iter().map(|record| HookKey(record.seq).encode().to_vec()).collect();
+        let rows = store.multi_get(Cf::Hooks, keys).await?;
+        let archived = match self.recovery.archive {
+            Some(archive) => Archived::find(store, archive, &records).await?,
+            None => Archived::default(),
+        };
+        // New seqs start above this chunk, so that one collision does not displace every later record.
+        at.next_seq = records.iter().map(|record| record.seq.plus(1)).fold(at.next_seq, Seq::max);
+        let mut ops = Ops::default();
+        for (record, row) in records.into_iter().zip(rows) {
+            let is_displaced = archived.displaced.contains(&record.envelope.id);
+            let Some(seq) = self.place(&record, row, is_displaced, at).await? else {
+                self.summary.present += 1;
+                continue;
+            };
+            let is_archived = archived.hooks.contains(&record.envelope.id);
+            self.write(seq, record, is_archived, &mut ops)?;
+            at.confirm(seq);
+        }
+        self.recovery.progress.send_modify(|progress| progress.summary = self.summary);
+        Ok(ops)
+    }
+
+    /// Returns this node's hooks, except the erased ones.
+    fn decode(&mut self, page: Vec<(u64, LogRecord)>) -> Vec<Record> {
+        let (node, mut records) = (&self.recovery.intake.settings.node_id, Vec::new());
+        for (position, record) in page.into_iter().filter(|(_, record)| record.is_of(node)) {
+            self.summary.records += 1;
+            match record.decode() {
+                Ok(record)
+                    if !self
+                        .tenants
+                        .is_erased(record.envelope.tenant(), record.envelope.received_at_ms) =>
+                {
+                    records.push(record);
+                    continue;
+                }
+                Ok(_) | Err(BadRecord::Unknown) => {}
+                Err(error) => {
+                    error!(position, %error, "skipping a malformed record of the intake log")
+                }
+            }
+            self.summary.skipped += 1;
+        }
+        records
+    }
+
+    /// Returns the seq to write the record under, or `None` if the store has its hook.
+    async fn place(
+        &mut self,
+        record: &Record,
+        row: Option<Vec<u8>>,
+        is_displaced: bool,
+        at: &mut Position,
+    ) -> Result<Option<Seq>, KvError> {
+        let (seq, id) = (record.seq, record.envelope.id);
+        // The inner `None` is a row that cannot be decoded.
+        let holder = self
+            .written
+            .get(&seq)
+            .map(|id| Some(*id))
+            .or_else(|| row.map(|row| id_of(&row.into())));
+        if holder == Some(Some(id)) {
+            at.confirm(seq);
+            return Ok(None);
+        }
+        let collides = holder.is_some() || is_displaced;
+        if collides && self.stored_ids.is_none() {
+            self.stored_ids = Some(self.read_ids().await?);
+        }
+        if self.stored_ids.as_mut().is_some_and(|ids| !ids.insert(id)) {
+            return Ok(None);
+        }
+        if !collides {
+            return Ok(Some(seq));
+        }
+        let new_seq = at.next_seq;
+        at.next_seq = new_seq.plus(1);
+        warn!(%id, seq = seq.0, new_seq = new_seq.0, "seq collision: another hook has the seq of a record in the intake log");
+        Ok(Some(new_seq))
+    }
+
+    async fn read_ids(&self) -> Result<BTreeSet<HookId>, KvError> {
+        let mut ids: BTreeSet<HookId> = self.written.values().copied().collect();
+        let mut hooks = StoredHooks::above(self.recovery.store, Seq(0));
+        while let Some(page) = hooks.next().await? {
+            ids.extend(page.iter().filter_map(|(_, value)| id_of(value)));
+        }
+        Ok(ids)
+    }
+
+    fn write(
+        &mut self,
+        seq: Seq,
+        record: Record,
+        is_archived: bool,
+        ops: &mut Ops,
+    ) -> Result<(), KvError> {
+        let Record { seq: logged_seq, envelope, value } = record;
+        let (now_ms, version) = (self.recovery.audit.clock.now_ms(), self.recovery.version);
+        let archive = self.recovery.archive.is_some() && !is_archived;
+        let tenant = self.ordinal(envelope.tenant(), ops)?;
+        self.written.insert(seq, envelope.id);
+        let Some(source) = self.sources.sources.get(&envelope.source_id).cloned() else {
+            let rows = if self.recovery.archive.is_some() {
+                None
+            } else {
+                Some(dead_letter(&envelope, now_ms))
+            };
+            if !is_archived {
+                ops.restore_hook(seq, tenant, (&envelope, value), rows.as_slice(), archive);
+            }
+            self.summary.unroutable += 1;
+            self.unroutable.insert(envelope.source_id);
+            return Ok(());
+        };
+        let lanes = source.lanes.lanes(&source.id, &envelope.headers, &envelope.body);
+        let row = |(sink, module): (u16, &&'static str)| {
+            let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
+            let lane = lanes.get(usize::from(sink)).copied().flatten();
+            (sink, PendingRow::named(name, lane, module, &source.id, stored_size(&value), version))
+        };
+        let rows: Vec<_> = (0..).zip(source.modules.iter()).map(row).collect();
+        ops.commit_hook(NewHook { seq, tenant, at_ms: now_ms, value, rows: &rows, archive });
+        *(if seq == logged_seq {
+            &mut self.summary.applied
+        } else {
+            &mut self.summary.collided
+        }) += 1;
+        self.take_key(&envelope, &source, tenant, now_ms, ops)
+    }
+
+    /// The hook was acked, so `tenants.max` does not apply.
+    fn ordinal(&mut self, id: &str, ops: &mut Ops) -> Result<TenantOrd, KvError> {
+        match self.tenants.resolve(id, u32::MAX - 1) {
+            Resolved::Known(tenant) => Ok(tenant),
+            Resolved::New(tenant) => {
+                ops.new_tenant(tenant, id, self.tenants.next());
+                Ok(tenant)
+            }
+            Resolved::Full => {
+                let detail = "every tenant ordinal is in use".to_owned();
+                Err(KvError { class: FailureClass::Other, op: "apply", detail })
+            }
+        }
+    }
+
+    /// Writes the hook's dedupe key, unless it has expired or another hook holds it.
+    fn take_key(
+        &mut self,
+        envelope: &Envelope,
+        source: &Source,
+        tenant: TenantOrd,
+        now_ms: u64,
+        ops: &mut Ops,
+    ) -> Result<(), KvError> {
+        let (Some(rule), Some(key)) = (&source.dedupe, &envelope.dedupe_key) else { return Ok(()) };
+        let Some(key) = DedupeKey::new(envelope.tenant(), &envelope.source_id, key) else {
+            return Ok(());
+        };
+        let (expires_at_ms, encoded) =
+            (envelope.received_at_ms.saturating_add(rule.ttl_ms()), key.encode());
+        if expires_at_ms <= now_ms {
+            return Ok(());
+        }
+        let held = Held::read(self.recovery.store.get(Cf::Index, &encoded)?.as_deref());
+        if held.live_at(now_ms).is_none() && self.taken_keys.insert(encoded) {
+            ops.take_key(tenant, key, DedupeValue { expires_at_ms, original: envelope.id }, held);
+        }
+        Ok(())
+    }
+
+    pub(super) fn warn_of_unroutable(&self) {
+        if self.unroutable.is_empty() {
+            return;
+        }
+        let sources: Vec<_> = self.unroutable.iter().take(NAMED_SOURCES).collect();
+        let place = if self.recovery.archive.is_some() { "archive" } else { "dead-letter queue" };
+        warn!(
+            hooks = self.summary.unroutable,
+            ?sources,
+            "replayed hooks have no source and are not delivered; create the sources and replay the hooks from the {place}"
+        );
+    }
+}
+
+fn id_of(value: &Bytes) -> Option<HookId> {
+    Envelope::decode_shared(value).ok().map(|envelope| envelope.id)
+}
+
+fn dead_letter(envelope: &Envelope, now_ms: u64) -> (u16, DeliveryRow) {
+    let error = Some(format!("source gone: no source {:?} is configured", envelope.source_id));
+    let row = DeliveryRow::pending(ASSUMED_SINK, &envelope.source_id, 0, now_ms);
+    (0, DeliveryRow { state: RowState::Dead, error, ..row })
+}

@@ -1,0 +1,39 @@
+//! The settings that the topic needs, so that a confirmed record survives until a backup covers it.
+
+use crate::intake::IntakeSettings;
+use crate::ports::TopicSettings;
+
+pub const MIN_REPLICAS: u32 = 3;
+pub const MIN_INSYNC_REPLICAS: u32 = 2;
+
+/// Returns twice `backup.max_age_ms`, so that even the oldest acceptable backup finds its offset in the log.
+pub fn min_retention_ms(node: &IntakeSettings) -> u64 {
+    u64::try_from(node.backup_max_age.as_millis()).unwrap_or(u64::MAX).saturating_mul(2)
+}
+
+/// Describes each setting that is unsafe for this node.
+pub fn topic_problems(topic: &TopicSettings, node: &IntakeSettings) -> Vec<String> {
+    let TopicSettings { replicas, min_insync_replicas: in_sync, max_message_bytes, .. } = *topic;
+    let (needed_ms, record_bytes) = (min_retention_ms(node), node.max_record_bytes as u64);
+    let problems = [
+        (replicas < MIN_REPLICAS)
+            .then(|| format!("the replication factor is {replicas}, and must be at least {MIN_REPLICAS}")),
+        (in_sync < MIN_INSYNC_REPLICAS)
+            .then(|| format!("min.insync.replicas is {in_sync}, and must be at least {MIN_INSYNC_REPLICAS}")),
+        topic
+            .unclean_leader_election
+            .then(|| "unclean.leader.election.enable is true, and must be false".to_owned()),
+        topic.retention_ms.filter(|retention_ms| *retention_ms < needed_ms).map(|retention_ms| {
+            format!("retention.ms is {retention_ms}, and must be -1 or at least {needed_ms} (2 x backup.max_age_ms)")
+        }),
+        (max_message_bytes < record_bytes).then(|| {
+            format!(
+                "max.message.bytes is {max_message_bytes}, and must be at least {record_bytes} (intake.max_record_bytes)"
+            )
+        }),
+        topic.is_compacted.then(|| {
+            "cleanup.policy includes compact, which keeps only the last record of a node; it must be delete".to_owned()
+        }),
+    ];
+    problems.into_iter().flatten().collect()
+}

@@ -1,0 +1,60 @@
+//! Runs a [recovery](crate::intake::recovery) on a store that no node has open.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
+use crate::audit::AuditArgs;
+use crate::intake::recovery::{
+    Recovery, RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary,
+};
+use crate::sources::SourceSetup;
+use crate::tree::{Front, Tree};
+
+/// Opens the store, recovers it from the intake log of `options`, and closes it. In dual mode this precedes every start of
+/// the node.
+///
+/// # Errors
+/// The first failure, or [`RecoveryError::Stopped`] once `stop` completes. The node must not start.
+pub async fn recover(
+    (ports, settings, options): (Ports, NodeSettings, NodeOptions),
+    sources: impl Into<SourceSetup>,
+    request: &RecoveryRequest,
+    progress: &watch::Sender<RecoveryProgress>,
+    stop: impl Future<Output = ()>,
+) -> Result<RecoverySummary, RecoveryError> {
+    let intake = options.intake.clone().ok_or(RecoveryError::NotDual)?;
+    let (audit, sources) = (options.audit.clone(), sources.into());
+    let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
+    let node = Node::spawn(
+        ports.clone(),
+        settings.clone(),
+        options,
+        sources,
+        front,
+        Tree::store_and_sources,
+    );
+    let node = node.await.map_err(|error| RecoveryError::Open(error.to_string()))?;
+    let (handles, Ports { clock, entropy, events, .. }) = (node.handles(), ports);
+    let (instance, handle) = (settings.instance, handles.audit.clone());
+    let recovery = Recovery {
+        intake: &intake,
+        request,
+        progress,
+        store: &handles.store,
+        sources: handles.sources.table(),
+        archive: settings.roles.storage.then_some(&handles.archive),
+        audit: AuditArgs { config: audit, instance, clock, entropy, events, handle },
+        version: settings.value_version,
+    };
+    progress.send_replace(RecoveryProgress::default());
+    let recovered = tokio::select! {
+        biased;
+        () = stop => Err(RecoveryError::Stopped),
+        recovered = recovery.run() => recovered,
+    };
+    let limit = node.stop_limit();
+    node.stop(limit).await;
+    recovered
+}

@@ -1,0 +1,24 @@
+//! The adapter of the intake log: one Kafka topic.
+
+#[cfg(feature = "kafka")]
+mod kafka;
+#[cfg(feature = "kafka")]
+mod reader;
+
+use std::sync::Arc;
+
+use ankusa_actors::model::sink_spec::broker::BrokerSinkSpec;
+use ankusa_actors::ports::IntakeLog;
+
+/// Starts a client of the topic that `spec` describes. It connects in the background.
+///
+/// # Errors
+/// A TLS file is unusable, or this build has no Kafka client.
+pub(crate) fn open(spec: &BrokerSinkSpec) -> Result<Arc<dyn IntakeLog>, String> {
+    #[cfg(feature = "kafka")]
+    if let ankusa_actors::model::sink_spec::broker::Broker::Kafka(topic) = &spec.broker {
+        let log = kafka::KafkaLog::start(topic, spec.tls_files().as_ref());
+        return Ok(Arc::new(log.map_err(|failure| format!("intake.kafka: {}", failure.reason))?));
+    }
+    Err(format!("intake.type: this build has no {} client", spec.broker.kind()))
+}

@@ -1,0 +1,125 @@
+//! Reads one partition of the intake topic from an offset. All calls block.
+
+use std::time::{Duration, Instant};
+
+use ankusa_actors::model::intake::LogRecord;
+use ankusa_actors::ports::LogPage;
+use bytes::Bytes;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::{BorrowedMessage, Headers};
+use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+
+use super::kafka::position;
+use crate::kafka::{Context, Detached, Failure};
+
+/// The time limit of one read.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A page ends with the record that reaches this size.
+const MAX_PAGE_BYTES: usize = 16 << 20;
+
+pub(super) struct Reader {
+    consumer: Detached<BaseConsumer<Context>>,
+    topic: String,
+    partition: u32,
+    next: u64,
+}
+
+impl Reader {
+    pub(super) fn open(
+        config: &ClientConfig,
+        topic: &str,
+        partition: u32,
+        from: u64,
+    ) -> Result<Self, Failure> {
+        let mut config = config.clone();
+        config
+            // The client requires a group. The consumer never joins it and commits nothing, so it needs no permission on it.
+            .set("group.id", "ankusa-recovery")
+            .set("enable.auto.commit", "false")
+            // The default would silently skip to the end of a truncated log.
+            .set("auto.offset.reset", "error")
+            .set("enable.partition.eof", "true")
+            .set("check.crcs", "true")
+            .set("receive.message.max.bytes", i32::MAX.to_string())
+            .set("fetch.wait.max.ms", "20")
+            .set("fetch.queue.backoff.ms", "10");
+        let consumer = config.create_with_context(Context::default()).map_err(Failure::local)?;
+        let consumer: Detached<BaseConsumer<Context>> = Detached::new(consumer);
+        let offset = Offset::Offset(i64::try_from(from).map_err(Failure::local)?);
+        let mut assignment = TopicPartitionList::new();
+        let added = assignment.add_partition_offset(topic, partition.cast_signed(), offset);
+        added.and_then(|()| consumer.assign(&assignment)).map_err(Failure::local)?;
+        Ok(Self { consumer, topic: topic.to_owned(), partition, next: from })
+    }
+
+    pub(super) fn is_at(&self, partition: u32, position: u64) -> bool {
+        (self.partition, self.next) == (partition, position)
+    }
+
+    /// Reads until the page is full or the partition ends. After an error the reader must be dropped, because the client
+    /// continues after a batch that it cannot decode.
+    pub(super) fn read(&mut self, max_records: usize) -> Result<LogPage, Failure> {
+        let (deadline, mut records, mut bytes) = (Instant::now() + READ_TIMEOUT, Vec::new(), 0);
+        while records.len() < max_records && bytes < MAX_PAGE_BYTES {
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self.consumer.poll(left).filter(|polled| polled.is_ok() || !left.is_zero()) {
+                Some(Ok(message)) => {
+                    let position = position(message.offset())?;
+                    bytes += message.payload_len();
+                    records.push((position, record(&message)));
+                    self.next = position + 1;
+                }
+                Some(Err(KafkaError::PartitionEOF(_))) => {
+                    // The last offsets may be transaction markers, which are not returned.
+                    self.next = self.next.max(self.consumed().unwrap_or(0));
+                    break;
+                }
+                Some(Err(error)) if is_harmless(&error) => {}
+                Some(Err(error)) => return Err(self.failure(&error)),
+                None if records.is_empty() => {
+                    let timed_out = RDKafkaErrorCode::OperationTimedOut;
+                    return Err(self.failure(&KafkaError::MessageConsumption(timed_out)));
+                }
+                None => break,
+            }
+        }
+        Ok(LogPage { records, next: self.next })
+    }
+
+    fn consumed(&self) -> Option<u64> {
+        let offset = self.consumer.position().ok()?.elements().first()?.offset();
+        u64::try_from(offset.to_raw()?).ok()
+    }
+
+    fn failure(&self, error: &KafkaError) -> Failure {
+        self.consumer.context().failure(&self.topic, error)
+    }
+}
+
+/// Whether the client recovers from the error by itself, without skipping a record.
+fn is_harmless(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(
+        error.rdkafka_error_code(),
+        Some(
+            Code::BrokerTransportFailure
+                | Code::AllBrokersDown
+                | Code::Resolve
+                | Code::GroupAuthorizationFailed
+        )
+    )
+}
+
+fn record(message: &BorrowedMessage<'_>) -> LogRecord {
+    let copy = |bytes: Option<&[u8]>| Bytes::copy_from_slice(bytes.unwrap_or_default());
+    let headers = message.headers().into_iter().flat_map(Headers::iter);
+    LogRecord {
+        key: copy(message.key()),
+        headers: headers
+            .map(|header| (copy(Some(header.key.as_bytes())), copy(header.value)))
+            .collect(),
+        value: copy(message.payload()),
+    }
+}

@@ -1,0 +1,127 @@
+//! The callbacks of a client. They remember why the brokers are unreachable, because a request reports only a timeout.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ankusa_actors::model::phash2;
+use rdkafka::ClientContext;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::ConsumerContext;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::Partitioner;
+use tracing::debug;
+
+use super::Guard;
+
+/// A failed request. The reason contains no secret.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) code: RDKafkaErrorCode,
+    pub(crate) reason: String,
+}
+
+impl Failure {
+    /// A failure on this side of the connection.
+    pub(crate) fn local(reason: impl ToString) -> Self {
+        Self { code: RDKafkaErrorCode::Fail, reason: reason.to_string() }
+    }
+
+    /// Whether the broker rejected the content of a batch. It has then stored none of its records.
+    pub(crate) const fn is_invalid_record(&self) -> bool {
+        use RDKafkaErrorCode as Code;
+        matches!(
+            self.code,
+            Code::MessageSizeTooLarge
+                | Code::MessageBatchTooLarge
+                | Code::InvalidMessage
+                | Code::InvalidRecord
+                | Code::InvalidTimestamp
+        )
+    }
+
+    pub(crate) const fn is_throttle(&self) -> bool {
+        matches!(self.code, RDKafkaErrorCode::ThrottlingQuotaExceeded | RDKafkaErrorCode::QueueFull)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Context {
+    pub(super) guard: Option<Guard>,
+    pub(super) partitioner: Option<Phash2>,
+    causes: Mutex<Causes>,
+}
+
+/// The errors since the last confirmed record.
+#[derive(Default)]
+pub(super) struct Causes {
+    pub(super) denied: Option<String>,
+    connection: Option<String>,
+}
+
+impl Context {
+    /// Checks every address before the client connects to it.
+    pub(crate) fn guarded_by(self, guard: Option<Guard>) -> Self {
+        Self { guard, ..self }
+    }
+
+    /// Replaces the configured partitioner by the Elixir implementation's.
+    pub(crate) fn with_phash2(self, is_used: bool) -> Self {
+        Self { partitioner: is_used.then_some(Phash2), ..self }
+    }
+
+    pub(super) fn causes(&self) -> MutexGuard<'_, Causes> {
+        self.causes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Describes an error of a request for `topic`.
+    pub(crate) fn failure(&self, topic: &str, error: &KafkaError) -> Failure {
+        use RDKafkaErrorCode as Code;
+        let code = if let KafkaError::AdminOp(code) = error {
+            Some(*code)
+        } else {
+            error.rdkafka_error_code()
+        };
+        let Some(code) = code else { return Failure::local(error) };
+        let reason = if matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopic) {
+            format!("topic {topic} does not exist (unknown_topic_or_partition)")
+        } else if code == Code::UnknownPartition {
+            format!(
+                "topic {topic} does not exist, or lacks the partition (unknown_topic_or_partition)"
+            )
+        } else if code == Code::TopicAuthorizationFailed {
+            format!("permission denied for topic {topic} (topic_authorization_failed)")
+        } else {
+            // The client's own errors have negative codes.
+            let causes = self.causes();
+            let cause = causes.denied.as_ref().or(causes.connection.as_ref());
+            match cause.filter(|_| (code as i32) < 0) {
+                Some(cause) => format!("{cause}; topic {topic}: {code}"),
+                None => format!("topic {topic}: {code}"),
+            }
+        };
+        Failure { code, reason }
+    }
+}
+
+impl ClientContext for Context {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        debug!(facility, detail = message, "Kafka client log");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        use RDKafkaErrorCode as Code;
+        // Neither of these is a cause.
+        if !matches!(error.rdkafka_error_code(), Some(Code::AllBrokersDown | Code::PartitionEOF)) {
+            self.causes().connection = Some(reason.to_owned());
+        }
+    }
+}
+
+impl ConsumerContext for Context {}
+
+pub(crate) struct Phash2;
+
+impl Partitioner for Phash2 {
+    fn partition(&self, _: &str, key: Option<&[u8]>, count: i32, _: impl Fn(i32) -> bool) -> i32 {
+        phash2::partition(key.unwrap_or_default(), count.cast_unsigned()).cast_signed()
+    }
+}

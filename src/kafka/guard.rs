@@ -1,0 +1,76 @@
+//! Applies the egress guard inside librdkafka, which resolves names itself and follows the addresses that brokers advertise.
+//!
+//! The check runs in the callback that replaces `connect(2)`, so it sees exactly the address that is used. The Rust
+//! bindings have no safe way to set that callback.
+#![allow(unsafe_code, reason = "calls librdkafka's C interface")]
+
+use std::ffi::{CString, c_char, c_int, c_void};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use rdkafka::bindings::{rd_kafka_brokers_add, rd_kafka_conf, rd_kafka_conf_set_connect_cb};
+use rdkafka::client::Client;
+
+use super::{Context, Failure};
+
+/// Returns the reason if an address is denied. It must not block.
+pub(crate) type Guard = Box<dyn Fn(IpAddr) -> Result<(), String> + Send + Sync>;
+
+/// Installs the guard of the client's context, and then adds the bootstrap `brokers`. The client must have been created
+/// without any, so that it has not connected yet.
+pub(super) fn install(client: &Client<Context>, brokers: &str) -> Result<(), Failure> {
+    let brokers = CString::new(brokers).map_err(Failure::local)?;
+    let native = client.native_ptr();
+    // SAFETY: `native` is valid while `client` is borrowed, and its configuration is ordinary heap memory. Only the threads
+    // of brokers read the callback, and they are started by the second call.
+    let added = unsafe {
+        rd_kafka_conf_set_connect_cb(rd_kafka_conf(native).cast_mut(), Some(connect));
+        rd_kafka_brokers_add(native, brokers.as_ptr())
+    };
+    if added > 0 { Ok(()) } else { Err(Failure::local("no broker address is valid")) }
+}
+
+/// Starts a non-blocking connect, and returns 0 or an error number.
+unsafe extern "C" fn connect(
+    socket: c_int,
+    address: *const libc::sockaddr,
+    length: c_int,
+    _broker: *const c_char,
+    opaque: *mut c_void,
+) -> c_int {
+    // SAFETY: the bindings set the opaque pointer to the client's context, which outlives the client's threads. librdkafka
+    // passes a complete address of the family that it specifies.
+    let (context, ip) = unsafe { (&*opaque.cast::<Context>(), ip_of(address)) };
+    let (Some(guard), Some(ip)) = (&context.guard, ip) else { return libc::EAFNOSUPPORT };
+    if let Err(denied) = guard(ip) {
+        context.causes().denied = Some(denied);
+        return libc::EACCES;
+    }
+    // SAFETY: the arguments are those that librdkafka would pass itself.
+    if unsafe { libc::connect(socket, address, length.cast_unsigned()) } == 0 {
+        return 0;
+    }
+    match io::Error::last_os_error().raw_os_error() {
+        Some(libc::EINPROGRESS) => 0,
+        error => error.unwrap_or(libc::EIO),
+    }
+}
+
+/// # Safety
+/// `address` must point to a complete socket address.
+unsafe fn ip_of(address: *const libc::sockaddr) -> Option<IpAddr> {
+    // SAFETY: the family determines the type of the address.
+    unsafe {
+        match c_int::from((*address).sa_family) {
+            libc::AF_INET => {
+                let v4 = address.cast::<libc::sockaddr_in>().read_unaligned();
+                Some(Ipv4Addr::from(v4.sin_addr.s_addr.to_ne_bytes()).into())
+            }
+            libc::AF_INET6 => {
+                let v6 = address.cast::<libc::sockaddr_in6>().read_unaligned();
+                Some(Ipv6Addr::from(v6.sin6_addr.s6_addr).into())
+            }
+            _other => None,
+        }
+    }
+}

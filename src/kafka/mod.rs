@@ -1,0 +1,109 @@
+//! The Kafka client that the Kafka sink and the intake log share: librdkafka, with its settings and its errors.
+
+mod context;
+mod guard;
+mod producer;
+
+use std::ops::Deref;
+
+use ankusa_actors::model::sink_spec::SinkTls;
+use ankusa_actors::model::sink_spec::broker::{KafkaSasl, SaslMechanism};
+use rdkafka::ClientConfig;
+
+pub(crate) use self::context::{Context, Failure};
+pub(crate) use self::guard::Guard;
+pub(crate) use self::producer::{Producer, Record};
+
+/// librdkafka's default limit of a batch of records, which is just below Kafka's default `max.message.bytes`.
+const MAX_BATCH_BYTES: usize = 1_000_000;
+
+/// An allowance for the headers and framing of a record.
+const FRAMING_BYTES: usize = 64 << 10;
+
+/// librdkafka's highest limits of a request.
+const MAX_REQUEST_BYTES: usize = 1_000_000_000;
+const MAX_TIMEOUT_MS: u64 = 900_000;
+
+/// Returns the settings that every client of a cluster has. `tls` is `None` for plaintext connections.
+pub(crate) fn client_config(
+    brokers: &[String],
+    tls: Option<&SinkTls>,
+    sasl: Option<&KafkaSasl>,
+) -> ClientConfig {
+    let protocol = match (sasl, tls) {
+        (None, None) => "plaintext",
+        (None, Some(_)) => "ssl",
+        (Some(_), None) => "sasl_plaintext",
+        (Some(_), Some(_)) => "sasl_ssl",
+    };
+    let mut config = ClientConfig::new();
+    config
+        .set("bootstrap.servers", brokers.join(","))
+        .set("security.protocol", protocol)
+        .set("client.id", "ankusa")
+        .set("allow.auto.create.topics", "false")
+        .set("enable.metrics.push", "false")
+        .set("socket.keepalive.enable", "true")
+        .set("socket.nagle.disable", "true")
+        .set("socket.connection.setup.timeout.ms", "10000")
+        // The defaults delay the reconnect to a restarted broker by up to 10 s, and the report of a missing topic by 30 s.
+        .set("reconnect.backoff.max.ms", "1000")
+        .set("topic.metadata.propagation.max.ms", "0");
+    if let Some(SinkTls { ca_file, cert_file, key_file }) = tls {
+        let files = [("ca", ca_file), ("certificate", cert_file), ("key", key_file)];
+        for (name, path) in files.iter().filter_map(|(name, path)| Some((name, path.as_ref()?))) {
+            config.set(format!("ssl.{name}.location"), path.to_string_lossy());
+        }
+    }
+    if let Some(KafkaSasl { mechanism, username, password }) = sasl {
+        let mechanism = match mechanism {
+            SaslMechanism::Plain => "PLAIN",
+            SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
+            SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
+        };
+        config.set("sasl.mechanism", mechanism);
+        config.set("sasl.username", username).set("sasl.password", password.expose());
+    }
+    config
+}
+
+/// Adds the settings of a producer whose records every in-sync replica must confirm.
+pub(crate) fn confirm_within(config: &mut ClientConfig, timeout_ms: u64, max_record_bytes: usize) {
+    let expiry_ms = timeout_ms.clamp(10, MAX_TIMEOUT_MS);
+    let request_bytes = max_record_bytes.saturating_add(FRAMING_BYTES).min(MAX_REQUEST_BYTES);
+    config
+        .set("acks", "all")
+        .set("linger.ms", "1")
+        .set("message.timeout.ms", expiry_ms.to_string())
+        .set("request.timeout.ms", expiry_ms.to_string())
+        .set("message.max.bytes", request_bytes.to_string())
+        // A topic's size limit applies to a whole batch.
+        .set("batch.size", max_record_bytes.clamp(1, MAX_BATCH_BYTES).to_string())
+        // The callers bound the records in flight.
+        .set("queue.buffering.max.messages", "0");
+}
+
+/// A client that is dropped on a thread of its own. Destroying one waits for its threads, which may be resolving a name.
+pub(crate) struct Detached<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> Detached<T> {
+    pub(crate) const fn new(client: T) -> Self {
+        Self(Some(client))
+    }
+}
+
+impl<T: Send + 'static> Deref for Detached<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().unwrap_or_else(|| unreachable!("only drop takes the client"))
+    }
+}
+
+impl<T: Send + 'static> Drop for Detached<T> {
+    fn drop(&mut self) {
+        let client = self.0.take();
+        // If the thread cannot start, the client is dropped here.
+        let _ = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(|| drop(client));
+    }
+}

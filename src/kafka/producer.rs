@@ -1,0 +1,147 @@
+//! A producer that sends a group of records and waits for the report of each.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rdkafka::client::Client;
+use rdkafka::error::KafkaError;
+use rdkafka::message::OwnedHeaders;
+use rdkafka::producer::{
+    BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig, ThreadedProducer,
+};
+use rdkafka::{ClientConfig, Message};
+use tokio::sync::oneshot;
+
+use super::context::{Causes, Phash2};
+use super::{Context, Detached, Failure, guard};
+
+pub(crate) struct Record<'a> {
+    /// `None` lets the partitioner choose.
+    pub(crate) partition: Option<i32>,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: &'a [u8],
+    pub(crate) headers: OwnedHeaders,
+    /// Unix milliseconds; `None` is the current time.
+    pub(crate) timestamp_ms: Option<i64>,
+}
+
+/// The highest offset of a group, or its first error.
+type Reported = Result<i64, KafkaError>;
+
+/// Collects the reports of a group. Each record in the client holds a reference, so this is dropped after the last report.
+pub(crate) struct Reports {
+    result: Mutex<Reported>,
+    done: Option<oneshot::Sender<Reported>>,
+}
+
+impl Reports {
+    fn add(&self, report: Reported) {
+        let mut result = self.result.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(highest) = *result {
+            *result = report.map(|offset| offset.max(highest));
+        }
+    }
+}
+
+impl Drop for Reports {
+    fn drop(&mut self) {
+        let result = self.result.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if let Some(done) = self.done.take() {
+            let _ = done.send(std::mem::replace(result, Ok(0)));
+        }
+    }
+}
+
+impl ProducerContext<Phash2> for Context {
+    type DeliveryOpaque = Arc<Reports>;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, reports: Arc<Reports>) {
+        reports.add(result.as_ref().map(Message::offset).map_err(|(error, _)| error.clone()));
+    }
+
+    fn get_custom_partitioner(&self) -> Option<&Phash2> {
+        self.partitioner.as_ref()
+    }
+}
+
+pub(crate) struct Producer(Detached<ThreadedProducer<Context, Phash2>>);
+
+impl Producer {
+    /// Starts the client's threads, which connect in the background. Reads the TLS files, so it may block.
+    pub(crate) fn start(mut config: ClientConfig, context: Context) -> Result<Self, Failure> {
+        let guarded =
+            context.guard.as_ref().and(config.get("bootstrap.servers")).map(str::to_owned);
+        if guarded.is_some() {
+            config.remove("bootstrap.servers");
+        }
+        let producer = config.create_with_context(context).map_err(Failure::local)?;
+        let producer = Self(Detached::new(producer));
+        guarded.map_or(Ok(()), |brokers| guard::install(producer.client(), &brokers))?;
+        Ok(producer)
+    }
+
+    pub(crate) fn client(&self) -> &Client<Context> {
+        self.0.client()
+    }
+
+    /// Copies `records` into the client's queue, in order.
+    pub(crate) fn send<'a, 'r>(
+        &'a self,
+        topic: &'a str,
+        records: impl IntoIterator<Item = Record<'r>>,
+    ) -> Confirmation<'a> {
+        Confirmation { client: self.client(), topic, reported: self.enqueue(topic, records) }
+    }
+
+    fn enqueue<'a>(
+        &self,
+        topic: &str,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> oneshot::Receiver<Reported> {
+        let (done, reported) = oneshot::channel();
+        let reports = Arc::new(Reports { result: Mutex::new(Ok(-1)), done: Some(done) });
+        for Record { partition, key, value, headers, timestamp_ms } in records {
+            let record = BaseRecord {
+                topic,
+                partition,
+                key,
+                payload: Some(value),
+                headers: Some(headers),
+                timestamp: timestamp_ms,
+                delivery_opaque: Arc::clone(&reports),
+            };
+            if let Err((error, _)) = self.0.send(record) {
+                reports.add(Err(error));
+                break;
+            }
+        }
+        reported
+    }
+
+    /// Fails every record that has no report yet.
+    pub(crate) fn discard(&self) {
+        self.0.purge(PurgeConfig::default().queue().inflight().non_blocking());
+    }
+}
+
+/// The result of [`Producer::send`].
+#[must_use]
+pub(crate) struct Confirmation<'a> {
+    client: &'a Client<Context>,
+    topic: &'a str,
+    reported: oneshot::Receiver<Reported>,
+}
+
+impl Confirmation<'_> {
+    /// Returns the highest offset. When this returns, with or without an error, the client holds none of the records.
+    pub(crate) async fn wait(self) -> Result<i64, Failure> {
+        let reported = self.reported.await.unwrap_or(Err(KafkaError::Canceled));
+        let context = self.client.context();
+        if reported.is_ok() {
+            *context.causes() = Causes::default();
+        }
+        reported.map_err(|error| match self.client.fatal_error() {
+            Some((_, reason)) => Failure::local(reason),
+            None => context.failure(self.topic, &error),
+        })
+    }
+}

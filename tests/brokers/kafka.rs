@@ -1,0 +1,163 @@
+//! The Kafka sink, on Apache Kafka.
+
+use std::collections::BTreeMap;
+
+use ankusa_drills_brokers::{Broker, Kafka, KafkaOptions, KafkaSecurity};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::common::{TestNode, until};
+use crate::contract;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_keeps_the_contract_of_a_broker_sink() {
+    contract::run(&mut Kafka::start().await.unwrap(), "topic missing does not exist").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_partitions_authenticates_reports_errors_and_obeys_the_egress_guard() {
+    let decoy = TcpListener::bind("127.0.0.2:0").await.unwrap();
+    let redirect_to = Some(decoy.local_addr().unwrap());
+    let options = KafkaOptions { secure: true, redirect_to, ..KafkaOptions::default() };
+    let kafka = Kafka::start_with(&options).await.unwrap();
+    tokio::join!(
+        keys_select_partitions(&kafka),
+        every_login_works(&kafka),
+        failed_logins_have_reasons(&kafka),
+        only_the_oversized_message_of_a_batch_is_dead_lettered(&kafka),
+        advertised_addresses_pass_the_guard(&kafka, decoy),
+    );
+}
+
+fn sink(kafka: &Kafka, more: Value) -> Value {
+    contract::with(kafka.sink(), more)
+}
+
+fn sasl(kafka: &Kafka, mechanism: &str, username: &str, password: &str) -> Value {
+    let security = kafka.security();
+    json!({
+        "brokers": [security.sasl_address],
+        "tls": {"ca_file": security.ca_file},
+        "sasl": {"mechanism": mechanism, "username": username, "password": password},
+    })
+}
+
+/// Delivers one hook to each of `sinks` on a new topic, and returns the partition of each record key.
+async fn deliver(kafka: &Kafka, topic: &str, sinks: Vec<Value>) -> BTreeMap<String, i32> {
+    kafka.create_topic(topic, 7, &[]).await.unwrap();
+    let sinks = sinks.into_iter().map(|mut more| {
+        more["topic"] = json!(topic);
+        sink(kafka, more)
+    });
+    let node =
+        TestNode::start(json!({"sources": {"demo": {"sinks": sinks.collect::<Vec<_>>()}}})).await;
+    node.accepted(b"hook").await;
+    node.drained().await;
+    let records = kafka.records(topic).await.unwrap();
+    for record in &records {
+        let message: Value = serde_json::from_slice(&record.message.payload).unwrap();
+        assert_eq!(json!(record.timestamp_ms), message["received_at"]);
+    }
+    records.into_iter().map(|record| (record.message.key.unwrap(), record.partition)).collect()
+}
+
+async fn keys_select_partitions(kafka: &Kafka) {
+    // The hashes are those of the Java client's `Utils.murmur2`, and of `erlang:phash2`.
+    let java = [("21", -973_932_308), ("foobar", -790_332_482), ("abc", 479_470_107)];
+    let erlang = [("default/demo", 126_540_889), ("a", 112_802_447), ("node-a", 76_368_395)];
+    let mut sinks: Vec<_> = java.iter().map(|(key, _)| json!({"key": key})).collect();
+    sinks.extend(erlang[1..].iter().map(|(key, _)| json!({"key": key, "partitioner": "phash2"})));
+    sinks.push(json!({"partitioner": "phash2"}));
+    let expected =
+        java.into_iter().chain(erlang).map(|(key, hash)| (key.to_owned(), (hash & i32::MAX) % 7));
+    assert_eq!(deliver(kafka, "partitioned", sinks).await, expected.collect());
+}
+
+async fn every_login_works(kafka: &Kafka) {
+    let KafkaSecurity { mutual_tls_address, ca_file, cert_file, key_file, .. } = kafka.security();
+    let tls = json!({"ca_file": ca_file, "cert_file": cert_file, "key_file": key_file});
+    let mut sinks = vec![json!({"key": "mutual", "brokers": [mutual_tls_address], "tls": tls})];
+    for mechanism in ["plain", "scram_sha_256", "scram_sha_512"] {
+        let mut sink = sasl(kafka, mechanism, KafkaSecurity::WRITER, KafkaSecurity::PASSWORD);
+        sink["key"] = json!(mechanism);
+        sinks.push(sink);
+    }
+    let keys: Vec<_> = deliver(kafka, "secured", sinks).await.into_keys().collect();
+    assert_eq!(keys, ["mutual", "plain", "scram_sha_256", "scram_sha_512"]);
+}
+
+/// Waits until a delivery that will be retried has a reason that contains `text`.
+async fn retried_because(node: &TestNode, text: &str) {
+    until(text, async || {
+        let deliveries = node.ctl(&["--json", "deliveries"]).await.out;
+        assert!(!deliveries.contains("wrong-password"), "{deliveries}");
+        deliveries.contains(text).then_some(())
+    })
+    .await;
+    assert_eq!(node.counter("dead").await, 0);
+}
+
+async fn failed_logins_have_reasons(kafka: &Kafka) {
+    let untrusted = json!({"brokers": [kafka.security().sasl_address], "ssl": true});
+    let cases = [
+        (
+            sasl(kafka, "plain", KafkaSecurity::WRITER, "wrong-password"),
+            "Invalid username or password",
+        ),
+        (
+            sasl(kafka, "plain", KafkaSecurity::STRANGER, KafkaSecurity::PASSWORD),
+            "permission denied",
+        ),
+        (untrusted, "certificate verify failed"),
+    ];
+    let sinks: Vec<_> = cases.iter().map(|(more, _)| sink(kafka, more.clone())).collect();
+    let dispatch = json!({"retry": {"max_attempts": 1_000}});
+    let node =
+        TestNode::start(json!({"dispatch": dispatch, "sources": {"demo": {"sinks": sinks}}})).await;
+    node.accepted(b"hook").await;
+    for (_, reason) in cases {
+        retried_because(&node, reason).await;
+    }
+}
+
+async fn only_the_oversized_message_of_a_batch_is_dead_lettered(kafka: &Kafka) {
+    kafka.create_topic("small", 1, &[("max.message.bytes", "4000")]).await.unwrap();
+    let sinks = [sink(kafka, json!({"topic": "small"}))];
+    let node = TestNode::start(json!({"sources": {"demo": {"sinks": sinks}}})).await;
+    let bodies: Vec<_> = (0..30).map(|at| vec![b'x'; if at == 15 { 5_000 } else { 500 }]).collect();
+    join_all(bodies.iter().map(|body| node.accepted(body))).await;
+    node.drained().await;
+    assert_eq!((kafka.records("small").await.unwrap().len(), node.counter("dead").await), (29, 1));
+    assert!(node.ctl(&["--json", "dlq", "list"]).await.out.contains("too large"));
+}
+
+/// The bootstrap address is permitted, and the broker there advertises the address of `decoy`, which is not.
+async fn advertised_addresses_pass_the_guard(kafka: &Kafka, decoy: TcpListener) {
+    let node = TestNode::start(json!({
+        "source_store": {"type": "persistent"},
+        "egress": {"allow_private": false, "allow": ["127.0.0.1/32"]},
+        "dispatch": {"retry": {"max_attempts": 1_000}},
+    }))
+    .await;
+    for (name, brokers) in
+        [("direct", kafka.addresses()), ("redirected", vec![kafka.redirecting_address()])]
+    {
+        let source = json!({"name": name, "sinks": [sink(kafka, json!({"brokers": brokers}))]});
+        let (status, created) =
+            contract::admin(&node, "POST", "/v1/tenants/acme/sources", &source).await;
+        assert_eq!(status, 201, "{created}");
+        node.post(&format!("/webhooks/acme.{name}"), b"hook").await.id();
+    }
+    retried_because(&node, "egress denied: 127.0.0.2").await;
+    let records = until("the permitted sink has delivered", async || {
+        Some(kafka.records(Kafka::TOPIC).await.unwrap()).filter(|records| !records.is_empty())
+    });
+    let keys: Vec<_> =
+        records.await.into_iter().map(|record| record.message.key.unwrap()).collect();
+    assert_eq!(keys, ["acme/acme.direct"]);
+    assert!(
+        decoy.into_std().unwrap().accept().is_err(),
+        "the node connected to the denied address"
+    );
+}
