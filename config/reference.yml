@@ -1218,6 +1218,7 @@ claim_check:
 #   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token
 #   ANKUSA_ROUTES_ENABLED                   routes.enabled
 #   ANKUSA_WAL_TYPE                         wal.type
+#   ANKUSA_INTAKE_NODE_ID                   intake.node_id
 #   ANKUSA_KEK                              secrets.kek
 #   ANKUSA_KEK_PREVIOUS                     secrets.kek_previous, comma-separated
 #   ANKUSA_BACKUP_ENABLED                   backup.enabled

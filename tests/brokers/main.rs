@@ -10,5 +10,6 @@ mod contract;
 mod direct;
 mod kafka;
 mod kafka_intake;
+mod intake_gate;
 mod queues;
 mod redis_sink;
