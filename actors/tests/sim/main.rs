@@ -11,6 +11,7 @@ mod audit;
 mod breaker;
 mod determinism;
 mod erase;
+mod intake;
 mod lifecycle;
 mod replays;
 mod scripts;

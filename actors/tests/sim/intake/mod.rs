@@ -1,0 +1,264 @@
+//! Dual mode in a complete node, on a simulated disk and a simulated log: directed scenarios and a seeded simulation.
+
+mod gate;
+mod halves;
+mod marks;
+mod others;
+mod seeded;
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::intake::recovery::RecoveryRequest;
+use ankusa_actors::intake::{IntakeSettings, IntakeSetup, IntakeStatus};
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::dedupe::DedupeSpec;
+use ankusa_actors::model::envelope::Envelope;
+use ankusa_actors::model::ids::HookId;
+use ankusa_actors::model::intake::{IntakeMarks, IntakeMeta};
+use ankusa_actors::node::{
+    Node, NodeOptions, NodeSettings, Ports, StoreOrigin, prepare_store, recover,
+};
+use ankusa_actors::ports::sim::{SimCpu, SimDisk, SimEngine, SimLog};
+use ankusa_actors::ports::{Delivery, Engine, Lane, Outcome, Pair, Sink};
+use ankusa_actors::queue::{CommitAnswer, NewHook, Refusal};
+use ankusa_actors::sources::Source;
+use async_trait::async_trait;
+use serde_json::{from_value, json};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::common::late::LateEngine;
+use crate::common::{Bench, HTTP, millis, open_source, secs};
+use crate::simulation::Plugged;
+
+const NODE: &str = "node-a";
+const UNAVAILABLE: CommitAnswer =
+    CommitAnswer::Refused(Refusal::IntakeUnavailable { retry_after_s: 2 });
+const PENDING: CommitAnswer = CommitAnswer::Refused(Refusal::IntakePending);
+
+/// The rows of every column family.
+type Backup = Vec<(Cf, Vec<Pair>)>;
+
+/// A sink that records the hooks that it accepts.
+#[derive(Default)]
+struct Receiver {
+    is_down: AtomicBool,
+    accepted: Mutex<Vec<(HookId, String)>>,
+}
+
+#[async_trait]
+impl Sink for Receiver {
+    fn module(&self) -> &'static str {
+        HTTP
+    }
+
+    fn kind(&self) -> &'static str {
+        "http"
+    }
+
+    async fn deliver(&self, delivery: &Delivery) -> Outcome {
+        if self.is_down.load(Ordering::Relaxed) {
+            return Outcome::Retry("down".to_owned());
+        }
+        self.accepted.lock().unwrap().push((delivery.envelope.id, body(&delivery.envelope)));
+        Outcome::Ok
+    }
+}
+
+/// A node with the roles edge and dispatch. Its source `src` has one sink, and deduplicates.
+struct World {
+    bench: Bench,
+    log: Arc<SimLog>,
+    sink: Arc<Receiver>,
+    node: Option<Node>,
+    engine: LateEngine,
+    is_in: Arc<AtomicBool>,
+}
+
+impl World {
+    async fn new() -> Self {
+        Self::with(|_, _| {}).await
+    }
+
+    async fn with(configure: impl FnOnce(&mut Bench, &mut IntakeSettings)) -> Self {
+        let (mut bench, log, sink) =
+            (Bench::default(), Arc::<SimLog>::default(), Arc::<Receiver>::default());
+        let dedupe: DedupeSpec = from_value(json!({"header": "x-id"})).unwrap();
+        let source = Source {
+            sinks: vec![sink.clone()],
+            dedupe: Some(dedupe.build().unwrap()),
+            trust_url_tenant: true,
+            ..open_source("src", "default", &[HTTP])
+        };
+        bench.sources = Arc::new([source].into_iter().collect());
+        bench.settings.roles.dispatch = true;
+        let mut settings = IntakeSettings::new(NODE);
+        configure(&mut bench, &mut settings);
+        bench.options.intake = Some(IntakeSetup { log: log.clone(), settings });
+        let (engine, is_in) = (LateEngine::on(&bench.disk), Arc::default());
+        let mut world = Self { bench, log, sink, node: None, engine, is_in };
+        world.boot().await;
+        world
+    }
+
+    /// The inputs of a new process.
+    fn process(&mut self) -> (Ports, NodeSettings, NodeOptions) {
+        (self.engine, self.is_in) = (LateEngine::on(&self.bench.disk), Arc::new(true.into()));
+        let ports = Ports {
+            engine: Arc::new(Plugged { engine: self.engine.clone(), is_in: self.is_in.clone() }),
+            clock: self.bench.clock.clone(),
+            cpu: Arc::new(SimCpu::busy_percent(0)),
+            entropy: self.bench.entropy.clone(),
+            events: self.bench.events.clone(),
+        };
+        (ports, self.bench.settings.clone(), self.bench.options.clone())
+    }
+
+    /// Starts a process, with a recovery in dual mode.
+    async fn try_boot(&mut self) -> Result<(), String> {
+        let (process, sources) = (self.process(), self.bench.sources.clone());
+        if process.2.intake.is_some() {
+            let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
+            let recovered =
+                recover(process.clone(), sources.clone(), &request, &progress, pending());
+            let recovered = tokio::time::timeout(Duration::from_secs(600), recovered).await;
+            recovered.expect("the recovery ends").map_err(|error| error.to_string())?;
+        }
+        let started = self.bench.builder(process.0.engine).start(sources).await;
+        self.node = Some(started.map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    /// Starts a process on a healed log. A failed boot is retried on a healed disk.
+    async fn boot(&mut self) {
+        self.log.heal();
+        if self.try_boot().await.is_err() {
+            self.end(SimDisk::kill).await;
+            self.bench.disk.heal();
+            self.try_boot().await.unwrap();
+        }
+    }
+
+    /// Ends the process abruptly.
+    async fn end(&mut self, how: impl FnOnce(&SimDisk)) {
+        self.is_in.store(false, Ordering::Relaxed);
+        how(&self.bench.disk);
+        if let Some(node) = self.node.take() {
+            node.stop(Duration::ZERO).await;
+        }
+        millis(1).await;
+    }
+
+    async fn stop(&mut self) {
+        self.node.take().unwrap().stop(Duration::from_secs(120)).await;
+        self.end(SimDisk::kill).await;
+    }
+
+    /// Everything that a checkpoint taken now would contain.
+    fn checkpoint(&self) -> Backup {
+        Cf::ALL.into_iter().map(|cf| (cf, self.bench.disk.rows(cf))).collect()
+    }
+
+    /// Ends the process, discards its disk, and restores `backup` on a new one. The node is not started.
+    async fn lose_host(&mut self, backup: Option<&Backup>) {
+        self.end(SimDisk::cut_power).await;
+        self.bench.disk = SimDisk::empty();
+        let mut origin = StoreOrigin::New;
+        if let Some(backup) = backup {
+            let (engine, mut batch) = (SimEngine::on(&self.bench.disk), Batch::default());
+            for (cf, rows) in backup {
+                rows.iter().for_each(|(key, value)| batch.put(*cf, key, value));
+            }
+            let kv = engine.open().await.unwrap();
+            kv.apply(batch, Lane::Background).await.unwrap();
+            kv.sync().await.unwrap();
+            engine.close(kv).await;
+            origin = StoreOrigin::Restored { archive_node: None };
+        }
+        prepare_store(self.process(), &origin, &watch::Sender::default(), pending()).await.unwrap();
+    }
+
+    fn node(&self) -> &Node {
+        self.node.as_ref().unwrap()
+    }
+
+    fn admin(&self) -> Admin {
+        Admin::new(self.node().handles().clone(), self.bench.settings.clone(), "sim")
+    }
+
+    fn status(&self) -> IntakeStatus {
+        self.node().handles().ledger.intake().unwrap().status()
+    }
+
+    /// A hook of the tenant `acme`. The part of the body before a `+`, if it has one, is its dedupe key.
+    fn hook(&self, body: &str) -> NewHook {
+        let mut hook = self.bench.hook("acme", body);
+        hook.envelope.dedupe_key = body.split_once('+').map(|(key, _)| key.to_owned().into());
+        NewHook { key_ttl_ms: Some(86_400_000), ..hook }
+    }
+
+    fn sending(&self, body: &str) -> JoinHandle<CommitAnswer> {
+        self.bench.sending(self.node(), self.hook(body))
+    }
+
+    async fn send(&self, body: &str) -> CommitAnswer {
+        self.sending(body).await.unwrap()
+    }
+
+    async fn accept(&self, body: &str) {
+        let answer = self.send(body).await;
+        assert!(matches!(answer, CommitAnswer::Committed(_)), "{body}: {answer:?}");
+    }
+
+    fn set_sink_down(&self, is_down: bool) {
+        self.sink.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    /// The bodies that the sink has accepted, in order.
+    fn delivered(&self) -> Vec<String> {
+        self.sink.accepted.lock().unwrap().iter().map(|(_, body)| body.clone()).collect()
+    }
+
+    /// The seq and the body of each distinct record.
+    fn logged(&self) -> Vec<(u64, String)> {
+        let records = self.log.records(0).into_iter().filter(|(_, record)| record.is_of(NODE));
+        let records = records.map(|(_, record)| record.decode().unwrap());
+        let distinct: BTreeSet<_> = records.map(|it| (it.seq.0, body(&it.envelope))).collect();
+        distinct.into_iter().collect()
+    }
+
+    fn stored_marks(&self) -> IntakeMarks {
+        let rows = self.bench.disk.rows(Cf::Default);
+        let value =
+            |wanted: &[u8]| rows.iter().find(|(key, _)| key == wanted).map(|(_, it)| &it[..]);
+        IntakeMeta::decode(IntakeMeta::KEYS.map(value)).unwrap().marks
+    }
+
+    fn events(&self, text: &str) -> usize {
+        self.bench.events.lines().iter().filter(|line| line.contains(text)).count()
+    }
+
+    /// Removes every fault, and waits until nothing is pending.
+    async fn heal(&self) {
+        self.log.heal();
+        self.bench.disk.heal();
+        self.bench.disk.resize(1 << 40, 1 << 41);
+        secs(70).await;
+        assert_eq!(self.status().pending, Default::default());
+    }
+}
+
+fn body(envelope: &Envelope) -> String {
+    String::from_utf8(envelope.body.to_vec()).unwrap()
+}
+
+/// Numbers `bodies` from the first seq.
+fn numbered(bodies: &[&str]) -> Vec<(u64, String)> {
+    (1..).zip(bodies.iter().map(|body| (*body).to_owned())).collect()
+}
