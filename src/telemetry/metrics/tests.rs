@@ -13,6 +13,7 @@ use ankusa_actors::ports::{
     DispatchEvent, DlqEviction, IngestOutcome, LifecycleEvent, QuarantineDeletion, RefusedReason,
     ReopenResult, StoreEvent, StoreStats,
 };
+use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal};
 
 use super::*;
 use crate::config::Environment;
@@ -222,6 +223,21 @@ fn every_series_comes_out_as_documented() {
         ClaimReadEvent::Cache { bytes: 4 },
     ] {
         metrics.emit(&Event::ClaimRead(event));
+    }
+    for event in [
+        IntakeEvent::Published { failure: Some(IntakeClass::Throttled), took: ms(600) },
+        IntakeEvent::Reconciled { half: IntakeHalf::Log, records: 2 },
+        IntakeEvent::Refused(IntakeRefusal::Breaker),
+        IntakeEvent::Sampled {
+            is_ready: true,
+            records: 3,
+            bytes: 4,
+            stuck: 5,
+            oldest_carried: ms(6_500),
+            offset_lag: ms(7_500),
+        },
+    ] {
+        metrics.emit(&Event::Intake(event));
     }
     metrics.claim_reads.active().inc();
     metrics.claim_reads.responded("200", "ok", ms(3));
