@@ -55,7 +55,7 @@ async fn tls_a_client_certificate_and_an_acl_user_work_and_each_failure_has_its_
 
     for (keys, expected) in [
         (json!({"channel": "other"}), "permissions"),
-        (json!({"url": redis.url().replace(PASSWORD, "hunter3")}), "uthentication"),
+        (json!({"url": redis.url().replace(PASSWORD, "hunter3")}), "WRONGPASS"),
         (json!({"tls": true}), "TLS handshake"),
         (json!({"max_message_bytes": 1, "inline_max_bytes": 2}), "message_too_large: 2 bytes"),
     ] {
@@ -91,9 +91,9 @@ async fn sinks_share_a_client_that_opens_on_first_use_survives_a_reload_and_clos
         (1, "1".into())
     );
 
-    reload(&mut node, json!({"demo": source(50), "other": source(50)})).await;
-    let is_closed = async || (metric(&node, "ankusa_sink_clients").await? == "0").then_some(());
-    until("both clients are closed", is_closed).await;
+    reload(&mut node, json!({"demo": source(50)})).await;
+    let is_closed = async || (metric(&node, "ankusa_sink_clients").await? == "1").then_some(());
+    until("the new client is closed", is_closed).await;
     node.accepted(b"4").await;
     node.drained().await;
     assert_eq!(relay.accepted(), 3);

@@ -119,9 +119,17 @@ fn stored_sinks(spec: &[u8]) -> Option<Vec<SinkSpec>> {
     let reduced = |sink: &Value| {
         let mut kept = sink.as_object()?.clone();
         kept.retain(|key, _| ["type", "name", "ordered"].contains(&key.as_str()));
-        if sink["type"] == "http" {
-            kept.insert("url".to_owned(), json!(""));
-        }
+        let required: &[&str] = match sink["type"].as_str()? {
+            "http" => &["url"],
+            "kafka" => &["brokers", "topic"],
+            "nats" => &["servers", "subject"],
+            "rabbitmq" => &["url", "exchange"],
+            "redis" => &["url", "channel"],
+            "sqs" => &["queue_url"],
+            "google_pubsub" => &["project", "topic"],
+            _other => &[],
+        };
+        kept.extend(required.iter().map(|key| ((*key).to_owned(), json!(""))));
         serde_json::from_value(Value::Object(kept)).ok()
     };
     spec.get("sinks")?.as_array()?.iter().map(reduced).collect()
@@ -186,4 +194,14 @@ fn move_to_lane(page: &mut Converter<'_>, found: Found<'_>, sinks: &[SinkSpec]) 
     }
     page.ops.unindex_row(&at, place);
     page.ops.index_row(&at, RowPlace::Member { lane });
+}
+
+#[cfg(test)]
+#[test]
+fn a_stored_sink_of_any_type_binds_without_its_other_keys() {
+    for kind in crate::model::sink_spec::broker::TYPES {
+        let source = json!({"sinks": [{"type": kind, "name": "a", "ordered": true, "newer": 1}]});
+        let sinks = stored_sinks(source.to_string().as_bytes()).unwrap();
+        assert_eq!((sinks[0].name(), sinks[0].ordered().is_some()), (Some("a"), true), "{kind}");
+    }
 }
