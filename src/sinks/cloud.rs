@@ -33,6 +33,8 @@ pub(super) struct Response {
     pub(super) status: u16,
     /// `Null` if the body is not JSON.
     pub(super) body: Value,
+    #[cfg_attr(not(feature = "sqs"), allow(dead_code))]
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Endpoint {
@@ -56,15 +58,15 @@ impl Endpoint {
             PublishError::transient(format!("request to {authority} failed: {cause}"))
         };
         let mut response = self.client.execute(request).await.map_err(|error| failed(&error))?;
-        let mut body = Vec::new();
+        let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error))? {
-            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+            if bytes.len() + chunk.len() > MAX_RESPONSE_BYTES {
                 return Err(failed(&std::io::Error::other("the response is too large")));
             }
-            body.extend_from_slice(&chunk);
+            bytes.extend_from_slice(&chunk);
         }
-        let body = serde_json::from_slice(&body).unwrap_or_default();
-        Ok(Response { status: response.status().as_u16(), body })
+        let body = serde_json::from_slice(&bytes).unwrap_or_default();
+        Ok(Response { status: response.status().as_u16(), body, bytes })
     }
 }
 

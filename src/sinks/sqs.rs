@@ -90,7 +90,7 @@ impl Client for Queue {
             response = self.send(body).await?;
         }
         if response.status != 200 {
-            let Response { status, body } = response;
+            let Response { status, body, .. } = response;
             let message = body.get("message").unwrap_or(&body["Message"]);
             return Err(failure(Some(status), &body["__type"], message));
         }
@@ -104,7 +104,11 @@ impl Queue {
         let mut request = self.endpoint.request(&HEADERS, body);
         let signed = self.signer.sign(&mut request, cloud::credentials_deadline()).await;
         signed.map_err(cloud::no_credentials)?;
-        self.endpoint.send(request).await
+        let mut response = self.endpoint.send(request).await?;
+        if response.body.is_null() {
+            response.body = xml_error(&String::from_utf8_lossy(&response.bytes));
+        }
+        Ok(response)
     }
 
     fn entry(&self, id: usize, message: &Message) -> Value {
@@ -165,6 +169,12 @@ fn result(response: &Value, id: &str, message: &Message) -> Published {
         }
     }
     Ok(())
+}
+
+/// Converts an error of the older query protocol, which an authentication layer may return before it reads the request.
+fn xml_error(text: &str) -> Value {
+    let element = |name: &str| text.split_once(&format!("<{name}>"))?.1.split('<').next();
+    json!({"__type": element("Code"), "message": element("Message")})
 }
 
 /// Returns an error code without the namespace and suffix that vary between protocols.

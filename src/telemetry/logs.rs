@@ -43,7 +43,12 @@ fn targets(level: LogLevel) -> Targets {
         LogLevel::Warning => LevelFilter::WARN,
         LogLevel::Error => LevelFilter::ERROR,
     };
-    Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("ankusa", level)
+    // The sinks report these clients' errors themselves, and lapin would log the body of each unroutable message.
+    let silenced = ["async_nats", "lapin"].map(|client| (client, LevelFilter::OFF));
+    Targets::new()
+        .with_default(level.min(LevelFilter::WARN))
+        .with_target("ankusa", level)
+        .with_targets(silenced)
 }
 
 /// Builds the output layer, and the handle to its filter.

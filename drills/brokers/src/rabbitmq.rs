@@ -79,8 +79,7 @@ impl RabbitMq {
         self.process.wait_for_port(self.port).await?;
         self.process.wait_for_port(self.tls_port).await?;
         let rabbit = &*self;
-        let (connection, ..) = wait_for("the queue", || rabbit.open()).await?;
-        Ok(connection.close(200, "".into()).await?)
+        wait_for("the queue", || rabbit.open()).await.map(drop)
     }
 
     /// Connects, and returns the number of messages in the queue.

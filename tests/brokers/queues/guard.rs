@@ -34,8 +34,7 @@ fn guarded(spec: &Value, allow_private: bool) -> Result<Arc<dyn Sink>, String> {
     build_guarded(&spec, &outbound).map_err(|error| error.to_string())
 }
 
-/// Returns the reason of a failed delivery.
-async fn fail(sink: &dyn Sink) -> String {
+async fn deliver(sink: &dyn Sink) -> Outcome {
     let envelope = Arc::new(Envelope {
         id: HookId::parse("01890eb6-ac96-7000-8000-000000000000").unwrap(),
         source_id: "demo".into(),
@@ -51,7 +50,18 @@ async fn fail(sink: &dyn Sink) -> String {
         verification: None,
     });
     let delivery = Delivery { envelope, attempt: 1, replay_id: None, forwarded: vec![] };
-    let outcome = sink.deliver(&delivery).await;
+    sink.deliver(&delivery).await
+}
+
+/// Asserts that the sink of `spec` is throttled on its first attempt.
+pub(super) async fn assert_throttled(spec: &Value) {
+    let outcome = deliver(&*guarded(spec, true).unwrap()).await;
+    assert!(matches!(outcome, Outcome::RetryAfter { .. }), "{outcome:?}");
+}
+
+/// Returns the reason of a failed delivery.
+async fn fail(sink: &dyn Sink) -> String {
+    let outcome = deliver(sink).await;
     let Outcome::Retry(reason) = outcome else { panic!("{outcome:?}") };
     reason
 }

@@ -79,6 +79,7 @@ async fn errors_are_classified_by_their_status_name() {
         assert_fails(&node, "demo", b"", attempts, reason).await;
     }
     pubsub.fake().unwrap().state().rejections = [(429, "RESOURCE_EXHAUSTED", "")].into();
+    super::guard::assert_throttled(&pubsub.sink()).await;
     assert_delivers(&node, &mut pubsub, "demo").await;
 }
 

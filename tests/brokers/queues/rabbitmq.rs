@@ -45,6 +45,7 @@ async fn only_a_routed_message_is_confirmed(rabbit: &mut RabbitMq) {
     assert_fails(&node, "full", b"", RETRIED, "nack").await;
     assert_fails(&node, "large", &vec![0; 500_000], NOT_RETRIED, "message size").await;
     assert_delivers(&node, rabbit, "large").await;
+    assert!(!node.log().contains("BasicReturnMessage"), "a body was logged: {}", node.log());
 }
 
 async fn a_return_fails_its_own_message_among_others(rabbit: &mut RabbitMq) {

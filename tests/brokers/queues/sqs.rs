@@ -98,6 +98,7 @@ async fn responses_are_verified_and_classified(sqs: &mut Sqs) {
         assert_fails(&node, "demo", b"", attempts, reason).await;
     }
     proxy.break_by([error("RequestThrottled", "").times(1)]);
+    super::guard::assert_throttled(&sink).await;
     assert_delivers(&node, sqs, "demo").await;
 
     drop(proxy.take_seen());
