@@ -12,6 +12,8 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 SEED ?= $(shell date -u +%Y%m%d)
 # Splits the canaries into this many parts and runs the one that SEED selects. By default all canaries run.
 PARTS ?= 1
+# `make install` writes to $(PREFIX)/bin.
+PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
 
 # Prefix for cargo commands that selects the prebuilt RocksDB. Two steps, so that `eval` cannot hide a failing script.
 with_rocksdb = rocksdb="$$(scripts/build-rocksdb.sh)" && eval "$$rocksdb" &&
@@ -22,15 +24,27 @@ target = $${CARGO_TARGET_DIR:-target}
 # resolve other features and compile the dependencies again.
 build_debug = cargo build --lib --bins --test tidy
 
-.PHONY: help run test check fmt tidy lint features drills deep drills-long fuzz-smoke canaries bench smoke
+build_release = cargo build --release --locked -p ankusa-node --features brokers
+
+.PHONY: help run install package test check fmt tidy lint features shellcheck drills deep drills-long three-brokers fuzz-smoke canaries bench smoke
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
-		while read -r name what; do printf '  make %-11s %s\n' "$$name" "$$what"; done
+		while read -r name what; do printf '  make %-13s %s\n' "$$name" "$$what"; done
 
 run: ## run a demo node and worker on local disk, and print three curl commands to try
 	@scripts/setup.sh --demo
 	@$(with_rocksdb) exec cargo run --profile quick -p ankusa-node --bin ankusa -- demo
+
+install: ## build the node with every broker, and install it in ~/.cargo/bin (PREFIX=)
+	@scripts/setup.sh --brokers
+	@$(with_rocksdb) $(build_release)
+	install -D --strip "$(target)/release/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
+
+package: ## build a Debian package and a tarball, and print their paths
+	@scripts/setup.sh --package
+	@$(with_rocksdb) $(build_release)
+	@scripts/package.sh "$(target)/release/ankusa" "$(target)/package"
 
 test: ## run the full test suite
 	@scripts/setup.sh --test
@@ -39,8 +53,9 @@ test: ## run the full test suite
 	@$(with_rocksdb) cargo test --features ankusa-actors/shuttle --test interleavings interleavings
 	@# The published Python client and the OpenAPI checker, against the binary that `cargo test` built.
 	tests/clients/run.sh "$(target)/debug/ankusa"
+	tests/deploy/configurations.sh "$(target)/debug/ankusa"
 
-check: fmt tidy features lint ## check formatting, repository rules, features and clippy; warnings are errors
+check: fmt tidy features shellcheck lint ## check formatting, repository rules, features, shell scripts and clippy; warnings are errors
 
 fmt:
 	@scripts/setup.sh --check
@@ -56,11 +71,17 @@ tidy:
 features:
 	@scripts/check-features.sh
 
+shellcheck:
+	@scripts/setup.sh --check
+	shellcheck .ci/run scripts/*.sh tests/*/*.sh deploy/debian/{postinst,prerm,postrm}
+
 lint:
 	@scripts/setup.sh --check
 	@$(with_rocksdb) cargo clippy --all-targets -- -D warnings
+	@# The build of `make run`, which has no broker.
+	@$(with_rocksdb) cargo clippy -p ankusa-node -- -D warnings
 
-deep: drills-long smoke fuzz-smoke canaries ## run everything too slow for CI: long drills, dedupe bench, fuzzing, canaries (hours)
+deep: drills-long three-brokers smoke fuzz-smoke canaries ## run everything too slow for CI: long drills, a Kafka cluster, dedupe bench, fuzzing, canaries (hours)
 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
 drills-long: ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
@@ -74,6 +95,10 @@ drills-long: ## run every crash drill at its default length, and 1000 more simul
 		echo "== $$drill, seed $(SEED)"; \
 		"$$drills" run "$$drill" --seed $(SEED) </dev/null || { test $$? = 2; echo "== SKIPPED: $$drill"; }; \
 	done
+
+three-brokers: ## test the intake log on a cluster of three Kafka brokers
+	@scripts/setup.sh --servers
+	@$(with_rocksdb) cargo test --test brokers -- --ignored --test-threads 1 three_brokers
 
 fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds per target
 	@scripts/setup.sh

@@ -2,16 +2,17 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--brokers] [--servers] [--test] [--check]
+#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--check]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
-#   --servers also that, and the servers that tests and drills start: NATS, RabbitMQ, Redis, HAProxy, Java with Apache
+#   --package also those, and the tools that build a Debian package
+#   --servers also those headers, and the servers that tests and drills start: NATS, RabbitMQ, Redis, HAProxy, Java with Apache
 #             Kafka (scripts/kafka.sh), and the S3 servers. Debian enables a system service for each of its packages;
 #             the tests do not use those services
 #   --test    also all that, and the other test dependencies: Erlang (an independent codec for the stored terms), Python and Node.js (for
-#             third-party clients), and third-party object stores (scripts/{gcs-servers,azurite}.sh)
-#   --check   also OpenSSL's headers, rustfmt and clippy, for `make check`
+#             third-party clients), Chromium, Prometheus, and third-party object stores (scripts/{gcs-servers,azurite}.sh)
+#   --check   also OpenSSL's headers, rustfmt, clippy and ShellCheck, for `make check`
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -22,15 +23,16 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_brokers=0 for_servers=0 for_tests=0 for_checks=0
+for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_checks=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
     --brokers) for_brokers=1 ;;
+    --package) for_brokers=1 for_package=1 ;;
     --servers) for_brokers=1 for_servers=1 ;;
     --test) for_brokers=1 for_servers=1 for_tests=1 ;;
     --check) for_brokers=1 for_checks=1 ;;
-    *) die "unknown option $option; valid options are --demo, --brokers, --servers, --test and --check" ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test and --check" ;;
   esac
 done
 
@@ -88,6 +90,8 @@ look() {
   libclang_is_whole || required+=($(libclang_packages))
   [ "$for_tests" = 0 ] || have escript || required+=(erlang-base)
   [ "$for_brokers" = 0 ] || pkg-config --exists openssl 2>/dev/null || required+=(pkg-config libssl-dev)
+  [ "$for_package" = 0 ] || have dpkg-shlibdeps || required+=(dpkg-dev)
+  [ "$for_checks" = 0 ] || have shellcheck || required+=(shellcheck)
   if [ "$for_servers" = 1 ]; then
     for server in haproxy nats-server rabbitmq-server redis-server; do
       PATH=$PATH:/usr/sbin have "$server" || required+=("$server")
@@ -97,6 +101,8 @@ look() {
   fi
   [ "$for_servers" = 0 ] || python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
   [ "$for_tests" = 0 ] || { have node && have npm; } || required+=(nodejs npm)
+  [ "$for_tests" = 0 ] || have chromium || required+=(chromium)
+  [ "$for_tests" = 0 ] || { have prometheus && have promtool; } || required+=(prometheus)
   [ "$for_demo" = 0 ] || have curl || wanted+=(curl)
   [ "$for_demo" = 0 ] || have openssl || wanted+=(openssl)
   missing=("${required[@]}" "${wanted[@]}")

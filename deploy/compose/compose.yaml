@@ -1,0 +1,55 @@
+# A node that archives and backs up to an S3 server, and a Prometheus that scrapes it. See docs/deployment.md.
+name: ankusa
+
+services:
+  ankusa:
+    build: ../..
+    environment:
+      ANKUSA_ADMIN_TOKEN: ${ANKUSA_ADMIN_TOKEN:?set it to the output of openssl rand -hex 24}
+      ANKUSA_METRICS_TOKEN: ${ANKUSA_METRICS_TOKEN:?set it to the output of openssl rand -hex 24}
+      S3_SECRET_KEY: ${S3_SECRET_KEY:?set it to the output of openssl rand -hex 24}
+    ports: ["127.0.0.1:4000:4000", "127.0.0.1:4002:4002"]
+    volumes:
+      - ./ankusa.yml:/etc/ankusa/ankusa.yml:ro
+      - ankusa:/var/lib/ankusa
+    ulimits: {nofile: 65536}
+    # Covers running deliveries and the final backup.
+    stop_grace_period: 90s
+    restart: unless-stopped
+    depends_on:
+      bucket: {condition: service_completed_successfully}
+
+  s3:
+    image: &seaweedfs chrislusf/seaweedfs:4.48
+    command: server -dir=/data -ip=s3 -ip.bind=0.0.0.0 -s3 -master.telemetry=false -master.volumeSizeLimitMB=1024
+    environment:
+      AWS_ACCESS_KEY_ID: ankusa
+      AWS_SECRET_ACCESS_KEY: ${S3_SECRET_KEY}
+    volumes: ["s3:/data"]
+    restart: unless-stopped
+
+  # Creates the bucket, and exits once it exists.
+  bucket:
+    image: *seaweedfs
+    entrypoint: [sh, -c]
+    command:
+      - >-
+        until printf 's3.bucket.create -name hooks\n' | weed shell -master=s3:9333 >/dev/null 2>&1;
+        printf 's3.bucket.list\n' | weed shell -master=s3:9333 | grep -qw hooks; do sleep 1; done
+    depends_on: [s3]
+
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:9090:9090"]
+    secrets: [metrics_token]
+    volumes:
+      - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ../monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
+    restart: unless-stopped
+
+secrets:
+  metrics_token: {environment: ANKUSA_METRICS_TOKEN}
+
+volumes:
+  ankusa:
+  s3:

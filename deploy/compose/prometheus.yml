@@ -1,0 +1,8 @@
+global:
+  scrape_interval: 15s
+rule_files: [alerts.yml]
+scrape_configs:
+  - job_name: ankusa
+    authorization: {credentials_file: /run/secrets/metrics_token}
+    static_configs:
+      - targets: ["ankusa:4002"]

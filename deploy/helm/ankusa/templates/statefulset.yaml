@@ -1,0 +1,92 @@
+{{- $scheme := ternary "HTTP" "HTTPS" (empty (dig "http" "tls" dict .Values.config)) }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "ankusa.name" . }}
+  labels: {{- include "ankusa.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicaCount }}
+  serviceName: {{ include "ankusa.name" . }}-admin
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "ankusa.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ankusa.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ list (include "ankusa.config" .) .Values.secrets | toJson | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      serviceAccountName: {{ include "ankusa.name" . }}
+      enableServiceLinks: false
+      {{- if .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- else }}
+      terminationGracePeriodSeconds: {{ include "ankusa.gracePeriod" . }}
+      {{- end }}
+      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: ankusa
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion | toString) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          envFrom:
+            - secretRef: {name: {{ include "ankusa.secret" . | quote }}}
+          ports:
+            - {name: ingest, containerPort: 4000}
+            - {name: admin, containerPort: 4002}
+          startupProbe:
+            httpGet: {path: /ready, port: ingest, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: {{ div .Values.startupSeconds 2 | max 1 }}
+          readinessProbe:
+            httpGet: {path: /ready, port: ingest, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /health, port: ingest, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ankusa}
+            - {name: config, mountPath: /etc/ankusa, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ include "ankusa.name" . }}}
+        - name: tmp
+          emptyDir: {}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      affinity: {{- toYaml .Values.affinity | nindent 8 }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.persistence.size | quote }}}

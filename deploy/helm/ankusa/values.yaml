@@ -1,0 +1,70 @@
+# Each replica is an independent node with a volume of its own. See docs/scaling.md.
+replicaCount: 1
+
+# Build the image from the Dockerfile and push it to your registry.
+image:
+  repository: ankusa
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The node's configuration; see config/reference.yml. The chart sets node.data_dir, the listeners' addresses and ports,
+# and the tokens `admin` and `metrics`. Unless you set them, each pod uses its name as intake.node_id and, if there is a
+# `storage` section, as storage.key_prefix.
+config:
+  log: {format: json}
+  # Keeps accepting hooks until the pod has left the Service's endpoints.
+  shutdown: {lame_duck_ms: 5000}
+  sources: {}
+
+# Variables for ${NAME} in the configuration. The chart stores them in a Secret, together with ANKUSA_ADMIN_TOKEN and
+# ANKUSA_METRICS_TOKEN, which it generates once unless they are set here.
+secrets: {}
+# The name of your own Secret with these variables, instead. It must contain both tokens. Use it with tools that render
+# the chart without access to the cluster, because they would generate new tokens each time.
+existingSecret: ""
+# More entries for the container's `env`.
+env: []
+
+persistence:
+  size: 10Gi
+  # Default: the cluster's default class. It must honour fsync.
+  storageClass: ""
+
+service:
+  type: ClusterIP
+  port: 4000
+  annotations: {}
+
+serviceAccount:
+  # For example, the workload identity that grants access to the bucket.
+  annotations: {}
+
+# The longest time from a pod's start to its readiness, in seconds. It must outlast a restore and a replay of the intake log.
+startupSeconds: 3600
+# Default: the sum of the configuration's shutdown periods, including the final backup, plus 30 seconds.
+terminationGracePeriodSeconds: null
+
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  # Set it if config.admin.tls is set.
+  tlsConfig: {}
+  labels: {}
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# For example, for TLS certificates.
+extraVolumes: []
+extraVolumeMounts: []
