@@ -810,11 +810,31 @@ sources:
 # Sources that are managed at runtime, in addition to those above.
 source_store:
   # static: none. persistent: the admin API and `ankusa ctl sources` can create and change sources while the node runs, and
-  # keep them in its store. Default static.
+  # keep them in its store. redis: the same, but in Redis, so that several nodes share them. Default static, or redis if url
+  # is set.
   type: static
   # Maximum API sources, 1 to 100000. Default 10000. Creating another returns 409. Each costs memory and about twenty
   # metric series.
   max_sources: 10000
+  # The other keys are only for type redis. redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS. Overridden by
+  # ANKUSA_SOURCE_STORE_URL. Required for that type.
+  url: null
+  # PEM files for a rediss:// URL, read at the start.
+  tls:
+    # The authorities to trust. Default null: the system's.
+    ca_file: null
+    # A client certificate and its key. Default null.
+    cert_file: null
+    key_file: null
+  # The prefix of the keys and channels. Nodes with the same one share their sources. Default null:
+  # ankusa:sources:<node.instance>.
+  namespace: null
+  # Time between two checks for changes whose notification was lost. Default 30000.
+  tick_ms: 30000
+  # The limit of one request to Redis, and of the wait for other nodes to report a source's deliveries. Default 5000.
+  timeout_ms: 5000
+  # The limit of reading every source. Default 300000.
+  load_timeout_ms: 300000
 
 # Encrypts the secrets of runtime sources in the store and its backups, with AES-256-GCM. Hooks and the sources in this file
 # are not encrypted. After setting or changing a key, restart the node and run `ankusa ctl secrets rewrap`.
@@ -1032,6 +1052,9 @@ archive:
   # Age at which segments are deleted from the object store, 1 to 36500 and at most storage.catalogue_retention_days. A
   # segment stays while one of its hooks has a pending or dead delivery. Default null: keep them.
   retention_days: null
+  # Whether a hook lookup also searches the archives under the siblings of storage.key_prefix, such as node-b/ for node-a/.
+  # Turn it off if they belong to another deployment. Default true.
+  search_siblings: true
 
 # The intake log of wal.type dual. Other modes use only node_id. See docs/intake-log.md.
 intake:

@@ -11,6 +11,8 @@ mod intake;
 mod kafka;
 pub mod node;
 mod preflight;
+#[cfg(feature = "redis")]
+mod redis_sources;
 pub mod rocks;
 pub mod sinks;
 mod sources;

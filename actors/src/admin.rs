@@ -20,6 +20,7 @@ mod recount;
 mod reload;
 mod replays;
 mod sinks;
+mod source_rows;
 mod sources;
 mod status;
 mod tenants;

@@ -3,6 +3,7 @@
 #![no_main]
 
 use ankusa_actors::model::kek::{self, Kek, Keyring};
+use ankusa_actors::model::shared_source::{self, PendingChange};
 use ankusa_actors::model::stored_secrets::{self, Protection};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -31,6 +32,13 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let envelope = keys.encrypt(&text, [7; 12]).unwrap();
     assert_eq!(kek::decrypt(&envelope, Some(&keys)).unwrap().text, text);
+
+    let _ = PendingChange::decode(bytes);
+    let name = shared_source::name_of("a.b").unwrap();
+    if let Some((revision, spec)) = shared_source::decode(&name, bytes) {
+        let again = shared_source::decode(&name, &shared_source::encode(&name, revision, &spec));
+        assert_eq!(again.map(|(revision, _)| revision), Some(revision));
+    }
 
     let Ok(row) = stored_secrets::decrypt(bytes, Some(&keys)) else { return };
     if row.protection == Protection::Stale {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::handover::Handover;
 use super::{ConfigFile, print, print_error, run_to_completion};
-use crate::config::Config;
+use crate::config::{Config, SourceStoreType};
 use crate::host::HostEntropy;
 use crate::rocks::RocksEngine;
 use crate::{node, telemetry};
@@ -47,6 +47,10 @@ pub(super) fn run(SecretsCommand::Rewrap { config, dry_run, json }: &SecretsComm
 }
 
 fn rewrap(config: &Config, dry_run: bool) -> Result<Rewrapped, String> {
+    if config.source_store.kind == SourceStoreType::Redis {
+        return Err("the sources are in Redis: use `ankusa ctl secrets rewrap` on a running node"
+            .to_owned());
+    }
     let store = config.instance_dir().join("store");
     // Opening a missing store would create it.
     if !store.join("CURRENT").exists() {

@@ -7,11 +7,19 @@ use serde::{Deserialize, Serialize};
 use super::{Config, ConfigError};
 
 /// Section `archive`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ArchiveRetention {
     /// Age in days at which segments are deleted from the object store; `None` keeps them.
     pub retention_days: Option<u32>,
+    /// Whether a lookup also searches the archives under the siblings of `storage.key_prefix`.
+    pub search_siblings: bool,
+}
+
+impl Default for ArchiveRetention {
+    fn default() -> Self {
+        Self { retention_days: None, search_siblings: true }
+    }
 }
 
 impl Config {
@@ -27,6 +35,7 @@ impl Config {
             max_segments_per_tick: storage.max_segments_per_tick,
             catalogue_retention_days: storage.catalogue_retention_days,
             retention_days: self.archive.retention_days,
+            search_siblings: self.archive.search_siblings,
         }
     }
 }

@@ -45,7 +45,7 @@ impl Config {
     /// Returns a warning if `environment` names a proxy that deliveries do not use.
     pub fn proxy_warning(&self, environment: &Environment) -> Option<String> {
         let mut sinks = self.sources.values().flat_map(|source| &source.sinks);
-        let may_use_http = self.source_store.kind == SourceStoreType::Persistent
+        let may_use_http = self.source_store.kind != SourceStoreType::Static
             || sinks.any(|sink| matches!(sink, SinkSpec::Http(_)));
         if self.egress.proxy.is_some() || !self.has_role(Role::Dispatch) || !may_use_http {
             return None;

@@ -24,6 +24,7 @@ const OVERRIDES: &[(&str, &str)] = &[
     ("ANKUSA_CLAIM_CHECK_IP", "claim_check.ip"),
     ("ANKUSA_CLAIM_CHECK_TOKEN", "claim_check.auth.token"),
     ("ANKUSA_ROUTES_ENABLED", "routes.enabled"),
+    ("ANKUSA_SOURCE_STORE_URL", "source_store.url"),
     ("ANKUSA_KEK", "secrets.kek"),
     ("ANKUSA_KEK_PREVIOUS", "secrets.kek_previous"),
     ("ANKUSA_WAL_TYPE", "wal.type"),

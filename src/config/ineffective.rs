@@ -57,7 +57,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 /// Reports the keys that differ from their defaults although the feature that reads them is off.
 fn unmet_conditions(config: &Config, findings: &mut Findings) {
     let archives = config.has_role(Role::Storage);
-    let is_persistent = config.source_store.kind == SourceStoreType::Persistent;
+    let has_api_sources = config.source_store.kind != SourceStoreType::Static;
     let claims = &config.claim_check;
     let serves_storage =
         config.has_role(Role::ClaimCheck) && claims.store.is_none() && claims.stores.is_empty();
@@ -78,7 +78,7 @@ fn unmet_conditions(config: &Config, findings: &mut Findings) {
         (&["admin.tls.client_auth"], admin_tls.client_ca_file.is_some() || admin_tls.cert_file.is_none(),
             "no client certificate is requested without admin.tls.client_ca_file"),
         (&["egress.no_proxy", "egress.proxy_dns"], config.egress.proxy.is_some(), "egress.proxy is not set"),
-        (&["egress.api_tls_dir", "source_store.max_sources", "secrets"], is_persistent, "source_store.type is static"),
+        (&["egress.api_tls_dir", "source_store.max_sources", "secrets"], has_api_sources, "source_store.type is static"),
         (&["storage"], archives || config.backup.enabled || serves_storage, "node.roles does not include storage, so no hook is archived"),
         (&["queue.dlq.retention_days"], archives, "only archived dead letters are evicted, and node.roles does not include storage"),
         (&["backup.store"], config.backup.enabled, "no backups are taken unless backup.enabled is true"),
@@ -124,7 +124,7 @@ fn tokens(config: &Config, findings: &mut Findings) {
 fn tenants(config: &Config, findings: &mut Findings) {
     let shares_sources = config.http.routing == Routing::TenantPath
         && config.sources.values().any(SourceSpec::is_shared);
-    if shares_sources || config.source_store.kind == SourceStoreType::Persistent {
+    if shares_sources || config.source_store.kind != SourceStoreType::Static {
         return;
     }
     let limits = config.rate_limits.tenants.keys().map(|name| ("rate_limits.tenants", name));

@@ -184,6 +184,7 @@ impl Config {
                 );
             }
         }
+        let has_store_type = given.contains("source_store.type");
         let limits_bodies = given.contains("http.max_body_bytes");
         let figment = Figment::from(Defaults).merge(given);
         let merged = figment.find_value("").map_err(|error| at_path(&error, None))?;
@@ -195,6 +196,9 @@ impl Config {
         ConfigErrors::none_of(store_environment::complete(&mut shaped, &environment))?;
         let mut config =
             Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
+        if config.source_store.url.is_some() && !has_store_type {
+            config.source_store.kind = SourceStoreType::Redis;
+        }
         config.http.max_body_bytes_is_set = limits_bodies;
         config.node.roles.extend(archives.then_some(Role::Storage));
         direct::drop_queue_roles(&mut config, names_roles, findings);

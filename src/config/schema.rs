@@ -250,8 +250,16 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("egress.api_tls_dir", Kind::TextOrNull),
     ("shutdown.lame_duck_ms", MS_OR_ZERO),
     ("shutdown.drain_ms", MS_OR_ZERO),
-    ("source_store.type", Kind::Word(&["static", "persistent"])),
+    ("source_store.type", Kind::Word(&["static", "persistent", "redis"])),
     ("source_store.max_sources", over_zero(100_000)),
+    ("source_store.url", Kind::SecretOrNull),
+    ("source_store.tls.ca_file", Kind::TextOrNull),
+    ("source_store.tls.cert_file", Kind::TextOrNull),
+    ("source_store.tls.key_file", Kind::TextOrNull),
+    ("source_store.namespace", Kind::TextOrNull),
+    ("source_store.tick_ms", MS),
+    ("source_store.timeout_ms", MS),
+    ("source_store.load_timeout_ms", MS),
     ("secrets.kek", Kind::SecretOrNull),
     ("secrets.kek_previous", Kind::Secrets),
     ("secrets.kek_provider", Kind::Secrets),
@@ -319,9 +327,6 @@ const OWN_KEYS: &[(&str, Kind)] = &[
 /// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.
 const LATER_KEYS: &[&str] = &[
     "metrics",
-    "source_store.namespace",
-    "source_store.tick_ms",
-    "source_store.url",
     "sources.*.retry",
 ];
 
@@ -336,7 +341,7 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 
 /// Values of Ankusa keys that this release does not implement.
 const LATER_WORDS: &[(&str, &[&str])] =
-    &[("claim_check.auth.mode", &["jwt"]), ("source_store.type", &["redis"])];
+    &[("claim_check.auth.mode", &["jwt"])];
 
 /// The fields of a rate limit, with their types.
 pub(super) const LIMIT_FIELDS: &[(&str, Kind)] = &[

@@ -1,6 +1,9 @@
 //! The config section `source_store`: sources that are managed at runtime, in addition to those in `sources`.
 
+use ankusa_actors::model::sink_spec::SinkTls;
 use serde::{Deserialize, Serialize};
+
+use super::Secret;
 
 /// `source_store.type`: whether the API can manage sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,6 +14,8 @@ pub enum SourceStoreType {
     Static,
     /// The API can add sources, which are kept in the node's store.
     Persistent,
+    /// The API can add sources, which are kept in Redis and shared by the nodes that use it.
+    Redis,
 }
 
 /// Section `source_store`.
@@ -22,10 +27,29 @@ pub struct SourceStoreConfig {
     /// The maximum number of API sources, > 0 and at most 100,000. Creating another returns 409. Each costs memory and
     /// about twenty metric series.
     pub max_sources: usize,
+    pub url: Option<Secret>,
+    pub tls: SinkTls,
+    /// The prefix of the Redis keys; `None` for `ankusa:sources:<instance>`.
+    pub namespace: Option<String>,
+    /// The time between two checks of the version, in case a notification was lost.
+    pub tick_ms: u64,
+    /// The limit of one request to Redis.
+    pub timeout_ms: u64,
+    /// The limit of reading every source.
+    pub load_timeout_ms: u64,
 }
 
 impl Default for SourceStoreConfig {
     fn default() -> Self {
-        Self { kind: SourceStoreType::default(), max_sources: 10_000 }
+        Self {
+            kind: SourceStoreType::default(),
+            max_sources: 10_000,
+            url: None,
+            tls: SinkTls::default(),
+            namespace: None,
+            tick_ms: 30_000,
+            timeout_ms: 5_000,
+            load_timeout_ms: 300_000,
+        }
     }
 }

@@ -9,6 +9,7 @@ mod limits;
 mod listeners;
 mod memory;
 pub(crate) mod parts;
+mod presence;
 mod probing;
 pub(crate) mod recovery;
 mod reloader;

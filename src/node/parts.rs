@@ -60,6 +60,8 @@ pub(crate) fn options(
         claims: Some(objects.claims.clone()),
         intake: super::recovery::open_log(config)?,
         dlq: config.queue.dlq.clone(),
+        shared_sources: crate::preflight::source_store::open(config)
+            .map_err(|it| it.to_string())?,
         secrets,
     })
 }
@@ -102,7 +104,7 @@ pub(crate) fn sources(config: &Config, rules: &Arc<SourceRules>) -> Result<Sourc
     let configured = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
     let store = match config.source_store.kind {
         SourceStoreType::Static => None,
-        SourceStoreType::Persistent => Some(StoreSetup {
+        SourceStoreType::Persistent | SourceStoreType::Redis => Some(StoreSetup {
             builder: Arc::clone(rules) as _,
             max_sources: config.source_store.max_sources,
         }),

@@ -5,6 +5,7 @@ mod gateway;
 mod intake;
 mod routes;
 mod scopes;
+pub(crate) mod source_store;
 mod stores;
 
 use std::collections::BTreeSet;
@@ -82,6 +83,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     check_bounds_between_keys(config, &mut errors);
     check_limits(config, &mut errors);
     config.secrets.check(&mut errors);
+    errors.extend(source_store::open(config).err());
     routes::check(config, &mut errors);
     gateway::check(config, &mut errors);
     intake::check(config, &mut errors);

@@ -352,6 +352,7 @@ impl Events for Metrics {
                 self.sources.counted(ids.len(), unreadable);
             }
             Event::SourcesNeedingRewrap { sources } => self.sources.needing_rewrap(sources),
+            Event::SharedSources(event) => self.sources.shared(event),
             Event::SourceChanged { source_id: _, what } => self.sources.changed(what),
             Event::Erase(event) => self.record_erase(event),
             Event::Claim(event) => self.claims.emit(event),

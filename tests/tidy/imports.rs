@@ -29,7 +29,7 @@ const COMMON: [&str; 6] = ["model", "ports", "supervision", "sources", "steady",
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 4] = ["tree", "node", "admin", ""];
 /// What touches the world: each knows nothing but its port.
-const ADAPTERS: [&str; 5] = ["rocks", "sinks", "intake", "host", SHARED_CLIENT];
+const ADAPTERS: [&str; 6] = ["rocks", "sinks", "intake", "redis_sources", "host", SHARED_CLIENT];
 /// The client that both `sinks` and `intake` use.
 const SHARED_CLIENT: &str = "kafka";
 /// The parts of the drills that judge the node.

@@ -1,15 +1,13 @@
 //! Reads and changes the sources that are managed through the API. The HTTP front end renders them as JSON.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::warn;
 
 use super::{Admin, AdminError, SinkEffect};
-use crate::dispatch::{PullStep, Waiting, rows_by_sink, waiting_of};
+use crate::dispatch::PullStep;
 use crate::edge::{SourceChange, SourceStoreError};
 use crate::model::ids::{DEFAULT_TENANT, TenantOrd};
-use crate::model::sink_binding::RowSink;
 use crate::model::sink_change::{SinkChange, SinkSummary};
 use crate::model::source::SourceSpec;
 use crate::model::stored_source::SourceName;
@@ -93,9 +91,11 @@ impl Admin {
         if !change.may_affect_rows() {
             return Ok(Vec::new());
         }
-        let tenants = self.tenants_of(name).await?;
-        let effects = self.effects_on_rows(tenants, &name.source_id(), change).await?;
-        Ok(effects.into_iter().map(|effect| effect.text).collect())
+        let mut rows = self.rows_of(self.tenants_of(name).await?, &name.source_id()).await?;
+        let unchecked = self.add_rows_of_peers(name, &mut rows).await.err();
+        let unchecked = unchecked
+            .map(|why| format!("the pending deliveries of other nodes were not checked: {why}"));
+        Ok(rows.effects(change).into_iter().map(|effect| effect.text).chain(unchecked).collect())
     }
 
     /// Reads the unfinished rows of a source, and returns the effect of `change` on each group that it affects.
@@ -105,19 +105,7 @@ impl Admin {
         source_id: &str,
         change: SinkChange<'_>,
     ) -> Result<Vec<SinkEffect>, AdminError> {
-        let mut groups = BTreeMap::new();
-        for tenant in tenants {
-            let counts = rows_by_sink(&self.handles.store, tenant, source_id).await?;
-            for (sink, rows) in counts.into_iter().flatten() {
-                *groups.entry(sink).or_insert(0_u64) += rows;
-            }
-        }
-        let effects = groups.iter().filter_map(|((index, module, name), rows)| {
-            let row = RowSink { index: *index, module: module.as_deref(), name: name.as_deref() };
-            let text = change.warning(row, Some(*rows))?;
-            Some(SinkEffect { text, misdelivers: change.redirects(row) })
-        });
-        Ok(effects.collect())
+        Ok(self.rows_of(tenants, source_id).await?.effects(change))
     }
 
     /// Deletes a source. With [`Deliveries::DeadLetter`], its waiting rows are made due now, and are dead-lettered when
@@ -144,17 +132,18 @@ impl Admin {
         let tenants = self.tenants_of(&name).await?;
         match deliveries {
             Deliveries::Keep => {
-                let mut all = Waiting::default();
-                for tenant in &tenants {
-                    let some = waiting_of(&self.handles.store, *tenant, &source_id).await;
-                    let some = some.map_err(AdminError::from)?;
-                    all.pending += some.pending;
-                    all.inflight += some.inflight;
-                }
-                let Waiting { pending, inflight } = all;
+                let mut rows = self.rows_of(tenants.clone(), &source_id).await?;
+                let peers = self.add_rows_of_peers(&name, &mut rows).await;
+                let (pending, inflight) = rows.totals();
                 if pending + inflight > 0 {
                     return Err(SourceError::HasDeliveries { pending, inflight });
                 }
+                peers.map_err(|why| {
+                    SourceStoreError::Unavailable(format!(
+                        "cannot check the deliveries of other nodes: {why}; retry, or delete with \
+                         deliveries=dead_letter"
+                    ))
+                })?;
             }
             Deliveries::DeadLetter => {
                 self.must_dispatch()?;
@@ -183,7 +172,7 @@ impl Admin {
     }
 
     /// The tenants whose queues can contain rows of a source: its owner, or for a shared source, every tenant with rows.
-    async fn tenants_of(&self, name: &SourceName) -> Result<Vec<TenantOrd>, AdminError> {
+    pub(super) async fn tenants_of(&self, name: &SourceName) -> Result<Vec<TenantOrd>, AdminError> {
         if name.tenant == DEFAULT_TENANT {
             return self.tenants_with_rows().await;
         }

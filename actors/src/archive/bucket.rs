@@ -36,6 +36,27 @@ fn blob_key(key: &str) -> Result<BlobKey, ArchiveError> {
         .map_err(|why| ArchiveError::bucket(key, BlobError::Misconfigured(why.to_string())))
 }
 
+/// The prefixes that other nodes of a fleet may have: the parent of `key_prefix` and the parent's other children. For
+/// `eu/node-a/` these are `eu/` and `eu/node-b/`.
+///
+/// # Errors
+/// The listing failed.
+pub async fn sibling_prefixes(
+    blob: &Arc<dyn Blob>,
+    key_prefix: &str,
+) -> Result<Vec<String>, BlobError> {
+    let parent = key_prefix.trim_end_matches('/').rsplit_once('/');
+    let parent = parent.map(|(parent, _)| format!("{parent}/")).unwrap_or_default();
+    let query = BlobListing { prefix: parent.clone(), delimited: true, ..BlobListing::default() };
+    let (mut pager, mut prefixes) = (BlobPager::new(Arc::clone(blob), query), vec![parent]);
+    while let Some(page) = pager.next().await? {
+        prefixes.extend(page.prefixes);
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
+    prefixes.retain(|prefix| prefix != key_prefix && prefix.bytes().all(is_allowed));
+    Ok(prefixes)
+}
+
 impl Bucket {
     pub(super) fn new(setup: &ArchiveSetup, cpu: Arc<dyn Cpu>) -> Self {
         let layout = Layout { key_prefix: setup.config.key_prefix.clone() };
@@ -77,6 +98,18 @@ impl Bucket {
 
     async fn prefixes(&self, prefix: String) -> Result<Vec<String>, ArchiveError> {
         Ok(self.list(BlobListing { prefix, delimited: true, ..BlobListing::default() }).await?.1)
+    }
+
+    /// The same bucket under each [sibling](sibling_prefixes) of the key prefix.
+    pub(super) async fn siblings(&self) -> Result<Vec<Self>, ArchiveError> {
+        let own = &self.layout.key_prefix;
+        let prefixes = sibling_prefixes(&self.blob, own).await;
+        let under = |key_prefix| Self { layout: Layout { key_prefix }, ..self.clone() };
+        Ok(prefixes
+            .map_err(|error| ArchiveError::bucket(own, error))?
+            .into_iter()
+            .map(under)
+            .collect())
     }
 
     /// The days that have objects, oldest first.

@@ -23,6 +23,8 @@ pub struct ArchiveConfig {
     pub catalogue_retention_days: u32,
     /// Age at which the objects are deleted together with their rows; `None` keeps the objects.
     pub retention_days: Option<u32>,
+    /// Whether the day scan includes the siblings of `key_prefix`.
+    pub search_siblings: bool,
 }
 
 impl Default for ArchiveConfig {
@@ -36,6 +38,7 @@ impl Default for ArchiveConfig {
             max_segments_per_tick: 16,
             catalogue_retention_days: 365,
             retention_days: None,
+            search_siblings: true,
         }
     }
 }

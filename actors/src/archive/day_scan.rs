@@ -2,20 +2,29 @@
 //!
 //! A segment is in the directory of its oldest hook's day and spans at most two days, so the hook is in a directory of its
 //! own day or the day before. Within a directory, segments are nearly in id order.
+//!
+//! Nodes with backups each have a key prefix, so the scan continues under the siblings of this node's.
 
 use std::collections::BTreeMap;
+
+use futures_util::stream::{self, StreamExt};
+use tracing::warn;
 
 use super::error::unless_corrupt;
 use super::fetch::Deferred;
 use super::{Archive, ArchiveError, FoundHook, HookLocation, blocking};
 use crate::model::archive::{Day, Directory, SegmentName, decode_hook};
 use crate::model::ids::HookId;
+use crate::ports::BlobError;
 
 /// Requests in flight together commit in any order. Segments with ids this close in time are searched too.
 const MAX_REORDER_MS: u64 = 3_000;
 
 /// The most segments searched on each side of the likeliest one.
 const MAX_NEIGHBOURS: usize = 32;
+
+/// Sibling prefixes that are searched concurrently.
+const CONCURRENT_SIBLINGS: usize = 8;
 
 /// The result of reading one segment's index.
 enum Probe {
@@ -26,8 +35,43 @@ enum Probe {
     Unknown,
 }
 
+/// A prefix that the node's credentials exclude belongs to another deployment, and counts as empty.
+fn unless_forbidden<T: Default>(result: Result<T, ArchiveError>) -> Result<T, ArchiveError> {
+    if let Err(ArchiveError::Bucket { key, error: BlobError::Forbidden(_) }) = &result {
+        warn!(
+            key,
+            "a hook lookup skipped another key prefix; allow reading it, or set archive.search_siblings: false"
+        );
+        return Ok(T::default());
+    }
+    result
+}
+
 impl Archive {
     pub(super) async fn scan_days(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+        let mut errors = Deferred::default();
+        if let Some(Some(hook)) = errors.ok(self.scan_prefix(id).await) {
+            return Ok(Some(hook));
+        }
+        if self.config.search_siblings
+            && let Some(siblings) = errors.ok(unless_forbidden(self.bucket.siblings().await))
+        {
+            let mut scans = Vec::new();
+            for bucket in siblings {
+                let sibling = Self { bucket, ..self.clone() };
+                scans.push(async move { sibling.scan_prefix(id).await });
+            }
+            let mut scans = stream::iter(scans).buffer_unordered(CONCURRENT_SIBLINGS);
+            while let Some(result) = scans.next().await {
+                if let Some(Some(hook)) = errors.ok(unless_forbidden(result)) {
+                    return Ok(Some(hook));
+                }
+            }
+        }
+        errors.not_found()
+    }
+
+    async fn scan_prefix(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
         let day = Day::of_ms(id.at_ms());
         let mut errors = Deferred::default();
         // A manifest has no checksum and lags behind the segments, so it only decides which directories are searched last.

@@ -33,6 +33,7 @@ mod verify;
 
 use std::sync::Arc;
 
+pub use bucket::sibling_prefixes;
 pub use config::{ArchiveConfig, ArchiveSetup};
 pub use error::ArchiveError;
 pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch};

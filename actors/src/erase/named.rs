@@ -39,6 +39,11 @@ impl StageRun {
     pub(super) async fn sources(&mut self) -> Result<(), Incomplete> {
         let prefix = SourceKey { tenant: &self.progress.tenant, name: "" }.encode();
         let owner = self.args.sources.as_ref().map(|sources| sources.on_behalf_of(&self.audit));
+        if let Some(shared) = owner.as_ref().filter(|owner| owner.shared().is_some()) {
+            let deleted = shared.delete_shared(&self.progress.tenant).await?;
+            self.progress.count("sources", deleted);
+        }
+        let owner = owner.filter(|owner| owner.shared().is_none());
         let mut pages = Pages::prefixed(Cf::Default, &prefix);
         while let Some(rows) = pages.next(&self.args.store).await? {
             for (key, _) in rows {

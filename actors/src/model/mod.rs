@@ -48,6 +48,7 @@ pub mod replay;
 pub mod retry;
 pub mod route;
 pub mod secret_fields;
+pub mod shared_source;
 pub mod sink_binding;
 pub mod sink_change;
 pub mod sink_policy;

@@ -15,7 +15,7 @@ use super::secret_fields::each_secret;
 pub(super) const MAX_PLAIN_BYTES: usize = 1 << 20;
 
 /// The same limit with envelopes. At worst, an empty string and its comma grow from 3 bytes to 96.
-const MAX_ENCRYPTED_BYTES: usize = 32 * MAX_PLAIN_BYTES;
+pub(super) const MAX_ENCRYPTED_BYTES: usize = 32 * MAX_PLAIN_BYTES;
 
 /// The error for an envelope in the definition of a source.
 pub const IS_ENVELOPE: &str =

@@ -15,6 +15,7 @@ mod entropy;
 mod events;
 mod intake;
 mod kv;
+mod shared_sources;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod sink;
@@ -34,6 +35,7 @@ pub use entropy::Entropy;
 pub use events::BrokerEvent;
 pub use events::ClaimEvent;
 pub use events::ClaimReadEvent;
+pub use events::SharedSourcesEvent;
 pub use events::{
     ArchiveEvent, AuditEvent, BackupEvent, BlobEvent, DeliveryResult, DispatchEvent, DlqEviction,
     EraseEvent, Event, Events, HookEvent, HookStep, IngestOutcome, LifecycleEvent,
@@ -46,5 +48,9 @@ pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, Top
 pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,
     Page, Pair, Scan, StoreCut, StoreStats, Verified,
+};
+pub use shared_sources::{
+    PeerResponder, PeerResponses, SharedEntry, SharedError, SharedHead, SharedSources,
+    SharedSubscription, SharedWrite,
 };
 pub use sink::{Delivery, Outcome, Sink};

@@ -136,6 +136,7 @@ impl Handles {
             routes,
             sources: SourceStoreHandle::new(table, sources.store.is_some())
                 .with_secrets(&options.secrets, &ports.entropy)
+                .shared_through(options.shared_sources.as_ref())
                 .on_behalf_of(&audit),
             audit,
             ledger,

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Tree;
+use crate::admin::Admin;
 use crate::edge::RoutesSettings;
 use crate::edge::route_store::{RouteStore, RouteStoreArgs};
-use crate::edge::source_store::{SourceStore, SourceStoreArgs};
+use crate::edge::source_store::{SharedStore, SharedStoreArgs, SourceStore, SourceStoreArgs};
 use crate::sources::StoreSetup;
 use crate::supervision::{ChildSpec, Shutdown};
 
@@ -27,9 +28,13 @@ impl Tree {
             handle: self.handles.sources.clone(),
         };
         let slot = self.handles.sources.slot().clone();
-        ChildSpec::new("source_store", Shutdown::Drain(STOP_SOURCE_STORE), &slot, move || {
-            (SourceStore, args.clone())
-        })
+        let (id, shutdown) = ("source_store", Shutdown::Drain(STOP_SOURCE_STORE));
+        let Some(setup) = self.handles.sources.shared().cloned() else {
+            return ChildSpec::new(id, shutdown, &slot, move || (SourceStore, args.clone()));
+        };
+        let responder = Arc::new(Admin::new(self.handles.clone(), self.settings.clone(), ""));
+        let args = SharedStoreArgs { local: args, setup, responder };
+        ChildSpec::new(id, shutdown, &slot, move || (SharedStore, args.clone()))
     }
 
     pub(super) fn route_store(&self, settings: &RoutesSettings) -> ChildSpec {

@@ -8,7 +8,7 @@ use crate::backup::BackupSetup;
 use crate::claim_check::ClaimStores;
 use crate::direct::DirectConfig;
 use crate::dispatch::DispatchConfig;
-use crate::edge::source_store::SecretsSetup;
+use crate::edge::source_store::{SecretsSetup, SharedSetup};
 use crate::edge::{IngestConfig, QuarantineConfig, RateLimitsConfig, RoutesSettings};
 use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
@@ -102,5 +102,7 @@ pub struct NodeOptions {
     /// The enabled sinks of lifecycle events. Without the list, no event is recorded.
     pub lifecycle: Option<Vec<LifecycleSink>>,
     pub dlq: DlqConfig,
+    /// Without it, API-managed sources are in the local store.
+    pub shared_sources: Option<SharedSetup>,
     pub secrets: SecretsSetup,
 }

@@ -23,10 +23,10 @@ pub(super) struct HookArgs {
     id: String,
     /// Print the exact bytes of the body and nothing else
     #[arg(long)]
-    body: bool,
+    pub(super) body: bool,
     /// Send the hook again, to the current sinks of its source
     #[arg(long, conflicts_with = "body")]
-    redeliver: bool,
+    pub(super) redeliver: bool,
     /// Search every local hook, not only those near the id's time. Needed only after the clock stepped back
     #[arg(long)]
     all_local: bool,
@@ -55,14 +55,19 @@ pub(super) enum ArchiveVerb {
     },
 }
 
+impl HookArgs {
+    pub(super) fn target(&self, part: &str) -> String {
+        let path = format!("/v1/hooks/{}{part}", in_path(&self.id));
+        with_query(&path, [("all_local", self.all_local.then(|| "true".to_owned()))])
+    }
+}
+
 pub(super) async fn hook(client: &Client, args: &HookArgs, json: bool) -> Result<ExitCode, String> {
-    let (method, part) = match (args.redeliver, args.body) {
-        (true, _) => (Method::POST, "/redeliver"),
-        (false, true) => (Method::GET, "/body"),
-        (false, false) => (Method::GET, ""),
+    let (method, target) = match (args.redeliver, args.body) {
+        (true, _) => (Method::POST, args.target("/redeliver")),
+        (false, true) => (Method::GET, args.target("/body")),
+        (false, false) => (Method::GET, args.target("")),
     };
-    let target = format!("/v1/hooks/{}{part}", in_path(&args.id));
-    let target = with_query(&target, [("all_local", args.all_local.then(|| "true".to_owned()))]);
     // With --body, standard output carries only the body, also after an error.
     let Some(response) = request(client, method, &target, json && !args.body).await? else {
         return Ok(ExitCode::FAILURE);
@@ -70,10 +75,14 @@ pub(super) async fn hook(client: &Client, args: &HookArgs, json: bool) -> Result
     if args.body {
         return stream(response).await.map_err(|error| error.to_string());
     }
-    let mut hook = object(response).await?;
+    let hook = object(response).await?;
     if json || args.redeliver {
         return Ok(show(hook, json));
     }
+    Ok(print(&hook_text(hook)))
+}
+
+pub(super) fn hook_text(mut hook: Map<String, Value>) -> String {
     let headers = hook.shift_remove("headers").unwrap_or_default();
     let deliveries = hook.shift_remove("deliveries").unwrap_or_default();
     let mut text = render::answer(Shape::Facts, &hook.into()) + "\n";
@@ -82,7 +91,7 @@ pub(super) async fn hook(client: &Client, args: &HookArgs, json: bool) -> Result
         let _ =
             writeln!(text, "{}: {}", render::cell(&header["name"]), render::cell(&header["value"]));
     }
-    Ok(print(&text))
+    text
 }
 
 pub(super) async fn run(

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::super::{print, print_error};
+use super::super::print_error;
 use super::call::Call;
 use super::client::Client;
-use super::render::{self, Shape};
-use super::with_newline;
+use super::jobs::show;
 
 /// The names under which an operation reports its processed rows.
 #[derive(Clone, Copy)]
@@ -23,15 +22,26 @@ pub(super) struct Work {
 pub(super) const PURGE: Work = Work { counts: "purged", done: "removed" };
 pub(super) const REPLAY: Work = Work { counts: "replayed", done: "handled" };
 
-/// Runs the operation to completion and prints the last response with the total counts. `target` builds the request that
-/// continues at a cursor. An error includes the number of rows already processed: that work is not undone, and rerunning
-/// the command does the rest.
+/// Runs the operation and prints its [`totals`].
 pub(super) async fn run(
     client: &Client,
-    Work { counts, done }: Work,
+    work: Work,
     target: impl Fn(Option<String>) -> String,
     json: bool,
 ) -> Result<ExitCode, String> {
+    Ok(show(totals(client, work, target, "").await?, json))
+}
+
+/// Runs the operation to completion and returns the last response with the total counts. Progress lines start with `label`.
+/// `target` builds the request that
+/// continues at a cursor. An error includes the number of rows already processed: that work is not undone, and rerunning
+/// the command does the rest.
+pub(super) async fn totals(
+    client: &Client,
+    Work { counts, done }: Work,
+    target: impl Fn(Option<String>) -> String,
+    label: &str,
+) -> Result<Map<String, Value>, String> {
     let mut sums: BTreeMap<String, u64> = BTreeMap::new();
     let mut cursor: Option<String> = None;
     loop {
@@ -47,16 +57,10 @@ pub(super) async fn run(
         cursor = next.as_ref().and_then(Value::as_str).map(str::to_owned);
         if cursor.is_none() {
             response.insert(counts.to_owned(), json!(sums));
-            let totals = Value::Object(response);
-            let text = if json {
-                with_newline(&totals.to_string())
-            } else {
-                render::answer(Shape::Facts, &totals)
-            };
-            return Ok(print(&text));
+            return Ok(response);
         }
         let so_far: Vec<String> =
             sums.iter().map(|(kind, rows)| format!("{rows} {kind}")).collect();
-        print_error(format_args!("{done} so far: {}", so_far.join(", ")));
+        print_error(format_args!("{label}{done} so far: {}", so_far.join(", ")));
     }
 }

@@ -67,7 +67,12 @@ pub(super) enum DlqVerb {
 }
 
 impl DlqFilterArgs {
-    fn target(&self, path: &str, limit: Option<u32>, cursor: Option<String>) -> String {
+    pub(super) fn replay_target(&self, id: Option<HookId>, cursor: Option<String>) -> String {
+        let id = id.map(|id| format!("&id={id}")).unwrap_or_default();
+        self.target("/v1/dlq/replay", None, cursor) + &id
+    }
+
+    pub(super) fn target(&self, path: &str, limit: Option<u32>, cursor: Option<String>) -> String {
         with_query(
             path,
             [
@@ -90,8 +95,7 @@ pub(super) async fn run(client: &Client, verb: &DlqVerb, json: bool) -> Result<E
             Call::get(target).shape(Shape::Rows("entries")).show(client, json).await
         }
         DlqVerb::Replay { filter, id } => {
-            let id = id.map(|id| format!("&id={id}")).unwrap_or_default();
-            let target = |cursor| filter.target("/v1/dlq/replay", None, cursor) + &id;
+            let target = |cursor| filter.replay_target(*id, cursor);
             chunked::run(client, chunked::REPLAY, target, json).await
         }
         DlqVerb::Purge { filter, confirm } => {

@@ -13,6 +13,7 @@ mod client;
 mod confirm;
 mod deliveries;
 mod dlq;
+mod fleet;
 mod jobs;
 mod limits;
 mod purge;
@@ -29,6 +30,7 @@ mod tenants;
 mod time;
 mod verbs;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -60,45 +62,64 @@ struct NodeArgs {
     /// The control socket. Default: the path in the configuration
     #[arg(long, global = true, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Use this admin port instead of the control socket, such as https://node1:4002
+    /// Use this admin port instead of the control socket, such as https://node1:4002. Repeat it to run status, hook,
+    /// dlq list, dlq replay, replays start or replays list on several nodes
     #[arg(long, global = true, value_name = "URL")]
-    url: Option<String>,
+    url: Vec<String>,
     #[command(flatten)]
     credentials: Credentials,
 }
 
 impl NodeArgs {
-    /// Selects the node. On failure, prints the error and returns the exit code. Conflicts are checked here, because clap
+    /// Selects the nodes. On failure, prints the error and returns the exit code. Conflicts are checked here, because clap
     /// does not compare options that precede a verb with those that follow it.
-    fn client(&self) -> Result<Client, ExitCode> {
-        let usage = |why: &str| {
-            print_error(why);
-            ExitCode::from(EXIT_USAGE)
-        };
-        match (&self.url, &self.socket) {
-            (Some(_), Some(_)) => Err(usage("--url cannot be used with --socket")),
-            (Some(url), None) => match Remote::new(url, &self.credentials) {
-                Ok(remote) => Ok(Client::Remote(Box::new(remote))),
-                Err(why) => Err(usage(&why)),
-            },
-            (None, _) if !self.credentials.is_empty() => Err(usage(
+    fn clients(&self) -> Result<Vec<Client>, ExitCode> {
+        let is_url =
+            |arg: &OsString| arg.to_str().is_some_and(|it| it.split('=').next() == Some("--url"));
+        if !self.url.is_empty() && std::env::args_os().filter(is_url).count() > self.url.len() {
+            print_error(
+                "warning: a --url after the verb replaces those before it; list all nodes in one place",
+            );
+        }
+        match (self.url.as_slice(), &self.socket) {
+            ([_, ..], Some(_)) => Err(usage("--url cannot be used with --socket")),
+            (urls @ [_, ..], None) => {
+                let remote =
+                    |url: &String| Remote::new(url, &self.credentials).map_err(|why| usage(&why));
+                urls.iter().map(|url| Ok(Client::Remote(Box::new(remote(url)?)))).collect()
+            }
+            ([], _) if !self.credentials.is_empty() => Err(usage(
                 "a token or a TLS file needs --url; without it the command would go to the local node",
             )),
-            (None, Some(path)) => Ok(Client::Socket(path.clone())),
-            (None, None) => socket::path(&self.config).map(Client::Socket).map_err(|why| {
-                print_error(why);
-                ExitCode::FAILURE
-            }),
+            ([], Some(path)) => Ok(vec![Client::Socket(path.clone())]),
+            ([], None) => {
+                socket::path(&self.config).map(|path| vec![Client::Socket(path)]).map_err(|why| {
+                    print_error(why);
+                    ExitCode::FAILURE
+                })
+            }
         }
     }
 }
 
+/// Prints a usage error and returns its exit code.
+fn usage(why: &str) -> ExitCode {
+    print_error(why);
+    ExitCode::from(EXIT_USAGE)
+}
+
 pub(super) fn run(args: &CtlArgs) -> ExitCode {
-    let client = match args.node.client() {
-        Ok(client) => client,
+    let clients = match args.node.clients() {
+        Ok(clients) => clients,
         Err(code) => return code,
     };
-    match run_to_completion(args.verb.run(&client, args.json)) {
+    let work = async {
+        match clients.as_slice() {
+            [client] => args.verb.run(client, args.json).await,
+            several => fleet::run(several, &args.verb, args.json).await,
+        }
+    };
+    match run_to_completion(work) {
         Ok(Ok(code)) => code,
         Ok(Err(why)) => {
             print_error(why);

@@ -24,7 +24,7 @@ use super::time::TimeArg;
 const POLL: Duration = Duration::from_millis(200);
 
 /// The fields that `replays list` shows without `--json`.
-const COLUMNS: [&str; 9] =
+pub(super) const COLUMNS: [&str; 9] =
     ["id", "kind", "state", "created_at", "moved", "skipped", "delivered", "dead", "filter"];
 
 #[derive(Debug, Subcommand)]
@@ -79,7 +79,7 @@ pub(super) enum ReplaysVerb {
 pub(super) struct WatchArg {
     /// Show a progress bar until the job stops. Exits 0 if it is done without an error. Ctrl-C leaves it running
     #[arg(long)]
-    watch: bool,
+    pub(super) watch: bool,
 }
 
 #[derive(Debug, Args)]
@@ -129,8 +129,7 @@ pub(super) async fn run(
     let patch = |id: &str, body: Value| Call::new(Method::PATCH, path(id)).body(body);
     let (call, watch) = match verb {
         ReplaysVerb::Start { kind, job, sinks, tenant, watch } => {
-            let mut request = job.request(kind, sinks);
-            request.extend(tenant.iter().map(|tenant| ("tenant".to_owned(), json!(tenant))));
+            let request = job.request(kind, sinks, tenant.as_deref());
             return start(client, request, &job.confirm, watch.watch, json).await;
         }
         ReplaysVerb::List => return list(client, json).await,
@@ -151,11 +150,22 @@ pub(super) async fn release(
     job: &JobArgs,
     json: bool,
 ) -> Result<ExitCode, String> {
-    start(client, job.request(JobKind::Quarantine.as_str(), &[]), &job.confirm, true, json).await
+    start(client, job.request(JobKind::Quarantine.as_str(), &[], None), &job.confirm, true, json)
+        .await
 }
 
 impl JobArgs {
-    fn request(&self, kind: &str, sinks: &[u16]) -> Map<String, Value> {
+    /// Whether the job may need a plan or a confirmation.
+    pub(super) fn is_interactive(&self) -> bool {
+        self.force || self.confirm.is_dry_run()
+    }
+
+    pub(super) fn request(
+        &self,
+        kind: &str,
+        sinks: &[u16],
+        tenant: Option<&str>,
+    ) -> Map<String, Value> {
         let is_archive = kind == JobKind::Archive.as_str();
         let (since, until) = if is_archive { ("from", "to") } else { ("since", "until") };
         let fields = [
@@ -168,6 +178,7 @@ impl JobArgs {
             ("force", json!(self.force.then_some(true))),
             ("rate", json!(self.pace.rate)),
             ("max_lag_ms", json!(self.pace.max_lag)),
+            ("tenant", json!(tenant)),
         ];
         let given = fields.into_iter().filter(|(_, value)| !value.is_null());
         given.map(|(name, value)| (name.to_owned(), value)).collect()

@@ -82,6 +82,7 @@ const SECTIONS: &[(&str, Kind)] = &[
     ("storage.interval_ms", MS_OR_ZERO),
     ("storage.max_segments_per_tick", over_zero(10_000)),
     ("storage.catalogue_retention_days", over_zero(MAX_DAYS)),
+    ("archive.search_siblings", Kind::Flag),
     ("archive.retention_days", Kind::WholeOrNull { min: 1, max: MAX_DAYS }),
     ("backup.enabled", Kind::Flag),
     ("backup.interval_ms", MS),

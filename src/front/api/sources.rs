@@ -144,6 +144,7 @@ async fn replace(
 ) -> Answer {
     let name = full_name(of)?;
     Fields::read(query.as_deref(), &[])?;
+    refresh(&api).await?;
     check_before_continue(&api, &name, &headers)?;
     must_be_writable(&api)?;
     let mut expected = expected(&headers)?;
@@ -177,6 +178,7 @@ async fn delete(
     };
     must_be_writable(&api)?;
     let expected = expected(&headers)?;
+    refresh(&api).await?;
     must_be_stored(&api, &name)?;
     api.admin.delete_source(name, expected, deliveries).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -222,6 +224,11 @@ fn full_name(of: Result<Path<(String, String)>, PathRejection>) -> Result<Source
 fn must_be_writable(api: &Api) -> Result<(), Refusal> {
     let writable = api.admin.handles.sources.takes_changes();
     if writable { Ok(()) } else { Err(store_refused(&SourceStoreError::ReadOnly)) }
+}
+
+/// Catches up with other nodes, so that the checks and the kept secrets come from the current definition.
+async fn refresh(api: &Api) -> Result<(), Refusal> {
+    api.admin.handles.sources.refresh().await.map_err(|error| store_refused(&error))
 }
 
 /// Requires a stored source. Sources from the configuration can be changed only there.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
+use ankusa_actors::ports::SharedSourcesEvent;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -19,6 +20,9 @@ pub(super) struct SourceStoreSeries {
     unreadable: Gauge<u64, AtomicU64>,
     needing_rewrap: Gauge<u64, AtomicU64>,
     changes: BTreeMap<&'static str, Counter>,
+    shared_down: Gauge<u64, AtomicU64>,
+    shared_version: Gauge<u64, AtomicU64>,
+    shared_refills: Counter,
 }
 
 impl SourceStoreSeries {
@@ -43,6 +47,21 @@ impl SourceStoreSeries {
                 "Stored sources with a secret in plaintext or under a previous key",
                 Gauge::default(),
             ),
+            shared_down: to.add(
+                "ankusa_source_store_down",
+                "1 while the shared sources cannot be read from Redis",
+                Gauge::default(),
+            ),
+            shared_version: to.add(
+                "ankusa_source_store_version",
+                "The version of the shared sources that this node has loaded",
+                Gauge::default(),
+            ),
+            shared_refills: to.add(
+                "ankusa_source_store_refills",
+                "Times that this node wrote the shared sources back after Redis lost them",
+                Counter::default(),
+            ),
             changes: CHANGES.map(|change| (change, changes.of([("change", change)]))).into(),
         }
     }
@@ -54,6 +73,21 @@ impl SourceStoreSeries {
 
     pub(super) fn needing_rewrap(&self, sources: usize) {
         self.needing_rewrap.set(u64::try_from(sources).unwrap_or(u64::MAX));
+    }
+
+    pub(super) fn shared(&self, event: SharedSourcesEvent) {
+        match event {
+            SharedSourcesEvent::Synced { version } => {
+                self.shared_down.set(0);
+                self.shared_version.set(version);
+            }
+            SharedSourcesEvent::Failed => {
+                self.shared_down.set(1);
+            }
+            SharedSourcesEvent::Refilled => {
+                self.shared_refills.inc();
+            }
+        }
     }
 
     pub(super) fn changed(&self, what: &'static str) {

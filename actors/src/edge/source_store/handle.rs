@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ractor::rpc::CallResult;
 
-use super::SourceStoreMsg;
+use super::{SharedSetup, SourceStoreMsg};
 use crate::audit::AuditHandle;
 use crate::model::kek::Keyring;
 use crate::model::source::SourceSpec;
@@ -59,6 +59,8 @@ pub struct SourceStoreHandle {
     /// The keys, and the source of IVs.
     pub(super) encryption: Option<Arc<(Keyring, Arc<dyn Entropy>)>>,
     pub(super) allow_undecryptable: bool,
+    /// `None` if the sources are in the local store.
+    pub(super) shared: Option<SharedSetup>,
 }
 
 impl SourceStoreHandle {
@@ -70,6 +72,7 @@ impl SourceStoreHandle {
             audit: None,
             encryption: None,
             allow_undecryptable: false,
+            shared: None,
         }
     }
 

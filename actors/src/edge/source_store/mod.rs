@@ -15,18 +15,21 @@ mod handle;
 mod rewrap;
 mod rows;
 mod secrets;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use serde_json::json;
+use serde_json::{Value, json};
 use tracing::{info, warn};
 
 pub use handle::{SourceChange, SourceStoreError, SourceStoreHandle};
 pub use rewrap::{RewrapError, RewrapProgress, Rewrapped, Undecryptable, rewrap_offline};
 pub use secrets::SecretsSetup;
+pub use shared::SharedSetup;
+pub(crate) use shared::{SharedStore, SharedStoreArgs};
 
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchHandle;
@@ -50,6 +53,10 @@ type Changed = Result<Option<Arc<StoredSource>>, SourceStoreError>;
 pub enum SourceStoreMsg {
     /// Read the rows, unless they have been read meanwhile.
     Load,
+    /// The timer of the shared store.
+    Tick,
+    /// Reply once the published sources are up to date.
+    Refresh(RpcReplyPort<Result<(), SourceStoreError>>),
     Change(Box<SourceChange>, RpcReplyPort<Changed>),
     AuditedChange(Box<SourceChange>, AuditHandle, RpcReplyPort<Changed>),
     /// Rewrap one batch of rows.
@@ -121,7 +128,7 @@ impl Actor for SourceStore {
         // Start even if the store is closed: until the rows are loaded, hooks for these sources are rejected.
         state.load_or_later(&myself).await;
         if is_boot {
-            state.check_decrypted()?;
+            state.args.handle.check_decrypted(&state.undecryptable)?;
         }
         Ok(state)
     }
@@ -133,7 +140,10 @@ impl Actor for SourceStore {
         state: &mut SourceStoreState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            SourceStoreMsg::Load => state.load_or_later(&myself).await,
+            SourceStoreMsg::Load | SourceStoreMsg::Tick => state.load_or_later(&myself).await,
+            SourceStoreMsg::Refresh(reply) => {
+                let _ = reply.send(state.load().await.map_err(Into::into));
+            }
             SourceStoreMsg::Change(change, reply) => {
                 let _ = reply.send(state.change(&myself, *change).await);
             }
@@ -184,20 +194,11 @@ impl SourceStoreState {
         }
         let (sources, unreadable) = (self.stored.len(), self.unreadable.len());
         info!(sources, unreadable, "loaded the runtime sources");
-        self.warn_of_stale();
+        self.args.handle.warn_of_stale(self.stale.len());
         self.report_stale();
         self.writer.settled();
-        self.publish();
+        self.args.publish(&self.stored, &self.unreadable);
         Ok(())
-    }
-
-    fn publish(&self) {
-        let ids: Vec<String> = self.stored.keys().map(SourceName::source_id).collect();
-        let unreadable = self.unreadable.len();
-        // Emit first, so that the metrics know these sources before any hook is counted for them.
-        self.args.events.emit(&Event::Sources { ids: &ids, unreadable });
-        self.args.handle.table().publish_stored(&self.stored, &self.unreadable);
-        self.args.dispatch.wake();
     }
 
     async fn change(&mut self, myself: &ActorRef<SourceStoreMsg>, change: SourceChange) -> Changed {
@@ -253,7 +254,7 @@ impl SourceStoreState {
     ) -> Changed {
         let revision = self.revision(&name).saturating_add(1);
         let spec = SourceSpec { tenant: name.tenant.clone(), ..spec };
-        let (value, is_stale) = self.encode(&spec)?;
+        let (value, is_stale) = self.args.handle.encode(&spec)?;
         let source = stored(self.args.setup.builder.as_ref(), name.clone(), spec, revision)
             .map_err(SourceStoreError::Invalid)?;
         let mut batch = Batch::default();
@@ -261,7 +262,8 @@ impl SourceStoreState {
         batch.put(Cf::Default, &SourceKey { tenant, name: of }.encode(), &value);
         let revision_key = SourceRevisionKey { tenant, name: of }.encode();
         batch.put(Cf::Default, &revision_key, &decimal_value(revision));
-        self.write(myself, batch, self.entry(&name, Some(&source), revision)).await?;
+        let entry = self.args.entry(&name, what, self.stored.get(&name), Some(&source));
+        self.write(myself, batch, entry.revision(revision)).await?;
         self.revisions.insert(name.clone(), revision);
         self.unreadable.remove(&name);
         self.stored.insert(name.clone(), Arc::clone(&source));
@@ -279,31 +281,14 @@ impl SourceStoreState {
         let revision = self.revision(&name).saturating_add(u64::from(has_event));
         let revision_key = SourceRevisionKey { tenant, name: of }.encode();
         batch.put(Cf::Default, &revision_key, &decimal_value(revision));
-        self.write(myself, batch, self.entry(&name, None, revision)).await?;
+        let entry = self.args.entry(&name, "deleted", self.stored.get(&name), None);
+        self.write(myself, batch, entry.revision(revision)).await?;
         self.revisions.insert(name.clone(), revision);
         self.unreadable.remove(&name);
         let removed = self.stored.remove(&name);
         self.set_stale(&name, false);
         self.announce(&name, "deleted");
         Ok(removed)
-    }
-
-    /// Describes the change from the current source to `after`.
-    fn entry(&self, name: &SourceName, after: Option<&Arc<StoredSource>>, revision: u64) -> Entry {
-        let (before, id) = (self.stored.get(name), name.source_id());
-        let action = match after {
-            None => "source.delete",
-            Some(_) if before.is_some() || self.unreadable.contains_key(name) => "source.update",
-            Some(_) => "source.create",
-        };
-        let entity = after.or(before).and_then(|source| self.args.setup.builder.describe(source));
-        let identity = || json!({"tenant": name.tenant, "name": name.name, "source_id": id});
-        let subject = |source: &Arc<StoredSource>| json!(source.spec);
-        Entry::new(action, &id)
-            .tenant(&name.tenant)
-            .subjects(before.map(subject), after.map(subject))
-            .revision(revision)
-            .entity(entity.unwrap_or_else(identity))
     }
 
     async fn write(
@@ -321,10 +306,59 @@ impl SourceStoreState {
     }
 
     fn announce(&self, name: &SourceName, what: &'static str) {
+        self.args.announce(name, what);
+        self.args.publish(&self.stored, &self.unreadable);
+    }
+}
+
+impl SourceStoreArgs {
+    fn publish(
+        &self,
+        stored: &BTreeMap<SourceName, Arc<StoredSource>>,
+        unreadable: &BTreeMap<SourceName, String>,
+    ) {
+        let ids: Vec<String> = stored.keys().map(SourceName::source_id).collect();
+        // Emit first, so that the metrics know these sources before any hook is counted for them.
+        self.events.emit(&Event::Sources { ids: &ids, unreadable: unreadable.len() });
+        self.handle.table().publish_stored(stored, unreadable);
+        self.dispatch.wake();
+    }
+
+    fn announce(&self, name: &SourceName, what: &'static str) {
         let id = name.source_id();
         info!(source = %id, what, "a source was changed");
-        self.args.events.emit(&Event::SourceChanged { source_id: &id, what });
-        self.publish();
+        self.events.emit(&Event::SourceChanged { source_id: &id, what });
+    }
+
+    /// Describes a change for the audit trail.
+    fn entry(
+        &self,
+        name: &SourceName,
+        what: &str,
+        before: Option<&Arc<StoredSource>>,
+        after: Option<&Arc<StoredSource>>,
+    ) -> Entry {
+        let subject = |source: &Arc<StoredSource>| json!(source.spec);
+        Entry::new(action(what), name.source_id())
+            .tenant(&name.tenant)
+            .subjects(before.map(subject), after.map(subject))
+            .entity(self.entity(name, after.or(before)))
+    }
+
+    /// The data of a source's lifecycle event.
+    fn entity(&self, name: &SourceName, source: Option<&Arc<StoredSource>>) -> Value {
+        let identity =
+            || json!({"tenant": name.tenant, "name": name.name, "source_id": name.source_id()});
+        source.and_then(|source| self.setup.builder.describe(source)).unwrap_or_else(identity)
+    }
+}
+
+/// The audit action of a source that was `created`, `updated` or `deleted`.
+fn action(what: &str) -> &'static str {
+    match what {
+        "created" => "source.create",
+        "deleted" => "source.delete",
+        _updated => "source.update",
     }
 }
 

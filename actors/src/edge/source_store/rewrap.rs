@@ -81,9 +81,9 @@ impl From<KvError> for RewrapError {
 
 /// A rewrap between two batches.
 pub struct RewrapProgress {
-    report: Rewrapped,
+    pub(super) report: Rewrapped,
     /// The first key of the next batch; `None` after the last one.
-    next: Option<Vec<u8>>,
+    pub(super) next: Option<Vec<u8>>,
 }
 
 impl RewrapProgress {

@@ -43,9 +43,7 @@ impl SourceStoreHandle {
     pub(super) fn keys(&self) -> Option<&Keyring> {
         self.encryption.as_deref().map(|(keys, _)| keys)
     }
-}
 
-impl SourceStoreState {
     /// Returns the value of a source's row, and whether it has a secret in plaintext.
     pub(super) fn encode(&self, spec: &SourceSpec) -> Result<(Vec<u8>, bool), SourceStoreError> {
         let mut json = serde_json::to_value(spec).unwrap_or_default();
@@ -53,23 +51,39 @@ impl SourceStoreState {
             return Err(SourceStoreError::Invalid(format!("{key}: {IS_ENVELOPE}")));
         }
         let plain = stored_source::encode(spec);
-        let Some((keys, entropy)) = self.args.handle.encryption.as_deref() else {
+        let Some((keys, entropy)) = self.encryption.as_deref() else {
             return Ok((plain, stored_secrets::has_plaintext(&mut json)));
         };
         let value = stored_secrets::encrypt(&plain, keys, || entropy.bits());
         Ok((value.ok_or_else(|| SourceStoreError::Unavailable(CIPHER_FAILED.to_owned()))?, false))
     }
 
-    /// Fails if the last load found a source that no key decrypts.
-    pub(super) fn check_decrypted(&self) -> Result<(), BootRefused> {
-        match self.undecryptable.first().filter(|_| !self.args.handle.allow_undecryptable) {
-            Some(first) => {
-                Err(BootRefused { first: first.clone(), count: self.undecryptable.len() })
-            }
+    /// Fails if there is a source that no key decrypts, unless that is allowed.
+    pub(super) fn check_decrypted(
+        &self,
+        undecryptable: &[Undecryptable],
+    ) -> Result<(), BootRefused> {
+        match undecryptable.first().filter(|_| !self.allow_undecryptable) {
+            Some(first) => Err(BootRefused { first: first.clone(), count: undecryptable.len() }),
             None => Ok(()),
         }
     }
 
+    pub(super) fn warn_of_stale(&self, sources: usize) {
+        match (sources, self.keys()) {
+            (0, _) => {}
+            (sources, None) => {
+                warn!(sources, "runtime sources have secrets in plaintext; set secrets.kek");
+            }
+            (sources, Some(_)) => warn!(
+                sources,
+                "runtime sources have secrets in plaintext or under a previous key; run `ankusa ctl secrets rewrap`"
+            ),
+        }
+    }
+}
+
+impl SourceStoreState {
     pub(super) fn set_stale(&mut self, name: &SourceName, is_stale: bool) {
         if is_stale {
             self.stale.insert(name.clone());
@@ -81,18 +95,5 @@ impl SourceStoreState {
 
     pub(super) fn report_stale(&self) {
         self.args.events.emit(&Event::SourcesNeedingRewrap { sources: self.stale.len() });
-    }
-
-    pub(super) fn warn_of_stale(&self) {
-        match (self.stale.len(), self.args.handle.keys()) {
-            (0, _) => {}
-            (sources, None) => {
-                warn!(sources, "runtime sources have secrets in plaintext; set secrets.kek");
-            }
-            (sources, Some(_)) => warn!(
-                sources,
-                "runtime sources have secrets in plaintext or under a previous key; run `ankusa ctl secrets rewrap`"
-            ),
-        }
     }
 }

@@ -38,6 +38,10 @@ pub const META_ARCHIVE_UPLOAD: &[u8] = b"m:archive_upload";
 /// implementation.
 pub const META_ARCHIVE_RECONCILE: &[u8] = b"m:archive_reconcile";
 
+/// A [change of a shared source](crate::model::shared_source::PendingChange) until it has its audit row. Not in the Elixir
+/// implementation.
+pub const META_SOURCE_CHANGE: &[u8] = b"m:source_change";
+
 /// The route guard's global IP rules as JSON, once the API has written them. Not in the Elixir implementation.
 pub const META_ROUTE_RULES: &[u8] = b"m:route_ip_rules";
 

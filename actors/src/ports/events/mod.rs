@@ -16,6 +16,7 @@ mod ingest;
 mod intake;
 mod lifecycle;
 mod replay;
+mod shared_sources;
 mod store;
 
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};
 pub use intake::{IntakeEvent, IntakeHalf, IntakeRefusal};
 pub use lifecycle::LifecycleEvent;
 pub use replay::{ReplayEvent, ReplayWait};
+pub use shared_sources::SharedSourcesEvent;
 pub use store::{ReopenResult, StoreEvent};
 
 /// An event of the node.
@@ -147,6 +149,7 @@ pub enum Event<'a> {
         source_id: &'a str,
         what: &'static str,
     },
+    SharedSources(SharedSourcesEvent),
     /// Expired dedupe keys were deleted.
     DedupePruned {
         keys: u64,

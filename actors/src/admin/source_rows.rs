@@ -1,0 +1,99 @@
+//! Counts a source's unfinished deliveries, on this node and on the nodes that share its sources.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::{Admin, AdminError, SinkEffect};
+use crate::dispatch::rows_by_sink;
+use crate::edge::SourceStoreError;
+use crate::model::ids::TenantOrd;
+use crate::model::shared_source;
+use crate::model::sink_binding::RowSink;
+use crate::model::sink_change::SinkChange;
+use crate::model::stored_source::SourceName;
+use crate::ports::PeerResponder;
+
+/// The query between nodes is this word and a source id. The response is [`SourceRows`] as JSON.
+const QUERY: &str = "rows ";
+
+/// The index, module and name of the sink that rows were written for.
+type StoredSink = (u16, Option<String>, Option<String>);
+
+/// Row counts by sink. A sink may be listed more than once.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct SourceRows {
+    pending: Vec<(StoredSink, u64)>,
+    inflight: Vec<(StoredSink, u64)>,
+}
+
+impl SourceRows {
+    /// The pending rows, and those in flight.
+    pub(super) fn totals(&self) -> (u64, u64) {
+        let sum = |groups: &[(StoredSink, u64)]| groups.iter().map(|(_, rows)| rows).sum();
+        (sum(&self.pending), sum(&self.inflight))
+    }
+
+    /// The effect of `change` on each group that it affects.
+    pub(super) fn effects(self, change: SinkChange<'_>) -> Vec<SinkEffect> {
+        let mut groups = BTreeMap::new();
+        for (sink, rows) in self.pending.into_iter().chain(self.inflight) {
+            *groups.entry(sink).or_insert(0_u64) += rows;
+        }
+        let effects = groups.iter().filter_map(|((index, module, name), rows)| {
+            let row = RowSink { index: *index, module: module.as_deref(), name: name.as_deref() };
+            let text = change.warning(row, Some(*rows))?;
+            Some(SinkEffect { text, misdelivers: change.redirects(row) })
+        });
+        effects.collect()
+    }
+}
+
+impl Admin {
+    pub(super) async fn rows_of(
+        &self,
+        tenants: Vec<TenantOrd>,
+        source_id: &str,
+    ) -> Result<SourceRows, AdminError> {
+        let mut rows = SourceRows::default();
+        for tenant in tenants {
+            let [pending, inflight] = rows_by_sink(&self.handles.store, tenant, source_id).await?;
+            rows.pending.extend(pending);
+            rows.inflight.extend(inflight);
+        }
+        Ok(rows)
+    }
+
+    /// Adds the rows of every other running node. Returns the reason if the result is incomplete.
+    pub(super) async fn add_rows_of_peers(
+        &self,
+        name: &SourceName,
+        rows: &mut SourceRows,
+    ) -> Result<(), String> {
+        let peers = self.handles.sources.query_peers(&format!("{QUERY}{}", name.source_id())).await;
+        let peers = peers.map_err(|error| {
+            if let SourceStoreError::Unavailable(why) = error { why } else { error.to_string() }
+        })?;
+        let mut missing = peers.missing;
+        for body in &peers.bodies {
+            let peer = serde_json::from_str::<SourceRows>(body).inspect_err(|_| missing += 1);
+            let SourceRows { pending, inflight } = peer.unwrap_or_default();
+            rows.pending.extend(pending);
+            rows.inflight.extend(inflight);
+        }
+        if missing == 0 { Ok(()) } else { Err(format!("{missing} of them did not report")) }
+    }
+}
+
+#[async_trait]
+impl PeerResponder for Admin {
+    async fn respond(&self, query: &str) -> String {
+        let rows = async {
+            let name = shared_source::name_of(query.strip_prefix(QUERY)?)?;
+            let tenants = self.tenants_of(&name).await.ok()?;
+            serde_json::to_string(&self.rows_of(tenants, &name.source_id()).await.ok()?).ok()
+        };
+        rows.await.unwrap_or_else(|| "unavailable".to_owned())
+    }
+}

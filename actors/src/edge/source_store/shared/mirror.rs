@@ -1,0 +1,256 @@
+//! Keeps the mirror up to date, and publishes its sources.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::super::{SourceStoreHandle, Undecryptable, stored};
+use super::SharedStoreState;
+use crate::model::kek::EnvelopeError;
+use crate::model::keys::SourceKey;
+use crate::model::shared_source;
+use crate::model::stored_secrets::{self, Protection};
+use crate::model::stored_source::{self, SourceName};
+use crate::ports::{Event, SharedError, SharedHead, SharedSourcesEvent};
+use crate::sources::StoredSource;
+
+/// For this long after a timeout, checks fail without a request. Callers that queued meanwhile would otherwise each wait
+/// for a timeout of their own.
+const FAIL_FAST: Duration = Duration::from_millis(100);
+
+/// Entries that are built before other tasks, such as acks, get the thread.
+const BUILDS_PER_YIELD: usize = 16;
+
+/// One entry, and the source that it defines.
+#[derive(Clone)]
+pub(super) struct Mirrored {
+    pub(super) value: Vec<u8>,
+    /// 0 if the entry is corrupt.
+    pub(super) revision: u64,
+    pub(super) protection: Result<Protection, EnvelopeError>,
+    /// The reason, if the source is unusable.
+    pub(super) source: Result<Arc<StoredSource>, String>,
+}
+
+/// Rebuilds the mirror of an actor that has crashed.
+pub(super) fn of_published(handle: &SourceStoreHandle) -> BTreeMap<SourceName, Mirrored> {
+    let set = handle.table().now();
+    let entry = |(name, source): (&SourceName, &Arc<StoredSource>)| {
+        let (spec, is_stale) = handle.encode(&source.spec).ok()?;
+        let mirrored = Mirrored {
+            value: shared_source::encode(name, source.revision, &spec),
+            revision: source.revision,
+            protection: Ok(if is_stale { Protection::Stale } else { Protection::Current }),
+            source: Ok(Arc::clone(source)),
+        };
+        Some((name.clone(), mirrored))
+    };
+    set.stored.iter().filter_map(entry).collect()
+}
+
+impl SharedStoreState {
+    /// Like [`Self::catch_up`], and reports the start and the end of an outage.
+    pub(super) async fn sync(&mut self) -> Result<(), SharedError> {
+        if let (at, Some(error)) = &self.checked
+            && error.is_timeout
+            && at.elapsed() < FAIL_FAST
+        {
+            return Err(error.clone());
+        }
+        let result = self.catch_up().await;
+        match (&self.checked.1, &result) {
+            (None, Err(error)) => {
+                warn!(%error, "cannot read the shared sources; the loaded ones stay in effect, and changes get 503");
+            }
+            (Some(_), Ok(())) => info!("the shared sources are readable again"),
+            (None, Ok(())) | (Some(_), Err(_)) => {}
+        }
+        if result.is_err() {
+            // After a failover, the same version may stand for other entries.
+            self.force_reload();
+            self.emit(SharedSourcesEvent::Failed);
+        }
+        self.checked = (Instant::now(), result.clone().err());
+        result
+    }
+
+    /// Reloads the mirror if the shared store differs from it. The version may also have decreased, after a failover.
+    pub(super) async fn catch_up(&mut self) -> Result<(), SharedError> {
+        let port = Arc::clone(&self.setup.port);
+        let mut head = port.head().await?;
+        if self.has_lost_entries(head) {
+            head = self.refill(head).await?;
+        }
+        if self.head != Some(head) {
+            let entries = port.load().await?;
+            // A store that was emptied during the scan must not look like one whose sources were deleted.
+            let after = port.head().await?;
+            if after.version < head.version || entries.len() < head.entries.min(after.entries) {
+                let message = "the shared sources changed while they were loaded".to_owned();
+                return Err(SharedError { message, is_timeout: false });
+            }
+            self.replace_mirror(entries).await;
+            if self.head.replace(head).is_none() {
+                let (entries, version) = (self.mirror.len(), head.version);
+                info!(entries, version, "loaded the shared sources");
+            }
+        }
+        self.emit(SharedSourcesEvent::Synced { version: head.version });
+        Ok(())
+    }
+
+    pub(super) fn force_reload(&mut self) {
+        self.head = self.head.map(|head| SharedHead { entries: usize::MAX, ..head });
+        self.is_due = true;
+    }
+
+    /// Whether the entries have disappeared without a write: by a flush, an eviction or a restart without persistence.
+    fn has_lost_entries(&self, head: SharedHead) -> bool {
+        let known_version = self.head.map_or(0, |known| known.version);
+        let is_unwritten = head.version == 0 || head.version == known_version;
+        head.entries == 0 && is_unwritten && !self.mirror.is_empty()
+    }
+
+    async fn refill(&self, lost: SharedHead) -> Result<SharedHead, SharedError> {
+        let entries: Vec<(String, &[u8])> =
+            self.mirror.iter().map(|(name, it)| (name.source_id(), it.value.as_slice())).collect();
+        let version = self.head.unwrap_or(lost).version + 1;
+        self.setup.port.refill(&entries, version).await?;
+        warn!(
+            sources = entries.len(),
+            "Redis had lost the shared sources, so this node wrote its copy back; enable persistence in Redis"
+        );
+        self.emit(SharedSourcesEvent::Refilled);
+        self.setup.port.head().await
+    }
+
+    async fn replace_mirror(&mut self, entries: BTreeMap<String, Vec<u8>>) {
+        let (mut mirror, mut built) = (BTreeMap::new(), 0_usize);
+        for (id, value) in entries {
+            let Some(name) = shared_source::name_of(&id) else {
+                warn!(id = %id.escape_debug(), "skipped a shared source whose id is invalid");
+                continue;
+            };
+            let entry = match self.mirror.remove(&name) {
+                Some(known) if known.value == value => known,
+                known => {
+                    built += 1;
+                    if built.is_multiple_of(BUILDS_PER_YIELD) {
+                        tokio::task::yield_now().await;
+                    }
+                    self.successor(&name, value, known.as_ref())
+                }
+            };
+            mirror.insert(name, entry);
+        }
+        self.mirror = mirror;
+        self.publish();
+    }
+
+    /// Reads a changed entry, and logs why it is unusable.
+    pub(super) fn successor(
+        &self,
+        name: &SourceName,
+        value: Vec<u8>,
+        known: Option<&Mirrored>,
+    ) -> Mirrored {
+        let mut entry = self.read(name, value, known);
+        let Err(why) = &entry.source else { return entry };
+        let source = name.source_id();
+        // During a key rotation, another node may use the new key before this one has it.
+        match known
+            .and_then(|known| known.source.clone().ok())
+            .filter(|_| entry.protection.is_err())
+        {
+            Some(previous) => {
+                warn!(source, %why, "cannot decrypt a shared source; its previous definition stays in effect");
+                entry.source = Ok(previous);
+            }
+            None => warn!(source, %why, "a shared source is unusable; its hooks get 503"),
+        }
+        entry
+    }
+
+    /// Decodes an entry. A definition that equals the `known` one keeps its sinks, with their connections.
+    pub(super) fn read(
+        &self,
+        name: &SourceName,
+        value: Vec<u8>,
+        known: Option<&Mirrored>,
+    ) -> Mirrored {
+        let Some((revision, spec)) = shared_source::decode(name, &value) else {
+            let source = Err("its value is not an entry of this source".to_owned());
+            return Mirrored { value, revision: 0, protection: Ok(Protection::Unreadable), source };
+        };
+        let row = match stored_secrets::decrypt(&spec, self.args.handle.keys()) {
+            Ok(row) => row,
+            Err(reason) => {
+                let source = Err(format!("cannot decrypt a secret: {reason}"));
+                return Mirrored { value, revision, protection: Err(reason), source };
+            }
+        };
+        let key = SourceKey { tenant: &name.tenant, name: &name.name }.encode();
+        let decoded = stored_source::decode(&key, &row.json).map_err(|error| error.to_string());
+        let source = decoded.and_then(|(name, spec)| {
+            match known.and_then(|known| known.source.as_ref().ok()) {
+                Some(same) if same.revision == revision && same.spec == spec => {
+                    Ok(Arc::clone(same))
+                }
+                Some(_) | None => stored(self.args.setup.builder.as_ref(), name, spec, revision),
+            }
+        });
+        Mirrored { value, revision, protection: Ok(row.protection), source }
+    }
+
+    /// Applies this node's own write, after which the shared store was at `head`.
+    pub(super) fn written(&mut self, name: &SourceName, entry: Option<Mirrored>, head: SharedHead) {
+        match entry {
+            Some(entry) => self.mirror.insert(name.clone(), entry),
+            None => self.mirror.remove(name),
+        };
+        if self.head.is_some_and(|known| known.version + 1 == head.version) {
+            self.head = Some(head);
+            self.emit(SharedSourcesEvent::Synced { version: head.version });
+        } else {
+            self.wake.ring();
+        }
+    }
+
+    pub(super) fn publish(&self) {
+        let (mut usable, mut unreadable) = (BTreeMap::new(), BTreeMap::new());
+        for (name, entry) in &self.mirror {
+            match &entry.source {
+                Ok(source) => drop(usable.insert(name.clone(), Arc::clone(source))),
+                Err(why) => drop(unreadable.insert(name.clone(), why.clone())),
+            }
+        }
+        self.args.events.emit(&Event::SourcesNeedingRewrap { sources: self.stale().count() });
+        self.args.publish(&usable, &unreadable);
+    }
+
+    pub(super) fn stale(&self) -> impl Iterator<Item = &SourceName> {
+        let stale = self.mirror.iter().filter(|(_, it)| it.protection == Ok(Protection::Stale));
+        stale.map(|(name, _)| name)
+    }
+
+    pub(super) fn warn_of_stale(&self) {
+        self.args.handle.warn_of_stale(self.stale().count());
+    }
+
+    pub(super) fn undecryptable(&self) -> Vec<Undecryptable> {
+        let failed = |(name, entry): (&SourceName, &Mirrored)| {
+            Some(Undecryptable {
+                source_id: name.source_id(),
+                reason: entry.protection.clone().err()?,
+            })
+        };
+        self.mirror.iter().filter_map(failed).collect()
+    }
+
+    fn emit(&self, event: SharedSourcesEvent) {
+        self.args.events.emit(&Event::SharedSources(event));
+    }
+}

@@ -1,0 +1,219 @@
+//! Maintains the sources that several nodes share (`source_store.type: redis`). It receives the messages of the local
+//! source store, and runs in its place.
+//!
+//! The **mirror** is this node's copy of the shared entries. Ingest and dispatch read only the sources published from it,
+//! so they continue while the shared store is down.
+//!
+//! Invariants:
+//!
+//! 1. A change is a compare-and-set of one entry, so two nodes never issue the same revision.
+//! 2. A change is recorded in the local store before it is sent, so it gets an audit row even after a crash.
+//! 3. A shared store that has lost its entries never empties the mirror. The mirror is written back instead.
+//!
+//! * **Owns:** the mirror and `m:source_change`.
+//! * **Talks to:** the shared store, the store and Audit; wakes Dispatch.
+//! * **Supervised by:** `services`, one_for_one. A successor continues from the published sources.
+
+mod change;
+mod mirror;
+mod pending;
+mod rewrap;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::rpc::CallResult;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
+use tracing::warn;
+
+use self::mirror::Mirrored;
+use super::{
+    LOAD_AGAIN, SourceStoreArgs, SourceStoreError, SourceStoreHandle, SourceStoreMsg, rows,
+};
+use crate::model::keys::SourceKey;
+use crate::model::stored_source::SourceName;
+use crate::ports::{
+    PeerResponder, PeerResponses, SharedError, SharedHead, SharedSources, SharedSubscription,
+};
+use crate::store::RowWriter;
+use crate::supervision::{Doorbell, told_to_crash};
+
+/// The shared store, and the time between two checks of its version.
+#[derive(Clone)]
+pub struct SharedSetup {
+    pub port: Arc<dyn SharedSources>,
+    pub tick: Duration,
+}
+
+impl fmt::Debug for SharedSetup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedSetup").field("tick", &self.tick).finish_non_exhaustive()
+    }
+}
+
+impl From<SharedError> for SourceStoreError {
+    fn from(error: SharedError) -> Self {
+        Self::Unavailable(error.message)
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct SharedStoreArgs {
+    pub(crate) local: SourceStoreArgs,
+    pub(crate) setup: SharedSetup,
+    pub(crate) responder: Arc<dyn PeerResponder>,
+}
+
+pub(crate) struct SharedStoreState {
+    args: SourceStoreArgs,
+    setup: SharedSetup,
+    mirror: BTreeMap<SourceName, Mirrored>,
+    /// The state of the shared store that the mirror has caught up with.
+    head: Option<SharedHead>,
+    /// The end of the last check, and its error.
+    checked: (Instant, Option<SharedError>),
+    /// Whether the next tick must check the version and the pending change, however recent the last check is.
+    is_due: bool,
+    writer: RowWriter,
+    wake: Doorbell<SourceStoreMsg>,
+    _subscription: SharedSubscription,
+}
+
+pub(crate) struct SharedStore;
+
+impl Actor for SharedStore {
+    type Msg = SourceStoreMsg;
+    type State = SharedStoreState;
+    type Arguments = SharedStoreArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<SourceStoreMsg>,
+        SharedStoreArgs { local: args, setup, responder }: SharedStoreArgs,
+    ) -> Result<SharedStoreState, ActorProcessingErr> {
+        let wake = Doorbell::new(args.handle.slot(), || SourceStoreMsg::Load);
+        let bell = wake.clone();
+        let mut state = SharedStoreState {
+            _subscription: setup.port.subscribe(Arc::new(move || bell.ring()), responder),
+            mirror: mirror::of_published(&args.handle),
+            head: None,
+            checked: (Instant::now(), None),
+            is_due: true,
+            writer: RowWriter::new(args.store.clone()),
+            wake,
+            args,
+            setup,
+        };
+        if state.args.handle.table().now().is_loading {
+            // Without its sources, the node would return 404 for their hooks and dead-letter their deliveries.
+            state.catch_up().await.map_err(|error| format!("source_store_load_failed: {error}"))?;
+            state.args.handle.check_decrypted(&state.undecryptable())?;
+            state.warn_of_stale();
+            state.warn_of_local_rows().await;
+        }
+        // The first tick also covers a notification that arrived before this actor had an address.
+        myself.send_after(Duration::from_millis(100), || SourceStoreMsg::Tick);
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<SourceStoreMsg>,
+        message: SourceStoreMsg,
+        state: &mut SharedStoreState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            SourceStoreMsg::Load => {
+                state.wake.answered();
+                // A failure is logged, and the next tick tries again.
+                let _ = state.sync().await;
+            }
+            SourceStoreMsg::Tick => {
+                if state.is_due || state.checked.0.elapsed() >= state.setup.tick {
+                    state.is_due = state.sync().await.is_err() || state.settle().await.is_err();
+                }
+                myself.send_after(state.setup.tick.min(LOAD_AGAIN), || SourceStoreMsg::Tick);
+            }
+            SourceStoreMsg::Refresh(reply) => {
+                let _ = reply.send(state.sync().await.map_err(Into::into));
+            }
+            SourceStoreMsg::Change(change, reply) => {
+                let _ = reply.send(state.change(*change, None).await);
+            }
+            SourceStoreMsg::AuditedChange(change, audit, reply) => {
+                let _ = reply.send(state.change(*change, Some(&audit)).await);
+            }
+            SourceStoreMsg::Rewrap(progress, audit, reply) => {
+                let _ = reply.send(state.rewrap_batch(*progress, audit).await);
+            }
+            SourceStoreMsg::Crash => told_to_crash(),
+        }
+        Ok(())
+    }
+}
+
+impl SharedStoreState {
+    async fn warn_of_local_rows(&self) {
+        let Ok(page) = self.args.store.scan(rows::page(SourceKey::all())).await else { return };
+        let mut names = page.pairs.iter().filter_map(|(key, _)| rows::name_of(key));
+        if let Some(name) = names.find(|name| !self.mirror.contains_key(name)) {
+            warn!(
+                source = name.source_id(),
+                "the local store has sources from source_store.type: persistent that are not in Redis and are \
+                 ignored; create them again with `ankusa ctl sources put`"
+            );
+        }
+    }
+}
+
+impl SourceStoreHandle {
+    /// Returns a handle for the shared store, if there is one.
+    #[must_use]
+    pub fn shared_through(self, shared: Option<&SharedSetup>) -> Self {
+        Self { shared: shared.cloned(), ..self }
+    }
+
+    pub(crate) fn shared(&self) -> Option<&SharedSetup> {
+        self.shared.as_ref()
+    }
+
+    /// Waits until the published sources include every change that any node has completed.
+    ///
+    /// # Errors
+    /// The shared store is unavailable.
+    pub async fn refresh(&self) -> Result<(), SourceStoreError> {
+        if self.shared.is_none() {
+            return Ok(());
+        }
+        let ended = || SourceStoreError::Unavailable("the source store is not running".to_owned());
+        match self.slot().get().ok_or_else(ended)?.call(SourceStoreMsg::Refresh, None).await {
+            Ok(CallResult::Success(refreshed)) => refreshed,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => Err(ended()),
+        }
+    }
+
+    /// Sends a query to the nodes that share these sources.
+    pub(crate) async fn query_peers(&self, query: &str) -> Result<PeerResponses, SourceStoreError> {
+        match &self.shared {
+            Some(shared) => Ok(shared.port.query_peers(query).await?),
+            None => Ok(PeerResponses::default()),
+        }
+    }
+
+    /// Deletes a tenant's shared sources, and returns their number.
+    pub(crate) async fn delete_shared(&self, tenant: &str) -> Result<u64, SourceStoreError> {
+        self.refresh().await?;
+        let (set, mut deleted) = (self.table().now(), 0);
+        let names = set.stored.keys().chain(set.unreadable.keys());
+        for name in names.filter(|name| name.tenant == tenant).cloned().collect::<Vec<_>>() {
+            match self.change(super::SourceChange::Delete { name, expected: None }).await {
+                Err(SourceStoreError::NotFound) => {}
+                result => deleted += result.map(|_| 1)?,
+            }
+        }
+        Ok(deleted)
+    }
+}

@@ -1,0 +1,11 @@
+//! Events of the shared source store.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SharedSourcesEvent {
+    /// The mirror matches the store at this version.
+    Synced { version: u64 },
+    /// The store could not be read.
+    Failed,
+    /// The store had lost its entries, and the mirror was written back.
+    Refilled,
+}

@@ -1,0 +1,205 @@
+//! `ankusa ctl --url A --url B`: runs one verb on several nodes concurrently.
+//!
+//! A node that fails is reported on standard error, and the other nodes' results are printed anyway. With `--json` the
+//! output is `{"nodes": [{"url", "result"} or {"url", "error"}]}`, in the order of the options.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::Method;
+use serde_json::{Map, Value, json};
+
+use super::super::{print, print_error};
+use super::archive::{self, HookArgs};
+use super::call::Call;
+use super::client::Client;
+use super::dlq::DlqVerb;
+use super::render::{self, Shape};
+use super::replays::{self, ReplaysVerb};
+use super::verbs::Verb;
+use super::{chunked, jobs, usage};
+
+/// The timeout of a hook lookup on one node, which may search the archive for two minutes.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(600);
+
+const NOT_FOUND: &str = "hook_not_found";
+
+type Object = Map<String, Value>;
+
+/// Each node's response, in the order of the options.
+struct Responses<'a>(Vec<(&'a Client, Result<Object, String>)>);
+
+pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<ExitCode, String> {
+    let mut seen = BTreeSet::new();
+    if let Some(repeated) = nodes.iter().find(|node| !seen.insert(node.to_string())) {
+        return Ok(usage(&format!("--url {repeated} is given twice")));
+    }
+    let call = async |call: Call| Responses::of(nodes, async |node| call.object(node).await).await;
+    Ok(if let Verb::Status = verb {
+        call(Call::get("/v1/status")).await.show(json, Responses::sections)
+    } else if let Verb::Hook(args) = verb {
+        return hook(nodes, args, json).await;
+    } else if let Verb::Dlq(DlqVerb::List { filter, page }) = verb {
+        if page.cursor.is_some() {
+            return Ok(usage(
+                "a cursor belongs to one node: use --cursor with that node's --url only",
+            ));
+        }
+        let list = Call::get(filter.target("/v1/dlq", Some(page.limit), None));
+        call(list).await.show(json, Responses::dead_letters)
+    } else if let Verb::Dlq(DlqVerb::Replay { filter, id }) = verb {
+        let target = |cursor| filter.replay_target(*id, cursor);
+        let replay = async |node: &Client| {
+            chunked::totals(node, chunked::REPLAY, target, &format!("{node}: ")).await
+        };
+        Responses::of(nodes, replay).await.show(json, Responses::sections)
+    } else if let Verb::Replays(ReplaysVerb::List) = verb {
+        call(Call::get("/v1/replays")).await.show(json, Responses::replay_jobs)
+    } else if let Verb::Replays(ReplaysVerb::Start { kind, job, sinks, tenant, watch }) = verb {
+        if watch.watch || job.is_interactive() {
+            return Ok(usage("--watch, --force and --dry-run need a single --url"));
+        }
+        let request = job.request(kind, sinks, tenant.as_deref());
+        call(Call::post("/v1/replays").body(request.into())).await.show(json, Responses::sections)
+    } else {
+        usage(
+            "this command takes one --url; only status, hook, dlq list, dlq replay, replays start and replays list \
+             take several",
+        )
+    })
+}
+
+/// Finds a hook on any node. A node that stores it locally is preferred, because only that node has its deliveries.
+async fn hook(nodes: &[Client], args: &HookArgs, json: bool) -> Result<ExitCode, String> {
+    let lookup = async |node: &Client| {
+        // A frozen node accepts connections, and would delay the result by the long timeout.
+        Call::get("/health").send(node).await?;
+        Call::get(args.target("")).timeout(LOOKUP_LIMIT).object(node).await
+    };
+    let mut responses = Responses::of(nodes, lookup).await;
+    let is_incomplete = responses.report(|why| !why.starts_with(NOT_FOUND));
+    let best =
+        responses.results().min_by_key(|(_, hook)| hook.get("location") == Some(&json!("archive")));
+    let Some((node, found)) = best.map(|(node, hook)| (node, hook.clone())) else {
+        if json && !args.body {
+            print(&responses.to_json());
+        }
+        let which = if is_incomplete { "of the nodes that responded" } else { "of the nodes" };
+        return Err(format!("{NOT_FOUND}: none {which} has this hook"));
+    };
+    if args.body {
+        return archive::hook(node, args, json).await;
+    }
+    if args.redeliver {
+        // Only once, although every node can read an archived hook.
+        let sent = async {
+            let response =
+                jobs::request(node, Method::POST, &args.target("/redeliver"), false).await?;
+            jobs::object(response.ok_or("the node rejected the request")?).await
+        };
+        responses = Responses(vec![(node, sent.await)]);
+        return Ok(responses.show(json, Responses::sections));
+    }
+    Ok(print(&if json { responses.to_json() } else { heading(node) + &archive::hook_text(found) }))
+}
+
+fn heading(node: &Client) -> String {
+    format!("== {node}\n")
+}
+
+impl<'a> Responses<'a> {
+    async fn of(
+        nodes: &'a [Client],
+        request: impl AsyncFn(&Client) -> Result<Object, String>,
+    ) -> Self {
+        let results = join_all(nodes.iter().map(|node| request(node))).await;
+        // Connection errors start with the URL.
+        let without_url = |node: &Client, why: String| {
+            why.strip_prefix(&format!("{node}: ")).map_or_else(|| why.clone(), str::to_owned)
+        };
+        let pairs = nodes.iter().zip(results);
+        Self(
+            pairs
+                .map(|(node, result)| (node, result.map_err(|why| without_url(node, why))))
+                .collect(),
+        )
+    }
+
+    fn results(&self) -> impl Iterator<Item = (&'a Client, &Object)> {
+        self.0.iter().filter_map(|(node, result)| Some((*node, result.as_ref().ok()?)))
+    }
+
+    /// Prints the errors that `is_failure` selects, and returns whether there was one.
+    fn report(&self, is_failure: impl Fn(&str) -> bool) -> bool {
+        let mut has_failed = false;
+        for (node, result) in &self.0 {
+            if let Some(why) = result.as_ref().err().filter(|why| is_failure(why)) {
+                print_error(format_args!("{node}: {why}"));
+                has_failed = true;
+            }
+        }
+        has_failed
+    }
+
+    /// Prints the results and the errors. Any error makes the command fail.
+    fn show(&self, json: bool, text: impl Fn(&Self) -> String) -> ExitCode {
+        let printed = match (json, self.results().next()) {
+            (true, _) => print(&self.to_json()),
+            (false, Some(_)) => print(&text(self)),
+            (false, None) => ExitCode::FAILURE,
+        };
+        if self.report(|_| true) { ExitCode::FAILURE } else { printed }
+    }
+
+    fn to_json(&self) -> String {
+        let nodes = self.0.iter().map(|(node, result)| match result {
+            Ok(result) => json!({"url": node.to_string(), "result": result}),
+            Err(why) => json!({"url": node.to_string(), "error": why}),
+        });
+        format!("{}\n", json!({"nodes": nodes.collect::<Vec<_>>()}))
+    }
+
+    fn sections(&self) -> String {
+        let section = |(node, result): (&Client, &Object)| {
+            heading(node) + &render::answer(Shape::Facts, &result.clone().into())
+        };
+        self.results().map(section).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Every node's rows under `key`, each with its node, in descending order of the field `time`.
+    fn merged(&self, key: &str, time: &str) -> Vec<Object> {
+        let mut rows = Vec::new();
+        for (node, result) in self.results() {
+            let listed = result.get(key).and_then(Value::as_array).into_iter().flatten();
+            for row in listed.filter_map(Value::as_object) {
+                let node = ("node".to_owned(), json!(node.to_string()));
+                rows.push([node].into_iter().chain(row.clone()).collect::<Object>());
+            }
+        }
+        rows.sort_by_key(|row| Reverse(row.get(time).and_then(Value::as_u64)));
+        rows
+    }
+
+    fn dead_letters(&self) -> String {
+        let total: u64 = self.results().filter_map(|(_, page)| page.get("total")?.as_u64()).sum();
+        let rows = self.merged("entries", "dead_lettered_at");
+        let mut text = super::table("entries", &json!({"entries": rows, "total": total}));
+        for (node, page) in self.results() {
+            if let Some(cursor) = page.get("next_cursor").filter(|cursor| !cursor.is_null()) {
+                text += &format!("next_cursor of {node}: {}\n", render::cell(cursor));
+            }
+        }
+        text
+    }
+
+    fn replay_jobs(&self) -> String {
+        let mut rows = self.merged("replays", "created_at");
+        for row in &mut rows {
+            row.retain(|name, _| name == "node" || replays::COLUMNS.contains(&name.as_str()));
+        }
+        super::table("replays", &json!({"replays": rows}))
+    }
+}

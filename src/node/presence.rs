@@ -1,0 +1,237 @@
+//! Refuses to run two live nodes that would write the same keys of an object store.
+//!
+//! A node that has `intake.node_id` holds one **record** for its archive directory and one for its backups. The holder reads
+//! each record every second, and writes only if it has changed:
+//!
+//! 1. A node that starts and finds another holder's record replaces it with its own, marked `starting`.
+//! 2. A live holder writes its record back. The starting node sees that, and exits.
+//! 3. Without that response the holder counts as lost, and the new node marks its record `running`.
+//! 4. A holder that finds another `running` record was replaced while it was paused or cut off, and stops.
+//!
+//! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
+
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::model::digest::sha256_hex;
+use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobScope, BlobStores};
+use futures_util::future::try_join_all;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::probing::Unsafe;
+use crate::config::{Config, Role};
+
+/// The time between two reads by the holder.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time that a holder has to respond, and the time between two checks for its response.
+const RESPONSE_WAIT: Duration = Duration::from_secs(3);
+const RESPONSE_POLL: Duration = Duration::from_millis(250);
+
+/// The delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The timeout of each request during a boot. A new store waits longer, because it may restore the holder's backup.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
+const FIRST_BOOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most bytes of a record that are read.
+const MAX_RECORD_BYTES: u64 = 4_096;
+
+/// The JSON object in the store. One that cannot be decoded counts as the `starting` record of an unknown node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// Identifies the holder's instance directory until its host reboots. Only one process can use that directory.
+    holder: String,
+    running: bool,
+    node: String,
+    host: String,
+    /// Identifies the namespace of `pid`.
+    kernel: String,
+    pid: i32,
+}
+
+impl Record {
+    fn of_this_process(config: &Config, node: &str) -> Self {
+        let read = |name: &str| {
+            let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}"));
+            text.map(|text| text.trim().to_owned())
+        };
+        let host = read("hostname").unwrap_or_default();
+        let boot = read("random/boot_id").ok();
+        let identify = |path: &std::path::Path| {
+            let known = boot.as_ref().zip(path.metadata().ok());
+            let text = known.map(|(boot, it)| format!("{boot} {host} {} {}", it.dev(), it.ino()));
+            sha256_hex(text.unwrap_or_else(|| rand::random::<u128>().to_string()).as_bytes())
+        };
+        Self {
+            holder: identify(&config.instance_dir()),
+            running: true,
+            node: node.to_owned(),
+            kernel: identify("/proc/self/ns/pid".as_ref()),
+            pid: rustix::process::getpid().as_raw_nonzero().get(),
+            host,
+        }
+    }
+
+    /// Whether the holder is known to have exited. A `starting` record says nothing about the holder that it replaced.
+    fn has_exited(&self, own: &Self) -> bool {
+        let pid = Pid::from_raw(self.pid.max(0)).filter(|_| self.kernel == own.kernel);
+        let is_gone = pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH));
+        self.running && (self.holder == own.holder || is_gone)
+    }
+}
+
+/// One record of this node.
+struct Presence {
+    store: Arc<dyn Blob>,
+    key: BlobKey,
+    own: Record,
+    /// The shared keys and the remedy, for the error.
+    conflict: &'static str,
+}
+
+enum Failure {
+    /// Another live node has the record.
+    Collision(Record),
+    Store(BlobError),
+}
+
+impl From<BlobError> for Failure {
+    fn from(error: BlobError) -> Self {
+        Self::Store(error)
+    }
+}
+
+/// Acquires the node's records, and keeps them in the background. A collision that is found later is sent to `found`.
+///
+/// # Errors
+/// Another live node holds one of them.
+pub(super) async fn at_boot(
+    config: &Config,
+    stores: &BlobStores,
+    is_first_boot: bool,
+    found: &Arc<watch::Sender<Unsafe>>,
+) -> Result<(), String> {
+    let timeout = if is_first_boot { FIRST_BOOT_TIMEOUT } else { BOOT_TIMEOUT };
+    let acquire = |presence: Presence| async move {
+        match presence.acquire(Some(timeout)).await {
+            Ok(()) => Ok((presence, true)),
+            Err(Failure::Collision(other)) => Err(presence.describe(&other)),
+            Err(Failure::Store(error)) => {
+                warn!(%error, key = presence.key.as_str(), "cannot check for another node with the same keys; retrying");
+                Ok((presence, false))
+            }
+        }
+    };
+    for (presence, is_held) in
+        try_join_all(records(config, stores).into_iter().map(acquire)).await?
+    {
+        let found = Arc::clone(found);
+        tokio::spawn(async move { found.send_replace(Some(presence.hold(is_held).await)) });
+    }
+    Ok(())
+}
+
+fn records(config: &Config, stores: &BlobStores) -> Vec<Presence> {
+    // Nodes on one host share its name, and such a setup must keep working. Their segments go to alternate directories.
+    let Some(node) = &config.intake.node_id else { return Vec::new() };
+    let (own, prefix) = (Record::of_this_process(config, node), &config.storage.key_prefix);
+    let is_shared = |scope| {
+        let named = config.object_stores().into_iter().find(|named| named.scope == scope);
+        let root = named.and_then(|named| named.store.local_root(&config.local_root()));
+        root.is_none_or(|root| !root.starts_with(config.instance_dir()))
+    };
+    let mut wanted = Vec::new();
+    if config.has_role(Role::Storage) && is_shared(BlobScope::Segments) {
+        let key = format!("{prefix}nodes/archive-{}.json", config.archive_config().node);
+        let conflict = "archive directory; give each node its own intake.node_id";
+        wanted.push((&stores.segments, key, conflict));
+    }
+    if config.backup.enabled && is_shared(BlobScope::Backup) {
+        let conflict = "backups; give each node its own storage.key_prefix";
+        wanted.push((&stores.backup, format!("{prefix}nodes/backup.json"), conflict));
+    }
+    let presence = |(store, key, conflict): (&Arc<dyn Blob>, String, &'static str)| {
+        let key = BlobKey::new(key).ok()?;
+        Some(Presence { store: Arc::clone(store), key, own: own.clone(), conflict })
+    };
+    wanted.into_iter().filter_map(presence).collect()
+}
+
+impl Presence {
+    async fn read(&self, timeout: Option<Duration>) -> Result<Option<Record>, BlobError> {
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        match self.store.get_range(&self.key, 0, MAX_RECORD_BYTES, deadline).await {
+            Ok(object) => Ok(Some(serde_json::from_slice(&object).unwrap_or_default())),
+            Err(BlobError::NotFound) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn write(&self, running: bool, timeout: Option<Duration>) -> Result<(), BlobError> {
+        let object =
+            serde_json::to_vec(&Record { running, ..self.own.clone() }).unwrap_or_default();
+        let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        self.store.put(&self.key, object.into(), deadline).await
+    }
+
+    async fn acquire(&self, timeout: Option<Duration>) -> Result<(), Failure> {
+        if let Some(other) = self.read(timeout).await?.filter(|it| !it.has_exited(&self.own)) {
+            info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
+            self.write(false, timeout).await?;
+            let until = Instant::now() + RESPONSE_WAIT;
+            while Instant::now() < until {
+                sleep(RESPONSE_POLL).await;
+                if let Some(other) = self.read(timeout).await?
+                    && other.holder != self.own.holder
+                {
+                    return Err(Failure::Collision(other));
+                }
+            }
+        }
+        Ok(self.write(true, timeout).await?)
+    }
+
+    /// Responds to starting nodes.
+    async fn renew(&self) -> Result<(), Failure> {
+        match self.read(None).await? {
+            Some(record) if record == self.own => Ok(()),
+            Some(other) if other.running && other.holder != self.own.holder => {
+                Err(Failure::Collision(other))
+            }
+            Some(_) | None => Ok(self.write(true, None).await?),
+        }
+    }
+
+    /// Keeps the record until another node has it, and returns the error.
+    async fn hold(self, mut is_held: bool) -> String {
+        loop {
+            sleep(READ_INTERVAL).await;
+            match if is_held { self.renew().await } else { self.acquire(None).await } {
+                Ok(()) => is_held = true,
+                Err(Failure::Collision(other)) => return self.describe(&other),
+                // The store's adapter reports its failures.
+                Err(Failure::Store(_)) => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+
+    fn describe(&self, other: &Record) -> String {
+        format!(
+            "node_collision: node {:?} on host {:?} is running and holds {}, so both nodes would write the same {}. \
+             To replace that node, stop it first",
+            other.node,
+            other.host,
+            self.key.as_str(),
+            self.conflict
+        )
+    }
+}
