@@ -13,3 +13,4 @@ mod kafka;
 mod kafka_intake;
 mod queues;
 mod redis_sink;
+mod shared_sources;

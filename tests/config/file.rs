@@ -305,11 +305,6 @@ fn what_the_documentation_has_and_this_release_has_not_is_said_so() {
             "claim_check.auth.mode: jwt is not in this release, only: auto, none, token, mtls",
         ),
         (
-            "source_store: {type: redis}".to_owned(),
-            "source_store.type: redis is not in this release, only: static, persistent",
-        ),
-        ("source_store: {tick_ms: 1}".to_owned(), "source_store.tick_ms: not in this release"),
-        (
             "routes: {store: {type: ets}}".to_owned(),
             "routes.store: does not apply: routes are kept in the node's own store",
         ),

@@ -15,5 +15,6 @@ mod json_schema;
 mod lifecycle;
 mod provider_warnings;
 mod secrets;
+mod source_store;
 mod store_environment;
 mod warnings;

@@ -19,6 +19,7 @@ mod dlq_limits;
 mod docs;
 mod erase;
 mod exposure;
+mod fleet;
 mod hostile;
 mod http2;
 mod http_sink;

@@ -13,6 +13,7 @@ use crate::edge::QuarantineHandle;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::intake::META_INTAKE_OFFSET;
 use crate::model::keys::{META_NEXT_SEQ, META_STORE_ID, read_u64};
 use crate::ports::{Checkpoint, Entropy, Lane};
 use crate::queue::Ledger;
@@ -43,6 +44,11 @@ impl CheckpointSource {
         batch.put(Cf::Default, META_STORE_ID, id.as_bytes());
         self.store.apply_synced(batch, Lane::Background).await?;
         Ok(id)
+    }
+
+    /// Returns `m:intake_offset`. Read before a checkpoint, it is a lower bound of the checkpoint's.
+    pub(super) fn intake_offset(&self) -> Result<Option<u64>, BackupError> {
+        Ok(self.store.get(Cf::Default, META_INTAKE_OFFSET)?.as_deref().and_then(read_u64))
     }
 
     /// Returns a checkpoint, and a lower bound of its next seq.

@@ -48,6 +48,7 @@ impl Uploader {
         let store_id = source.store_id(&*entropy).await?;
         let inventory = self.inventory(primary, &store_id).await?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
+        let intake_offset = source.intake_offset()?;
         let (checkpoint, next_seq) = source.take().await?;
         let mut manifest = Manifest {
             id: BackupId::after(inventory.latest, created_at_ms, entropy.bits()),
@@ -55,7 +56,7 @@ impl Uploader {
             store_id: Some(store_id.clone()),
             writer: Some(writer),
             format_version: Some(STORE_FORMAT),
-            intake_offset: None,
+            intake_offset,
             next_seq: Some(next_seq),
             archive_node,
             files: Vec::new(),

@@ -34,6 +34,7 @@ mod recovery;
 mod route_store;
 mod scrubber;
 mod secrets;
+mod shared_sources;
 mod shutdown;
 mod source_store;
 mod store;

@@ -16,6 +16,7 @@ mod lifecycle;
 mod message;
 mod replay;
 mod secrets;
+mod shared_source;
 mod stored_values;
 mod terms;
 mod values_golden;

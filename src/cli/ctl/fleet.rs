@@ -39,7 +39,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
     }
     let call = async |call: Call| Responses::of(nodes, async |node| call.object(node).await).await;
     Ok(if let Verb::Status = verb {
-        call(Call::get("/v1/status")).await.show(json, Responses::sections)
+        call(Call::get("/v1/node")).await.show(json, Responses::sections)
     } else if let Verb::Hook(args) = verb {
         return hook(nodes, args, json).await;
     } else if let Verb::Dlq(DlqVerb::List { filter, page }) = verb {

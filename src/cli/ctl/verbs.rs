@@ -147,6 +147,7 @@ impl Verb {
     /// Runs the subcommand. Most are one request; the others have a module of their own.
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<ExitCode, String> {
         let call = match self {
+            Self::Status if matches!(client, Client::Remote(_)) => Call::get("/v1/node"),
             Self::Status => Call::get("/v1/status"),
             Self::Tree => Call::get("/v1/tree").shape(Shape::Tree),
             Self::Ready => Call::get("/ready").negative(StatusCode::SERVICE_UNAVAILABLE),

@@ -107,6 +107,7 @@ fn table() -> Table<Api> {
         .row(GET, "/openapi.json", openapi, PUBLIC, &[200])
         .row(GET, "/asyncapi.json", super::asyncapi::get, "config:read", &[200])
         .row(GET, "/metrics", metrics, "metrics:read", &[200])
+        .row(GET, "/v1/node", node, "node:read", &[200])
         .row(GET, "/v1/wal", wal, "wal:read", &[200, 409])
         .merge(reload::routes())
         .merge(queue::routes())
@@ -176,6 +177,10 @@ async fn wal(State(api): State<Api>) -> Response {
 
 async fn status(State(control): State<Control>) -> Json<Value> {
     Json(control.api.admin.status())
+}
+
+async fn node(State(api): State<Api>) -> Json<Value> {
+    Json(api.admin.status())
 }
 
 async fn tree(State(control): State<Control>) -> Json<Value> {

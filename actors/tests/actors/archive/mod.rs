@@ -4,6 +4,7 @@ mod compactor;
 mod fetch;
 mod jobs;
 mod retention;
+mod siblings;
 
 use std::sync::Arc;
 use std::time::Duration;
