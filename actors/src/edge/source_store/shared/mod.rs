@@ -172,8 +172,9 @@ impl SharedStoreState {
 impl SourceStoreHandle {
     /// Returns a handle for the shared store, if there is one.
     #[must_use]
-    pub fn shared_through(self, shared: Option<&SharedSetup>) -> Self {
-        Self { shared: shared.cloned(), ..self }
+    pub fn shared_through(mut self, shared: Option<&SharedSetup>) -> Self {
+        self.shared = shared.cloned();
+        self
     }
 
     pub(crate) fn shared(&self) -> Option<&SharedSetup> {
