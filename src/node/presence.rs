@@ -10,13 +10,16 @@
 //!
 //! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::archive::sibling_prefixes;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobScope, BlobStores};
 use futures_util::future::try_join_all;
+use futures_util::stream::{self, StreamExt};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
@@ -25,7 +28,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::probing::Unsafe;
-use crate::config::{Config, Role};
+use crate::config::{Config, Role, WalType};
 
 /// The time between two reads by the holder.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +44,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
 const FIRST_BOOT_TIMEOUT: Duration = Duration::from_secs(5);
 
+const BACKUP_RECORD: &str = "nodes/backup.json";
+
+/// Records of other prefixes that are read concurrently.
+const CONCURRENT_READS: usize = 16;
+
 /// The most bytes of a record that are read.
 const MAX_RECORD_BYTES: u64 = 4_096;
 
@@ -53,6 +61,8 @@ struct Record {
     running: bool,
     node: String,
     host: String,
+    /// Identifies the topic of the intake log, in dual mode.
+    log: Option<String>,
     /// Identifies the namespace of `pid`.
     kernel: String,
     pid: i32,
@@ -71,7 +81,10 @@ impl Record {
             let text = known.map(|(boot, it)| format!("{boot} {host} {} {}", it.dev(), it.ino()));
             sha256_hex(text.unwrap_or_else(|| rand::random::<u128>().to_string()).as_bytes())
         };
+        let brokers: BTreeSet<_> = config.intake.kafka.brokers.iter().collect();
+        let log = format!("{brokers:?} {}", config.intake.topic());
         Self {
+            log: (config.wal.kind == WalType::Dual).then(|| sha256_hex(log.as_bytes())),
             holder: identify(&config.instance_dir()),
             running: true,
             node: node.to_owned(),
@@ -121,6 +134,11 @@ pub(super) async fn at_boot(
     found: &Arc<watch::Sender<Unsafe>>,
 ) -> Result<(), String> {
     let timeout = if is_first_boot { FIRST_BOOT_TIMEOUT } else { BOOT_TIMEOUT };
+    if is_first_boot {
+        tokio::time::timeout(timeout, check_name_in_log(config, &stores.backup))
+            .await
+            .unwrap_or(Ok(()))?;
+    }
     let acquire = |presence: Presence| async move {
         match presence.acquire(Some(timeout)).await {
             Ok(()) => Ok((presence, true)),
@@ -140,6 +158,45 @@ pub(super) async fn at_boot(
     Ok(())
 }
 
+/// Refuses the first use of a prefix if the node of a sibling prefix has the same name in the same intake log. The recovery
+/// would deliver that node's hooks again, whether it is running or not. Records that cannot be read are skipped.
+async fn check_name_in_log(config: &Config, store: &Arc<dyn Blob>) -> Result<(), String> {
+    let Some(node) = &config.intake.node_id else { return Ok(()) };
+    let (own, prefix) = (Record::of_this_process(config, node), &config.storage.key_prefix);
+    let record_of = |prefix: String| async move {
+        let key = BlobKey::new(format!("{prefix}{BACKUP_RECORD}")).ok()?;
+        Some((read(store, &key, None).await.ok()??, key))
+    };
+    if own.log.is_none() || record_of(prefix.clone()).await.is_some() {
+        return Ok(());
+    }
+    let siblings = sibling_prefixes(store, prefix).await.unwrap_or_default();
+    let mut records = stream::iter(siblings).map(record_of).buffer_unordered(CONCURRENT_READS);
+    while let Some(found) = records.next().await {
+        if let Some((_, key)) = found.filter(|(it, _)| it.node == own.node && it.log == own.log) {
+            return Err(format!(
+                "node_collision: the node that holds {} also writes to this topic as {node:?}; give each node its own \
+                 intake.node_id. If that node has moved to this storage.key_prefix, delete the object",
+                key.as_str()
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn read(
+    store: &Arc<dyn Blob>,
+    key: &BlobKey,
+    timeout: Option<Duration>,
+) -> Result<Option<Record>, BlobError> {
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    match store.get_range(key, 0, MAX_RECORD_BYTES, deadline).await {
+        Ok(object) => Ok(Some(serde_json::from_slice(&object).unwrap_or_default())),
+        Err(BlobError::NotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 fn records(config: &Config, stores: &BlobStores) -> Vec<Presence> {
     // Nodes on one host share its name, and such a setup must keep working. Their segments go to alternate directories.
     let Some(node) = &config.intake.node_id else { return Vec::new() };
@@ -157,7 +214,7 @@ fn records(config: &Config, stores: &BlobStores) -> Vec<Presence> {
     }
     if config.backup.enabled && is_shared(BlobScope::Backup) {
         let conflict = "backups; give each node its own storage.key_prefix";
-        wanted.push((&stores.backup, format!("{prefix}nodes/backup.json"), conflict));
+        wanted.push((&stores.backup, format!("{prefix}{BACKUP_RECORD}"), conflict));
     }
     let presence = |(store, key, conflict): (&Arc<dyn Blob>, String, &'static str)| {
         let key = BlobKey::new(key).ok()?;
@@ -167,15 +224,6 @@ fn records(config: &Config, stores: &BlobStores) -> Vec<Presence> {
 }
 
 impl Presence {
-    async fn read(&self, timeout: Option<Duration>) -> Result<Option<Record>, BlobError> {
-        let deadline = timeout.map(|timeout| Instant::now() + timeout);
-        match self.store.get_range(&self.key, 0, MAX_RECORD_BYTES, deadline).await {
-            Ok(object) => Ok(Some(serde_json::from_slice(&object).unwrap_or_default())),
-            Err(BlobError::NotFound) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     async fn write(&self, running: bool, timeout: Option<Duration>) -> Result<(), BlobError> {
         let object =
             serde_json::to_vec(&Record { running, ..self.own.clone() }).unwrap_or_default();
@@ -184,13 +232,15 @@ impl Presence {
     }
 
     async fn acquire(&self, timeout: Option<Duration>) -> Result<(), Failure> {
-        if let Some(other) = self.read(timeout).await?.filter(|it| !it.has_exited(&self.own)) {
+        if let Some(other) =
+            read(&self.store, &self.key, timeout).await?.filter(|it| !it.has_exited(&self.own))
+        {
             info!(key = self.key.as_str(), host = ?other.host, "checking whether the previous holder of these keys is running");
             self.write(false, timeout).await?;
             let until = Instant::now() + RESPONSE_WAIT;
             while Instant::now() < until {
                 sleep(RESPONSE_POLL).await;
-                if let Some(other) = self.read(timeout).await?
+                if let Some(other) = read(&self.store, &self.key, timeout).await?
                     && other.holder != self.own.holder
                 {
                     return Err(Failure::Collision(other));
@@ -202,7 +252,7 @@ impl Presence {
 
     /// Responds to starting nodes.
     async fn renew(&self) -> Result<(), Failure> {
-        match self.read(None).await? {
+        match read(&self.store, &self.key, None).await? {
             Some(record) if record == self.own => Ok(()),
             Some(other) if other.running && other.holder != self.own.holder => {
                 Err(Failure::Collision(other))

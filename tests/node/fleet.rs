@@ -95,6 +95,26 @@ async fn a_node_that_would_collide_with_a_live_one_is_refused_before_it_restores
 }
 
 #[tokio::test]
+async fn a_name_that_another_prefix_uses_on_the_topic_is_refused() {
+    let (bucket, broker) = (tempfile::tempdir().unwrap(), nobody());
+    let dual = json!({
+        "wal": {"type": "dual"},
+        "intake": {"kafka": {"brokers": [broker.address.to_string()]}},
+        "backup": {"max_age_ms": 3_600_000},
+    });
+    let (mut first, mut copy) =
+        (member(bucket.path(), "a", "a/"), member(bucket.path(), "a", "b/"));
+    first.configure(dual.clone());
+    copy.configure(dual);
+    first.spawn();
+    until("its record", async || bucket.path().join("a/nodes/backup.json").exists().then_some(()))
+        .await;
+    copy.spawn();
+    exits_with(&mut copy, "also writes to this topic").await;
+    assert!(!bucket.path().join("b").exists());
+}
+
+#[tokio::test]
 async fn a_replacement_takes_over_from_a_silent_node_which_stops_when_it_returns() {
     let bucket = tempfile::tempdir().unwrap();
     let (mut old, mut new) = (member(bucket.path(), "a", "a/"), member(bucket.path(), "a", "a/"));
