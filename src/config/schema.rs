@@ -325,10 +325,7 @@ const OWN_KEYS: &[(&str, Kind)] = &[
 ];
 
 /// Ankusa keys and sections that this release does not implement. They are reported as such, not as unknown.
-const LATER_KEYS: &[&str] = &[
-    "metrics",
-    "sources.*.retry",
-];
+const LATER_KEYS: &[&str] = &["metrics", "sources.*.retry"];
 
 /// Ankusa keys that do not apply to this implementation, each with its error message.
 const MEANINGLESS_KEYS: &[(&str, &str)] = &[
@@ -340,8 +337,7 @@ const MEANINGLESS_KEYS: &[(&str, &str)] = &[
 ];
 
 /// Values of Ankusa keys that this release does not implement.
-const LATER_WORDS: &[(&str, &[&str])] =
-    &[("claim_check.auth.mode", &["jwt"])];
+const LATER_WORDS: &[(&str, &[&str])] = &[("claim_check.auth.mode", &["jwt"])];
 
 /// The fields of a rate limit, with their types.
 pub(super) const LIMIT_FIELDS: &[(&str, Kind)] = &[
