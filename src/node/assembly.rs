@@ -77,9 +77,8 @@ pub(super) async fn start(
         handover: watch::Sender::default(),
     };
     if !config.has_store() {
-        let node = start_tree(parts, ports, options, sources).await?;
-        unless_started.forget();
-        return Ok(Some(node));
+        let started = start_tree(parts, ports, options, sources).await;
+        return started.map(Some).inspect(|_| unless_started.forget());
     }
     let may_restore =
         (is_first_boot && config.backup.enabled) || store.join(RESTORE_MARKER).exists();
@@ -94,8 +93,7 @@ pub(super) async fn start(
     if booted == Booted::Interrupted || !recovered.await? {
         return Ok(None);
     }
-    let wal_bytes = ports.engine.room().await.map_or(0, |room| room.wal_bytes);
-    phase.send_replace(Phase::Opening { wal_bytes });
+    phase.send_replace(opening(&ports).await);
     let (node, live) = start_tree(parts, ports, options, sources).await?;
     unless_started.forget();
     sink_history::record(&live.now());
@@ -106,6 +104,10 @@ pub(super) async fn start(
     super::left_dual::report(&node, may_restore);
     probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some((node, live)))
+}
+
+async fn opening(ports: &Ports) -> Phase {
+    Phase::Opening { wal_bytes: ports.engine.room().await.map_or(0, |room| room.wal_bytes) }
 }
 
 pub(super) fn ports(
