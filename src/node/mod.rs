@@ -232,7 +232,7 @@ fn banner(config: &Config) {
         let (store, node) =
             (config.storage.store.shown(&config.local_root()), config.archive_config().node);
         info!("archiving hooks to {store} as node {node}");
-    } else {
+    } else if config.wal.kind != WalType::None {
         info!(
             "hooks are not archived: the storage role is off; a storage section turns it on unless node.roles is set"
         );

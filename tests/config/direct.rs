@@ -34,7 +34,7 @@ fn a_setting_that_needs_a_queue_is_an_error_at_its_key() {
         (source("", "permanent_statuses: [400]"), unsupported("sinks[1].permanent_statuses")),
         (source("", "rate_limit: {rate: 5}"), unsupported("sinks[1].rate_limit")),
         (
-            "sources: {a: {sinks: [{type: kafka, brokers: ['k.test:9092'], topic: t, ordered: true}]}}".to_owned(),
+            "sources: {a: {sinks: [{type: nats, servers: ['n.test:4222'], subject: s, ordered: true}]}}".to_owned(),
             unsupported("sinks[0].ordered"),
         ),
         ("node: {roles: [dispatch]}".to_owned(), "node.roles: must include edge".to_owned()),

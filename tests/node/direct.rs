@@ -55,7 +55,7 @@ async fn a_hook_is_acked_by_its_sink_and_a_failure_is_visible_until_it_recovers(
     let health = node.admin("/v1/sinks").await.value()["sinks"][0].take();
     assert_eq!(
         (&health["state"], &health["last_error"]),
-        (&json!("failing"), &json!("status 500"))
+        (&json!("failing"), &json!("worker answered 500"))
     );
     let metrics = node.admin("/metrics").await.text();
     for series in [

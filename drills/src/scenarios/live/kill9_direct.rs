@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::harness::drill::{Broken, CannotInject, Ci, Drill, DrillOptions, Form, Needs, Report};
 use crate::harness::journal::Journal;
-use crate::harness::load::{HOLDING, Load, LoadPlan, SOURCES};
+use crate::harness::load::{HOLDING, Load, LoadPlan, SECRET, SOURCES};
 use crate::harness::node::NodeSetup;
 use crate::harness::reader::Reader;
 use crate::harness::scratch::Scratch;
@@ -58,7 +58,14 @@ async fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     let mut setup = NodeSetup::new(scratch.path(), &scratch.subdirectory("data")?, &worker.url())?
         .with_config(&json!({"wal": {"type": "none"}}))?;
     for source in SOURCES {
-        setup = setup.with_config(&json!({"sources": {source.id: {"dedupe": null}}}))?;
+        // A patch cannot remove `dedupe`, so the source is cleared and then defined again.
+        let spec = json!({
+            "tenant": source.tenant,
+            "verify": {"type": "github", "secret": SECRET},
+            "sinks": [{"type": "http", "url": worker.url(), "allow_unsigned": true}],
+        });
+        setup = setup.with_config(&json!({"sources": {source.id: null}}))?;
+        setup = setup.with_config(&json!({"sources": {source.id: spec}}))?;
     }
     let (plan, next) = (LoadPlan::new(options.seed).with_forgeries(), Arc::default());
     let (mut report, mut rng) = (Report::new(DRILL.name, options.seed), Rng::new(options.seed));
