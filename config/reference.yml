@@ -171,7 +171,7 @@ wal:
   publish_timeout_ms: 8000
   # Maximum hooks that are being published, 1 to 1000000. Further hooks get 503 overload.
   max_inflight: 2048
-  # Maximum body bytes of those hooks, >= http.max_body_bytes.
+  # Maximum body bytes of those hooks, 1 to 1099511627776, and at least http.max_body_bytes.
   max_inflight_bytes: 268435456
   # Maximum concurrent publishes to a sink without a concurrency of its own, 1 to 1000000. Below max_inflight, a sink that
   # hangs leaves capacity for other sources.

@@ -3,11 +3,12 @@
 use ankusa_actors::direct::DirectConfig;
 use ankusa_actors::model::sink_spec::SinkSpec;
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::ports::BlobScope;
 use serde::{Deserialize, Serialize};
 
 use super::error::Findings;
 use super::key::{child, element};
-use super::{Config, ConfigError, Role, WalType};
+use super::{Block, Config, ConfigError, NamedStore, Role, WalType};
 
 /// The keys of a sink that need a queue, each with the reason.
 const QUEUE_KEYS: [(&str, &str); 5] = [
@@ -105,7 +106,13 @@ pub(crate) fn source_errors(key: &str, source: &SourceSpec) -> Vec<ConfigError> 
     errors
 }
 
-/// Reports timeouts that end a publish earlier than another setting suggests.
+/// Whether a node in direct mode may check bodies in.
+pub(super) fn writes_claims(config: &Config) -> bool {
+    let mut sinks = config.sources.values().flat_map(|source| &source.sinks);
+    config.wal.kind == WalType::None && sinks.any(|sink| matches!(sink, SinkSpec::Broker(_)))
+}
+
+/// Reports timeouts that end a publish earlier than another setting suggests, and claims that need the node's volume.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let Some(DirectConfig { publish_timeout_ms: deadline, .. }) = config.direct() else {
         return Vec::new();
@@ -116,6 +123,14 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             "is less than wal.publish_timeout_ms ({deadline}): a stop can cut off a publish"
         );
         findings.warn("shutdown.drain_ms", text);
+    }
+    let is_on_volume = |named: &NamedStore<'_>| {
+        named.scope == BlobScope::Claims
+            && matches!(&named.store.block, Block::Local(local) if local.root.is_none())
+    };
+    if writes_claims(config) && config.object_stores().iter().any(is_on_volume) {
+        let text = "is in node.data_dir, so the bodies over inline_max_bytes are lost with this node's volume; use a bucket";
+        findings.warn("claim_check.store", text);
     }
     for (id, source) in &config.sources {
         for (at, sink) in source.sinks.iter().enumerate() {

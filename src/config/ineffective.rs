@@ -59,8 +59,10 @@ fn unmet_conditions(config: &Config, findings: &mut Findings) {
     let archives = config.has_role(Role::Storage);
     let has_api_sources = config.source_store.kind != SourceStoreType::Static;
     let claims = &config.claim_check;
-    let serves_storage =
-        config.has_role(Role::ClaimCheck) && claims.store.is_none() && claims.stores.is_empty();
+    let serves_storage = (config.has_role(Role::ClaimCheck)
+        || super::direct::writes_claims(config))
+        && claims.store.is_none()
+        && claims.stores.is_empty();
     let is_direct = config.direct().is_some();
     let (http_tls, admin_tls) = (&config.http.tls, &config.admin.tls);
     #[rustfmt::skip]

@@ -80,6 +80,15 @@ fn a_section_without_effect_gets_a_warning() {
 }
 
 #[test]
+fn claims_in_the_data_directory_get_a_warning() {
+    let sources = "sources: {a: {sinks: [{type: nats, servers: ['n.test:4222'], subject: s}]}}";
+    let (_, warnings) = load(sources).unwrap();
+    assert!(warnings[0].starts_with("claim_check.store: is in node.data_dir"), "{warnings:?}");
+    let shared = "storage: {type: local, local: {root: /mnt/shared}}";
+    assert_eq!(load(&format!("{sources}\n{shared}")).unwrap().1, Vec::<String>::new());
+}
+
+#[test]
 fn the_example_passes_check_config_without_a_warning() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/config/examples/direct.yml");
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ankusa"));
