@@ -1,8 +1,9 @@
 //! The node's listeners: [`ingest`] receives hooks, [`api`] serves operators, `claims` serves claims to
-//! consumers, and all use the [`http`] transport.
+//! consumers, `console` serves the web console, and all use the [`http`] transport.
 
 pub mod api;
 pub(crate) mod claims;
+mod console;
 pub mod gauges;
 pub mod http;
 pub mod ingest;

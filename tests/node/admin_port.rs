@@ -323,9 +323,10 @@ async fn what_is_not_there_is_404_and_node_local_verbs_are_not() {
         ("POST", "/v1/tenants/default/queue"),
         ("PUT", "/v1/config"),
         ("POST", "/health"),
+        ("POST", "/ui"),
+        ("GET", "/ui/missing.js"),
         // These endpoints exist only on the control socket.
         ("GET", "/v1/status"),
-        ("GET", "/v1/tree"),
         ("POST", "/v1/recount"),
         ("POST", "/v1/archive/flush"),
         ("POST", "/v1/backup/now"),

@@ -189,6 +189,12 @@ async fn held_hooks_are_listed_and_purged_over_the_admin_port_and_by_ctl() {
         node.admin("/v1/quarantine?limit=1").await.value()["entries"].as_array().unwrap().len(),
         1
     );
+    for (query, count) in
+        [("source_id=pen&since=1h", 3), ("source_id=other", 0), ("until=2020-01-01", 0)]
+    {
+        let listed = node.admin(&format!("/v1/quarantine?{query}")).await.value();
+        assert_eq!(listed["entries"].as_array().unwrap().len(), count, "{query}");
+    }
     let id = held(&node).await[1]["id"].as_str().unwrap().to_owned();
     let delete = async |query: &str| {
         let answer = node.admin_with("DELETE", &format!("/v1/quarantine?{query}"), &[]).await;

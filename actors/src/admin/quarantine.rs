@@ -1,5 +1,7 @@
 //! `GET` and `DELETE /v1/quarantine`: lists and deletes quarantined hooks.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
@@ -9,7 +11,7 @@ use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::model::quarantine::{HeldFilter, StoredSummary, size_of};
 use crate::ports::{Direction, Event, QuarantineDeletion, Scan};
 
-/// Summaries that a dry run reads at a time.
+/// Summaries that a listing or a dry run reads at a time.
 const PAGE_ROWS: usize = 500;
 
 impl Admin {
@@ -18,19 +20,38 @@ impl Admin {
     /// # Errors
     /// `role_not_enabled`; or the store cannot be read.
     pub async fn quarantine(&self, limit: usize) -> Result<Value, AdminError> {
+        self.quarantine_matching(&HeldFilter::default(), limit).await
+    }
+
+    /// Like [`Self::quarantine`], for the hooks that match `filter`.
+    ///
+    /// # Errors
+    /// `role_not_enabled`; or the store cannot be read.
+    pub async fn quarantine_matching(
+        &self,
+        filter: &HeldFilter,
+        limit: usize,
+    ) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        let scan = Scan {
-            cf: Cf::Quarantine,
-            range: QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX),
-            direction: Direction::Reverse,
-            // Allow for the two sentinels that a store written by another node may have at the ends.
-            max_rows: limit.saturating_add(2),
-            max_bytes: usize::MAX,
-        };
-        let page = self.handles.store.scan(scan).await?;
-        let real =
-            page.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Quarantine, key, value));
-        let entries: Vec<Value> = real.take(limit).map(|(key, value)| entry(key, value)).collect();
+        let mut range = range_of(filter);
+        let mut entries = Vec::new();
+        loop {
+            let scan = Scan {
+                cf: Cf::Quarantine,
+                range: range.clone(),
+                direction: Direction::Reverse,
+                max_rows: PAGE_ROWS,
+                max_bytes: usize::MAX,
+            };
+            let page = self.handles.store.scan(scan).await?;
+            let matching = page.pairs.iter().filter(|(key, value)| selects(filter, key, value));
+            let wanted = limit - entries.len();
+            entries.extend(matching.take(wanted).map(|(key, value)| entry(key, value)));
+            match page.pairs.last() {
+                Some((last, _)) if page.more && entries.len() < limit => range.end.clone_from(last),
+                _ => break,
+            }
+        }
         Ok(json!({"entries": entries}))
     }
 
@@ -68,8 +89,7 @@ impl Admin {
         limit: usize,
     ) -> Result<Value, AdminError> {
         self.must_be_edge()?;
-        let (since, until) = (filter.since_ms.unwrap_or(0), filter.until_ms.unwrap_or(u64::MAX));
-        let mut range = QuarantineKey::between(QuarantinePart::Summary, since, until);
+        let mut range = range_of(filter);
         let (mut entries, mut bytes, mut more) = (0, 0_u64, true);
         while more && entries < limit {
             let scan = Scan {
@@ -84,11 +104,7 @@ impl Admin {
             if let Some((last, _)) = page.pairs.last() {
                 range.start = [last.as_slice(), &[0]].concat();
             }
-            let matching = page.pairs.iter().filter(|(key, value)| {
-                !is_sentinel(Cf::Quarantine, key, value)
-                    && StoredSummary::decode(value)
-                        .map_or(filter.is_by_time(), |summary| filter.takes(&summary))
-            });
+            let matching = page.pairs.iter().filter(|(key, value)| selects(filter, key, value));
             for (_, summary) in matching.take(limit - entries) {
                 entries += 1;
                 bytes = bytes.saturating_add(size_of(summary));
@@ -102,6 +118,18 @@ impl Admin {
     pub(super) fn must_be_edge(&self) -> Result<(), AdminError> {
         if self.settings.roles.edge { Ok(()) } else { Err(AdminError::RoleNotEnabled("edge")) }
     }
+}
+
+fn range_of(filter: &HeldFilter) -> Range<Vec<u8>> {
+    let (since, until) = (filter.since_ms.unwrap_or(0), filter.until_ms.unwrap_or(u64::MAX));
+    QuarantineKey::between(QuarantinePart::Summary, since, until)
+}
+
+/// Whether a row in the filter's range is a summary that matches it.
+fn selects(filter: &HeldFilter, key: &[u8], value: &[u8]) -> bool {
+    !is_sentinel(Cf::Quarantine, key, value)
+        && StoredSummary::decode(value)
+            .map_or(filter.is_by_time(), |summary| filter.takes(&summary))
 }
 
 /// An undecodable entry is listed by its key, because it also uses space.

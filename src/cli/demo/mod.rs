@@ -63,6 +63,8 @@ fn instructions(config: &Config, program: &str) -> String {
 A worker inside this process prints every hook that is delivered to it.
 After 2 seconds each hook moves into the archive, in {segments}.
 
+Open the console: http://127.0.0.1:{admin}/ui
+
 In another terminal, send a hook:
 
   curl -i http://127.0.0.1:{hooks}/webhooks/demo -d '{{"hello":"world"}}'
@@ -120,6 +122,7 @@ mod tests {
             )
         );
         assert!(text.contains("ankusa ctl --socket /tmp/d/default/control.sock tree\n"));
+        assert!(text.contains("Open the console: http://127.0.0.1:4002/ui\n"));
         assert!(text.contains("-hmac only-a-demo |"));
     }
 }

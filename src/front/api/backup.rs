@@ -6,7 +6,7 @@ use ankusa_actors::model::audit::Entry;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::post;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -20,14 +20,19 @@ use super::router::{Api, Control};
 use super::table::{GET, Table};
 
 pub(super) fn routes() -> Table<Api> {
-    Table::new().row(GET, "/v1/backup", status, "backup:read", &[200, 400])
+    Table::new().row(GET, "/v1/backup", status, "backup:read", &[200, 400]).row(
+        GET,
+        "/v1/backup/list",
+        list,
+        "backup:read",
+        &[200, 400, 409],
+    )
 }
 
-/// Routes that read or write the object stores. They are served on the control socket only.
+/// Routes that transfer entire backups. They are served on the control socket only.
 pub(super) fn control_routes() -> Router<Control> {
     Router::new()
         .route("/v1/backup/now", post(acting(now)))
-        .route("/v1/backup/list", get(list))
         .route("/v1/backup/verify", post(verify))
 }
 
@@ -36,9 +41,9 @@ async fn status(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     Ok(Json(api.admin.backup_status()))
 }
 
-fn enabled(control: Control, RawQuery(query): RawQuery) -> Result<BackupHandle, Refusal> {
+fn enabled(api: Api, RawQuery(query): RawQuery) -> Result<BackupHandle, Refusal> {
     Fields::read(query.as_deref(), &[])?;
-    let backup = control.api.admin.handles.backup;
+    let backup = api.admin.handles.backup;
     if backup.settings().is_none() {
         let body = json!({"error": "backup_disabled", "message": "backup.enabled is false"});
         return Err(Refusal::new(StatusCode::CONFLICT, &body));
@@ -48,7 +53,7 @@ fn enabled(control: Control, RawQuery(query): RawQuery) -> Result<BackupHandle, 
 
 async fn now(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
     let audit = control.api.admin.handles.audit.clone();
-    let backup = enabled(control, query)?;
+    let backup = enabled(control.api, query)?;
     // Not pending: the backup would contain it, and a restore would report it as interrupted.
     audit.record(Entry::new("backup.request", "backup")).await;
     let progress = backup.progress();
@@ -61,12 +66,12 @@ async fn now(State(control): State<Control>, query: RawQuery) -> Result<Response
     Ok(jobs::stream(progress, job, panicked))
 }
 
-async fn list(State(control): State<Control>, query: RawQuery) -> Result<Json<Value>, Refusal> {
-    Ok(Json(list_backups(enabled(control, query)?.targets()).await))
+async fn list(State(api): State<Api>, query: RawQuery) -> Result<Json<Value>, Refusal> {
+    Ok(Json(list_backups(enabled(api, query)?.targets()).await))
 }
 
 async fn verify(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
-    let (backup, progress) = (enabled(control, query)?, watch::Sender::default());
+    let (backup, progress) = (enabled(control.api, query)?, watch::Sender::default());
     let report = progress.subscribe();
     let job = async move { done(verification_report(&backup.verify(&progress).await)) };
     Ok(jobs::stream(report, job, panicked))

@@ -35,22 +35,26 @@ pub(super) fn routes() -> Table<Api> {
         .row(DELETE, limit, delete_rate_limit, "rate_limits:write", &[204, 400, 404, 409, 503])
 }
 
+fn held_filter(fields: &Fields) -> Result<HeldFilter, InvalidFilter> {
+    let (since_ms, until_ms) = fields.time_range()?;
+    Ok(HeldFilter {
+        source_id: fields.text("source_id").map(str::to_owned),
+        id: fields.text("id").map(str::to_owned),
+        since_ms,
+        until_ms,
+    })
+}
+
 async fn quarantine(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
-    let fields = Fields::read(query.as_deref(), &["limit"])?;
-    let limit = fields.limit(LIST_LIMIT, LIST_MAX)?;
-    Ok(Json(api.admin.quarantine(limit).await.map_err(failed)?))
+    let fields = Fields::read(query.as_deref(), &["source_id", "since", "until", "limit"])?;
+    let (filter, limit) = (held_filter(&fields)?, fields.limit(LIST_LIMIT, LIST_MAX)?);
+    Ok(Json(api.admin.quarantine_matching(&filter, limit).await.map_err(failed)?))
 }
 
 async fn purge(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {
     let names = ["source_id", "id", "since", "until", "limit", "dry_run"];
     let fields = Fields::read(query.as_deref(), &names)?;
-    let (since_ms, until_ms) = fields.time_range()?;
-    let filter = HeldFilter {
-        source_id: fields.text("source_id").map(str::to_owned),
-        id: fields.text("id").map(str::to_owned),
-        since_ms,
-        until_ms,
-    };
+    let filter = held_filter(&fields)?;
     // A filter in the body would be ignored, and every hook deleted.
     if filter == HeldFilter::default() && !body.is_end_stream() {
         return Err(InvalidFilter::of("body").into());

@@ -41,6 +41,7 @@ use super::sources::{self, SourcesApi};
 use super::spool::Spool;
 use super::storeless;
 use super::table::{Endpoint, GET, PUBLIC, Table};
+use crate::front::console;
 use crate::front::http::listener::{Origin, Serve};
 use crate::telemetry::metrics::Metrics;
 
@@ -91,8 +92,8 @@ impl Serve for Routes {
 /// The routes of the admin port.
 pub fn admin_routes(api: Api) -> Router {
     let routes = table().router(api.authorizer.clone());
-    let routes = routes.fallback(not_found).method_not_allowed_fallback(not_found);
-    storeless::guard(routes.with_state(api.clone()), &api.admin)
+    let routes = storeless::guard(routes.with_state(api.clone()), &api.admin);
+    routes.merge(console::routes()).fallback(not_found).method_not_allowed_fallback(not_found)
 }
 
 /// Lists the endpoints of the admin port, for its documentation.
@@ -109,6 +110,7 @@ fn table() -> Table<Api> {
         .row(GET, "/metrics", metrics, "metrics:read", &[200])
         .row(GET, "/v1/node", node, "node:read", &[200])
         .row(GET, "/v1/wal", wal, "wal:read", &[200, 409])
+        .row(GET, "/v1/tree", tree, "node:read", &[200])
         .merge(reload::routes())
         .merge(queue::routes())
         .merge(deliveries::routes())
@@ -130,7 +132,6 @@ async fn openapi() -> Response {
 pub fn control_routes(control: Control) -> Router {
     let local = Router::new()
         .route("/v1/status", get(status))
-        .route("/v1/tree", get(tree))
         .route("/v1/dump", get(dump))
         .route("/v1/scrub", get(scrub).post(acting(begin_scrub)))
         .route("/v1/store/reopen", post(acting(reopen)))
@@ -183,8 +184,8 @@ async fn node(State(api): State<Api>) -> Json<Value> {
     Json(api.admin.status())
 }
 
-async fn tree(State(control): State<Control>) -> Json<Value> {
-    Json(control.api.admin.tree())
+async fn tree(State(api): State<Api>) -> Json<Value> {
+    Json(api.admin.tree())
 }
 
 async fn scrub(State(control): State<Control>) -> Json<Value> {

@@ -1,0 +1,110 @@
+// The client of the admin API.
+//
+// The token is kept for this tab only and is sent as a header, never as a cookie, so another site cannot make the browser
+// use it. Without tokens, the node rejects another site's requests by their Origin and Host headers.
+
+const ROOT = new URL('../', import.meta.url);
+const TOKEN = 'ankusa.token';
+/** Time after which a GET fails, so that a hung node does not leave old data on the page. */
+const READ_TIMEOUT_MS = 30_000;
+
+export const token = {
+  get: () => sessionStorage.getItem(TOKEN),
+  set: (/** @type {string} */ value) => sessionStorage.setItem(TOKEN, value),
+  clear: () => sessionStorage.removeItem(TOKEN),
+};
+
+/** An error response. `status` is 0 if there was no response. */
+export class ApiError extends Error {
+  /** @param {number} status @param {Record<string, string>} body */
+  constructor(status, body) {
+    super(body.message ?? body.error ?? `HTTP ${status}`);
+    this.status = status;
+    this.body = body;
+  }
+}
+
+/** Encodes the values that are set. @param {Query} query */
+export function search(query) {
+  const pairs = Object.entries(query).filter(([, value]) => (value ?? '') !== '');
+  return pairs.length ? `?${new URLSearchParams(pairs.map(([name, value]) => [name, String(value)]))}` : '';
+}
+
+/**
+ * Sends a request, and throws an `ApiError` unless it succeeds. A 401 also emits `unauthorized` on the window.
+ * @param {string} method @param {string} path @param {Query} query @param {RequestInit} init
+ */
+export async function send(method, path, query = {}, init = {}) {
+  const headers = new Headers(init.body ? { 'content-type': 'application/json' } : {});
+  const sent = token.get();
+  if (sent) headers.set('authorization', `Bearer ${sent}`);
+  const signal = method === 'GET' ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
+  const response = await fetch(new URL(path + search(query), ROOT), { method, headers, signal, cache: 'no-store', ...init })
+    .catch(() => Promise.reject(new ApiError(0, {})));
+  // A node that is not ready still describes its state.
+  if (response.ok || (path === 'ready' && response.status === 503)) return response;
+  if (response.status === 401 && sent === token.get()) dispatchEvent(new Event('unauthorized'));
+  throw new ApiError(response.status, await response.json().catch(() => ({})));
+}
+
+/** @param {string} path @param {Query} [query] @returns {Promise<any>} */
+export const get = async (path, query) => (await send('GET', path, query)).json();
+
+/** @param {string} method @param {string} path @param {Query} [query] @param {object} [body] @returns {Promise<any>} */
+export const change = async (method, path, query, body) => (await send(method, path, query, { body: JSON.stringify(body) })).json();
+
+/** Repeats a POST until its cursor ends, and yields each response. @param {string} path @param {Query} query */
+export async function* steps(path, query) {
+  let cursor = null;
+  do {
+    const step = await change('POST', path, { ...query, cursor });
+    yield step;
+    cursor = step.next_cursor;
+  } while (cursor);
+}
+
+/**
+ * Reads up to `limit` rows of a listing, whose pages can be short or empty before the end.
+ * @param {string} path @param {string} key @param {Query} query @param {number} limit
+ * @returns {Promise<{rows: any[], more: boolean}>}
+ */
+export async function list(path, key, query, limit) {
+  const rows = [];
+  let cursor = null;
+  do {
+    const page = await get(path, { ...query, cursor, limit: Math.min(limit - rows.length, 1000) });
+    rows.push(...page[key]);
+    cursor = page.next_cursor;
+  } while (cursor && rows.length < limit);
+  return { rows, more: Boolean(cursor) };
+}
+
+/**
+ * Opens the stream of live events. Its iterator yields them in batches until the stream ends or fails.
+ * @param {Query} query @param {AbortSignal} signal
+ */
+export async function tail(query, signal) {
+  const { body } = await send('GET', 'v1/tail', query, { signal });
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  return (async function* () {
+    for (let rest = ''; ;) {
+      const chunk = await reader?.read().catch(() => undefined);
+      if (!chunk || chunk.done) return;
+      const lines = (rest + chunk.value).split('\n');
+      rest = lines.pop() ?? '';
+      yield lines.filter(Boolean).map((line) => /** @type {TailEvent} */ (JSON.parse(line)));
+    }
+  })();
+}
+
+/** Resolves after `ms`, or when `signal` aborts. @param {number} ms @param {AbortSignal} [signal] @returns {Promise<void>} */
+export function sleep(ms, signal) {
+  return new Promise((resolve) => {
+    const wake = () => {
+      signal?.removeEventListener('abort', wake);
+      resolve();
+    };
+    signal?.addEventListener('abort', wake);
+    setTimeout(wake, ms);
+  });
+}

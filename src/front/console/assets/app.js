@@ -1,0 +1,129 @@
+// The frame of the console: navigation, theme, session, and the view that the address selects.
+
+import { get, sleep, token } from './api.js';
+import { h, patch } from './dom.js';
+import { SAMPLE_MS, sample } from './samples.js';
+import { audit } from './views/audit.js';
+import { backups } from './views/backups.js';
+import { deadLetters } from './views/dead-letters.js';
+import { hook } from './views/hook.js';
+import { hooks } from './views/hooks.js';
+import { overview } from './views/overview.js';
+import { quarantine } from './views/quarantine.js';
+import { signIn } from './views/sign-in.js';
+import { sources } from './views/sources.js';
+import { liveTail } from './views/tail.js';
+import { tree } from './views/tree.js';
+import { badge, card, empty, go, heading, route } from './widgets.js';
+
+/**
+ * Each view's path, title and icon, and whether it needs a queue. `isDirect` tells a view that the node has none.
+ * @type {[string, string, (page: Page, isDirect: boolean) => Child, string, boolean?][]}
+ */
+const VIEWS = [
+  ['', 'Overview', overview, 'M2 10h3l3-6 4 12 3-6h3'],
+  ['hooks', 'Hooks', (page) => (page.id ? hook(page) : hooks(page)), 'M3 5h14v10H3zM3 6l7 5 7-5'],
+  ['dead-letters', 'Dead letters', deadLetters, 'M10 3l8 14H2zM10 8v4M10 14.5v.01', true],
+  ['quarantine', 'Quarantine', quarantine, 'M10 2l7 3v5c0 4-3 7-7 8-4-1-7-4-7-8V5z'],
+  ['sources', 'Sources and sinks', sources, 'M2 10h6l4-5h6M8 10l4 5h6M16 3l2 2-2 2M16 13l2 2-2 2'],
+  ['tail', 'Live tail', liveTail, 'M3 5l5 5-5 5M10 15h7'],
+  ['tree', 'Supervision tree', tree, 'M7 3h6v4H7zM2 13h6v4H2zM12 13h6v4h-6zM10 7v3M5 13v-3h10v3'],
+  ['backups', 'Backups', backups, 'M2 4h16v4H2zM4 8v8h12V8M8 11h4'],
+  ['audit', 'Audit trail', audit, 'M5 2h10v16H5zM8 6h4M8 10h4M8 14h2'],
+];
+const THEME = 'ankusa.theme';
+const THEMES = ['system', 'light', 'dark'];
+
+const part = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+let current = new AbortController();
+let isSignedOut = false;
+let isDirect = false;
+
+/** Replaces the view, and stops the requests of the previous one. @param {string} title @param {(signal: AbortSignal) => Child} view */
+function mount(title, view) {
+  current.abort();
+  current = new AbortController();
+  document.title = `${title} · Ankusa`;
+  document.querySelector('dialog')?.close();
+  part('main').replaceChildren(h('div.stack', {}, view(current.signal)));
+  part('sign-out').hidden = !token.get();
+}
+
+function show() {
+  if (isSignedOut) return;
+  const [, path = '', id = '', search] = /^#\/([^/?]*)\/?([^?]*)\??(.*)/.exec(location.hash) ?? [];
+  patch(part('navigation'), VIEWS.map(([own, title, , d]) =>
+    h('a', { href: route(own), 'aria-current': own === path && 'page' }, h('svg', { viewBox: '0 0 20 20', 'aria-hidden': 'true' }, h('path', { d })), title)));
+  document.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
+  const [, title = 'Not found', view, , needsQueue] = VIEWS.find(([own]) => own === path) ?? [];
+  mount(title, (signal) => {
+    if (!view) return card(null, empty('No such page', h('a', { href: route('') }, 'Go to the overview')));
+    if (isDirect && (needsQueue || (path === 'hooks' && !id))) {
+      return [heading(title, null), card(null, empty('This node has no queue',
+        'In direct mode (wal.type: none) a hook goes to its sinks within the request, and the provider retries failures. The live tail shows each result.'))];
+    }
+    return view({ id, query: Object.fromEntries(new URLSearchParams(search)), signal }, isDirect);
+  });
+}
+
+function askForToken() {
+  if (isSignedOut) return;
+  isSignedOut = true;
+  const wasRejected = token.get() !== null;
+  token.clear();
+  mount('Sign in', () => signIn(wasRejected, () => {
+    isSignedOut = false;
+    show();
+  }));
+  part('main').querySelector('input')?.focus();
+}
+
+/** Updates the node's name and state, from routes that need no token. */
+async function probe() {
+  /** @type {[Partial<Health>, Ready] | null} */
+  const state = await Promise.all([get('health'), get('ready')]).catch(() => null);
+  if (state && !state[1].startup) isDirect = state[1].store === 'none';
+  patch(part('node'), badge(state?.[1].status ?? 'unreachable'), state?.[0].version && h('span.muted', {}, `${state[0].instance} · v${state[0].version}`));
+}
+
+/** @param {string} theme */
+function setTheme(theme) {
+  document.documentElement.dataset.theme = theme;
+  part('theme').textContent = `Theme: ${theme}`;
+  part('theme').onclick = () => {
+    const next = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
+    localStorage.setItem(THEME, next);
+    setTheme(next);
+  };
+}
+
+setTheme(localStorage.getItem(THEME) ?? THEMES[0]);
+const finder = /** @type {HTMLInputElement} */ (part('find').firstElementChild);
+part('find').onsubmit = (event) => {
+  event.preventDefault();
+  go(route(`hooks/${encodeURIComponent(finder.value.trim())}`));
+  finder.value = '';
+};
+part('skip').onclick = () => part('main').focus();
+part('sign-out').onclick = () => {
+  token.clear();
+  location.reload();
+};
+addEventListener('keydown', (event) => {
+  if (event.key !== '/' || event.ctrlKey || event.metaKey || document.activeElement?.matches('input:not([type=checkbox]), select')) return;
+  event.preventDefault();
+  finder.focus();
+});
+addEventListener('unauthorized', askForToken);
+addEventListener('hashchange', () => {
+  show();
+  part('main').focus({ preventScroll: true });
+  scrollTo(0, 0);
+});
+
+await Promise.all([probe(), sample()]);
+show();
+for (;;) {
+  await sleep(SAMPLE_MS);
+  if (!document.hidden) await Promise.all([probe(), isSignedOut || sample()]);
+}

@@ -1,0 +1,54 @@
+// Lists what needs an operator's attention, most serious first.
+
+import { h } from './dom.js';
+import { bytes, count, duration, words } from './format.js';
+import { samples } from './samples.js';
+import { route } from './widgets.js';
+
+const LOW_DISK_SHARE = 0.1;
+/** A restart needs attention for this long. */
+const RECENT_RESTART_MS = 3_600_000;
+
+/**
+ * A member is null if it could not be read.
+ * @typedef {{ready: Ready, sinks: Sink[] | null, archive: Archive | null, backup: Backup | null, tree: TreeChild[] | null, jobs: Job[] | null}} Status
+ * @typedef {['bad' | 'warn', string, string | null | undefined, string?]} Finding tone, title, detail and view
+ */
+
+/** @param {Status} status @returns {Generator<Finding>} */
+function* findings({ ready, sinks, archive, backup, tree, jobs }) {
+  const reasons = Object.entries(ready.reasons ?? {}).map(([check, reason]) => `${check}: ${words(reason)}`);
+  if (ready.status !== 'ready') yield ['bad', 'The node is not accepting hooks', [ready.startup?.phase ?? ready.status, ...reasons, ready.advice].filter(Boolean).join(' · ')];
+  for (const child of tree ?? []) {
+    if (child.state === 'down') yield ['bad', `${child.id} is down`, child.last_failure, 'tree'];
+    else if (child.last_failure && child.for_ms < RECENT_RESTART_MS) yield ['warn', `${child.id} restarted ${duration(child.for_ms)} ago`, child.last_failure, 'tree'];
+  }
+  for (const [state, tone] of /** @type {const} */ ([['failing', 'bad'], ['paused', 'warn']])) {
+    const found = sinks?.filter((sink) => sink.state === state) ?? [];
+    const names = found.slice(0, 3).map((sink) => `${sink.source_id} → ${sink.sink}`).join(', ');
+    if (found.length) yield [tone, `${count(found.length, 'sink is', 'sinks are')} ${state}`, names + (found.length > 3 ? ', …' : ''), 'sources'];
+  }
+  if (archive?.failures) yield ['bad', 'The archive is failing', archive.last_error];
+  if (backup?.failures) yield ['bad', 'Backups are failing', backup.last_error, 'backups'];
+  else if (backup?.fresh === false) yield ['bad', 'The last backup is too old', 'It is older than backup.max_age_ms.', 'backups'];
+  for (const [target, { error }] of Object.entries(backup?.verified ?? {})) if (error) yield ['bad', `The ${target} backup failed verification`, error, 'backups'];
+  const { disk_free_bytes: free = 0, disk_total_bytes: total = 0, quarantine_entries: quarantined } = samples.scrape?.gauges ?? {};
+  if (free < total * LOW_DISK_SHARE) yield ['warn', 'Disk space is low', `${bytes(free)} of ${bytes(total)} is free.`];
+  const dead = samples.queue?.queue.dead;
+  if (dead) yield ['warn', count(dead, 'dead letter'), 'These deliveries are not retried until you replay them.', 'dead-letters'];
+  if (quarantined) yield ['warn', count(quarantined, 'quarantined hook'), 'Their signatures could not be verified.', 'quarantine'];
+  for (const job of jobs ?? []) {
+    if (job.state === 'paused') yield ['warn', 'A replay job is paused', job.error, job.kind === 'quarantine' ? 'quarantine' : 'dead-letters'];
+  }
+}
+
+/** @param {Status} status @param {string[]} unchecked the reasons that some checks did not run */
+export function attention(status, unchecked) {
+  const found = [...findings(status)].sort(([a], [b]) => a.localeCompare(b));
+  /** @param {string} tone @param {string} title @param {Child} detail @param {string} [view] */
+  const notice = (tone, title, detail, view) => h(`li.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), h('p', {}, detail)),
+    view && h('a', { href: route(view), 'aria-label': `Review: ${title}` }, 'Review →'));
+  return h('ul.attention', { 'aria-label': 'Needs attention' }, found.map((finding) => notice(...finding)),
+    unchecked.length > 0 && notice('plain', 'Some checks did not run', unchecked.join(' · ')),
+    found.length + unchecked.length === 0 && notice('good', 'Nothing needs attention', 'The node is ready, and no sink is failing.'));
+}

@@ -1,0 +1,49 @@
+// Formats numbers, sizes and errors for people.
+
+import { ApiError } from './api.js';
+
+const NONE = '–';
+
+/** @param {number | null | undefined} value */
+export const number = (value) => value?.toLocaleString('en', { maximumFractionDigits: value < 100 ? 1 : 0 }) ?? NONE;
+
+/** @param {number} n @param {string} one @param {string} many */
+export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
+
+/** @param {number | null | undefined} value @param {[number, string][]} units in descending order */
+function scaled(value, units) {
+  if (value === null || value === undefined) return NONE;
+  const [size, unit] = units.find(([size]) => value >= size) ?? units[units.length - 1];
+  return `${number(value / size)} ${unit}`;
+}
+
+/** @param {number | null | undefined} value */
+export const bytes = (value) => scaled(value, [[2 ** 40, 'TiB'], [2 ** 30, 'GiB'], [2 ** 20, 'MiB'], [1024, 'KiB'], [1, 'B']]);
+
+/** @param {number | null | undefined} ms */
+export const duration = (ms) => scaled(ms, [[864e5, 'd'], [36e5, 'h'], [6e4, 'min'], [1000, 's'], [1, 'ms']]);
+
+/** Formats the local time of day, with the date unless it is today. @param {Date} date */
+export function clock(date) {
+  const time = date.toLocaleTimeString('en-GB');
+  return date.toDateString() === new Date().toDateString() ? time : `${date.toLocaleDateString('sv')} ${time}`;
+}
+
+/** @param {string} code */
+export const words = (code) => code.replace(/^:/, '').replaceAll('_', ' ');
+
+/** Returns a title for an error, and what to do about it. @param {unknown} error @returns {[string, string]} */
+export function explain(error) {
+  if (!(error instanceof ApiError)) return ['The request failed', String(error)];
+  const { error: code = `HTTP ${error.status}`, message = '', scope, role, field } = error.body;
+  if (error.status === 0) return ['The node is not responding', 'Check that it is running and that its admin port is reachable.'];
+  switch (code) {
+    case 'forbidden': return [`Missing scope ${scope}`, 'Add it to your token in admin.tokens, or sign in with another token.'];
+    case 'forbidden_host': case 'forbidden_origin': return ['This address is not allowed', message];
+    case 'role_not_enabled': return ['Not available on this node', `The node does not run the role ${role}.`];
+    case 'invalid_filter': return [`Invalid value for ${field}`, message];
+    case 'invalid_id': return ['Not a hook id', message];
+    case 'hook_not_found': return ['Hook not found', message || 'A delivered hook can be found only if the node archives it.'];
+    default: return [words(code).replace(/^./, (first) => first.toUpperCase()), message];
+  }
+}

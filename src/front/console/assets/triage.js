@@ -1,0 +1,111 @@
+// The list that dead letters and quarantined hooks share: grouped by reason, with a selection and bulk actions.
+
+import { action } from './actions.js';
+import { h, patch } from './dom.js';
+import { count, number } from './format.js';
+import { hookLink, region, table } from './widgets.js';
+
+/** Rows that are loaded, and rows of a group that are shown before "Show all". */
+export const LOADED = 1000;
+const PREVIEW = 5;
+
+/**
+ * An action on each selected row. `each` returns the outcome, such as `queued`; the report counts the outcomes.
+ * @template Row
+ * @typedef {{label: string, effect: string, style?: 'primary' | 'danger', each: (row: Row) => Promise<string>}} Bulk
+ */
+
+/**
+ * @template {Stuck} Row
+ * @param {Page} page
+ * @param {object} options
+ * @param {string} options.noun
+ * @param {() => Promise<{rows: Row[], more: boolean}>} options.load
+ * @param {(row: Row) => string} options.reason
+ * @param {[Child, (row: Row) => Child][]} options.columns
+ * @param {Bulk<Row>[]} options.bulk
+ * @param {Child} options.nothing
+ */
+export function triage(page, { noun, load, reason, columns, bulk, nothing }) {
+  /** @type {{rows: Row[], more: boolean}} */
+  let loaded = { rows: [], more: false };
+  /** A row's key is its content, so the selection survives a reload and never moves to another row. @type {Set<string>} */
+  const selected = new Set();
+  const key = (/** @type {Row} */ row) => JSON.stringify(row);
+  const expanded = new Set();
+  /** @type {{done: number, total: number, isStopped: boolean} | null} */
+  let progress = null;
+  const view = region(page, async () => {
+    loaded = await load();
+    return content();
+  });
+  const draw = () => patch(view.element, content());
+
+  /** @param {Row[]} rows @param {string} label */
+  function checkbox(rows, label) {
+    // An unreadable row has no id, and a request without one would select every row.
+    const keys = rows.filter((row) => row.id).map(key);
+    const checked = keys.length > 0 && keys.every((own) => selected.has(own));
+    const onchange = () => {
+      for (const own of keys) selected[checked ? 'delete' : 'add'](own);
+      draw();
+    };
+    return h('input', { type: 'checkbox', checked, onchange, disabled: keys.length === 0, 'aria-label': label });
+  }
+
+  /** Stops at the first error, which leaves the remaining rows selected. @param {Row[]} rows @param {Bulk<Row>['each']} each */
+  async function run(rows, each) {
+    /** @type {Map<string, number>} */
+    const outcomes = new Map();
+    const own = (progress = { done: 0, total: rows.length, isStopped: false });
+    try {
+      for (const row of rows) {
+        if (own.isStopped || page.signal.aborted) break;
+        draw();
+        const outcome = await each(row);
+        outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
+        selected.delete(key(row));
+        own.done++;
+      }
+    } finally {
+      progress = null;
+    }
+    if (own.done < own.total) outcomes.set('not started', own.total - own.done);
+    return [...outcomes].map(([outcome, n]) => `${number(n)} ${outcome}`).join(', ');
+  }
+
+  function toolbar() {
+    const rows = loaded.rows.filter((row) => selected.has(key(row))).reverse();
+    const own = progress;
+    if (own) {
+      return h('div.toolbar', {}, h('progress', { max: own.total, value: own.done, 'aria-label': 'Progress' }),
+        `${number(own.done)} of ${number(own.total)}`, h('div.actions', {}, h('button', { onclick: () => (own.isStopped = true) }, 'Stop')));
+    }
+    const total = `${loaded.more ? 'the newest ' : ''}${count(loaded.rows.length, noun)}`;
+    return h('div.toolbar', {}, h('label', {}, checkbox(loaded.rows, 'Select all'), `${number(rows.length)} of ${total} selected`),
+      h('div.actions', {}, bulk.map(({ label, effect, style, each }) => action({
+        label, style, target: 'selected', disabled: rows.length === 0, question: [`${label} ${count(rows.length, noun)}?`, effect],
+        run: () => run(rows, each), after: view.refresh,
+      }))));
+  }
+
+  /** @param {[string, Row[]]} group */
+  function section([title, rows]) {
+    const isOpen = expanded.has(title);
+    const onclick = () => {
+      expanded[isOpen ? 'delete' : 'add'](title);
+      draw();
+    };
+    return h('section.card.group', {},
+      h('h2', {}, checkbox(rows, `Select all: ${title}`), h('span.wrap', {}, title), h('span.badge.plain', {}, number(rows.length))),
+      table(isOpen ? rows : rows.slice(0, PREVIEW), [['Hook', (row) => h('span.pick', {}, checkbox([row], `Select ${row.id}`), hookLink(row.id))], ...columns]),
+      rows.length > PREVIEW && h('button.more', { onclick, 'aria-expanded': String(isOpen) }, isOpen ? 'Show fewer' : `Show all ${number(rows.length)}`));
+  }
+
+  /** @returns {Child} */
+  function content() {
+    if (loaded.rows.length === 0) return h('div.card', {}, nothing);
+    return [toolbar(), [...Map.groupBy(loaded.rows, reason)].sort(([, a], [, b]) => b.length - a.length).map(section)];
+  }
+  return view;
+}

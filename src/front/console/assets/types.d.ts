@@ -1,0 +1,73 @@
+// Types for the JSDoc comments. This file is not served. openapi/admin.v1.json defines the responses in full.
+
+/** Content of an element. A string always becomes a text node. */
+type Child = Node | string | number | null | undefined | false | Child[];
+type Query = Record<string, string | number | boolean | null | undefined>;
+
+/** The context of a view. `signal` aborts when the user leaves it. */
+interface Page {
+  id: string;
+  query: Record<string, string>;
+  signal: AbortSignal;
+}
+
+interface Health { instance: string; version: string; roles: string[] }
+interface Ready {
+  status: string; store: string; advice?: string; reasons?: Record<string, string>; startup?: { phase: string };
+}
+interface Queue { disk_bytes: number; queue: Record<'pending' | 'scheduled' | 'inflight' | 'dead', number> }
+interface Archive {
+  enabled: boolean; pending: number; oldest_unarchived_age_ms: number | null; failures: number; last_error: string | null;
+}
+interface Backup {
+  enabled: boolean; targets: string[]; age_ms: number | null; fresh: boolean | null; running: boolean; failures: number;
+  last_error: string | null; last: { id: string; bytes: number; uploaded_bytes: number; took_ms: number } | null;
+  verified: Record<string, { ago_ms: number; error: string | null }>;
+}
+interface BackupList {
+  backups: {
+    target: string; id: string; latest: boolean; created_at_ms: number | null; files: number | null; bytes: number | null;
+    error: string | null;
+  }[];
+  errors: { target: string; message: string }[];
+}
+interface HookSummary {
+  id: string; source_id: string; tenant_id: string; received_at: number; method: string; path: string;
+  content_type: string | null; size: number;
+}
+interface Hook extends HookSummary {
+  query: string | null; dedupe_key: string | null; headers: { name: string; value: string }[]; deliveries: Delivery[];
+  location: 'local' | 'quarantine' | 'archive';
+}
+interface Delivery {
+  id: string | null; source_id: string; received_at: number | null; sink: string; destination: string | null; state: string;
+  attempts: number; next_attempt_at: number | null; held_by: string | null; last_error: string | null; response: string | null;
+}
+/** The fields that a dead letter and a quarantined hook share. They are null in an unreadable row. */
+interface Stuck { id: string | null; source_id: string | null; reason: string }
+interface DeadLetter extends Stuck {
+  sink: string; attempts: number; dead_lettered_at: number; reason_class: string; response: string | null;
+}
+interface Quarantined extends Stuck { tenant_id: string | null; received_at: number | null; size: number }
+interface Job {
+  id: string; kind: string; state: string; filter: Record<string, unknown>; created_at: number; moved: number;
+  scanned: number; total: number; skipped_by: Record<string, number>; delivered: number; dead: number;
+  waiting: string | null; error: string | null;
+}
+interface Sink {
+  source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; state: string;
+  breaker: string | null; backlog: number | null; oldest_age_ms: number | null; last_success_at: number | null;
+  last_error_at: number | null; last_error: string | null; last_response: string | null;
+}
+interface Source { source_id: string; ingest_path: string; enabled: boolean; verify: { type: string } }
+interface TreeChild {
+  id: string; parent: string; strategy: string | null; state: string; for_ms: number; restarts: number;
+  last_failure: string | null;
+}
+interface TailEvent {
+  at: number; event: string; source_id?: string; id?: string; sink?: string; attempt?: number; reason?: string; events?: number;
+}
+interface AuditEntry {
+  at: string; actor: string; remote_ip: string; action: string; tenant: string | null; resource: string; result: string;
+  detail: object;
+}

@@ -1,0 +1,48 @@
+// The status of backups, and the backups in each store.
+
+import { get } from '../api.js';
+import { h } from '../dom.js';
+import { bytes, count, duration, number } from '../format.js';
+import { badge, card, empty, failure, heading, region, stat, table, time } from '../widgets.js';
+
+/** @param {string} title @param {string | null} text */
+const error = (title, text) => h('div.notice.bad', {}, h('div', {}, h('strong', {}, title), h('p', {}, text)));
+
+/** @param {Backup} status */
+function summary({ last, age_ms, fresh, running, failures, last_error, targets, verified }) {
+  const checks = Object.entries(verified);
+  return [
+    failures > 0 && error(`The last ${count(failures, 'backup')} failed`, last_error),
+    checks.map(([target, check]) => check.error && error(`The ${target} backup failed verification`, check.error)),
+    h('div.grid', {},
+      stat('Age', last ? duration(age_ms) : 'None yet', running ? 'A backup is running' : fresh === false ? 'Older than backup.max_age_ms' : `In ${targets.join(' and ')}`),
+      stat('Size', bytes(last?.bytes), last && `${bytes(last.uploaded_bytes)} uploaded in ${duration(last.took_ms)}`),
+      stat('Verification', checks.length === 0 ? 'None yet' : checks.some(([, check]) => check.error) ? 'Failed' : 'Passed',
+        checks.map(([target, check]) => `${target} ${duration(check.ago_ms)} ago`).join(', ') || 'Set backup.verify_interval_ms, or run ankusa ctl backup verify')),
+  ];
+}
+
+/** @param {BackupList} listed */
+function stored({ backups: rows, errors }) {
+  return [errors.map(({ target, message }) => error(`Cannot list the ${target} store`, message)),
+    card('Stored backups', rows.length === 0 ? empty('No backups yet', 'Run ankusa ctl backup now to take one immediately.')
+      : table(rows.toSorted((a, b) => b.id.localeCompare(a.id)), [
+        ['Backup', (row) => [h('span.mono', {}, row.id), ' ', row.latest && badge('latest'), failure(row.error, null)]],
+        ['Store', (row) => row.target], ['Created', (row) => time(row.created_at_ms)],
+        ['Files', (row) => number(row.files)], ['Size', (row) => bytes(row.bytes)],
+      ]))];
+}
+
+/** @param {Page} page */
+export function backups(page) {
+  /** Listing reads the object stores, so it is repeated only after a new backup. @type {{after: string | undefined, list: BackupList} | undefined} */
+  let cached;
+  const view = region(page, async () => {
+    /** @type {Backup} */
+    const status = await get('v1/backup');
+    if (!status.enabled) return card(null, empty('Backups are off', 'Set backup.enabled: true, so that a new host can restore this store from the object store.'));
+    if (!cached || cached.after !== status.last?.id) cached = { after: status.last?.id, list: await get('v1/backup/list') };
+    return [summary(status), stored(cached.list)];
+  }, 2000);
+  return [heading('Backups', 'Checkpoints of the local store. A node without a store restores the latest at boot.'), view.element];
+}

@@ -1,0 +1,57 @@
+// The overview: what needs attention, then traffic and storage.
+
+import { ApiError, get } from '../api.js';
+import { attention } from '../attention.js';
+import { chart } from '../chart.js';
+import { h } from '../dom.js';
+import { bytes, count, duration, explain, number } from '../format.js';
+import { SAMPLE_MS, samples } from '../samples.js';
+import { heading, region, stat } from '../widgets.js';
+
+const UNKNOWN = 'Not available';
+
+function disk() {
+  const { disk_free_bytes: free, disk_total_bytes: total } = samples.scrape?.gauges ?? {};
+  if (free === undefined || !total) return stat('Disk', '–', UNKNOWN);
+  return stat('Disk', `${bytes(free)} free`, [
+    h('progress', { max: total, value: total - free, 'aria-label': 'Disk space used' }),
+    `of ${bytes(total)}`, samples.queue && `; the store uses ${bytes(samples.queue.disk_bytes)}`]);
+}
+
+/** @param {Archive | null} archive */
+function archiveLag(archive) {
+  if (!archive) return stat('Archive lag', '–', UNKNOWN);
+  if (!archive.enabled) return stat('Archive lag', 'Off', 'The node does not run the role storage');
+  return stat('Archive lag', archive.pending ? duration(archive.oldest_unarchived_age_ms) : 'Up to date', `${count(archive.pending, 'hook')} to archive`);
+}
+
+/** @param {Backup | null} backup */
+function backupAge(backup) {
+  if (!backup) return stat('Backup age', '–', UNKNOWN);
+  if (!backup.enabled) return stat('Backup age', 'Off', 'Set backup.enabled to survive the loss of this host');
+  return stat('Backup age', backup.last ? duration(backup.age_ms) : 'None yet', `In ${backup.targets.join(' and ')}`);
+}
+
+/** @param {Page} page @param {boolean} isDirect */
+export function overview(page, isDirect) {
+  const view = region(page, async () => {
+    const unchecked = new Set(samples.error ? [explain(samples.error)[0]] : []);
+    /** Returns null on an error. A 409 means that the node does not have the feature. @param {string} path */
+    const read = (path) => get(path).catch((error) => {
+      if (!(error instanceof ApiError && error.status === 409)) unchecked.add(explain(error)[0]);
+      return null;
+    });
+    const [ready, sinks, archive, backup, tree, jobs, queue] =
+      await Promise.all([get('ready'), ...['sinks', 'archive', 'backup', 'tree', 'replays', 'queue'].map((name) => read(`v1/${name}`))]);
+    samples.queue = queue;
+    return [
+      attention({ ready, archive, backup, sinks: sinks?.sinks, tree: tree?.children, jobs: jobs?.replays }, [...unchecked].sort()),
+      h('div.grid', {},
+        chart('Ack rate', number, [['rate', 'per second']]),
+        chart('Ack latency', duration, [['p50', 'p50'], ['p99', 'p99']]),
+        chart(isDirect ? 'In flight' : 'Backlog', number, [['backlog', isDirect ? 'hooks' : 'deliveries']])),
+      h('div.grid', {}, disk(), isDirect ? stat('Archive lag', 'Off', 'Direct mode stores no hooks') : archiveLag(archive), backupAge(backup)),
+    ];
+  }, SAMPLE_MS);
+  return [heading('Overview', isDirect ? 'This node has no queue: in direct mode, an ack means that every sink has the hook.' : 'Health and traffic of this node.'), view.element];
+}
