@@ -53,6 +53,8 @@ test: ## run the full test suite
 	@$(with_rocksdb) cargo test --features ankusa-actors/shuttle --test interleavings interleavings
 	@# The published Python client and the OpenAPI checker, against the binary that `cargo test` built.
 	tests/clients/run.sh "$(target)/debug/ankusa"
+	@# The web console: ESLint, the type checker, and Chromium against the same binary.
+	tests/console/run.sh "$(target)/debug/ankusa"
 	tests/deploy/configurations.sh "$(target)/debug/ankusa"
 
 check: fmt tidy features shellcheck lint ## check formatting, repository rules, features, shell scripts and clippy; warnings are errors

@@ -1,0 +1,266 @@
+// The console in Chromium, against real nodes. Each test has its own source.
+
+import assert from 'node:assert/strict';
+import { createHmac } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
+import { after, test } from 'node:test';
+import { open, serve, startNode, startWorker, stopAll, until } from './harness.js';
+
+const HOSTILE = '<img src=x onerror=alert(1)><script>alert(2)</script>';
+const [OPERATOR, READER] = ['token-of-the-operator', 'token-of-the-reader'];
+const JSON_TYPE = { 'content-type': 'application/json' };
+
+after(stopAll);
+const worker = await startWorker();
+const source = (path, more) => ({ sinks: [worker.sink(path, more)] });
+const signed = (secret) => ({ verify: { type: 'github', secret }, on_verify_failure: 'quarantine', ...source('/g') });
+const sign = (secret) => ({ 'x-hub-signature-256': `sha256=${createHmac('sha256', secret).update('{}').digest('hex')}` });
+const config = {
+  node: { roles: ['edge', 'dispatch', 'storage'] },
+  backup: { enabled: true },
+  admin: { tokens: [{ name: 'operator', token: OPERATOR, scopes: ['*'] }, { name: 'reader', token: READER, scopes: ['hooks:read', 'sinks:read'] }] },
+  sources: {
+    billing: source('/b', { retry: { base_ms: 3_600_000, max_ms: 3_600_000, jitter: false } }),
+    github: signed('old-secret'),
+    hostile: source('/h', { permanent_statuses: [422] }),
+    orders: source('/o', { permanent_statuses: [410, 422] }),
+    shop: source('/s'),
+  },
+};
+const node = await startNode(config);
+const deadLetters = async (id) => (await node.api(`/v1/dlq?source_id=${id}`)).entries;
+
+/** Sends hooks that the worker rejects with `failure`, and returns their ids once they are dead letters. */
+async function kill(id, failure, ...requests) {
+  worker.failures[`/${id[0]}`] = failure;
+  const ids = await Promise.all(requests.map((request) => node.send(id, ...request)));
+  await until(async () => (await deadLetters(id)).filter((row) => ids.includes(row.id)).length === ids.length);
+  delete worker.failures[`/${id[0]}`];
+  return ids;
+}
+
+test('signing in needs a valid token, and a new node shows its empty states', async (t) => {
+  const { page, see, go, click, signIn } = await open(t, node, '', 'a-wrong-token');
+  await see('The node rejected this token.');
+  await signIn(OPERATOR);
+  await see('Ack rate');
+  for (const [view, text] of [['Hooks', 'No unfinished deliveries'], ['Dead letters', 'No dead letters'], ['Quarantine', 'The quarantine is empty'], ['Audit trail', 'No changes found']]) {
+    await go(view);
+    await see(text);
+  }
+  assert.deepEqual(await page.context().cookies(), []);
+  await click('Sign out');
+  await page.getByLabel('Token').waitFor();
+  assert.equal(await page.evaluate(() => sessionStorage.length + localStorage.length), 0);
+});
+
+test("a hook's body, headers and worker response are shown only as text", async (t) => {
+  const json = `{"html":"${HOSTILE}","id":12345678901234567890,"id":"\u202egnp.exe"}`;
+  const bytes = Buffer.from([0xff, 0, 0x3c, 0x62, 0x3e]);
+  const [inJson, inHtml, inForm, inBytes] = await kill('hostile', [422, HOSTILE], [json, { ...JSON_TYPE, 'x-note': HOSTILE }], [HOSTILE, { 'content-type': 'text/html' }],
+    [new URLSearchParams({ [HOSTILE]: 'a b' })], [bytes]);
+  const { page, see, go, click } = await open(t, node, `hooks/${inJson}`, OPERATOR);
+  const isInert = async () => assert.equal(await page.locator('main :is(img, script)').count(), 0);
+  assert.equal(await page.locator('pre').textContent(), `{\n  "html": "${HOSTILE}",\n  "id": 12345678901234567890,\n  "id": "\\u202egnp.exe"\n}`);
+  assert.equal(await page.locator('dt:text-is("x-note") + dd').textContent(), HOSTILE);
+  assert.equal(await page.locator('.timeline samp').textContent(), HOSTILE);
+  await isInert();
+  for (const [id, selector, text] of [[encodeURIComponent(HOSTILE), 'strong', 'Not a hook id'], [inHtml, 'pre', HOSTILE], [inForm, 'dt', HOSTILE], [inBytes, 'pre', 'ff 00 3c 62 3e']]) {
+    await page.keyboard.press('/');
+    await page.keyboard.insertText(id);
+    await page.keyboard.press('Enter');
+    await page.locator(selector, { hasText: text }).waitFor();
+    await isInert();
+  }
+  const [download] = await Promise.all([page.waitForEvent('download'), click('Download')]);
+  assert.deepEqual(await readFile(await download.path()), bytes);
+  for (const view of ['Dead letters', 'Sources and sinks']) {
+    await go(view);
+    await see(HOSTILE);
+    await isInert();
+  }
+});
+
+test('the policy blocks markup, inline script and other origins', async (t) => {
+  let requests = 0;
+  const { port } = await serve((_, response) => response.end(String(++requests)));
+  const { page, faults, see } = await open(t, node, '');
+  await see('Sign in');
+  const attempts = await page.evaluate(async (url) => (await Promise.allSettled([
+    async () => (document.body.innerHTML = '<b>x</b>'),
+    async () => (document.createElement('script').text = '1'),
+    async () => window.trustedTypes.createPolicy('default', {}),
+    () => fetch(url, { mode: 'no-cors' }),
+  ].map((attempt) => attempt()))).map(({ status }) => status), `http://127.0.0.1:${port}/`);
+  assert.deepEqual([attempts, requests], [Array(4).fill('rejected'), 0]);
+  await until(() => faults.includes('connect-src'));
+  assert.deepEqual(new Set(faults.splice(0)), new Set(['require-trusted-types-for', 'trusted-types', 'connect-src']));
+});
+
+test('another site can neither act nor frame the console, with or without tokens', async (t) => {
+  const tokenless = await startNode({ sources: { shop: source('/s') } });
+  const { port } = await serve((_, response) => response.writeHead(200, { 'content-type': 'text/html' }).end('<body>'));
+  for (const [target, token, status] of [[tokenless, undefined, 403], [node, OPERATOR, 401]]) {
+    const { page, faults, confirm, click, see } = await open(t, target, 'sources?source_id=shop', token);
+    await confirm('Pause: shop → http:0');
+    await click('Resume: shop → http:0');
+    await see('Resumed shop');
+    // The same tab, so the token is still in its session storage.
+    await page.goto(`http://127.0.0.1:${port}/`);
+    const refusal = page.waitForEvent('console', (message) => message.text().includes('frame-ancestors'));
+    await page.evaluate((src) => document.body.append(Object.assign(document.createElement('iframe'), { src })), `${target.url}/ui`)
+      .then(() => process.env.ANKUSA_CONSOLE_SOURCES || refusal);
+    refusal.catch(() => {});
+    const action = `${target.url}/v1/sinks/pause?source_id=shop`;
+    const [response] = await Promise.all([page.waitForResponse(action),
+      page.evaluate((action) => document.body.appendChild(Object.assign(document.createElement('form'), { action, method: 'post' })).submit(), action)]);
+    assert.equal(response.status(), status);
+    assert.notEqual((await target.api('/v1/sinks?source_id=shop')).sinks[0].state, 'paused');
+    faults.length = 0;
+  }
+});
+
+test('a missing scope is named, and the rest of the view works', async (t) => {
+  const [{ id }] = await deadLetters('hostile');
+  const { see, go, confirm } = await open(t, node, `hooks/${id}`, READER);
+  await see('Missing scope payloads:read');
+  await see('Attempt 1 failed');
+  await confirm(`Redeliver: ${id}`);
+  await see('Missing scope replays:write');
+  for (const [view, text] of [['Overview', 'Missing scope metrics:read'], ['Dead letters', 'Missing scope dlq:read'], ['Supervision tree', 'Missing scope node:read'], ['Backups', 'Missing scope backup:read']]) {
+    await go(view);
+    await see(text);
+  }
+  assert.equal(worker.deliveries(id), 0);
+});
+
+test('dead letters are filtered, grouped, selected and replayed', async (t) => {
+  const gone = await kill('orders', [410, 'order was deleted'], [], []);
+  const invalid = await kill('orders', [422, 'unknown currency'], [], [], []);
+  const { page, see, click, confirm } = await open(t, node, 'dead-letters', OPERATOR);
+  await page.getByLabel('Source', { exact: true }).fill('orders');
+  await click('Filter');
+  await see('0 of 5 dead letters selected');
+  assert.deepEqual(await page.locator('.group h2 .badge').allTextContents(), ['3', '2']);
+  await page.getByLabel(/^Select all: .*410/).press('Space');
+  // The dialog opens on Cancel, so a second Enter changes nothing.
+  await page.getByLabel('Replay: selected').press('Enter');
+  await see('Replay 2 dead letters?');
+  await page.keyboard.press('Enter');
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+  assert.equal((await deadLetters('orders')).length, 5);
+  await confirm('Replay: selected');
+  await see('0 of 3 dead letters selected');
+  await until(() => gone.every(worker.deliveries));
+  assert.deepEqual(invalid.map(worker.deliveries), [0, 0, 0]);
+  await confirm('Replay all: matching dead letters');
+  await see('3 queued · 3 delivered');
+  await see('No dead letters match');
+  assert.equal((await deadLetters('hostile')).length, 4);
+  await page.getByLabel('Since').fill('yesterday-ish');
+  await click('Filter');
+  await see('Invalid value for since');
+});
+
+test('quarantined hooks are released, forced or deleted', async (t) => {
+  for (const secret of ['new-secret', 'new-secret', 'forged', 'forged', 'forged']) await node.send('github', '{}', sign(secret));
+  await node.reload({ ...config, sources: { ...config.sources, github: signed('new-secret') } });
+  const [, deleted, forced, second, first] = (await node.api('/v1/quarantine')).entries.map(({ id }) => id);
+  const { page, see, confirm } = await open(t, node, 'quarantine?source_id=github', OPERATOR);
+  for (const [ids, verb, report, left] of [[[first, forced], 'Release', '1 released, 1 not released (verification failed)', 4], [[forced], 'Force release', /^1 released$/, 3], [[deleted], 'Delete', '1 deleted', 2]]) {
+    for (const id of ids) await page.getByLabel(`Select ${id}`).check();
+    await confirm(`${verb}: selected`);
+    await see(report);
+    await see(`0 of ${left} quarantined hooks selected`);
+  }
+  await confirm('Release all: matching hooks');
+  await see('1 skipped (verification failed)');
+  await see('0 of 1 quarantined hook selected');
+  await until(() => [first, second, forced].every(worker.deliveries));
+  assert.equal(worker.deliveries(deleted), 0);
+});
+
+test('a failing sink is retried, and the audit trail names the token', async (t) => {
+  worker.failures['/b'] = [500, 'database is down'];
+  const id = await node.send('billing');
+  const { page, see, go, click } = await open(t, node, '', OPERATOR);
+  await page.getByRole('link', { name: /^Review: .* failing/ }).click();
+  await see(`${node.ingest}/webhooks/billing`);
+  await see('database is down');
+  // A refresh keeps the focus.
+  const retry = page.getByLabel('Retry now: billing → http:0');
+  await retry.focus();
+  await node.send('billing');
+  await page.locator('.source', { hasText: 'billing' }).getByRole('link', { name: '2' }).waitFor();
+  await until(async () => (await node.api('/v1/deliveries?source_id=billing&state=scheduled')).deliveries.length === 2);
+  delete worker.failures['/b'];
+  await page.keyboard.press('Enter');
+  await see('2 deliveries made due');
+  await until(() => worker.deliveries(id));
+  await go('Audit trail');
+  await page.getByLabel('Action').fill('sink.pause');
+  await click('Filter');
+  await until(async () => (await page.locator('tbody tr').count()) === 1);
+  assert.match(await page.locator('tbody tr').textContent(), /operator127\.0\.0\.1sink\.pause.*shop/);
+});
+
+test('the live tail links to a hook, whose redelivery joins its timeline', async (t) => {
+  const { page, see, confirm } = await open(t, node, 'tail?source_id=shop&event=delivered', OPERATOR);
+  await page.getByText('live', { exact: true }).waitFor();
+  const id = await node.send('shop');
+  await page.getByTitle(id).click();
+  await see('No unfinished deliveries');
+  await confirm(`Redeliver: ${id}`);
+  await page.locator('.timeline .badge', { hasText: 'delivered' }).waitFor();
+  assert.equal(worker.deliveries(id), 2);
+});
+
+test('the tree counts a restart, backups are listed, and the charts show traffic', async (t) => {
+  await Promise.all([node.ctl('crash', 'scrubber'), node.ctl('backup', 'now')]);
+  const { page, see, go } = await open(t, node, 'tree', OPERATOR);
+  await page.locator('.child', { hasText: 'scrubber' }).getByText('1 restart').waitFor();
+  await go('Backups');
+  await see((await node.api('/v1/backup')).last.id);
+  await go('Overview');
+  await see('scrubber restarted');
+  await until(async () => {
+    await node.send('shop');
+    const [rate, latency] = await page.locator('.values').allTextContents();
+    return parseFloat(rate) > 0 && /^[\d.]+ m?sp50[\d.]+ m?sp99$/.test(latency);
+  });
+});
+
+test('every view fits a narrow screen, and follows the colour scheme', async (t) => {
+  const [{ id }] = (await deadLetters('hostile')).sort((a, b) => b.size - a.size);
+  const { page, click } = await open(t, node, '', OPERATOR);
+  await page.setViewportSize({ width: 375, height: 740 });
+  for (const view of ['hooks', `hooks/${id}`, 'dead-letters', 'quarantine', 'sources', 'tail', 'tree', 'backups', 'audit', '']) {
+    await page.evaluate((hash) => new Promise((resolve) => {
+      addEventListener('hashchange', () => resolve(), { once: true });
+      location.hash = hash;
+    }), `#/${view}`);
+    await until(async () => !(await page.getByText('Loading…').count()));
+    assert.deepEqual(await page.locator('html, .table').evaluateAll((all) => all.filter((own) => own.scrollWidth > own.clientWidth).map((own) => own.tagName)), [], view);
+  }
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await background();
+  await page.emulateMedia({ colorScheme: 'dark' });
+  assert.notEqual(await background(), light);
+  await click('Theme: system');
+  assert.equal(await background(), light);
+});
+
+test('direct mode and a stopped node are explained', async (t) => {
+  const direct = await startNode({ wal: { type: 'none' }, sources: { shop: source('/s') } });
+  const { page, see, go } = await open(t, direct, '');
+  await see('In flight');
+  await go('Dead letters');
+  await see('This node has no queue');
+  await go('Backups');
+  await see('Backups are off');
+  await go('Sources and sinks');
+  await see('/webhooks/shop');
+  assert.equal(await page.getByLabel(/^Pause/).count(), 0);
+  await direct.stop();
+  await see('The node is not responding');
+});

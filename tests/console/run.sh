@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# Lints and type-checks the web console, then tests it in headless Chromium against real nodes. Needs Node.js 20 with npm,
+# `chromium` on the PATH (or its path in CHROMIUM), and a built `ankusa`.
+#
+#   tests/console/run.sh [PATH OF THE BINARY [OPTIONS OF node --test]]
+#
+# ANKUSA_CONSOLE_SOURCES=1 tests the files in the source tree instead of those in the binary, which saves a build.
+# The packages (package-lock.json) are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}.
+set -euo pipefail
+here=$(realpath "$(dirname "$0")")
+
+ANKUSA=$(realpath "${1:-${CARGO_TARGET_DIR:-$here/../../target}/debug/ankusa}")
+[ -x "$ANKUSA" ] || { echo "no node at $ANKUSA: build it first (cargo build)" >&2; exit 1; }
+CHROMIUM=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || command -v google-chrome)} ||
+  { echo 'no chromium on the PATH: install it, or set CHROMIUM' >&2; exit 1; }
+export ANKUSA CHROMIUM
+
+packages=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}/console-$(sha256sum <"$here/package-lock.json" | cut -c1-16)
+if [ ! -f "$packages/complete" ]; then
+  echo "installing the console's test tools into $packages"
+  mkdir -p "$packages"
+  cp "$here"/package{,-lock}.json "$packages"
+  npm ci --prefix "$packages" --ignore-scripts --no-audit --no-fund --loglevel error
+  touch "$packages/complete"
+fi
+
+# The tools run on a copy, so that node_modules stays out of the checkout.
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cp "$here"/*.{js,json} "$work"
+cp -r "$here/../../src/front/console/assets" "$work"
+ln -s "$(realpath "$packages")/node_modules" "$work"
+cd "$work"
+
+echo '== ESLint'
+node_modules/.bin/eslint --max-warnings 0 .
+echo '== tsc'
+node_modules/.bin/tsc
+echo '== Chromium'
+node --test --test-reporter spec "${@:2}" console.test.js
