@@ -1072,7 +1072,7 @@ intake:
   kafka:
     # The bootstrap brokers, as in [kafka-1:9092, kafka-2:9092]. Required with wal.type dual.
     brokers: []
-    # Use TLS with the system's certificate authorities. A file under tls also turns TLS on. Default false.
+    # Use TLS with the system's certificate authorities. `tls: true` or a file under tls also turns TLS on. Default false.
     ssl: false
     tls:
       # A PEM file of the authorities to trust instead of the system's. Default null.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ankusa_actors::intake::IntakeSettings;
 use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkSpec};
+use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -189,6 +190,18 @@ impl Config {
     pub(crate) fn intake_body_limit(&self) -> Option<usize> {
         let limit = self.intake.max_record_bytes.saturating_sub(RECORD_MARGIN_BYTES);
         (self.wal.kind == WalType::Dual).then_some(limit)
+    }
+}
+
+/// Accepts `tls: true`, as a Kafka sink does. It means the same as `ssl: true`.
+pub(super) fn rename_tls_flag(file: &mut Dict) {
+    if let Some(Value::Dict(_, intake)) = file.get_mut("intake")
+        && let Some(Value::Dict(_, kafka)) = intake.get_mut("kafka")
+        && matches!(kafka.get("tls"), Some(Value::Bool(..) | Value::String(..)))
+        && !kafka.contains_key("ssl")
+        && let Some(flag) = kafka.remove("tls")
+    {
+        kafka.insert("ssl".to_owned(), flag);
     }
 }
 

@@ -148,6 +148,7 @@ impl Config {
         let mut file = yaml::parse(text, "").map_err(|text| ConfigError::at(name, text))?;
         interpolate::interpolate(&mut file, environment)?;
         claim_check::nest_roots(&mut file);
+        intake::rename_tls_flag(&mut file);
         let mut findings = Findings::default();
         let mut config = Self::layered(file, environment, &mut findings)?;
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);

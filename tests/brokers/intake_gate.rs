@@ -65,7 +65,7 @@ async fn hooks_get_503_while_the_broker_is_down_and_the_node_resumes_by_itself()
     let delivered: BTreeSet<_> = worker.seen().into_iter().map(|seen| seen.body).collect();
     assert_eq!(delivered, ["before", "carried", "after"].map(Into::into).into());
     let metrics = node.admin("/metrics").await.text();
-    for series in [r#"ankusa_intake_reconciled_total{"#, r#"ankusa_intake_refused_total{"#] {
+    for series in ["ankusa_intake_reconciled_total{", "ankusa_intake_refused_total{"] {
         assert!(
             metrics.lines().any(|line| line.starts_with(series) && !line.ends_with(" 0")),
             "{series}"
@@ -78,4 +78,12 @@ async fn hooks_get_503_while_the_broker_is_down_and_the_node_resumes_by_itself()
     node.boot().await;
     node.drained().await;
     assert_eq!(worker.seen().len(), 3, "{}", node.log());
+    assert!(node.ctl(&["status"]).await.out.contains("watermark"));
+
+    // A replacement in disk mode replays nothing, and must not hide that.
+    node.kill();
+    fs::remove_dir_all(node.path("data")).unwrap();
+    node.configure(json!({"wal": {"type": "disk"}}));
+    node.boot().await;
+    until("the warning", async || node.log().contains("log was NOT replayed").then_some(())).await;
 }

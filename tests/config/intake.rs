@@ -38,6 +38,8 @@ fn the_keys_become_the_settings() {
     assert_eq!(dual(&[("intake.fleet", json!("eu"))]).unwrap().intake.topic(), "ankusa.intake.eu");
     assert_eq!(dual(&[("intake.topic", json!("hooks"))]).unwrap().intake.topic(), "hooks");
 
+    assert!(dual(&[("intake.kafka.tls", json!(true))]).unwrap().intake.kafka.ssl);
+
     let variables: Environment = [("ANKUSA_INTAKE_NODE_ID", "node-7")].into_iter().collect();
     let config = Config::parse("", "test.yml", &variables).unwrap();
     assert_eq!(

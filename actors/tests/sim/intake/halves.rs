@@ -80,7 +80,8 @@ async fn a_hook_with_a_failed_half_gets_no_response_and_is_completed_under_its_s
         for client in [world.sending("key+a"), world.sending("b")] {
             assert_eq!(client.await.unwrap(), Unknown, "{case}");
         }
-        secs(70).await;
+        world.settle().await;
+        secs(1).await;
         assert_eq!(world.logged(), numbered(&["key+a", "b"]), "{case}");
         assert_eq!(world.delivered(), ["key+a", "b"], "{case}");
         let reconciled =

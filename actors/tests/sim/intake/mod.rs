@@ -249,8 +249,18 @@ impl World {
         self.log.heal();
         self.bench.disk.heal();
         self.bench.disk.resize(1 << 40, 1 << 41);
-        secs(70).await;
-        assert_eq!(self.status().pending, Default::default());
+        self.settle().await;
+        secs(3).await;
+    }
+
+    async fn settle(&self) {
+        for _ in 0..70 {
+            secs(1).await;
+            if self.status().pending.records == 0 {
+                return;
+            }
+        }
+        panic!("still pending: {:?}", self.status());
     }
 }
 

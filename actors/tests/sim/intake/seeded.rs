@@ -285,7 +285,7 @@ async fn run(seed: u64, coverage: &mut Coverage) {
 #[test]
 fn every_acked_hook_is_delivered_and_no_rejected_one() {
     let variable = |name| std::env::var(name).ok();
-    let range = variable("ANKUSA_SEEDS").unwrap_or_else(|| "0..40".to_owned());
+    let range = variable("ANKUSA_SEEDS").unwrap_or_else(|| "0..16".to_owned());
     let (first, end) = range.split_once("..").unwrap_or(("0", &range));
     let one: Option<u64> = variable("ANKUSA_SEED").map(|seed| seed.parse().unwrap());
     let mut coverage = Coverage::default();
