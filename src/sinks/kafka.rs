@@ -4,8 +4,11 @@
 //! while its request is on the network, the client raises its producer epoch, so the broker rejects that request once it
 //! has stored a later one. A timed-out message therefore cannot overtake its lane, as long as the client is not replaced.
 
-use ankusa_actors::model::sink_spec::SinkSpecError;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
 use ankusa_actors::model::sink_spec::broker::{Address, KafkaSpec, Partitioner};
+use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use async_trait::async_trait;
 use rdkafka::ClientConfig;
 use rdkafka::message::{Header, OwnedHeaders};
@@ -47,9 +50,12 @@ impl Adapter for Kafka {
         });
         let context = Context::default().guarded_by(guard);
         let context = context.with_phash2(self.partitioner == Partitioner::Phash2);
+        let tls = self.network.tls_files().cloned().unwrap_or_default();
+        let tls_modified = modified(&tls).await;
         let producer = tokio::task::spawn_blocking(move || Producer::start(config, context));
         let producer = producer.await.map_err(PublishError::transient)?.map_err(classify)?;
-        Ok(Box::new(KafkaClient { producer, batching: RwLock::new(()) }))
+        let (batching, is_outdated) = (RwLock::new(()), AtomicBool::new(false));
+        Ok(Box::new(KafkaClient { producer, batching, tls, tls_modified, is_outdated }))
     }
 }
 
@@ -57,6 +63,19 @@ struct KafkaClient {
     producer: Producer,
     /// Shared by the messages that may form a batch. A message that holds it exclusively is sent alone.
     batching: RwLock<()>,
+    tls: SinkTls,
+    tls_modified: Vec<Option<SystemTime>>,
+    /// A message failed after a TLS file had changed. Only a new client reads the files again.
+    is_outdated: AtomicBool,
+}
+
+async fn modified(SinkTls { ca_file, cert_file, key_file }: &SinkTls) -> Vec<Option<SystemTime>> {
+    let mut times = Vec::new();
+    for path in [ca_file, cert_file, key_file] {
+        let Some(path) = path else { continue };
+        times.push(tokio::fs::metadata(path).await.and_then(|file| file.modified()).ok());
+    }
+    times
 }
 
 impl KafkaClient {
@@ -87,11 +106,14 @@ impl Client for KafkaClient {
             let _alone = self.batching.write().await;
             sent = self.send(message).await;
         }
+        if sent.is_err() && modified(&self.tls).await != self.tls_modified {
+            self.is_outdated.store(true, Ordering::Relaxed);
+        }
         sent.map_err(classify)
     }
 
     fn is_closed(&self) -> bool {
-        self.producer.client().fatal_error().is_some()
+        self.is_outdated.load(Ordering::Relaxed) || self.producer.client().fatal_error().is_some()
     }
 
     async fn close(&self) {

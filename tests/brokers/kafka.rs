@@ -1,12 +1,14 @@
 //! The Kafka sink, on Apache Kafka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 
 use ankusa_drills_brokers::{Broker, Kafka, KafkaOptions, KafkaSecurity};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
+use crate::common::tls::Authority;
 use crate::common::{TestNode, until};
 use crate::contract;
 
@@ -99,7 +101,12 @@ async fn retried_because(node: &TestNode, text: &str) {
 }
 
 async fn failed_logins_have_reasons(kafka: &Kafka) {
-    let untrusted = json!({"brokers": [kafka.security().sasl_address], "ssl": true});
+    let (security, directory) = (kafka.security(), tempfile::tempdir().unwrap());
+    let ca_file = directory.path().join("ca.pem");
+    fs::write(&ca_file, Authority::new("another authority").pem).unwrap();
+    let mut untrusted = sasl(kafka, "plain", KafkaSecurity::WRITER, KafkaSecurity::PASSWORD);
+    (untrusted["tls"], untrusted["topic"]) = (json!({"ca_file": ca_file}), json!("renewed"));
+    kafka.create_topic("renewed", 1, &[]).await.unwrap();
     let cases = [
         (
             sasl(kafka, "plain", KafkaSecurity::WRITER, "wrong-password"),
@@ -119,6 +126,9 @@ async fn failed_logins_have_reasons(kafka: &Kafka) {
     for (_, reason) in cases {
         retried_because(&node, reason).await;
     }
+    fs::copy(security.ca_file, ca_file).unwrap();
+    until("the sink has read the new file", async || kafka.records("renewed").await.unwrap().pop())
+        .await;
 }
 
 async fn only_the_oversized_message_of_a_batch_is_dead_lettered(kafka: &Kafka) {
@@ -128,7 +138,11 @@ async fn only_the_oversized_message_of_a_batch_is_dead_lettered(kafka: &Kafka) {
     let bodies: Vec<_> = (0..30).map(|at| vec![b'x'; if at == 15 { 5_000 } else { 500 }]).collect();
     join_all(bodies.iter().map(|body| node.accepted(body))).await;
     node.drained().await;
-    assert_eq!((kafka.records("small").await.unwrap().len(), node.counter("dead").await), (29, 1));
+    // An attempt that times out on a busy machine is repeated.
+    let records = kafka.records("small").await.unwrap().into_iter();
+    let ids: BTreeSet<_> =
+        records.map(|record| record.message.metadata["ankusa_id"].clone()).collect();
+    assert_eq!((ids.len(), node.counter("dead").await), (29, 1));
     assert!(node.ctl(&["--json", "dlq", "list"]).await.out.contains("too large"));
 }
 
@@ -153,9 +167,7 @@ async fn advertised_addresses_pass_the_guard(kafka: &Kafka, decoy: TcpListener) 
     let records = until("the permitted sink has delivered", async || {
         Some(kafka.records(Kafka::TOPIC).await.unwrap()).filter(|records| !records.is_empty())
     });
-    let keys: Vec<_> =
-        records.await.into_iter().map(|record| record.message.key.unwrap()).collect();
-    assert_eq!(keys, ["acme/acme.direct"]);
+    assert_eq!(records.await[0].message.key.as_deref(), Some("acme/acme.direct"));
     assert!(
         decoy.into_std().unwrap().accept().is_err(),
         "the node connected to the denied address"

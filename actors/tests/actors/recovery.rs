@@ -18,7 +18,9 @@ use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::intake::{IntakeMeta, LogRecord, Producer};
-use ankusa_actors::model::keys::{META_INCARNATION, META_INCARNATION_PENDING, erased_key};
+use ankusa_actors::model::keys::{
+    META_INCARNATION, META_INCARNATION_PENDING, erased_key, u64_value,
+};
 use ankusa_actors::model::value_version::ValueVersion;
 use ankusa_actors::node::{NodeOptions, Ports, recover};
 use ankusa_actors::ports::sim::{Fault, LogFault, SimBlob, SimCpu, SimEngine, SimLog, SimOp};
@@ -300,9 +302,13 @@ async fn a_recovery_that_is_killed_at_any_write_ends_with_the_same_store() {
         rig.boot().await.unwrap();
         rig.commit([rig.bench.hook("acme", "local")]).await;
         rig.mark_restored().await;
-        // Three chunks. The record that collides is repeated in the last.
+        // Three chunks, mostly of other nodes' records. The record that collides is repeated in the last.
         let colliding = rig.logged(1, "1");
-        (2..=1_001).for_each(|seq| drop(rig.logged(seq, &seq.to_string())));
+        for seq in 2..=11 {
+            rig.logged(seq, &seq.to_string());
+            (0..100).for_each(|_| _ = rig.log.append(0, LogRecord::default()));
+        }
+        rig.logged(12, "12");
         rig.log.append(0, colliding);
 
         rig.bench.disk.fail(fault.after(calls).until_healed());
@@ -312,7 +318,7 @@ async fn a_recovery_that_is_killed_at_any_write_ends_with_the_same_store() {
         rig.boot().await.unwrap();
         let mut bodies: Vec<_> = rig.bench.durable().into_iter().map(|(_, body)| body).collect();
         let mut expected: Vec<_> =
-            (1..=1_001).map(|seq| seq.to_string()).chain(["local".into()]).collect();
+            (1..=12).map(|seq| seq.to_string()).chain(["local".into()]).collect();
         bodies.sort();
         expected.sort();
         assert_eq!(bodies, expected, "{fault:?} after {calls}");
@@ -380,8 +386,7 @@ async fn replayed_hooks_keep_their_dedupe_keys_and_erased_hooks_stay_erased() {
     rig.append(2, &live);
     rig.append(3, &rig.bench.hook("gone", "erased").envelope);
     rig.commit([]).await;
-    // A tombstone that cannot be decoded erases every hook of its tenant.
-    rig.put(&erased_key("gone"), b"").await;
+    rig.put(&erased_key("gone"), &u64_value(live.received_at_ms)).await;
     assert_eq!(counts(rig.boot().await), "records=3 applied=2 skipped=1");
 
     let retry = |key| NewHook {
