@@ -29,5 +29,8 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Runs the program. `args` excludes the program name, as in `["start", "--config", "ankusa.yml"]`.
 pub fn run(args: impl Iterator<Item = String>) -> ExitCode {
-    cli::run(args)
+    let code = cli::run(args);
+    #[cfg(feature = "kafka")]
+    kafka::wait_for_closing();
+    code
 }

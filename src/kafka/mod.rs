@@ -1,15 +1,15 @@
 //! The Kafka client that the Kafka sink and the intake log share: librdkafka, with its settings and its errors.
 
+mod closing;
 mod context;
 mod guard;
 mod producer;
-
-use std::ops::Deref;
 
 use ankusa_actors::model::sink_spec::SinkTls;
 use ankusa_actors::model::sink_spec::broker::{KafkaSasl, SaslMechanism};
 use rdkafka::ClientConfig;
 
+pub(crate) use self::closing::{Detached, wait_for_closing};
 pub(crate) use self::context::{Context, Failure};
 pub(crate) use self::guard::Guard;
 pub(crate) use self::producer::{Producer, Record};
@@ -30,6 +30,7 @@ pub(crate) fn client_config(
     tls: Option<&SinkTls>,
     sasl: Option<&KafkaSasl>,
 ) -> ClientConfig {
+    closing::keep_openssl_at_exit();
     let protocol = match (sasl, tls) {
         (None, None) => "plaintext",
         (None, Some(_)) => "ssl",
@@ -81,29 +82,4 @@ pub(crate) fn confirm_within(config: &mut ClientConfig, timeout_ms: u64, max_rec
         .set("batch.size", max_record_bytes.clamp(1, MAX_BATCH_BYTES).to_string())
         // The callers bound the records in flight.
         .set("queue.buffering.max.messages", "0");
-}
-
-/// A client that is dropped on a thread of its own. Destroying one waits for its threads, which may be resolving a name.
-pub(crate) struct Detached<T: Send + 'static>(Option<T>);
-
-impl<T: Send + 'static> Detached<T> {
-    pub(crate) const fn new(client: T) -> Self {
-        Self(Some(client))
-    }
-}
-
-impl<T: Send + 'static> Deref for Detached<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        self.0.as_ref().unwrap_or_else(|| unreachable!("only drop takes the client"))
-    }
-}
-
-impl<T: Send + 'static> Drop for Detached<T> {
-    fn drop(&mut self) {
-        let client = self.0.take();
-        // If the thread cannot start, the client is dropped here.
-        let _ = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(|| drop(client));
-    }
 }

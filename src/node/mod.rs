@@ -224,9 +224,12 @@ fn banner(config: &Config) {
         let backups = config.object_stores().into_iter().filter(|of| of.scope == BlobScope::Backup);
         let stores: Vec<_> = backups.map(|of| of.store.shown(&config.local_root())).collect();
         let (stores, interval_ms) = (stores.join(" and "), config.backup.interval_ms);
-        info!(
-            "backing up to {stores} every {interval_ms} ms; a lost host loses the hooks since the last backup"
-        );
+        let after_loss = if config.wal.kind == WalType::Dual {
+            "a replacement replays the later hooks from the intake log"
+        } else {
+            "a lost host loses the hooks since the last backup"
+        };
+        info!("backing up to {stores} every {interval_ms} ms; {after_loss}");
     }
     if config.has_role(Role::Storage) {
         let (store, node) =
