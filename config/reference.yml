@@ -161,6 +161,20 @@ metrics:
   # merged by owner, as tenant_id. none: no label names a tenant or a source.
   detail: source
 
+tracing:
+  # Whether the node exports OpenTelemetry traces. The standard OTEL_* variables override this section, and
+  # OTEL_EXPORTER_OTLP_ENDPOINT alone turns tracing on. See docs/tracing.md.
+  enabled: false
+  # The base URL of a collector's OTLP/HTTP receiver. Credentials go in the variable OTEL_EXPORTER_OTLP_HEADERS.
+  otlp_endpoint: http://localhost:4318
+  # The share of traces that is sampled, 0 to 1, or a percentage such as 1%. A request with a traceparent header follows
+  # that header's sampled flag instead, unless OTEL_TRACES_SAMPLER is traceidratio.
+  sample_ratio: 1.0
+  # Maximum spans that wait for their export, 1 to 1000000. Each takes about 1 KiB. Further spans are dropped.
+  max_queue_spans: 16384
+  # The longest that the export of the last spans delays a stop, in milliseconds, > 0.
+  flush_timeout_ms: 2000
+
 wal:
   # The storage that makes an accepted hook durable. disk: the local store, fsynced before the 201. dual: the local store
   # and the replicated log of the section intake. none: the sinks, which confirm each hook inside its request (direct

@@ -21,6 +21,7 @@ pub mod ports;
 pub mod queue;
 pub mod replay;
 pub mod sources;
+pub mod spans;
 pub mod steady;
 pub mod store;
 pub mod supervision;

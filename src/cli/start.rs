@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use super::ConfigFile;
-use crate::{node, telemetry};
+use crate::node;
+use crate::telemetry::trace::Tracing;
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
     let hangups = node::Hangups::listen();
@@ -11,9 +12,14 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
-    telemetry::logs::start(&config.log);
+    let traces = Tracing::start(&config);
     for warning in of_file.into_iter().chain(super::check_config::warnings(&config)) {
         tracing::warn!("{warning}");
     }
-    node::start_with(config, Some(file.path().to_owned()), hangups)
+    let code = node::start_with(config, Some(file.path().to_owned()), hangups);
+    // The runtimes have stopped, so every span has ended.
+    if let Some(traces) = traces {
+        traces.stop();
+    }
+    code
 }

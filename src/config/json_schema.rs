@@ -132,6 +132,9 @@ fn leaf(pattern: &str, kind: Kind) -> Value {
             json!({"type": ["integer", "string"], "minimum": min, "maximum": max, "pattern": text})
         }
         Kind::Port => leaf(pattern, Kind::Whole { min: 0, max: u16::MAX.into() }),
+        schema::RATIO => {
+            json!({"type": ["number", "string"], "minimum": 0, "maximum": 1, "pattern": r"^[0-9.]|\$\{"})
+        }
         Kind::Rate { max } => {
             json!({"type": ["number", "string"], "exclusiveMinimum": 0, "maximum": max, "pattern": r"^[0-9]|\$\{"})
         }

@@ -38,6 +38,7 @@ mod shared_secrets;
 mod sources;
 mod storage;
 mod store_environment;
+pub(crate) mod tracing;
 mod unredact;
 mod yaml;
 
@@ -87,6 +88,7 @@ pub use sources::{SourceStoreConfig, SourceStoreType};
 pub use storage::{
     CompactionStyle, QueueConfig, RocksdbConfig, WalConfig, WalType, WriteBuffersConfig,
 };
+pub use tracing::TracingConfig;
 pub(crate) use unredact::keep_secrets;
 
 /// The path of the configuration in the container image.
@@ -109,6 +111,7 @@ pub struct Config {
     pub admin: AdminConfig,
     pub control: ControlConfig,
     pub metrics: MetricsConfig,
+    pub tracing: TracingConfig,
     pub wal: WalConfig,
     pub health: HealthConfig,
     pub batcher: BatcherConfig,
@@ -246,6 +249,7 @@ impl Config {
         warnings.extend(ineffective::warnings(self));
         warnings.extend(direct::warnings(self));
         warnings.extend(lifecycle::warnings(self));
+        warnings.extend(tracing::warning(self));
         warnings.extend(claim_check::warnings(self));
         let context = SourceContext::of(self);
         for (id, source) in &self.sources {

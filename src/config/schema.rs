@@ -81,6 +81,9 @@ const OWN_WRITE_BUFFER: Kind = Kind::WholeOrNull { min: 65_536, max: 64 * GIB };
 /// The minimum is HTTP/2's initial window size, and a window above the maximum gains nothing.
 const WINDOW: Kind = Kind::Whole { min: 65_535, max: 16 * MIB };
 
+/// A share from 0 to 1. Unlike other rates it may be 0, and has no period.
+pub(super) const RATIO: Kind = Kind::Rate { max: 1 };
+
 const ACCESS: Kind = Kind::Word(&["allow", "deny"]);
 
 const fn over_zero(max: u64) -> Kind {
@@ -108,6 +111,11 @@ const OWN_KEYS: &[(&str, Kind)] = &[
     ("node.dispatch_workers", Kind::WholeOrNull { min: 0, max: 1_024 }),
     ("log.level", Kind::Word(&["debug", "info", "warning", "error"])),
     ("log.format", Kind::Word(&["text", "json"])),
+    ("tracing.enabled", Kind::Flag),
+    ("tracing.otlp_endpoint", Kind::Text),
+    ("tracing.sample_ratio", RATIO),
+    ("tracing.max_queue_spans", over_zero(MANY)),
+    ("tracing.flush_timeout_ms", MS),
     ("http.port", Kind::Port),
     ("http.ip", Kind::Ip),
     ("http.max_body_bytes", over_zero(256 * MIB)),

@@ -158,6 +158,7 @@ impl Shaper<'_> {
                 .map(Value::from)
                 .or_else(|| self.must(key, ordering::EXPECTED, &value)),
             Kind::Dedupe => self.dedupe(value, key),
+            schema::RATIO => self.ratio(&value, key),
             Kind::Rate { max } => self.rate(&value, key, max),
             Kind::Limit | Kind::TenantLimit => self.limit(value, key, schema::limit_fields(kind)),
         }

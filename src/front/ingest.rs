@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::{Admitted, Answer, BodyFailure, Ingest, Outgoing, RequestHead};
+use ankusa_actors::spans;
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt, Full};
@@ -24,7 +25,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{Instrument, warn};
 
 use super::http::body::{BodyMemory, NoBody, read};
 use super::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
@@ -174,12 +175,20 @@ impl Edge {
             return Ok(response);
         }
         let head = head(&parts, origin);
-        match self.ingest.begin(&head) {
-            Ok(admitted) if self.body_memory.is_full() => closing(self.ingest.no_room(admitted)),
-            Ok(admitted) => self.receive(admitted, head, body).await,
-            Err(answer) if parts.headers.contains_key(EXPECT) => closing(answer),
-            Err(answer) => self.discard_body(answer, body).await,
-        }
+        let span = spans::ingest(&head.headers);
+        let answered = async {
+            let outcome = match self.ingest.begin(&head) {
+                Ok(admitted) if self.body_memory.is_full() => {
+                    closing(self.ingest.no_room(admitted))
+                }
+                Ok(admitted) => self.receive(admitted, head, body).await,
+                Err(answer) if parts.headers.contains_key(EXPECT) => closing(answer),
+                Err(answer) => self.discard_body(answer, body).await,
+            };
+            spans::describe(|span| describe(span, &outcome));
+            outcome
+        };
+        answered.instrument(span).await
     }
 
     /// Rejects heads that the parser accepts but this node does not.
@@ -234,6 +243,15 @@ impl Edge {
             }
             _other => None,
         }
+    }
+}
+
+/// Adds the response to the request's span. A 4xx is the client's error, and not the span's.
+fn describe(span: &spans::Attributes<'_>, outcome: &Outcome) {
+    let Ok(response) = outcome else { return span.fail("unanswered") };
+    span.count("http.response.status_code", response.status().as_u16());
+    if response.status().is_server_error() {
+        span.fail("unavailable");
     }
 }
 

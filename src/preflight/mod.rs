@@ -76,6 +76,7 @@ fn check(config: &Config, environment: &Environment) -> Result<(), ConfigErrors>
     let mut errors = Vec::new();
     check_node(config, &mut errors);
     config::direct::check(config, &mut errors);
+    config::tracing::check(config, &mut errors);
     check_http(config, &mut errors);
     check_admin(config, &mut errors);
     hosts::check_config(&config.admin, &mut errors);

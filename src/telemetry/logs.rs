@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
+use opentelemetry::trace::get_active_span;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
@@ -15,14 +16,29 @@ use crate::config::{LogConfig, LogFormat, LogLevel};
 
 type Filter = reload::Handle<Targets, Registry>;
 
+type Output = Box<dyn Layer<Registry> + Send + Sync>;
+
+/// A layer on top of the log.
+type Spans = Box<dyn Layer<Layered<Output, Registry>> + Send + Sync>;
+
 /// The filter of the global subscriber, if [`start`] installed it.
 static FILTER: OnceLock<Filter> = OnceLock::new();
 
 /// Installs the global subscriber. Later calls have no effect.
 pub fn start(config: &LogConfig) {
+    start_with(config, None);
+}
+
+/// Like [`start`], with a layer that receives spans.
+pub(super) fn start_with(config: &LogConfig, spans: Option<Spans>) {
     let (layer, filter) = layer(config, io::stderr);
+    let log = Registry::default().with(layer);
+    let installed = match spans {
+        Some(spans) => log.with(spans).try_init(),
+        None => log.try_init(),
+    };
     // A test, or a drill, that already has a subscriber keeps it.
-    if Registry::default().with(layer).try_init().is_ok() {
+    if installed.is_ok() {
         FILTER.get_or_init(|| filter);
     }
 }
@@ -52,12 +68,12 @@ fn targets(level: LogLevel) -> Targets {
 }
 
 /// Builds the output layer, and the handle to its filter.
-fn layer<W>(config: &LogConfig, writer: W) -> (Box<dyn Layer<Registry> + Send + Sync>, Filter)
+fn layer<W>(config: &LogConfig, writer: W) -> (Output, Filter)
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
     let (filter, handle) = reload::Layer::<Targets, Registry>::new(targets(config.level));
-    let lines = fmt::layer().with_writer(OneLine(writer)).with_ansi(false);
+    let lines = fmt::layer().with_writer(OneLine(writer, config.format)).with_ansi(false);
     let layer = match config.format {
         LogFormat::Text => lines.with_filter(filter).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_filter(filter).boxed(),
@@ -66,25 +82,27 @@ where
 }
 
 /// Escapes control characters, so that an event that quotes external text stays on one line and cannot send commands to a
-/// terminal. The escapes are also valid in a JSON string.
-struct OneLine<W>(W);
+/// terminal. The escapes are also valid in a JSON string. Adds the ids of the active span to a JSON line.
+struct OneLine<W>(W, LogFormat);
 
 impl<'w, W: MakeWriter<'w>> MakeWriter<'w> for OneLine<W> {
     type Writer = OneLineWriter<W::Writer>;
 
     fn make_writer(&'w self) -> Self::Writer {
-        OneLineWriter(self.0.make_writer())
+        OneLineWriter(self.0.make_writer(), self.1)
     }
 }
 
 /// Relies on the subscriber passing one complete event, including its newline, to each `write`.
-struct OneLineWriter<W>(W);
+struct OneLineWriter<W>(W, LogFormat);
 
 impl<W: Write> Write for OneLineWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = event.strip_suffix(b"\n").unwrap_or(event);
+        let traced = (self.1 == LogFormat::Json).then(|| with_trace(event)).flatten();
+        let line = traced.as_deref().unwrap_or(event);
+        let text = line.strip_suffix(b"\n").unwrap_or(line);
         if text.iter().all(|byte| (b' '..=b'~').contains(byte)) {
-            self.0.write_all(event)?;
+            self.0.write_all(line)?;
         } else {
             self.0.write_all(escaped_line(&String::from_utf8_lossy(text)).as_bytes())?;
         }
@@ -94,6 +112,17 @@ impl<W: Write> Write for OneLineWriter<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
+}
+
+/// Returns a JSON line with `trace_id` and `span_id`, if a span is active on this thread.
+fn with_trace(line: &[u8]) -> Option<Vec<u8>> {
+    let members = line.strip_suffix(b"}\n")?;
+    let ids = get_active_span(|span| {
+        let context = span.span_context();
+        let (trace, span) = (context.trace_id(), context.span_id());
+        context.is_valid().then(|| format!(",\"trace_id\":\"{trace}\",\"span_id\":\"{span}\"}}\n"))
+    })?;
+    Some([members, ids.as_bytes()].concat())
 }
 
 fn escaped_line(text: &str) -> String {

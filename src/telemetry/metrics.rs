@@ -32,6 +32,7 @@ mod store;
 mod store_gauges;
 #[cfg(test)]
 mod tests;
+pub(super) mod traces;
 mod wal;
 
 use std::sync::Arc;
@@ -226,6 +227,7 @@ impl Metrics {
             dlq: DlqGauges::new(to),
             registry: Registry::default(),
         };
+        traces::register(to);
         limits(to, config);
         Self { registry: registrar.0, ..metrics }
     }

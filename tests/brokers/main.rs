@@ -14,3 +14,4 @@ mod kafka_intake;
 mod queues;
 mod redis_sink;
 mod shared_sources;
+mod traces;

@@ -17,4 +17,5 @@ mod provider_warnings;
 mod secrets;
 mod source_store;
 mod store_environment;
+mod traces;
 mod warnings;

@@ -50,3 +50,4 @@ mod stop;
 mod stored_headers;
 mod tail;
 mod tls;
+mod traces;

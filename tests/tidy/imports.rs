@@ -25,7 +25,7 @@ const ROOMS: &[&str] = &[
     "migrate",
 ];
 /// What every room may use: data, traits and machinery, and no process.
-const COMMON: [&str; 6] = ["model", "ports", "supervision", "sources", "steady", "sync"];
+const COMMON: [&str; 7] = ["model", "ports", "supervision", "sources", "spans", "steady", "sync"];
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 4] = ["tree", "node", "admin", ""];
 /// What touches the world: each knows nothing but its port.

@@ -21,6 +21,7 @@ use super::{BackupError, Progress, RunReport, Target, TargetName};
 use crate::model::backup::{BackupFile, BackupId, FileKind, LATEST_KEY, Manifest};
 use crate::model::ops::STORE_FORMAT;
 use crate::ports::{BackupEvent, BlobBody, BlobSource, Checkpoint, Event};
+use crate::spans;
 
 /// Performs runs, and remembers what makes the next one cheaper. A run can be cancelled at any await.
 pub(super) struct Uploader {
@@ -39,6 +40,10 @@ impl Uploader {
     }
 
     pub(super) async fn run(&mut self) -> Result<RunReport, BackupError> {
+        spans::run(spans::backup(), self.back_up()).await
+    }
+
+    async fn back_up(&mut self) -> Result<RunReport, BackupError> {
         let BackupArgs { source, entropy, clock, handle, archive_node, writer, .. } =
             self.args.clone();
         let Some(primary) = handle.targets().first() else {
@@ -82,6 +87,10 @@ impl Uploader {
             )),
         }?;
         let (id, files, bytes) = (manifest.id, manifest.files.len(), manifest.bytes());
+        spans::describe(|span| {
+            span.text("ankusa.backup.id", id);
+            span.count("ankusa.bytes", uploaded_bytes);
+        });
         Ok(RunReport { id, files, bytes, uploaded_bytes, taken_at, took: taken_at.elapsed() })
     }
 

@@ -16,6 +16,7 @@ use crate::model::claim::{ClaimRef, ClaimRow, KeyLayout, PackId};
 use crate::model::envelope::Envelope;
 use crate::model::ids::is_name;
 use crate::ports::{BlobBody, BlobError, BlobKey, ClaimEvent, Clock, Cpu, Entropy, Event, Events};
+use crate::spans;
 
 /// The pack ids that one check-in tries.
 const PACK_IDS: usize = 3;
@@ -123,6 +124,7 @@ impl CheckIn {
         self.events.emit(&Event::Claim(match result {
             Ok(pack) => {
                 let claims = pack.manifest.claims.len() as u64;
+                spans::describe(|span| span.count("ankusa.bytes", pack.bytes()));
                 ClaimEvent::CheckedIn { claims, bytes: pack.bytes() }
             }
             Err(_) => ClaimEvent::CheckInFailed,
@@ -163,8 +165,12 @@ impl Upload {
     /// # Errors
     /// No store confirmed the pack. One may still have it; no reference to it exists.
     pub async fn write(&self, items: Vec<Item>) -> Result<Vec<ClaimRow>, CheckInError> {
-        let pack = self.put(items.into()).await;
-        self.check_in.report(pack.as_ref());
+        let span = spans::claim_check(|span| {
+            span.text("ankusa.tenant_id", &self.tenant);
+            span.count("ankusa.claims", items.len());
+        });
+        let pack = spans::run(span.clone(), self.put(items.into())).await;
+        span.in_scope(|| self.check_in.report(pack.as_ref()));
         let claims = pack?.manifest.claims.into_iter();
         let row = |id, sha256| ClaimRow { tenant: self.tenant.clone(), id, sha256 };
         Ok(claims.map(|claim| row(claim.claim_id, claim.sha256)).collect())

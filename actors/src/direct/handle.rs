@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use opentelemetry::Context;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -37,6 +38,8 @@ pub(crate) struct Request {
     pub(super) source: Arc<Source>,
     pub(super) envelope: Arc<Envelope>,
     pub(super) deadline: Instant,
+    /// The request's active span.
+    pub(super) trace: Context,
     _permits: [OwnedSemaphorePermit; 2],
 }
 
@@ -105,8 +108,8 @@ impl DirectHandle {
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
         let bytes = bytes.map_err(|_full| DirectFailure::MaxInflightBytes)?;
         let deadline = Instant::now() + self.config.publish_timeout();
-        let request =
-            Request { source, envelope: Arc::new(envelope), deadline, _permits: [hook, bytes] };
+        let (envelope, trace) = (Arc::new(envelope), Context::current());
+        let request = Request { source, envelope, deadline, trace, _permits: [hook, bytes] };
         let published = self.call(|reply| DirectMsg::Publish(request, reply)).await;
         published.unwrap_or(Err(DirectFailure::NotRunning.into()))
     }

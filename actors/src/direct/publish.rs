@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use opentelemetry::trace::{FutureExt as _, SpanContext};
 use ractor::ActorRef;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::Instrument;
 
 use super::handle::{DirectMsg, NotPublished, Request};
 use crate::claim_check::CheckIn;
@@ -18,6 +20,7 @@ use crate::model::ids::HookId;
 use crate::ports::{
     Delivery, DeliveryResult, DirectEvent, DirectFailure, Event, Events, Outcome, Sink,
 };
+use crate::spans;
 
 /// The longest that a request waits for a probe. A slower probe continues, and its request gets 503.
 const PROBE_WAIT: Duration = Duration::from_secs(1);
@@ -33,6 +36,8 @@ pub(crate) struct Attempt {
     pub(super) took: Duration,
     /// `None` if the sink confirmed the hook.
     pub(super) failure: Option<Failure>,
+    /// The hook's trace, for the log of a failure.
+    pub(super) trace: Option<SpanContext>,
 }
 
 pub(super) struct Failure {
@@ -113,13 +118,14 @@ impl Publish {
 
     /// Returns the reference to the body in the claim store, if a sink needs one.
     async fn check_in(&self, delivery: &Delivery) -> Result<Option<String>, NotPublished> {
-        let Request { source, envelope, deadline, .. } = &self.request;
-        let needs_claim = source.sinks.iter().any(|sink| sink.needs_claim(delivery));
+        let Request { source, envelope, deadline, trace, .. } = &self.request;
+        let sized = spans::sized(delivery);
+        let needs_claim = source.sinks.iter().any(|sink| sink.needs_claim(&sized));
         let Some(check_in) = self.check_in.as_ref().filter(|_| needs_claim) else {
             return Ok(None);
         };
         // The check-in logs its own failures.
-        match timeout_at(*deadline, check_in.one(envelope)).await {
+        match timeout_at(*deadline, check_in.one(envelope).with_context(trace.clone())).await {
             Ok(Ok(reference)) => Ok(Some(reference.to_string())),
             Ok(Err(_)) | Err(_) => Err(DirectFailure::CheckIn.into()),
         }
@@ -154,8 +160,14 @@ impl Publish {
 
     async fn attempt(&self, sink: &dyn Sink, delivery: &Delivery, claim: Option<&str>) -> Attempt {
         let started = Instant::now();
-        let call = AssertUnwindSafe(sink.attempt_with_claim(delivery, claim)).catch_unwind();
-        let (failure, failed_as) = match timeout_at(self.request.deadline, call).await {
+        let (sent, span) = spans::attempt(delivery, sink);
+        let call = AssertUnwindSafe(sink.attempt_with_claim(&sent, claim)).catch_unwind();
+        let ended = timeout_at(self.request.deadline, call).instrument(span.clone()).await;
+        spans::attempted(
+            &span,
+            if let Ok(Ok((outcome, _))) = &ended { Some(outcome) } else { None },
+        );
+        let (failure, failed_as) = match ended {
             Ok(Ok(returned)) => (Failure::of(sink, returned), DeliveryResult::Error),
             Ok(Err(_panic)) => {
                 (Some(Failure::unreachable("the sink panicked")), DeliveryResult::Error)
@@ -165,6 +177,7 @@ impl Publish {
         let result = if failure.is_some() { failed_as } else { DeliveryResult::Ok };
         let took = started.elapsed();
         self.events.emit(&Event::Delivered { sink: sink.kind(), result, took });
-        Attempt { hook: delivery.envelope.id, started, took, failure }
+        let trace = failure.as_ref().and_then(|_| spans::stored(&delivery.envelope));
+        Attempt { hook: delivery.envelope.id, started, took, failure, trace }
     }
 }

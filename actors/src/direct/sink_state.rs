@@ -10,6 +10,7 @@ use super::handle::NotPublished;
 use super::publish::{Attempt, Failure};
 use crate::dispatch::{SinkFailure, SinkHealth, SinkRef};
 use crate::ports::{DirectFailure, Event, HookEvent, HookStep};
+use crate::spans;
 
 /// One failure that takes this long opens the breaker, if the sink has responded to nothing else meanwhile. Otherwise
 /// several requests in a row would wait for the deadline.
@@ -136,7 +137,8 @@ impl SinkState {
     }
 
     /// Updates the health, the log and the live events.
-    fn record(&mut self, Attempt { hook, failure, .. }: Attempt, args: &DirectArgs) {
+    fn record(&mut self, Attempt { hook, failure, trace, .. }: Attempt, args: &DirectArgs) {
+        let _trace = spans::resume(trace.as_ref());
         let (source, sink_id, now) = (self.source_id.as_str(), self.id.as_str(), Instant::now());
         args.events.hook(&HookEvent {
             step: if failure.is_some() { HookStep::Failed } else { HookStep::Delivered },

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::rows::job::FinishedAttempt;
 use super::rows::outcome::DeadLetter;
 use crate::model::ids::HookId;
+use crate::spans;
 
 /// Fixed, because operators filter logs by it.
 const LOG_TARGET: &str = "ankusa_actors::dispatch::outcomes";
@@ -113,6 +114,7 @@ impl Health {
     pub(super) fn failed(&mut self, done: &FinishedAttempt, error: String) {
         let (source, sink_id) = (&done.job.target.source.id, &done.job.target.id);
         let (hook, response) = (done.job.envelope.id, done.response.clone());
+        let _trace = spans::resume(spans::stored(&done.job.envelope).as_ref());
         self.update(source, sink_id, |entry| {
             entry.health.failed += 1;
             entry.health.consecutive_failures += 1;
@@ -124,7 +126,8 @@ impl Health {
     }
 
     pub(super) fn dead_lettered(&mut self, instance: &str, dead: &DeadLetter) {
-        let DeadLetter { source_id, hook_id, sink, sink_id, reason, .. } = dead;
+        let DeadLetter { source_id, hook_id, sink, sink_id, reason, trace, .. } = dead;
+        let _trace = spans::resume(trace.as_deref());
         self.update(source_id, sink_id, |entry| {
             let (_, count) = entry.dead_letters.get_or_insert((Instant::now() + LOG_INTERVAL, 0));
             *count += 1;

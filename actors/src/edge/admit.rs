@@ -15,6 +15,7 @@ use crate::model::source::OnVerifyFailure;
 use crate::model::verify::{Reason, Verifier};
 use crate::ports::{Event, IngestOutcome, RefusedReason};
 use crate::sources::{Found, Source};
+use crate::spans;
 
 /// A request whose body may be read.
 #[derive(Clone, Debug)]
@@ -66,6 +67,10 @@ impl Ingest {
     pub fn begin(&self, head: &RequestHead) -> Result<Admitted, Outgoing> {
         let admitted = self.locate(head)?;
         let source = &*admitted.source;
+        spans::describe(|span| {
+            span.text("ankusa.source_id", &source.id);
+            span.text("ankusa.tenant_id", admitted.tenant_id.as_deref().unwrap_or(DEFAULT_TENANT));
+        });
         let handshake = handshake::of_head(source, head);
         if handshake.is_none() && !source.answers.conventions.accepts(&head.method) {
             let answer = Answer::not_found();

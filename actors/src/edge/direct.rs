@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tracing::Instrument;
+
 use super::answer::Answer;
 use super::ingest::{Decided, Ingest};
 use super::pen::Promise;
@@ -11,6 +13,7 @@ use crate::model::verify::Reason;
 use crate::ports::{DirectEvent, DirectFailure, Event, HookStep, IngestOutcome};
 use crate::queue::Refusal;
 use crate::sources::Source;
+use crate::spans;
 
 impl Ingest {
     pub(super) async fn publish(
@@ -23,7 +26,7 @@ impl Ingest {
     ) -> Decided {
         let id = envelope.id;
         let Err(NotPublished { reason, retry_after_ms }) =
-            direct.publish(Arc::clone(source), envelope).await
+            direct.publish(Arc::clone(source), envelope).instrument(spans::commit("none")).await
         else {
             place.into_iter().for_each(Promise::keep);
             self.trace(HookStep::Accepted, source, id, failure);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use tracing::Instrument;
 
 use super::admit::Admitted;
 use super::answer::{Answer, Outgoing};
@@ -26,6 +27,7 @@ use crate::model::verify::{Judge, Reason};
 use crate::ports::{Clock, DispatchEvent, Entropy, Event, Events, HookStep, IngestOutcome};
 use crate::queue::{BatcherHandle, CommitAnswer, NewHook, Refusal};
 use crate::sources::{Source, SourceTable};
+use crate::spans;
 
 /// The outcome of a request for the metrics, and its response.
 pub(super) type Decided = (IngestOutcome, Answer);
@@ -86,8 +88,11 @@ impl Ingest {
             return self.finish_handshake(&admitted, Ok(reply));
         }
         let now_ms = self.clock.now_ms();
-        let checked = source.verifier.check(&request, &self.judge(source, now_ms));
-        let failure = checked.and_then(|()| handshake::is_no_forgery(source, &body)).err();
+        let failure = spans::verify().in_scope(|| {
+            let checked = source.verifier.check(&request, &self.judge(source, now_ms));
+            let checked = checked.and_then(|()| handshake::is_no_forgery(source, &body));
+            checked.inspect_err(|reason| spans::describe(|span| span.fail(reason.as_str()))).err()
+        });
         if failure.is_none()
             && let Some(reply) = handshake::of_verified(source, &request)
         {
@@ -145,7 +150,7 @@ impl Ingest {
             method: head.method,
             path: head.path,
             query: head.query.and_then(|query| source.stored_headers.query(&query)),
-            headers: self.headers_to_store(source, head.headers),
+            headers: spans::carry(self.headers_to_store(source, head.headers)),
             content_type,
             body,
             dedupe_key,
@@ -154,7 +159,10 @@ impl Ingest {
         let is_for_the_pen = source.on_verify_failure == OnVerifyFailure::Quarantine;
         match (failure, place, path) {
             (Some(reason), Some(place), _) if is_for_the_pen => {
-                let decided = self.hold(&envelope, reason, place).await;
+                let decided = self
+                    .hold(&envelope, reason, place)
+                    .instrument(spans::commit("quarantine"))
+                    .await;
                 if decided.0 == IngestOutcome::Quarantined {
                     self.trace(HookStep::Quarantined, source, id, failure);
                 }
@@ -167,7 +175,7 @@ impl Ingest {
                 let key_ttl_ms = rule.map(DedupeRule::ttl_ms);
                 let sinks = Arc::clone(&source.modules);
                 let hook = NewHook { envelope, sinks, lanes, key_ttl_ms };
-                Ok(self.commit(source, hook, place, failure).await)
+                Ok(self.commit((path, source), hook, place, failure).await)
             }
         }
     }
@@ -191,7 +199,7 @@ impl Ingest {
 
     async fn commit(
         &self,
-        source: &Source,
+        (path, source): (AckPath<'_>, &Source),
         hook: NewHook,
         place: Option<Promise>,
         failure: Option<Reason>,
@@ -200,11 +208,13 @@ impl Ingest {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let batcher = self.batchers.get(turn % self.batchers.len().max(1));
         let share = self.limits.share_percent(hook.envelope.tenant());
+        let span =
+            spans::commit(if matches!(path, AckPath::StoreAndLog) { "dual" } else { "disk" });
         let queued = batcher
             .ok_or(Refusal::StoreUnavailable)
             .and_then(|batcher| batcher.submit_named(hook, source.sink_names(), share));
         let answer = match queued {
-            Ok((waiting, deadline)) => waiting.answer(deadline).await,
+            Ok((waiting, deadline)) => waiting.answer(deadline).instrument(span).await,
             Err(refusal) => CommitAnswer::Refused(refusal),
         };
         match answer {

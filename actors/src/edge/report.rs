@@ -8,6 +8,7 @@ use crate::model::ids::HookId;
 use crate::model::verify::Reason;
 use crate::ports::{Event, HookEvent, HookStep, IngestOutcome, RefusedReason, Rejection};
 use crate::sources::Source;
+use crate::spans;
 
 impl Ingest {
     /// Reports the outcome of a hook, and returns its response. `failure` is the reason that it failed verification.
@@ -43,6 +44,7 @@ impl Ingest {
 
     pub(super) fn answered(&self, admitted: &Admitted, outcome: IngestOutcome) {
         let (source_id, took) = (&admitted.source.id, admitted.started.elapsed());
+        spans::describe(|span| span.text("ankusa.outcome", outcome.as_str()));
         self.events.emit(&Event::IngestAnswered { source_id, outcome, took });
     }
 
@@ -95,6 +97,7 @@ impl Ingest {
     }
 
     pub(super) fn trace_rejected(&self, source_id: &str, reason: &str) {
+        spans::describe(|span| span.text("ankusa.reason", reason));
         let (step, reason) = (HookStep::Rejected, Some(reason));
         self.events.hook(&HookEvent { step, source_id, id: None, attempt: None, reason });
     }
@@ -107,6 +110,7 @@ impl Ingest {
         id: HookId,
         failure: Option<Reason>,
     ) {
+        spans::describe(|span| span.text("ankusa.hook.id", id));
         let (source_id, reason) = (&source.id, failure.map(Reason::as_str));
         self.events.hook(&HookEvent { step, source_id, id: Some(id), attempt: None, reason });
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::{error, info, warn};
+use tracing::{Instrument, error, info, warn};
 
 use super::outbox::Outgoing;
 use super::{LifecycleSink, LifecycleSinkStatus, PublisherArgs, PublisherMsg};
@@ -14,6 +14,7 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
 use crate::model::retry::Next;
 use crate::ports::{Delivery, Event, LifecycleEvent, Outcome};
+use crate::spans;
 
 /// The attempts of a replayed event, and the longest wait between two of them. New events wait meanwhile.
 const REPLAY_ATTEMPTS: u32 = 3;
@@ -71,7 +72,9 @@ impl Flight {
         self.tasks.spawn(async move {
             // A task of its own, so that a panic of the sink is an ordinary failure.
             let mut call = JoinSet::new();
-            call.spawn(async move { sink.deliver(&delivery).await });
+            let (delivery, span) = spans::attempt(&delivery, &*sink);
+            let delivery = delivery.into_owned();
+            call.spawn(async move { sink.deliver(&delivery).await }.instrument(span.clone()));
             let outcome = match timeout(limit, call.join_next()).await {
                 Ok(Some(Ok(outcome))) => outcome,
                 Ok(Some(Err(_)) | None) => Outcome::Retry("the sink panicked".to_owned()),
@@ -79,6 +82,7 @@ impl Flight {
                     Outcome::Retry(format!("attempt timed out after {} ms", limit.as_millis()))
                 }
             };
+            spans::attempted(&span, Some(&outcome));
             let _ = owner.cast(PublisherMsg::Attempted(index, outcome));
         });
     }

@@ -2,7 +2,6 @@
 
 mod document;
 mod error;
-mod trace;
 
 use bytes::Bytes;
 

@@ -58,6 +58,7 @@ pub mod standard_webhooks;
 pub mod stored_headers;
 pub mod stored_secrets;
 pub mod stored_source;
+pub mod trace;
 pub mod value_version;
 pub mod verify;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{Instrument, info, warn};
 
 use super::commit::{Blocked, Step};
 use super::handle::{Created, ReplayError};
@@ -21,6 +21,7 @@ use crate::model::replay::{
     JobCounts, JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob, SkipReason,
 };
 use crate::ports::{Event, ReplayEvent, ReplayWait};
+use crate::spans;
 
 /// The delay before the first step of a job, and between two ticks while no job is running.
 const IDLE: Duration = Duration::from_millis(200);
@@ -258,7 +259,21 @@ impl ReplayerState {
             Ok(0) => return Ok(()),
             Ok(limit) => {
                 step.limit = limit;
-                kinds::step(&self.args, &mut self.jobs, &mut run.work, &mut step).await
+                let span = spans::replay(|span| {
+                    span.text("ankusa.replay_id", job.id);
+                    span.text("ankusa.replay.kind", job.kind.as_str());
+                });
+                let stepped = kinds::step(&self.args, &mut self.jobs, &mut run.work, &mut step);
+                let result = stepped.instrument(span.clone()).await;
+                span.in_scope(|| {
+                    spans::describe(|span| {
+                        span.count("ankusa.hooks", step.job.counts.moved - job.counts.moved);
+                        if let Err(Blocked(_, Some(_))) = result {
+                            span.fail("failed");
+                        }
+                    });
+                });
+                result
             }
             Err(wait) => Err(Blocked(wait, None)),
         };

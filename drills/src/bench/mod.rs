@@ -18,6 +18,7 @@ mod process;
 pub mod queue;
 mod replay;
 mod requests;
+mod tracing;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -36,7 +37,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 10] = [
+pub const BENCHES: [Bench; 11] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -86,6 +87,11 @@ pub const BENCHES: [Bench; 10] = [
         name: "replay",
         what: "the rate and memory of an archive replay, and the delivery latency of live hooks during it compared with before it",
         run: replay::run,
+    },
+    Bench {
+        name: "tracing",
+        what: "CPU per hook and the ack rate with tracing at 1% and 100% sampling, compared with tracing off",
+        run: tracing::run,
     },
 ];
 

@@ -98,6 +98,21 @@ impl Shaper<'_> {
         }
     }
 
+    /// Accepts `0.01` and `1%`.
+    pub(super) fn ratio(&mut self, value: &Value, key: &str) -> Option<Value> {
+        let written = match value.as_str().map(trimmed) {
+            Some(text) => match text.strip_suffix('%') {
+                Some(percent) => percent.trim().parse::<f64>().ok().map(|percent| percent / 100.0),
+                None => text.parse().ok(),
+            },
+            None => value.to_f64().or_else(|| integer(value).map(|whole| whole as f64)),
+        };
+        match written.filter(|ratio| (0.0..=1.0).contains(ratio)) {
+            Some(ratio) => Some(Value::from(ratio)),
+            None => self.must(key, "a number from 0 to 1, or a percentage such as 1%", value),
+        }
+    }
+
     pub(super) fn port(&mut self, value: &Value, key: &str) -> Option<Value> {
         match integer(value).map(u16::try_from) {
             Some(Ok(port)) => Some(Value::from(port)),

@@ -44,6 +44,8 @@ pub struct TestNode {
     pub admin_port: u16,
     /// Port of the route management API, if routes are enabled.
     pub routes_port: u16,
+    /// The environment of the next start.
+    pub variables: Vec<(&'static str, String)>,
     config: Value,
     child: Option<Child>,
     /// Read from a pipe, not a file, so that a node under a file size limit can still log.
@@ -83,6 +85,7 @@ impl TestNode {
             http_port,
             admin_port,
             routes_port,
+            variables: Vec::new(),
             config: all,
             child: None,
             log: Arc::default(),
@@ -116,7 +119,7 @@ impl TestNode {
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "it runs already");
         let mut command = self.command();
-        command.args(["start", "--config"]).arg(self.config_file());
+        command.args(["start", "--config"]).arg(self.config_file()).envs(self.variables.clone());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let (errors, log) = (child.stderr.take().unwrap(), Arc::clone(&self.log));

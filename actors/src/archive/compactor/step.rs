@@ -30,6 +30,7 @@ use crate::model::keys::{HookKey, META_ARCHIVE_UPLOAD, SegmentKey};
 use crate::model::ops::Ops;
 use crate::ports::{ArchiveEvent, BlobError, Lane};
 use crate::queue::reclaim;
+use crate::spans;
 use crate::store::Demand;
 
 /// Hooks read in one call of the store.
@@ -92,11 +93,25 @@ impl CompactorState {
             None if is_ready => self.backlog.pending.clone(),
             None => return Ok(Step::Idle),
         };
-        let bytes = pending.iter().map(|(_, value)| u64::from(value.size)).sum();
+        spans::run(spans::archive(), self.archive(&pending, retry)).await
+    }
+
+    /// Steps 2 to 7. `retry` is the name of an upload that was interrupted.
+    async fn archive(
+        &mut self,
+        pending: &[Obligation],
+        retry: Option<SegmentName>,
+    ) -> Result<Step, ArchiveError> {
+        let store = &self.args.archive.store;
+        let bytes: u64 = pending.iter().map(|(_, value)| u64::from(value.size)).sum();
+        spans::describe(|span| {
+            span.count("ankusa.hooks", pending.len());
+            span.count("ankusa.bytes", bytes);
+        });
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
-        let hooks = self.read_hooks(&pending).await?;
+        let hooks = self.read_hooks(pending).await?;
         let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,

@@ -294,7 +294,17 @@ impl Claiming<'_> {
         let (sink_id, attempts) = (stored_sink_id(RowSink::of(sink, &row)), row.attempts);
         let row = DeliveryRow { state: RowState::Dead, at_ms, error, ..row.with_response(None) };
         let row = row.encode(self.rules.version);
-        DeadLetter { row, at_ms, source_id, hook_id, sink: NO_SINK, sink_id, attempts, reason }
+        DeadLetter {
+            row,
+            at_ms,
+            source_id,
+            hook_id,
+            trace: None,
+            sink: NO_SINK,
+            sink_id,
+            attempts,
+            reason,
+        }
     }
 
     /// Keeps the row's bytes unchanged, for a release that can decode them. Listings derive the reason from them again.
@@ -309,6 +319,16 @@ impl Claiming<'_> {
         });
         let reason = format!("{}: {error}", error.as_str());
         let (at_ms, sink_id) = (self.now_ms, String::new());
-        DeadLetter { row, at_ms, source_id, hook_id, sink: NO_SINK, sink_id, attempts: 0, reason }
+        DeadLetter {
+            row,
+            at_ms,
+            source_id,
+            hook_id,
+            trace: None,
+            sink: NO_SINK,
+            sink_id,
+            attempts: 0,
+            reason,
+        }
     }
 }

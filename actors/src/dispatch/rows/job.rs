@@ -8,6 +8,7 @@ use crate::model::envelope::Envelope;
 use crate::model::keys::LaneKey;
 use crate::model::ops::Claimed;
 use crate::ports::{Delivery, Outcome};
+use crate::spans;
 
 /// A claimed row, ready to be attempted.
 pub(crate) struct Job {
@@ -27,7 +28,7 @@ impl Job {
     /// Whether the body has to be checked in before the attempt.
     pub(crate) fn needs_claim(&self) -> bool {
         let sink = &self.target.sink;
-        sink.inline_max_bytes().is_some() && sink.needs_claim(&self.delivery())
+        sink.inline_max_bytes().is_some() && sink.needs_claim(&spans::sized(&self.delivery()))
     }
 
     pub(crate) fn delivery(&self) -> Delivery {

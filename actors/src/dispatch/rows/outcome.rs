@@ -7,6 +7,7 @@ use crate::model::ops::{Claimed, Ops};
 use crate::model::retry::{Next, RetryPolicy};
 use crate::model::value_version::ValueVersion;
 use crate::ports::Outcome;
+use crate::spans;
 
 /// Outcomes per batch. Writing a batch costs little more than writing one row.
 pub(crate) const BATCH: usize = 256;
@@ -72,6 +73,8 @@ pub(crate) struct DeadLetter {
     pub(crate) source_id: String,
     /// Empty if the hook cannot be read.
     pub(crate) hook_id: String,
+    /// The hook's trace, for the log.
+    pub(crate) trace: Option<Box<opentelemetry::trace::SpanContext>>,
     /// The sink's label in metrics.
     pub(crate) sink: &'static str,
     /// Empty if the row cannot be read.
@@ -153,6 +156,7 @@ impl OutcomeRules {
             at_ms,
             source_id: envelope.source_id.clone(),
             hook_id: envelope.id.to_string(),
+            trace: spans::stored(&envelope).map(Box::new),
             sink: target.sink.kind(),
             sink_id: target.id.clone(),
             attempts,

@@ -7,10 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use super::{Draft, digest_form, trace};
+use super::{Draft, digest_form};
 use crate::model::digest::sha256_hex;
 use crate::model::envelope::VerificationTerm;
 use crate::model::idempotency::{dedupe_key, header_form};
+use crate::model::trace;
 
 /// The way that a message carries the hook's body.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +63,7 @@ impl<'a> Document<'a> {
         let scoped = |key: &String| format!("{}:{source_id}:{key}", envelope.tenant()).into();
         let term =
             envelope.verification.as_deref().and_then(|term| VerificationTerm::decode(term).ok());
-        let (traceparent, tracestate) = trace::context(envelope);
+        let (traceparent, tracestate) = trace::context(&envelope.headers);
         let (claim, inline) = match payload {
             Payload::Inline => (None, Some(&*envelope.body)),
             Payload::Claim(claim) => (Some(claim), None),

@@ -95,5 +95,6 @@ pub(super) fn configuration(
 
 /// Returns whether the node would read this environment variable as configuration.
 pub(super) fn is_configuration(variable: &OsStr) -> bool {
-    variable == "PORT" || variable.as_encoded_bytes().starts_with(b"ANKUSA_")
+    let name = variable.as_encoded_bytes();
+    name == b"PORT" || name.starts_with(b"ANKUSA_") || name.starts_with(b"OTEL_")
 }

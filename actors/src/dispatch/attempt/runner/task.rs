@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use tracing::{Instrument, Span};
 
 use super::Shared;
 use crate::dispatch::attempt::breaker::Answer;
@@ -12,6 +13,7 @@ use crate::dispatch::attempt::scheduler::{Permit, Started};
 use crate::dispatch::rows::job::{AttemptResult, Job};
 use crate::model::delivery::response_text;
 use crate::ports::{DeliveryResult, Event, Outcome, Sink};
+use crate::spans;
 
 /// An attempt that runs longer is stalled: it releases its slot and keeps running.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -61,11 +63,12 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
         shared.emit_breaker_state(&job.target, "half_open");
     }
     let (delivery, sink) = (job.delivery(), Arc::clone(&job.target.sink));
+    let (delivery, span) = spans::attempt(&delivery, &*sink);
     let (claim, begun) = (job.claim.clone(), Instant::now());
     let mut running_attempt =
-        Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun };
+        Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun, span: span.clone() };
     let deadline = begun + shared.attempt_timeout;
-    let mut answer = pin!(sink.attempt_with_claim(&delivery, claim.as_deref()));
+    let mut answer = pin!(sink.attempt_with_claim(&delivery, claim.as_deref()).instrument(span));
     let mut until = begun + STALLED_AFTER;
     let (end, response) = loop {
         match timeout_at(until.min(deadline), &mut answer).await {
@@ -85,11 +88,12 @@ struct Attempt {
     shared: Arc<Shared>,
     job: Option<(Job, Permit)>,
     begun: Instant,
+    span: Span,
 }
 
 impl Attempt {
     fn stall(&mut self) -> bool {
-        let Self { shared, job, begun: _ } = self;
+        let Self { shared, job, begun: _, span: _ } = self;
         job.as_mut().is_some_and(|(job, permit)| shared.stall(job.target.key, permit))
     }
 
@@ -97,6 +101,9 @@ impl Attempt {
         let Some((job, permit)) = self.job.take() else { return };
         let (sink, result) = (job.target.sink.kind(), end.result());
         let took = self.begun.elapsed();
+        let outcome =
+            if let AttemptResult::Returned(outcome) = &end { Some(outcome) } else { None };
+        spans::attempted(&self.span, outcome);
         self.shared.end(job, &permit, end, response, took);
         self.shared.events.emit(&Event::Delivered { sink, result, took });
     }

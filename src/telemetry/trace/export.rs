@@ -1,0 +1,147 @@
+//! The bounded queue of ended spans, and the thread that exports them in batches.
+//!
+//! Ending a span never waits: if the queue is full, the span is dropped and counted. The SDK's own batch processor does
+//! not report what it drops. The thread has its own runtime, so it outlives the node's and exports the spans of the stop.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use opentelemetry::Context;
+use opentelemetry_otlp::{Protocol, WithExportConfig, WithHttpConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use opentelemetry_sdk::trace::{Span, SpanData, SpanExporter, SpanProcessor};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{mpsc, watch};
+use tracing::{info, warn};
+
+use super::client::Client;
+use super::settings::Settings;
+use crate::telemetry::metrics::traces::SERIES;
+
+/// The interval at which a stop checks whether the thread has ended.
+const STOP_POLL: Duration = Duration::from_millis(2);
+
+/// Export failures are logged at most once in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The sending side of the queue.
+#[derive(Debug)]
+pub(super) struct Queue {
+    spans: mpsc::Sender<SpanData>,
+    batch_spans: usize,
+    is_stopping: Arc<AtomicBool>,
+    exporter: JoinHandle<()>,
+}
+
+impl SpanProcessor for Queue {
+    fn on_start(&self, _: &mut Span, _: &Context) {}
+
+    fn on_end(&self, span: SpanData) {
+        let Ok(slot) = self.spans.try_reserve() else {
+            SERIES.overflowed.inc();
+            return;
+        };
+        SERIES.queued.inc();
+        slot.send(span);
+        if self.spans.max_capacity() - self.spans.capacity() >= self.batch_spans {
+            self.exporter.thread().unpark();
+        }
+    }
+
+    fn force_flush(&self) -> OTelSdkResult {
+        Err(OTelSdkError::InternalFailure("spans are flushed only by a shutdown".to_owned()))
+    }
+
+    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
+        let began = Instant::now();
+        self.is_stopping.store(true, Ordering::Release);
+        self.exporter.thread().unpark();
+        while !self.exporter.is_finished() {
+            if began.elapsed() >= timeout {
+                return Err(OTelSdkError::Timeout(timeout));
+            }
+            thread::sleep(STOP_POLL);
+        }
+        Ok(())
+    }
+}
+
+/// Starts the thread.
+pub(super) fn start(settings: &Settings, resource: &Resource) -> Result<Queue, String> {
+    let client = Client::new(settings)?;
+    let cause = client.cause.subscribe();
+    let otlp = opentelemetry_otlp::SpanExporter::builder()
+        .with_http()
+        .with_http_client(client)
+        .with_protocol(Protocol::HttpBinary)
+        .with_endpoint(settings.endpoint.as_str())
+        .with_timeout(settings.timeout);
+    let mut otlp = otlp.build().map_err(|error| error.to_string())?;
+    otlp.set_resource(resource);
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
+    let (spans, queued) = mpsc::channel(settings.queue_spans);
+    let (batch_spans, delay) = (settings.batch_spans, settings.delay);
+    let exporter =
+        Exporter { otlp, runtime, cause, queued, batch_spans, warned_at: None, is_logged: false };
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    let stop = Arc::clone(&is_stopping);
+    let thread = thread::Builder::new().name("ankusa-traces".to_owned());
+    let exporter = thread.spawn(move || exporter.run(delay, &stop));
+    let exporter = exporter.map_err(|error| format!("cannot start a thread: {error}"))?;
+    Ok(Queue { spans, batch_spans, is_stopping, exporter })
+}
+
+struct Exporter {
+    otlp: opentelemetry_otlp::SpanExporter,
+    runtime: Runtime,
+    cause: watch::Receiver<Option<String>>,
+    queued: mpsc::Receiver<SpanData>,
+    batch_spans: usize,
+    warned_at: Option<Instant>,
+    /// The last line reported a failure, so the next success is logged.
+    is_logged: bool,
+}
+
+impl Exporter {
+    fn run(mut self, delay: Duration, is_stopping: &AtomicBool) {
+        let mut due = Instant::now() + delay;
+        loop {
+            let (is_last, waiting) = (is_stopping.load(Ordering::Acquire), self.queued.len());
+            if waiting == 0 && is_last {
+                return;
+            }
+            if is_last || waiting >= self.batch_spans || Instant::now() >= due {
+                self.export();
+                due = Instant::now() + delay;
+            } else {
+                thread::park_timeout(due.saturating_duration_since(Instant::now()));
+            }
+        }
+    }
+
+    /// Exports one batch. The OTLP exporter retries the failures that the protocol defines as temporary.
+    fn export(&mut self) {
+        let batch = std::iter::from_fn(|| self.queued.try_recv().ok()).take(self.batch_spans);
+        let batch: Vec<SpanData> = batch.collect();
+        let spans @ 1.. = batch.len() as u64 else { return };
+        SERIES.queued.dec_by(spans.cast_signed());
+        let Err(error) = self.runtime.block_on(self.otlp.export(batch)) else {
+            SERIES.exported.inc_by(spans);
+            if std::mem::take(&mut self.is_logged) {
+                info!("exporting spans succeeds again");
+            }
+            return;
+        };
+        SERIES.failures.inc();
+        SERIES.failed.inc_by(spans);
+        if self.warned_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            let error = self.cause.borrow().clone().unwrap_or_else(|| error.to_string());
+            warn!(%error, "cannot export spans; dropping them until the collector recovers");
+            (self.warned_at, self.is_logged) = (Some(Instant::now()), true);
+        }
+    }
+}
