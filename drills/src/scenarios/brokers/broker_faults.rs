@@ -81,7 +81,11 @@ async fn start(name: &str) -> ankusa_drills_brokers::Result<Box<dyn Broker>> {
         "nats" => Box::new(Nats::start().await?),
         "rabbitmq" => Box::new(RabbitMq::start().await?),
         "redis" => Box::new(Redis::start().await?),
-        "sqs" => Box::new(Sqs::start().await?),
+        "sqs" => {
+            let mut sqs = Sqs::start().await?;
+            sqs.use_queue("ordered.fifo").await?;
+            Box::new(sqs)
+        }
         _ => Box::new(PubSub::start().await?),
     })
 }

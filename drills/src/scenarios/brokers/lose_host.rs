@@ -49,6 +49,13 @@ const FAST_DISPATCH: u64 = 128;
 /// The time before the kill, in milliseconds. It is sometimes long enough for a backup.
 const KILL_AFTER_MS: Range<u64> = 0..2_500;
 
+/// The time from the start of a replay to the kill, in milliseconds.
+const KILL_REPLAY_AFTER_MS: Range<u64> = 0..40;
+
+/// The node's log messages around a replay.
+const REPLAY_BEGINS: &str = "replaying the intake log";
+const RECOVERY_ENDS: &str = "recovered from the intake log";
+
 /// The longest time that Kafka is frozen while the drill waits for a rejection.
 const GATE_WITHIN: Duration = Duration::from_secs(10);
 
@@ -145,20 +152,23 @@ impl Host {
         Ok(())
     }
 
-    /// Starts a replacement, and kills it soon after it reports that it is recovering.
+    /// Starts a replacement, and kills it soon after its log shows that the replay has begun.
     async fn kill_during_recovery(&mut self) -> Result<(), CannotInject> {
-        let (node, began) = (self.stage.setup.spawn().or_cannot("start the node")?, Instant::now());
-        let is_recovering = async || {
-            let ready = node.ready().await.ok()?;
-            let recovers = ready.body.to_string().contains("recovering");
-            (recovers || ready.is_ready()).then_some(recovers)
-        };
-        while is_recovering().await.is_none() && began.elapsed() < AGAIN_WITHIN {
+        let delay = self.stage.draw_ms(&KILL_REPLAY_AFTER_MS);
+        let (setup, began) = (&self.stage.setup, Instant::now());
+        let earlier = setup.log().len();
+        let has_logged = |text: &str| setup.log().split_off(earlier).contains(text);
+        let node = setup.spawn().or_cannot("start the node")?;
+        while !has_logged(REPLAY_BEGINS) && !has_logged(RECOVERY_ENDS) {
+            if began.elapsed() > AGAIN_WITHIN {
+                return Err(CannotInject(format!("no recovery begins:\n{}", node.log_tail())));
+            }
             sleep(POLL_INTERVAL).await;
         }
-        sleep(self.stage.draw_ms(&(0..300))).await;
-        self.kills_during_recovery += u64::from(is_recovering().await == Some(true));
-        node.kill()
+        sleep(delay).await;
+        node.kill()?;
+        self.kills_during_recovery += u64::from(!has_logged(RECOVERY_ENDS));
+        Ok(())
     }
 
     async fn finish(&mut self, node: Node) -> Result<(), CannotInject> {
