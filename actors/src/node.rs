@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SpawnErr};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::model::backup::random_token;
 use crate::sources::SourceSetup;
@@ -32,6 +32,17 @@ pub struct Node {
     stopping: watch::Sender<bool>,
     handles: Handles,
     stop_limit: Duration,
+}
+
+/// Checks the root supervisor of a node, for a watchdog.
+pub struct Liveness(ActorRef<SupervisorMsg>);
+
+impl Liveness {
+    /// Returns true once the root supervisor has handled a message, or false if it has stopped. Waits while it hangs.
+    pub async fn responds(&self) -> bool {
+        let (reply, replied) = oneshot::channel();
+        self.0.cast(SupervisorMsg::Ping(reply)).is_ok() && replied.await.is_ok()
+    }
 }
 
 impl Node {
@@ -91,6 +102,10 @@ impl Node {
 
     pub fn handles(&self) -> &Handles {
         &self.handles
+    }
+
+    pub fn liveness(&self) -> Liveness {
+        Liveness(self.root.clone())
     }
 
     /// Returns a limit for [`Node::stop`] that allows every child its full stop timeout.

@@ -20,8 +20,10 @@ mod demo;
 mod handover;
 mod healthcheck;
 mod http;
+mod init;
 mod inspect;
 mod intake;
+mod man;
 mod migrate;
 mod output;
 mod print_config;
@@ -30,6 +32,7 @@ mod recover;
 mod salvage;
 mod secret;
 mod secrets;
+mod send;
 mod start;
 mod version;
 
@@ -61,10 +64,14 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Write a commented starting configuration with fresh secrets. Never overwrites a file
+    Init(init::InitArgs),
     /// Run a node until SIGTERM
     Start(ConfigFile),
     /// Run a node with a built-in configuration and a worker, and print requests to try
     Demo,
+    /// Post a correctly signed test hook to a source of the configured node. Exits 0 if it is accepted
+    Send(send::SendArgs),
     /// Validate the configuration and print one line per error. Opens no store or port
     CheckConfig(ConfigFile),
     /// Print the effective configuration as JSON, with secrets redacted
@@ -78,6 +85,8 @@ enum Command {
         /// The shell
         shell: Shell,
     },
+    /// Print the manual page, in roff format
+    Man,
     /// Generate secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),
@@ -126,6 +135,9 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
     };
     match cli.command {
         Command::Start(file) => start::run(&file),
+        Command::Init(args) => init::run(&args),
+        Command::Send(args) => send::run(&args),
+        Command::Man => man::run(Cli::command()),
         Command::Demo => demo::run(),
         Command::CheckConfig(file) => check_config::run(&file),
         Command::PrintConfig(file) => print_config::run(&file),

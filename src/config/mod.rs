@@ -5,6 +5,7 @@
 //! them and checks each key; the `preflight` module checks the rest. Each error is one line that names its dotted key, and
 //! each validation pass reports all of its errors together. `config/reference.yml` documents every key for operators.
 
+mod admin_token;
 pub(crate) mod archive;
 pub(crate) mod backup;
 mod body;
@@ -155,6 +156,7 @@ impl Config {
         let mut findings = Findings::default();
         let mut config = Self::layered(file, environment, &mut findings)?;
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);
+        admin_token::apply(&mut config, text, environment, &mut findings)?;
         for (id, source) in &mut config.sources {
             shared_secrets::add_trimmed(&key::child("sources", id), source, &mut findings);
         }

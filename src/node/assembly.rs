@@ -46,7 +46,7 @@ pub(super) async fn start(
     let secrets = keys::at_boot(&config.secrets).await?;
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
-    let metrics = Arc::new(Metrics::new(config));
+    let metrics = Arc::new(Metrics::new(config).with_process(VERSION, clock.now_ms()));
     let rules = Arc::new(SourceRules::new(config, &clock)?.with_events(Arc::clone(&metrics) as _));
     let sources = sources(config, &rules)?;
     let certificates = Certificates::open(config, &metrics)?;

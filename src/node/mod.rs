@@ -18,6 +18,7 @@ mod runtimes;
 pub(crate) mod sink_history;
 mod sockets;
 pub(crate) mod stores;
+mod systemd;
 pub(crate) mod upgrade;
 mod volume;
 
@@ -28,6 +29,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ankusa_actors::admin::Admin;
 use ankusa_actors::model::failure::{FailureClass, SALVAGE_ADVICE};
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::BlobScope;
@@ -87,6 +89,7 @@ async fn run(
 ) -> ExitCode {
     let started = Instant::now();
     banner(&config);
+    systemd::starting();
     let (mut signals, hangups) = match (Signals::listen(), hangups) {
         (Ok(signals), Ok(hangups)) => (signals, hangups),
         (Err(error), _) | (_, Err(error)) => {
@@ -128,6 +131,7 @@ async fn run(
     };
     info!(took_ms = started.elapsed().as_millis(), "started");
     if told_to_stop {
+        systemd::stopping();
         return stop_node(node, signals).await;
     }
     serve(node, &live, signals, hangups, stop_requested, unsafe_found).await
@@ -142,6 +146,9 @@ async fn serve(
     mut unsafe_found: watch::Receiver<probing::Unsafe>,
 ) -> ExitCode {
     let mut code = None;
+    let admin =
+        Admin::new(node.handles().clone(), parts::settings(&config.now()), assembly::VERSION);
+    let reports = systemd::report(node.liveness(), admin);
     tokio::select! {
         biased;
         () = signals.received() => info!("shutdown requested by a signal"),
@@ -153,7 +160,9 @@ async fn serve(
             code = Some(ExitCode::FAILURE);
         }
         () = node.gave_up() => return gave_up(),
+        () = reports => {}
     }
+    systemd::stopping();
     let lame_duck_ms = config.now().shutdown.lame_duck_ms;
     if code.is_none() && lame_duck_ms > 0 {
         node.announce_stop();

@@ -21,6 +21,7 @@ mod intake;
 mod lifecycle;
 mod limits;
 mod listeners;
+mod process;
 mod recovery;
 mod reload;
 mod replay;
@@ -83,7 +84,8 @@ use wal::WalSeries;
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 
 /// The bucket upper bounds of every histogram, in seconds.
-const BUCKETS_SECONDS: [f64; 10] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5];
+const BUCKETS_SECONDS: [f64; 14] =
+    [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
 /// Every series of one instance.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! Tests of the configuration file and the command line.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod admin_token;
 mod backup;
 mod brokers;
 mod claim_check;

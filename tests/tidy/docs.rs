@@ -7,9 +7,11 @@ use super::source::{Failure, Source};
 const METRICS_PAGE: &str = "docs/metrics.md";
 const GOLDEN_METRICS: &str = "tests/golden/metrics.txt";
 
-/// Families that the golden file lacks, with their types and labels. Its node has no TLS certificate.
-const NOT_IN_GOLDEN: [(&str, &str, &str); 1] =
-    [("ankusa_tls_certificate_expiry_timestamp_seconds", "gauge", "listener")];
+/// Families that the golden file lacks, with their types and labels. Its node has no TLS certificate and no version.
+const NOT_IN_GOLDEN: [(&str, &str, &str); 2] = [
+    ("ankusa_build_info", "gauge", "version"),
+    ("ankusa_tls_certificate_expiry_timestamp_seconds", "gauge", "listener"),
+];
 
 /// Every relative link in a Markdown file leads to a text file or a directory, and its fragment to a heading.
 pub(crate) fn links_resolve(sources: &[Source]) -> Vec<Failure> {

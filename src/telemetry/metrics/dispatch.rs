@@ -17,6 +17,13 @@ use super::series::Family;
 /// The states of rows that can be purged.
 const PURGED: [&str; 3] = ["pending", "inflight", "dead"];
 
+/// Further bucket bounds for deliveries, in seconds: an attempt's timeout can be raised, and retries take hours.
+const LONG_BUCKETS_SECONDS: [f64; 5] = [300.0, 900.0, 3_600.0, 21_600.0, 86_400.0];
+
+fn long_histogram() -> Histogram {
+    Histogram::new(super::BUCKETS_SECONDS.into_iter().chain(LONG_BUCKETS_SECONDS))
+}
+
 /// Cached series for each sink type and result, added at the first attempt with that result.
 type SinkSeries = BTreeMap<(&'static str, DeliveryResult), (Counter, Histogram)>;
 
@@ -25,6 +32,9 @@ pub(super) struct DispatchSeries {
     deliveries: Family<Counter>,
     attempts: Family<Histogram>,
     sinks: RwLock<SinkSeries>,
+    latency: Family<Histogram>,
+    /// The series of `latency`, cached by sink type.
+    latencies: RwLock<BTreeMap<&'static str, Histogram>>,
     breaker_transitions: Family<Counter>,
     limited: Family<Counter>,
     pub(super) dead_lettered: Family<Counter>,
@@ -38,10 +48,17 @@ impl DispatchSeries {
     pub(super) fn new(to: &mut Registrar) -> Self {
         Self {
             deliveries: to.counters("ankusa_dispatch_deliveries", "Delivery attempts, by result"),
-            attempts: to.histograms(
+            attempts: to.add(
                 "ankusa_dispatch_attempt_duration_seconds",
                 "Duration of delivery attempts, by sink type and result",
+                to.family(long_histogram),
             ),
+            latency: to.add(
+                "ankusa_delivery_latency_seconds",
+                "Time from the receipt of a hook to its successful delivery, including retries",
+                to.family(long_histogram),
+            ),
+            latencies: RwLock::default(),
             sinks: RwLock::default(),
             breaker_transitions: to.counters(
                 "ankusa_dispatch_breaker_transitions",
@@ -85,6 +102,7 @@ impl DispatchSeries {
             DispatchEvent::Limited { sink, reason } => {
                 self.limited.of([("sink", sink), ("reason", reason)]).inc();
             }
+            DispatchEvent::Completed { sink, latency_ms } => self.completed(sink, latency_ms),
             DispatchEvent::Broker { sink, event } => self.brokers.emit(sink, event),
             DispatchEvent::HeadersDropped { reason, headers } => {
                 if let Some(dropped) = self.headers_dropped.get(&reason) {
@@ -92,6 +110,18 @@ impl DispatchSeries {
                 }
             }
         }
+    }
+
+    fn completed(&self, sink: &'static str, latency_ms: u64) {
+        let seconds = Duration::from_millis(latency_ms).as_secs_f64();
+        if let Some(known) = self.latencies.read().unwrap_or_else(PoisonError::into_inner).get(sink)
+        {
+            known.observe(seconds);
+            return;
+        }
+        let latency = self.latency.of([("sink", sink)]);
+        latency.observe(seconds);
+        self.latencies.write().unwrap_or_else(PoisonError::into_inner).insert(sink, latency);
     }
 
     pub(super) fn breaker_moved(&self, sink: &str, state: &str) {

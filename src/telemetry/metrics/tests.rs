@@ -90,6 +90,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::Store(StoreEvent::Reclaimed { bytes: 31 }),
         Event::StoreAccepting { accepting: false },
         Event::Delivered { sink: "http", result: DeliveryResult::Timeout, took: ms(30_000) },
+        Event::Dispatch(DispatchEvent::Completed { sink: "http", latency_ms: 400_000 }),
         Event::Dispatch(DispatchEvent::Limited { sink: "http", reason: "rate_limit" }),
         broker(BrokerEvent::Clients { change: 1, is_batcher: true }),
         broker(BrokerEvent::Queued { entries: 2, bytes: 3 }),

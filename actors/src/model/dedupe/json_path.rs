@@ -37,6 +37,10 @@ impl JsonPath {
         is_path.then_some(Self(steps))
     }
 
+    pub(super) fn steps(&self) -> &[String] {
+        &self.0
+    }
+
     pub(super) fn of<const N: usize>(steps: [&str; N]) -> Self {
         Self(steps.map(str::to_owned).to_vec())
     }

@@ -197,6 +197,12 @@ enum KeyLocation {
     Json(JsonPath),
 }
 
+/// The position at which a sender puts a key.
+pub(super) enum KeyPosition<'a> {
+    Header(&'a str),
+    Json(&'a [String]),
+}
+
 /// A source's rule for extracting dedupe keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DedupeRule {
@@ -205,6 +211,14 @@ pub struct DedupeRule {
 }
 
 impl DedupeRule {
+    pub(super) fn position(&self) -> KeyPosition<'_> {
+        match &self.location {
+            KeyLocation::Header(name) => KeyPosition::Header(name),
+            KeyLocation::FirstOf([name, _]) => KeyPosition::Header(name),
+            KeyLocation::Json(path) => KeyPosition::Json(path.steps()),
+        }
+    }
+
     /// Returns the TTL of a key in milliseconds, measured from its hook's commit.
     pub const fn ttl_ms(&self) -> u64 {
         self.ttl_ms

@@ -80,6 +80,16 @@ impl BearerVerifier {
         self.tokens.is_basic
     }
 
+    /// Returns the name and value of a header that has the newest token.
+    pub(super) fn credential(&self) -> Option<(&str, String)> {
+        let token = self.tokens.accepted.first()?;
+        Some(match &self.header {
+            Some(name) => (name.as_str(), token.clone()),
+            None if self.is_basic() => ("authorization", format!("Basic {token}")),
+            None => ("authorization", format!("Bearer {token}")),
+        })
+    }
+
     pub(super) fn challenge(&self) -> &'static str {
         match self.header {
             Some(_) => r#"Token realm="ankusa""#,

@@ -22,6 +22,7 @@ mod secrets;
 mod signature;
 mod spec;
 mod template;
+mod test_hook;
 mod timestamp;
 mod variants;
 
@@ -45,6 +46,7 @@ pub use secrets::{MAX_SECRETS, SecretError, Secrets};
 pub use signature::MAX_CANDIDATES;
 pub use spec::{ParseName, SecretSpec, TextsSpec, VerifySpec, VerifySpecError, VerifyType};
 pub use template::{Piece, Template, TemplateError};
+pub use test_hook::{SignError, TestHook};
 
 pub use super::date::rfc3339_unix_s;
 use super::envelope::{VerificationStatus, VerificationTerm};

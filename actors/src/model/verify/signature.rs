@@ -108,6 +108,24 @@ fn check_header<N: AsRef<[u8]>, V: AsRef<[u8]>>(
     }
 }
 
+/// Returns the text that a provider signs for `request`, whose body must be uncompressed.
+pub(super) fn signed_text<N: AsRef<[u8]>, V: AsRef<[u8]>>(
+    verifier: &SignatureVerifier,
+    request: &Request<'_, N, V>,
+    timestamp: Option<&str>,
+) -> Result<Vec<u8>, Reason> {
+    let computed = Computed::new(&verifier.descriptor, request, request.body)?;
+    let text = SignedText {
+        variants: Variants { scheme: &verifier.scheme },
+        body: request.body,
+        timestamp: timestamp.map(str::as_bytes),
+        url: verifier.url.as_deref(),
+        complete_url: None,
+        computed: &computed,
+    };
+    Ok(text.parts(&verifier.descriptor, request)?.as_slice().concat())
+}
+
 fn check_timestamp(
     text: &[u8],
     timestamp: &Timestamp,

@@ -37,6 +37,8 @@ impl DlqEviction {
 pub enum DispatchEvent {
     /// A delivery waited for a limit of its sink, or was `deferred` because too many were waiting.
     Limited { sink: &'static str, reason: &'static str },
+    /// A sink accepted a hook this long after the node received it. Not emitted for a replay job.
+    Completed { sink: &'static str, latency_ms: u64 },
     /// Headers of a provider's request do not reach the worker.
     HeadersDropped { reason: DropReason, headers: u64 },
     /// An event of a broker sink of this type.

@@ -12,7 +12,7 @@ use crate::dispatch::attempt::breaker::Answer;
 use crate::dispatch::attempt::scheduler::{Permit, Started};
 use crate::dispatch::rows::job::{AttemptResult, Job};
 use crate::model::delivery::response_text;
-use crate::ports::{DeliveryResult, Event, Outcome, Sink};
+use crate::ports::{DeliveryResult, DispatchEvent, Event, Outcome, Sink};
 use crate::spans;
 
 /// An attempt that runs longer is stalled: it releases its slot and keeps running.
@@ -104,6 +104,12 @@ impl Attempt {
         let outcome =
             if let AttemptResult::Returned(outcome) = &end { Some(outcome) } else { None };
         spans::attempted(&self.span, outcome);
+        if result == DeliveryResult::Ok && job.row.replay.is_none() {
+            let latency_ms = self.shared.clock.now_ms().saturating_sub(job.envelope.received_at_ms);
+            self.shared
+                .events
+                .emit(&Event::Dispatch(DispatchEvent::Completed { sink, latency_ms }));
+        }
         self.shared.end(job, &permit, end, response, took);
         self.shared.events.emit(&Event::Delivered { sink, result, took });
     }

@@ -1,0 +1,33 @@
+# The configuration of an Ankusa node. `ankusa check-config` validates it, and `ankusa print-config` shows every key.
+# It contains secrets. Before you commit it, replace each with "${NAME}", which reads that environment variable.
+
+node:
+  # The store. In production, use an absolute path on a persistent volume.
+  data_dir: ./data
+
+http:
+  # Providers post to /webhooks/@ID@ on this port. Use 0.0.0.0 to accept them from other hosts.
+  ip: 127.0.0.1
+  port: 4000
+
+admin:
+  # Serves the console at /ui, /metrics and the admin API, on loopback.
+  port: 4002
+  tokens:
+    - {name: admin, token: "@ADMIN_TOKEN@", scopes: ["*"]}
+
+storage:
+  # Archives hooks under data_dir. A bucket (s3, gcs, azure or oci) also survives the loss of this host.
+  type: local
+
+# A sink needs HTTPS and a public address. To deliver to a worker on this host, uncomment:
+#egress: {allow_http: true, allow: [127.0.0.1]}
+
+sources:
+  @ID@:
+    @SOURCE@
+    # Every hook is delivered to each sink.
+    sinks:
+      - {type: log}
+      # Your worker. It verifies each delivery with this secret and a Standard Webhooks library.
+      #- {type: http, url: "http://127.0.0.1:8080/hooks", secret: "@SINK_SECRET@"}

@@ -1,0 +1,82 @@
+//! `ankusa man`: one manual page for all commands, generated from their help.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use clap::{Arg, Command};
+use clap_mangen::Man;
+
+use super::print;
+
+const LAST_SECTIONS: &str = r".SH EXIT STATUS
+.TP
+0
+Success.
+.TP
+1
+Failure, or a negative result.
+.TP
+2
+Invalid arguments.
+.TP
+3
+A recount found wrong counters and did not repair them.
+.TP
+10 to 20
+An object store error of ctl blob.
+.TP
+70
+The actors crashed too often; restart the process.
+.TP
+78
+Invalid configuration.
+.SH FILES
+.TP
+/etc/ankusa/ankusa.yml
+The configuration, unless \-\-config or ANKUSA_CONFIG names another file.
+";
+
+pub(super) fn run(command: Command) -> ExitCode {
+    // Writing to a vector does not fail.
+    page(command).map_or(ExitCode::FAILURE, |page| print(&String::from_utf8_lossy(&page)))
+}
+
+fn page(command: Command) -> io::Result<Vec<u8>> {
+    let mut command = command.disable_help_subcommand(true);
+    command.build();
+    let (man, mut page) = (Man::new(command.clone()).title("ANKUSA"), Vec::new());
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    man.render_synopsis_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    writeln!(page, ".SH COMMANDS")?;
+    subcommands(&command, "ankusa", &mut page)?;
+    page.write_all(LAST_SECTIONS.as_bytes())?;
+    Ok(page)
+}
+
+/// Writes a subsection for every command below `parent`. An inherited option is described only where it is introduced.
+fn subcommands(parent: &Command, path: &str, page: &mut Vec<u8>) -> io::Result<()> {
+    let is_inherited = |arg: &Arg| {
+        let is_same = |of: &Arg| of.is_global_set() && of.get_id() == arg.get_id();
+        arg.get_id() == "help" || parent.get_arguments().any(is_same)
+    };
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let path = format!("{path} {}", command.get_name());
+        writeln!(page, ".SS \"{}\"", path.replace('-', r"\-"))?;
+        let own =
+            command.clone().mut_args(|arg| if is_inherited(&arg) { arg.hide(true) } else { arg });
+        let man = Man::new(own);
+        let mut sections = Vec::new();
+        man.render_synopsis_section(&mut sections)?;
+        man.render_description_section(&mut sections)?;
+        man.render_options_section(&mut sections)?;
+        let text = String::from_utf8_lossy(&sections);
+        // Each rendered section repeats the preamble that the title has already written.
+        for line in text.lines().filter(|line| !line.contains(".ds Aq")) {
+            writeln!(page, "{}", if line.starts_with(".SH") { ".PP" } else { line })?;
+        }
+        subcommands(command, &path, page)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! The standard `process_*` metrics, read from `/proc` at each scrape. A value that cannot be read is omitted.
+
+use std::fmt;
+use std::fs::{read_dir, read_to_string};
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use rustix::process::{Resource, getrlimit};
+
+/// The unit of CPU times in `/proc`, which is fixed by the kernel's ABI.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) started_at_ms: u64,
+}
+
+impl Collector for Process {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        if let Some(seconds) = cpu_seconds() {
+            let (name, help) = ("process_cpu_seconds", "User and system CPU time");
+            let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            ConstCounter::new(seconds).encode(metric)?;
+        }
+        let status = read_to_string("/proc/self/status").unwrap_or_default();
+        let field = |name: &str| -> Option<f64> {
+            let rest = status.lines().find_map(|line| line.strip_prefix(name))?;
+            rest.split_whitespace().next()?.parse().ok()
+        };
+        let bytes = |name: &str| field(name).map(|kib| kib * 1_024.0);
+        let open_fds = read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64);
+        let max_fds = getrlimit(Resource::Nofile).current.map(|limit| limit as f64);
+        let started = self.started_at_ms as f64 / 1_000.0;
+        for (name, help, value) in [
+            ("process_resident_memory_bytes", "Resident memory", bytes("VmRSS:")),
+            ("process_virtual_memory_bytes", "Virtual memory", bytes("VmSize:")),
+            ("process_threads", "Threads", field("Threads:")),
+            ("process_open_fds", "Open file descriptors", open_fds),
+            ("process_max_fds", "Limit on open file descriptors", max_fds),
+            ("process_start_time_seconds", "Start of the process, in Unix time", Some(started)),
+        ] {
+            if let Some(value) = value {
+                let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+                ConstGauge::new(value).encode(metric)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn cpu_seconds() -> Option<f64> {
+    let stat = read_to_string("/proc/self/stat").ok()?;
+    // Field 2, the command's name, may contain spaces. utime and stime are fields 14 and 15.
+    let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    Some(ticks.map(|text| text.parse::<f64>().ok()).sum::<Option<f64>>()? / TICKS_PER_SECOND)
+}
+
+impl super::Metrics {
+    /// Adds the series that describe the process rather than the node: its build and its resource use.
+    pub(crate) fn with_process(mut self, version: &str, started_at_ms: u64) -> Self {
+        let build = super::Family::new(super::Gauge::<i64>::default);
+        build.of([("version", version)]).set(1);
+        self.registry.register("ankusa_build_info", "Always 1; the label is the version", build);
+        self.registry.register_collector(Box::new(Process { started_at_ms }));
+        self
+    }
+}
