@@ -16,6 +16,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
+use serde_json::Value;
 use tokio::net::TcpStream;
 use url::{Position, Url};
 
@@ -91,19 +92,23 @@ async fn send(args: &SendArgs, config: &Config) -> Result<ExitCode, String> {
     let request = request.body(Full::from(hook.body.to_string())).map_err(|e| e.to_string())?;
     let exchange = async {
         let response = exchange(&url, args.ca_file.clone(), request).await?;
-        let id = response.headers().get("x-ankusa-id").cloned();
-        Ok::<_, String>((id, read_body(response).await.map_err(|error| error.to_string())?))
+        read_body(response).await.map_err(|error| error.to_string())
     };
     let response = tokio::time::timeout(LIMIT, exchange).await;
     let response = response.unwrap_or_else(|_| Err("timed out".to_owned()));
-    let (id, (status, body)) = response.map_err(|error| format!("{url}: {error}"))?;
+    let (status, body) = response.map_err(|error| format!("{url}: {error}"))?;
     let body = String::from_utf8_lossy(&body);
-    let id = id.map(|id| format!("id: {}", String::from_utf8_lossy(id.as_bytes())));
-    let lines = [status.to_string(), id.unwrap_or_default(), body.trim_end().to_owned()];
-    let lines: Vec<String> = lines.into_iter().filter(|line| !line.is_empty()).collect();
-    let printed = print(&format!("{}\n", lines.join("\n")));
-    let is_quarantined = status == StatusCode::ACCEPTED && body.contains("quarantined");
-    Ok(if status.is_success() && !is_quarantined { printed } else { ExitCode::FAILURE })
+    let printed = print(&format!("{}\n", format!("{status}\n{body}").trim_end()));
+    let fields: Value = serde_json::from_str(&body).unwrap_or_default();
+    if !status.is_success() || fields.get("status").is_some_and(|it| it == "quarantined") {
+        return Ok(ExitCode::FAILURE);
+    }
+    if fields.get("id").is_none() {
+        print_error(
+            "note: this source has a fixed response without the hook's id; `ankusa ctl tail` shows ids",
+        );
+    }
+    Ok(printed)
 }
 
 fn hook(args: &SendArgs, config: &Config) -> Result<TestHook, String> {

@@ -7,8 +7,8 @@ use super::{Config, ConfigError, Environment, TokenConfig};
 
 const VARIABLE: &str = "ANKUSA_ADMIN_TOKEN";
 
-/// The minimum length of an admin token, in bytes.
-const MIN_BYTES: usize = 16;
+/// Shorter admin tokens can be guessed.
+pub(crate) const MIN_TOKEN_BYTES: usize = 16;
 
 /// Adds the token, or warns that it is ignored. `text` is the configuration file.
 pub(super) fn apply(
@@ -32,10 +32,10 @@ pub(super) fn apply(
     } else {
         let token = value.map_err(|text| ConfigError::at("environment", text))?;
         let token = token.unwrap_or_default().trim();
-        if token.len() < MIN_BYTES {
+        if token.len() < MIN_TOKEN_BYTES {
             return Err(ConfigError::at(
                 VARIABLE,
-                format!("must be at least {MIN_BYTES} bytes long"),
+                format!("must be at least {MIN_TOKEN_BYTES} bytes long"),
             ));
         }
         let (name, scopes) = ("environment".to_owned(), vec!["*".to_owned()]);

@@ -5,7 +5,7 @@
 //! them and checks each key; the `preflight` module checks the rest. Each error is one line that names its dotted key, and
 //! each validation pass reports all of its errors together. `config/reference.yml` documents every key for operators.
 
-mod admin_token;
+pub(crate) mod admin_token;
 pub(crate) mod archive;
 pub(crate) mod backup;
 mod body;

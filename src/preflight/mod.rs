@@ -21,6 +21,7 @@ use ankusa_actors::model::network::Network;
 use ankusa_actors::model::rate_limit::LimitError;
 use ankusa_actors::ports::Clock;
 
+use crate::config::admin_token::MIN_TOKEN_BYTES;
 use crate::config::key::{child, element};
 use crate::config::{self, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig};
 use crate::front::api::hosts;
@@ -30,8 +31,6 @@ use crate::sources::{NAME, SourceRules, check_limit, check_spec, store_headers_e
 
 /// The maximum length of a Unix socket path, in bytes: `sun_path` without its terminating NUL.
 const MAX_SOCKET_BYTES: usize = 107;
-/// Shorter tokens can be guessed.
-const MIN_TOKEN_BYTES: usize = 16;
 /// The lowest allowed rate limit for flushes and compactions.
 const MIN_RATE_BYTES_PER_S: u64 = 1 << 20;
 

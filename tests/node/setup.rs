@@ -68,15 +68,13 @@ async fn send_signs_for_every_source_that_init_writes() {
             continue;
         }
         assert_eq!(first.code, Some(0), "{name}: {first:?}");
-        let id = |told: &Told| {
-            told.out.lines().find_map(|it| it.strip_prefix("id: ")).map(str::to_owned)
-        };
-        assert!(id(&first).is_some(), "{name}: {first:?}");
-        assert_eq!(
-            id(&send(&node, &[name, "--key", "k1"]).await) == id(&first),
-            has_dedupe,
-            "{name}"
-        );
+        if ["slack", "twilio"].contains(&name) {
+            assert!(first.err.contains("fixed response"), "{first:?}");
+        } else {
+            assert!(first.out.contains(r#"{"id":""#), "{name}: {first:?}");
+            let again = send(&node, &[name, "--key", "k1"]).await;
+            assert_eq!(again.out.contains("duplicate"), has_dedupe, "{name}: {again:?}");
+        }
     }
 }
 

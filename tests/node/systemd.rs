@@ -9,7 +9,9 @@ use crate::common::{TestNode, in_time};
 fn spawn(node: &mut TestNode) -> UnixDatagram {
     let path = node.path("notify.sock");
     let socket = UnixDatagram::bind(&path).unwrap();
-    node.spawn_with(&[("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "300000")]);
+    node.variables.push(("NOTIFY_SOCKET", path.display().to_string()));
+    node.variables.push(("WATCHDOG_USEC", "300000".to_owned()));
+    node.spawn();
     socket
 }
 

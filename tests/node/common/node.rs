@@ -117,11 +117,6 @@ impl TestNode {
 
     /// Starts the process without waiting for readiness.
     pub fn spawn(&mut self) {
-        self.spawn_with(&[]);
-    }
-
-    /// Like [`Self::spawn`], with environment variables.
-    pub fn spawn_with(&mut self, variables: &[(&str, &str)]) {
         assert!(self.child.is_none(), "it runs already");
         let mut command = self.command();
         command.args(["start", "--config"]).arg(self.config_file()).envs(self.variables.clone());
