@@ -1250,6 +1250,7 @@ claim_check:
 #   ANKUSA_LOG_LEVEL                        log.level
 #   ANKUSA_HTTP_PORT, else PORT             http.port
 #   ANKUSA_ADMIN_PORT, ANKUSA_ADMIN_IP      admin.port, admin.ip
+#   ANKUSA_ADMIN_TOKEN                      a token with all scopes, if admin.ip is not loopback and admin.tokens is empty
 #   ANKUSA_CLAIM_CHECK_PORT                 claim_check.port
 #   ANKUSA_CLAIM_CHECK_IP                   claim_check.ip
 #   ANKUSA_CLAIM_CHECK_TOKEN                claim_check.auth.token

@@ -3,6 +3,8 @@ global:
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: ankusa
+    # Every node has the same `instance` label, so keep the address. See docs/monitoring.md.
+    honor_labels: false
     authorization: {credentials_file: /run/secrets/metrics_token}
     static_configs:
       - targets: ["ankusa:4002"]

@@ -15,7 +15,7 @@ use clap::Args;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::HOST;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use url::{Position, Url};

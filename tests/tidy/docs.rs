@@ -144,6 +144,7 @@ mod tests {
         let expected = [
             (2, "the row must start with: | `ankusa_b{x}` | gauge |"),
             (3, "`ankusa_d` is repeated, or is not in tests/golden/metrics.txt"),
+            (1, "add a row: | `ankusa_build_info{version}` | gauge |"),
             (1, "add a row: | `ankusa_c` | histogram |"),
         ];
         assert_eq!(told(&metrics_page_matches_the_golden_file(&sources)), expected);

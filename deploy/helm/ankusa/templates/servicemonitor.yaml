@@ -18,7 +18,10 @@ spec:
       {{- end }}
       authorization:
         credentials: {name: {{ include "ankusa.secret" . | quote }}, key: ANKUSA_METRICS_TOKEN}
+      # Every node has the same `instance` label, so use the name of its pod instead.
+      honorLabels: false
       # The shipped alert rules select this job name.
       relabelings:
         - {targetLabel: job, replacement: ankusa}
+        - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
 {{- end }}

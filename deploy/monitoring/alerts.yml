@@ -1,0 +1,228 @@
+# Alert rules for Ankusa nodes that are scraped as the job `ankusa`, without honor_labels. See docs/monitoring.md.
+#
+# Some counters appear at their first event, which increase() misses. Their rules add `unless ... offset` to catch it.
+groups:
+  - name: ankusa-node
+    rules:
+      - alert: AnkusaDown
+        expr: >-
+          up{job="ankusa"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          runbook: docs/runbook.md#ankusadown
+      - alert: AnkusaRestarting
+        expr: >-
+          changes(process_start_time_seconds{job="ankusa"}[30m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} restarted more than twice in 30 minutes"
+          runbook: docs/runbook.md#ankusarestarting
+      - alert: AnkusaActorsRestarting
+        expr: >-
+          increase(ankusa_instance_child_restarts_total{job="ankusa"}[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps restarting its actor {{ $labels.child }}"
+          runbook: docs/runbook.md#ankusaactorsrestarting
+      - alert: AnkusaFileDescriptorsLow
+        expr: >-
+          process_open_fds{job="ankusa"} / process_max_fds{job="ankusa"} > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80 % of its file descriptors"
+          runbook: docs/runbook.md#ankusafiledescriptorslow
+      - alert: AnkusaReloadFailed
+        expr: >-
+          ankusa_config_last_reload_successful{job="ankusa"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejected its configuration file"
+          runbook: docs/runbook.md#ankusareloadfailed
+      - alert: AnkusaCertificateExpiring
+        expr: >-
+          ankusa_tls_certificate_expiry_timestamp_seconds{job="ankusa"} - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate on {{ $labels.listener }} that expires within 14 days"
+          runbook: docs/runbook.md#ankusacertificateexpiring
+  - name: ankusa-ingest
+    rules:
+      - alert: AnkusaHooksRefused
+        expr: >-
+          sum by (job, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|duplicate|handshake|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses hooks with 503 {{ $labels.outcome }}"
+          runbook: docs/runbook.md#ankusahooksrefused
+      - alert: AnkusaVerificationFailing
+        expr: >-
+          sum by (job, instance, source_id) (rate(ankusa_verify_failures_total{job="ankusa"}[10m]))
+          / sum by (job, instance, source_id) (rate(ankusa_ingest_requests_total{job="ankusa"}[10m])) > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails to verify most hooks of {{ $labels.source_id }}"
+          runbook: docs/runbook.md#ankusaverificationfailing
+      - alert: AnkusaAcksSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(ankusa_ingest_duration_seconds_bucket{job="ankusa"}[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes over a second for 1 % of its responses"
+          runbook: docs/runbook.md#ankusaacksslow
+  - name: ankusa-store
+    rules:
+      - alert: AnkusaStoreUnavailable
+        expr: >-
+          ankusa_store_accepting{job="ankusa"} == 0 or ankusa_store_unavailable_seconds{job="ankusa"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store hooks"
+          runbook: docs/runbook.md#ankusastoreunavailable
+      - alert: AnkusaDiskFilling
+        expr: >-
+          predict_linear(ankusa_store_free_bytes{job="ankusa"}[1h], 4 * 3600) < ankusa_store_min_free_bytes{job="ankusa"}
+          and ankusa_disk_free_bytes{job="ankusa"} / ankusa_disk_total_bytes{job="ankusa"} < 0.4
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will run out of disk space within 4 hours"
+          runbook: docs/runbook.md#ankusadiskfilling
+      - alert: AnkusaStoreCorrupt
+        expr: >-
+          increase(ankusa_store_scrub_findings_total{job="ankusa"}[1d]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found a corrupt store file"
+          runbook: docs/runbook.md#ankusastorecorrupt
+      - alert: AnkusaIntakeLogDown
+        expr: >-
+          ankusa_intake_ready{job="ankusa"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects hooks because the intake log is unreachable"
+          runbook: docs/runbook.md#ankusaintakelogdown
+      - alert: AnkusaIntakeStuck
+        expr: >-
+          ankusa_intake_reconcile_stuck{job="ankusa"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has hooks in only one of the store and the intake log"
+          runbook: docs/runbook.md#ankusaintakestuck
+  - name: ankusa-delivery
+    rules:
+      - alert: AnkusaDeliveriesLate
+        expr: >-
+          ankusa_queue_oldest_undelivered_age_seconds{job="ankusa"} > 900
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a hook that is undelivered after 15 minutes"
+          runbook: docs/runbook.md#ankusadeliverieslate
+      - alert: AnkusaSinkFailing
+        expr: >-
+          ankusa_sink_failing{job="ankusa"} > 0 and ankusa_sink_backlog{job="ankusa"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot deliver from {{ $labels.source_id }} to {{ $labels.sink_id }}"
+          runbook: docs/runbook.md#ankusasinkfailing
+      - alert: AnkusaSinkPaused
+        expr: >-
+          ankusa_sink_paused{job="ankusa"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has had {{ $labels.sink_id }} of {{ $labels.source_id }} paused for 30 minutes"
+          runbook: docs/runbook.md#ankusasinkpaused
+      - alert: AnkusaDeadLetters
+        expr: >-
+          increase(ankusa_dispatch_dead_lettered_total{job="ankusa"}[15m]) > 0
+          or (ankusa_dispatch_dead_lettered_total{job="ankusa"} > 0 unless ankusa_dispatch_dead_lettered_total{job="ankusa"} offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} dead-lettered deliveries of {{ $labels.source_id }}"
+          runbook: docs/runbook.md#ankusadeadletters
+      - alert: AnkusaDeadLetterQueueFull
+        expr: >-
+          ankusa_dlq_full{job="ankusa"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects hooks because the dead-letter queue is full"
+          runbook: docs/runbook.md#ankusadeadletterqueuefull
+      - alert: AnkusaBrokerMisconfigured
+        expr: >-
+          increase(ankusa_dispatch_config_errors_total{job="ankusa"}[15m]) > 0
+          or (ankusa_dispatch_config_errors_total{job="ankusa"} > 0 unless ankusa_dispatch_config_errors_total{job="ankusa"} offset 15m)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has wrong credentials or a wrong destination for {{ $labels.sink }}"
+          runbook: docs/runbook.md#ankusabrokermisconfigured
+      - alert: AnkusaBrokerSaturated
+        expr: >-
+          rate(ankusa_sink_batch_refused_total{job="ankusa"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a full client queue for {{ $labels.sink }}"
+          runbook: docs/runbook.md#ankusabrokersaturated
+      - alert: AnkusaClaimCheckInFailing
+        expr: >-
+          rate(ankusa_claim_check_operations_total{job="ankusa", result="error"}[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write claims"
+          runbook: docs/runbook.md#ankusaclaimcheckinfailing
+      - alert: AnkusaClaimReadsFailing
+        expr: >-
+          sum by (job, instance) (rate(ankusa_claim_gateway_requests_total{job="ankusa", status=~"50[23]"}[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve claims"
+          runbook: docs/runbook.md#ankusaclaimreadsfailing
+      - alert: AnkusaLifecycleBehind
+        expr: >-
+          ankusa_lifecycle_lag_seconds{job="ankusa"} > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is 15 minutes behind with lifecycle events"
+          runbook: docs/runbook.md#ankusalifecyclebehind
+  - name: ankusa-copies
+    rules:
+      - alert: AnkusaArchiveBehind
+        expr: >-
+          ankusa_archive_oldest_unarchived_age_seconds{job="ankusa"} > on (job, instance) ankusa_limit{job="ankusa", name="storage.roll_ms"} / 1000 + 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is 15 minutes behind with its archive"
+          runbook: docs/runbook.md#ankusaarchivebehind
+      - alert: AnkusaBackupStale
+        expr: >-
+          ankusa_backup_age_seconds{job="ankusa"} > on (job, instance) 3 * ankusa_limit{job="ankusa", name="backup.interval_ms"} / 1000 + 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no recent backup"
+          runbook: docs/runbook.md#ankusabackupstale
+      - alert: AnkusaBackupCorrupt
+        expr: >-
+          increase(ankusa_backup_verify_failed_total{job="ankusa"}[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} failed to verify its {{ $labels.target }} backup"
+          runbook: docs/runbook.md#ankusabackupcorrupt

@@ -1,0 +1,358 @@
+# Run with `promtool test rules`. In each test, the node `bad` must raise the alert and the node `good` must not.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ankusa", instance="bad"}', values: 0x60}
+      - {series: 'up{job="ankusa", instance="good"}', values: 1x60}
+    alert_rule_test:
+      - alertname: AnkusaDown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad cannot be scraped
+              runbook: docs/runbook.md#ankusadown
+  - interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="ankusa", instance="bad"}', values: 0+1x60}
+      - {series: 'process_start_time_seconds{job="ankusa", instance="good"}', values: 1x20 2x39}
+    alert_rule_test:
+      - alertname: AnkusaRestarting
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad restarted more than twice in 30 minutes
+              runbook: docs/runbook.md#ankusarestarting
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_instance_child_restarts_total{job="ankusa", instance="bad", child="dispatch"}', values: 0+1x60}
+      - {series: 'ankusa_instance_child_restarts_total{job="ankusa", instance="good", child="dispatch"}', values: 5x60}
+    alert_rule_test:
+      - alertname: AnkusaActorsRestarting
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, child: dispatch}
+            exp_annotations:
+              summary: bad keeps restarting its actor dispatch
+              runbook: docs/runbook.md#ankusaactorsrestarting
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="ankusa", instance="bad"}', values: 900x60}
+      - {series: 'process_open_fds{job="ankusa", instance="good"}', values: 700x60}
+      - {series: 'process_max_fds{job="ankusa", instance="bad"}', values: 1000x60}
+      - {series: 'process_max_fds{job="ankusa", instance="good"}', values: 1000x60}
+    alert_rule_test:
+      - alertname: AnkusaFileDescriptorsLow
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad uses over 80 % of its file descriptors
+              runbook: docs/runbook.md#ankusafiledescriptorslow
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="bad"}', values: 0x60}
+      - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="good"}', values: 1x60}
+    alert_rule_test:
+      - alertname: AnkusaReloadFailed
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad rejected its configuration file
+              runbook: docs/runbook.md#ankusareloadfailed
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_tls_certificate_expiry_timestamp_seconds{job="ankusa", instance="bad", listener="ingest"}', values: 1000000x60}
+      - {series: 'ankusa_tls_certificate_expiry_timestamp_seconds{job="ankusa", instance="good", listener="ingest"}', values: 2000000x60}
+    alert_rule_test:
+      - alertname: AnkusaCertificateExpiring
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, listener: ingest}
+            exp_annotations:
+              summary: bad has a certificate on ingest that expires within 14 days
+              runbook: docs/runbook.md#ankusacertificateexpiring
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", outcome="overload"}', values: 0+1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", outcome="overload"}', values: 3x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", outcome="committed"}', values: 0+1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", outcome="committed"}', values: 0+1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", outcome="rate_limited"}', values: 0+1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", outcome="rate_limited"}', values: 0+1x60}
+    alert_rule_test:
+      - alertname: AnkusaHooksRefused
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical, outcome: overload}
+            exp_annotations:
+              summary: bad refuses hooks with 503 overload
+              runbook: docs/runbook.md#ankusahooksrefused
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_verify_failures_total{job="ankusa", instance="bad", source_id="github"}', values: 0+9x60}
+      - {series: 'ankusa_verify_failures_total{job="ankusa", instance="good", source_id="github"}', values: 0+1x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="bad", source_id="github"}', values: 0+10x60}
+      - {series: 'ankusa_ingest_requests_total{job="ankusa", instance="good", source_id="github"}', values: 0+10x60}
+    alert_rule_test:
+      - alertname: AnkusaVerificationFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github}
+            exp_annotations:
+              summary: bad fails to verify most hooks of github
+              runbook: docs/runbook.md#ankusaverificationfailing
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="bad", le="1.0"}', values: 0+90x60}
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="1.0"}', values: 0+100x60}
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="bad", le="2.5"}', values: 0+100x60}
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="2.5"}', values: 0+100x60}
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="bad", le="+Inf"}', values: 0+100x60}
+      - {series: 'ankusa_ingest_duration_seconds_bucket{job="ankusa", instance="good", le="+Inf"}', values: 0+100x60}
+    alert_rule_test:
+      - alertname: AnkusaAcksSlow
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad takes over a second for 1 % of its responses
+              runbook: docs/runbook.md#ankusaacksslow
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="bad"}', values: 0x60}
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="good"}', values: 1x60}
+      - {series: 'ankusa_store_unavailable_seconds{job="ankusa", instance="bad"}', values: 0x60}
+      - {series: 'ankusa_store_unavailable_seconds{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaStoreUnavailable
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad cannot store hooks
+              runbook: docs/runbook.md#ankusastoreunavailable
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_store_free_bytes{job="ankusa", instance="bad"}', values: 3000-20x60}
+      - {series: 'ankusa_store_free_bytes{job="ankusa", instance="good"}', values: 3000-1x60}
+      - {series: 'ankusa_store_min_free_bytes{job="ankusa", instance="bad"}', values: 100x60}
+      - {series: 'ankusa_store_min_free_bytes{job="ankusa", instance="good"}', values: 100x60}
+      - {series: 'ankusa_disk_free_bytes{job="ankusa", instance="bad"}', values: 3000x60}
+      - {series: 'ankusa_disk_free_bytes{job="ankusa", instance="good"}', values: 3000x60}
+      - {series: 'ankusa_disk_total_bytes{job="ankusa", instance="bad"}', values: 10000x60}
+      - {series: 'ankusa_disk_total_bytes{job="ankusa", instance="good"}', values: 10000x60}
+    alert_rule_test:
+      - alertname: AnkusaDiskFilling
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad will run out of disk space within 4 hours
+              runbook: docs/runbook.md#ankusadiskfilling
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_store_scrub_findings_total{job="ankusa", instance="bad"}', values: 0x10 1x49}
+      - {series: 'ankusa_store_scrub_findings_total{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaStoreCorrupt
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad found a corrupt store file
+              runbook: docs/runbook.md#ankusastorecorrupt
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="bad"}', values: 0x60}
+      - {series: 'ankusa_intake_ready{job="ankusa", instance="good"}', values: 1x60}
+    alert_rule_test:
+      - alertname: AnkusaIntakeLogDown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad rejects hooks because the intake log is unreachable
+              runbook: docs/runbook.md#ankusaintakelogdown
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_intake_reconcile_stuck{job="ankusa", instance="bad"}', values: 2x60}
+      - {series: 'ankusa_intake_reconcile_stuck{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaIntakeStuck
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad has hooks in only one of the store and the intake log
+              runbook: docs/runbook.md#ankusaintakestuck
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="bad"}', values: 0+60x60}
+      - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="good"}', values: 800x60}
+    alert_rule_test:
+      - alertname: AnkusaDeliveriesLate
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad has a hook that is undelivered after 15 minutes
+              runbook: docs/runbook.md#ankusadeliverieslate
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_sink_failing{job="ankusa", instance="bad", source_id="github", sink_id="http:0"}', values: 1x60}
+      - {series: 'ankusa_sink_failing{job="ankusa", instance="good", source_id="github", sink_id="http:0"}', values: 1x60}
+      - {series: 'ankusa_sink_backlog{job="ankusa", instance="bad", source_id="github", sink_id="http:0"}', values: 4x60}
+      - {series: 'ankusa_sink_backlog{job="ankusa", instance="good", source_id="github", sink_id="http:0"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaSinkFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: "http:0"}
+            exp_annotations:
+              summary: bad cannot deliver from github to http:0
+              runbook: docs/runbook.md#ankusasinkfailing
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_sink_paused{job="ankusa", instance="bad", source_id="github", sink_id="http:0"}', values: 1x60}
+      - {series: 'ankusa_sink_paused{job="ankusa", instance="good", source_id="github", sink_id="http:0"}', values: 0x20 1x39}
+    alert_rule_test:
+      - alertname: AnkusaSinkPaused
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github, sink_id: "http:0"}
+            exp_annotations:
+              summary: bad has had http:0 of github paused for 30 minutes
+              runbook: docs/runbook.md#ankusasinkpaused
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_dispatch_dead_lettered_total{job="ankusa", instance="bad", source_id="github"}', values: _x35 1x24}
+      - {series: 'ankusa_dispatch_dead_lettered_total{job="ankusa", instance="good", source_id="github"}', values: 7x60}
+    alert_rule_test:
+      - alertname: AnkusaDeadLetters
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, source_id: github}
+            exp_annotations:
+              summary: bad dead-lettered deliveries of github
+              runbook: docs/runbook.md#ankusadeadletters
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_dlq_full{job="ankusa", instance="bad"}', values: 1x60}
+      - {series: 'ankusa_dlq_full{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaDeadLetterQueueFull
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad rejects hooks because the dead-letter queue is full
+              runbook: docs/runbook.md#ankusadeadletterqueuefull
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="bad", sink="kafka"}', values: 0+1x60}
+      - {series: 'ankusa_dispatch_config_errors_total{job="ankusa", instance="good", sink="kafka"}', values: 7x60}
+    alert_rule_test:
+      - alertname: AnkusaBrokerMisconfigured
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical, sink: kafka}
+            exp_annotations:
+              summary: bad has wrong credentials or a wrong destination for kafka
+              runbook: docs/runbook.md#ankusabrokermisconfigured
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_sink_batch_refused_total{job="ankusa", instance="bad", sink="sqs"}', values: 0+1x60}
+      - {series: 'ankusa_sink_batch_refused_total{job="ankusa", instance="good", sink="sqs"}', values: 7x60}
+    alert_rule_test:
+      - alertname: AnkusaBrokerSaturated
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, sink: sqs}
+            exp_annotations:
+              summary: bad has a full client queue for sqs
+              runbook: docs/runbook.md#ankusabrokersaturated
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="bad", result="error"}', values: 0+1x60}
+      - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="good", result="error"}', values: 1x60}
+      - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="bad", result="ok"}', values: 0+1x60}
+      - {series: 'ankusa_claim_check_operations_total{job="ankusa", instance="good", result="ok"}', values: 0+1x60}
+    alert_rule_test:
+      - alertname: AnkusaClaimCheckInFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, result: error}
+            exp_annotations:
+              summary: bad cannot write claims
+              runbook: docs/runbook.md#ankusaclaimcheckinfailing
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="bad", status="503"}', values: 0+1x60}
+      - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="good", status="503"}', values: 1x60}
+      - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="bad", status="404"}', values: 0+1x60}
+      - {series: 'ankusa_claim_gateway_requests_total{job="ankusa", instance="good", status="404"}', values: 0+1x60}
+    alert_rule_test:
+      - alertname: AnkusaClaimReadsFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad cannot serve claims
+              runbook: docs/runbook.md#ankusaclaimreadsfailing
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_lifecycle_lag_seconds{job="ankusa", instance="bad"}', values: 0+60x60}
+      - {series: 'ankusa_lifecycle_lag_seconds{job="ankusa", instance="good"}', values: 5x60}
+    alert_rule_test:
+      - alertname: AnkusaLifecycleBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad is 15 minutes behind with lifecycle events
+              runbook: docs/runbook.md#ankusalifecyclebehind
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_archive_oldest_unarchived_age_seconds{job="ankusa", instance="bad"}', values: 2000x60}
+      - {series: 'ankusa_archive_oldest_unarchived_age_seconds{job="ankusa", instance="good"}', values: 2000x60}
+      - {series: 'ankusa_limit{job="ankusa", instance="bad", name="storage.roll_ms"}', values: 30000x60}
+      - {series: 'ankusa_limit{job="ankusa", instance="good", name="storage.roll_ms"}', values: 3600000x60}
+    alert_rule_test:
+      - alertname: AnkusaArchiveBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad is 15 minutes behind with its archive
+              runbook: docs/runbook.md#ankusaarchivebehind
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="bad"}', values: 2000x60}
+      - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="good"}', values: 2000x60}
+      - {series: 'ankusa_limit{job="ankusa", instance="bad", name="backup.interval_ms"}', values: 60000x60}
+      - {series: 'ankusa_limit{job="ankusa", instance="good", name="backup.interval_ms"}', values: 3600000x60}
+    alert_rule_test:
+      - alertname: AnkusaBackupStale
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad has no recent backup
+              runbook: docs/runbook.md#ankusabackupstale
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="bad", target="primary"}', values: 0x10 1x49}
+      - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="good", target="primary"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaBackupCorrupt
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical, target: primary}
+            exp_annotations:
+              summary: bad failed to verify its primary backup
+              runbook: docs/runbook.md#ankusabackupcorrupt
