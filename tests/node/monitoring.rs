@@ -198,14 +198,19 @@ async fn every_query_of_the_rules_and_the_dashboard_works_on_a_loaded_node() {
         "backup": {"enabled": true},
         "lifecycle": {"sinks": [{"type": "log"}]},
         "log": {"level": "warning"},
-        "sources": {"demo": {"sinks": [{"type": "log"}]}},
+        "sources": {
+            "demo": {"sinks": [{"type": "log"}]},
+            "signed": {"verify": {"type": "github", "secret": "a-secret"}, "sinks": [{"type": "log"}]},
+        },
     }));
     let prometheus = Prometheus::start(node.admin_port);
     node.boot().await;
+    assert_eq!(node.post("/webhooks/signed", b"{}").await.status, 401);
     let load = Load::start(node.http_port, "/webhooks/demo", 1, 1);
     for query in [
         "rate(ankusa_delivery_latency_seconds_count[1m]) > 0",
         "count_over_time(ankusa_sink_backlog[1m]) > 2",
+        "rate(ankusa_blob_store_operations_total[1m])",
         "rate(process_cpu_seconds_total[1m]) > 0",
         "process_resident_memory_bytes > 1e6 and process_open_fds < process_max_fds",
         r#"ankusa_build_info{exported_instance="default"} == 1"#,
