@@ -108,9 +108,8 @@ test('another site can neither act nor frame the console, with or without tokens
     // The same tab, so the token is still in its session storage.
     await page.goto(`http://127.0.0.1:${port}/`);
     const refusal = page.waitForEvent('console', (message) => message.text().includes('frame-ancestors'));
-    await page.evaluate((src) => document.body.append(Object.assign(document.createElement('iframe'), { src })), `${target.url}/ui`)
-      .then(() => process.env.ANKUSA_CONSOLE_SOURCES || refusal);
-    refusal.catch(() => {});
+    await page.evaluate((src) => document.body.append(Object.assign(document.createElement('iframe'), { src })), `${target.url}/ui`);
+    await refusal;
     const action = `${target.url}/v1/sinks/pause?source_id=shop`;
     const [response] = await Promise.all([page.waitForResponse(action),
       page.evaluate((action) => document.body.appendChild(Object.assign(document.createElement('form'), { action, method: 'post' })).submit(), action)]);
@@ -198,10 +197,10 @@ test('a failing sink is retried, and the audit trail names the token', async (t)
   await see('2 deliveries made due');
   await until(() => worker.deliveries(id));
   await go('Audit trail');
-  await page.getByLabel('Action').fill('sink.pause');
+  await page.getByLabel('Action').fill('sinks.pause');
   await click('Filter');
   await until(async () => (await page.locator('tbody tr').count()) === 1);
-  assert.match(await page.locator('tbody tr').textContent(), /operator127\.0\.0\.1sink\.pause.*shop/);
+  assert.match(await page.locator('tbody tr').textContent(), /operator127\.0\.0\.1sinks\.pause.*shop/);
 });
 
 test('the live tail links to a hook, whose redelivery joins its timeline', async (t) => {

@@ -117,7 +117,7 @@ export async function open(t, node, view, token) {
     await page.route(/\/ui(\/[\w/.-]+)?$/, async (route) => {
       const path = `assets${new URL(route.request().url()).pathname.slice('/ui'.length) || '/index.html'}`;
       const { headers } = await fetch(`${node.url}/ui`);
-      await route.fulfill({ path, headers: { 'content-security-policy': headers.get('content-security-policy') ?? process.env.DEV_CSP } });
+      await route.fulfill({ path, headers: { 'content-security-policy': headers.get('content-security-policy') } });
     });
   }
   await page.goto(`${node.url}/ui#/${view}`);

@@ -54,7 +54,6 @@ function show() {
   const [, path = '', id = '', search] = /^#\/([^/?]*)\/?([^?]*)\??(.*)/.exec(location.hash) ?? [];
   patch(part('navigation'), VIEWS.map(([own, title, , d]) =>
     h('a', { href: route(own), 'aria-current': own === path && 'page' }, h('svg', { viewBox: '0 0 20 20', 'aria-hidden': 'true' }, h('path', { d })), title)));
-  document.querySelector('[aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
   const [, title = 'Not found', view, , needsQueue] = VIEWS.find(([own]) => own === path) ?? [];
   mount(title, (signal) => {
     if (!view) return card(null, empty('No such page', h('a', { href: route('') }, 'Go to the overview')));
@@ -71,8 +70,9 @@ function askForToken() {
   isSignedOut = true;
   const wasRejected = token.get() !== null;
   token.clear();
-  mount('Sign in', () => signIn(wasRejected, () => {
+  mount('Sign in', () => signIn(wasRejected, async () => {
     isSignedOut = false;
+    await sample();
     show();
   }));
   part('main').querySelector('input')?.focus();

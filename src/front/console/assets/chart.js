@@ -18,7 +18,8 @@ function ceiling(value) {
  * @param {['rate' | 'p50' | 'p99' | 'backlog', string][]} series the key and the label of each line
  */
 export function chart(title, format, series) {
-  const { points } = samples;
+  // The first sample has no rate, and those before the sign-in have no values.
+  const points = samples.points.slice(Math.max(0, samples.points.findIndex(({ rate }) => rate !== null)));
   const last = points.at(-1);
   const now = last?.at ?? 0;
   const span = Math.max(MIN_SPAN_MS, now - (points[0]?.at ?? now));

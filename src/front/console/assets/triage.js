@@ -3,7 +3,7 @@
 import { action } from './actions.js';
 import { h, patch } from './dom.js';
 import { count, number } from './format.js';
-import { hookLink, region, table } from './widgets.js';
+import { card, empty, hookLink, region, table } from './widgets.js';
 
 /** Rows that are loaded, and rows of a group that are shown before "Show all". */
 export const LOADED = 1000;
@@ -24,7 +24,7 @@ const PREVIEW = 5;
  * @param {(row: Row) => string} options.reason
  * @param {[Child, (row: Row) => Child][]} options.columns
  * @param {Bulk<Row>[]} options.bulk
- * @param {Child} options.nothing
+ * @param {[string, string]} options.nothing the title and the advice of the empty state
  */
 export function triage(page, { noun, load, reason, columns, bulk, nothing }) {
   /** @type {{rows: Row[], more: boolean}} */
@@ -104,7 +104,7 @@ export function triage(page, { noun, load, reason, columns, bulk, nothing }) {
 
   /** @returns {Child} */
   function content() {
-    if (loaded.rows.length === 0) return h('div.card', {}, nothing);
+    if (loaded.rows.length === 0) return card(null, empty(...nothing));
     return [toolbar(), [...Map.groupBy(loaded.rows, reason)].sort(([, a], [, b]) => b.length - a.length).map(section)];
   }
   return view;

@@ -6,7 +6,7 @@ import { badge, card, empty, filterOf, filters, heading, region, table, time } f
 
 const PAGE_ROWS = 100;
 /** @type {Parameters<typeof filters>[2]} */
-const FIELDS = [['actor', 'Actor', 'token name'], ['action', 'Action', 'sink.pause'], ['tenant', 'Tenant', 'any'], ['since', 'Since', '2h or a date'], ['until', 'Until', 'now']];
+const FIELDS = [['actor', 'Actor', 'token name'], ['action', 'Action', 'sinks.pause'], ['tenant', 'Tenant', 'any'], ['since', 'Since', '2h or a date'], ['until', 'Until', 'now']];
 
 /** @param {Page} page */
 export function audit(page) {

@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { count } from '../format.js';
 import { jobs } from '../jobs.js';
 import { LOADED, triage } from '../triage.js';
-import { empty, failure, filterOf, filters, heading, time } from '../widgets.js';
+import { failure, filterOf, filters, heading, time } from '../widgets.js';
 
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [
@@ -38,7 +38,7 @@ export function deadLetters(page) {
     bulk: [{ label: 'Replay', style: 'primary', effect: EFFECT,
       // The time and the class distinguish this row from the hook's dead letters for other sinks.
       each: async ({ id, reason_class: reason, dead_lettered_at: at }) => (await replay({ id, reason, since: at, until: at }) ? 'queued' : 'already replayed or unreadable') }],
-    nothing: described ? empty('No dead letters match', 'Change or clear the filters.') : empty('No dead letters', 'A delivery appears here when its sink rejects it permanently or its attempts run out.'),
+    nothing: described ? ['No dead letters match', 'Change or clear the filters.'] : ['No dead letters', 'A delivery appears here when its sink rejects it permanently or its attempts run out.'],
   });
   const progress = jobs(page, (job) => job.kind !== 'quarantine', view.refresh);
   // A job cannot select by tenant or by reason.

@@ -14,14 +14,15 @@ const step = (tone, title, ...detail) => h(`li.${tone}`, {}, h('div', {}, title)
 
 /** The store keeps the number of failed attempts, and the details of the last one. @param {Delivery} delivery */
 function delivery({ sink, destination, state, attempts, last_error, response, held_by, next_attempt_at }) {
-  const name = [h('strong', {}, sink), destination && h('span.muted', {}, destination)];
+  const name = () => h('strong', {}, sink);
   const next = held_by ? `Held by its ${held_by === 'pause' ? 'paused sink' : 'lane'}`
     : state === 'dead' ? 'Not retried until it is replayed'
-      : state === 'scheduled' ? ['Next attempt at', time(next_attempt_at)] : null;
+      : state === 'scheduled' ? ['Next attempt at ', time(next_attempt_at)] : null;
   return [
-    attempts > 1 && step('warn', [name, `${count(attempts - 1, 'earlier attempt')} failed`]),
-    attempts > 0 && step('warn', [name, `Attempt ${attempts} failed`], failure(last_error, response)),
-    step(state === 'dead' ? 'bad' : 'plain', [name, badge(state), next], attempts === 0 && failure(last_error, response)),
+    attempts > 1 && step('warn', [name(), `${count(attempts - 1, 'earlier attempt')} failed`]),
+    attempts > 0 && step('warn', [name(), `Attempt ${attempts} failed`], failure(last_error, response)),
+    step(state === 'dead' ? 'bad' : 'plain', [name(), badge(state), destination && h('span.muted', {}, destination)], h('div', {}, next),
+      attempts === 0 && failure(last_error, response)),
   ];
 }
 
@@ -75,7 +76,7 @@ export function hook(page) {
   const events = [];
   /** @type {Hook | null} */
   let found = null;
-  const slot = h('div');
+  const content = h('div.grid.wide');
   /** Adds the hook's live events to the timeline. Without a free stream, it shows only the stored state. @param {Hook} own */
   const follow = async ({ id, source_id }) => {
     for await (const batch of await tail({ source_id }, page.signal).catch(() => [])) {
@@ -85,15 +86,18 @@ export function hook(page) {
       if (own.length) view.refresh();
     }
   };
+  const path = `v1/hooks/${encodeURIComponent(page.id)}`;
+  /** A lookup can read the archive, so it is repeated only while the hook has deliveries. @type {Promise<Hook>} */
+  const first = get(path).then((/** @type {Hook} */ own) => {
+    const headers = facts(own.headers.map(({ name, value }) => [name, value]));
+    content.append(bodyCard(page, own), card('Headers', h('div.mono', {}, headers)));
+    follow(own);
+    return own;
+  });
+  /** A hook that is not archived is deleted with its last delivery. @param {Hook} known @returns {Promise<Hook>} */
+  const reread = (known) => get(path).catch((error) => (error.status === 404 ? { ...known, deliveries: [] } : Promise.reject(error)));
   const view = region(page, async () => {
-    const known = found;
-    /** A hook that is not archived is deleted with its last delivery. @type {Hook} */
-    const own = await get(`v1/hooks/${encodeURIComponent(page.id)}`).catch((error) => (known && error.status === 404 ? { ...known, deliveries: [] } : Promise.reject(error)));
-    if (!found) {
-      slot.append(bodyCard(page, own));
-      follow(own);
-    }
-    found = own;
+    const own = (found = found?.deliveries.length ? await reread(found) : found ?? await first);
     return [
       heading('Hook', h('span.mono', {}, own.id), actions(own, view.refresh)),
       h('div.grid.wide', {}, card('Timeline', timeline(own, events)), card('Request', facts([
@@ -105,8 +109,7 @@ export function hook(page) {
         ['Dedupe key', own.dedupe_key],
         ['Location', words(own.location)],
       ]))),
-      card('Headers', h('div.mono', {}, facts(own.headers.map(({ name, value }) => [name, value])))),
     ];
-  });
-  return [view.element, slot];
+  }, 2000);
+  return [view.element, content];
 }

@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { bytes, words } from '../format.js';
 import { jobs } from '../jobs.js';
 import { LOADED, triage } from '../triage.js';
-import { empty, filterOf, filters, heading, time } from '../widgets.js';
+import { filterOf, filters, heading, time } from '../widgets.js';
 
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['since', 'Since', '2h or a date'], ['until', 'Until', 'now']];
@@ -47,8 +47,8 @@ export function quarantine(page, isDirect) {
     bulk: [{ label: 'Delete', effect: 'This is permanent. Their providers received a 202 and will not send them again.', style: 'danger',
       each: async ({ id, received_at: at }) => ((await change('DELETE', 'v1/quarantine', { id, since: at, until: at })).deleted ? 'deleted' : 'not found') },
     ...(isDirect ? [] : releases)],
-    nothing: described ? empty('No quarantined hooks match', 'Change or clear the filters.')
-      : empty('The quarantine is empty', 'A hook that fails verification appears here if its source has on_verify_failure: quarantine.'),
+    nothing: described ? ['No quarantined hooks match', 'Change or clear the filters.']
+      : ['The quarantine is empty', 'A hook that fails verification appears here if its source has on_verify_failure: quarantine.'],
   });
   const progress = jobs(page, (job) => job.kind === 'quarantine' && (!job.filter.id || job.state === 'paused' || job.waiting !== null), view.refresh);
   const releaseAll = !isDirect && action({

@@ -54,14 +54,14 @@ export function sources(page, isDirect) {
         ['Backlog', (own) => (own.backlog
           ? [h('a', { href: route('hooks', { source_id: id }) }, number(own.backlog)), h('div.muted', {}, `oldest ${duration(own.oldest_age_ms)}`)] : number(own.backlog))],
         ['Last success', (own) => time(own.last_success_at)],
-        ['Last error', (own) => [h('div.muted', {}, time(own.last_error_at)), failure(own.last_error, own.last_response)]],
+        ['Last error', (own) => [failure(own.last_error, own.last_response), h('div.muted', {}, time(own.last_error_at))]],
         ['', (own) => !isDirect && controls(own, view.refresh)],
       ]));
   };
   const view = region(page, async () => {
     /** @type {{sinks: Sink[]}} */
     const { sinks } = await get('v1/sinks', filterOf(page, FIELDS));
-    if (sinks.length === 0) return card(null, empty('No sources', 'Add one under sources in the configuration file, or with ankusa ctl sources create.'));
+    if (sinks.length === 0) return card(null, empty('No sources', 'Add one under sources in the configuration file, or with ankusa ctl sources put.'));
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
     const groups = [...Map.groupBy(sinks, (own) => own.source_id)];
     const isFailing = (/** @type {Sink[]} */ own) => Number(own.some(({ state }) => state === 'failing' || state === 'paused'));

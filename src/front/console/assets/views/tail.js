@@ -14,7 +14,7 @@ const FIELDS = [['source_id', 'Source', 'any'], ['event', 'Event', ['accepted', 
 /** @param {Page} page */
 export function liveTail(page) {
   const { source_id, event: wanted } = filterOf(page, FIELDS);
-  const [controls, content] = [h('div.actions'), h('div.stack')];
+  const [controls, content] = [h('div.actions'), h('div.stack.tail')];
   /** @type {TailEvent[]} */
   let events = [];
   /** @type {unknown} */
