@@ -91,6 +91,9 @@ fn tracked_files(root: &Path) -> Vec<Source> {
             }
             if kind.is_dir() {
                 folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "png") {
+                // An image has no text to check, but a page can link to it.
+                sources.push(Source::new(name, String::new()));
             } else if let Ok(text) = fs::read_to_string(entry.path()) {
                 sources.push(Source::new(name, text));
             }
