@@ -843,11 +843,11 @@ source_store:
   # The prefix of the keys and channels. Nodes with the same one share their sources. Default null:
   # ankusa:sources:<node.instance>.
   namespace: null
-  # Time between two checks for changes whose notification was lost. Default 30000.
+  # Time between two checks for changes whose notification was lost, > 0. Default 30000.
   tick_ms: 30000
-  # The limit of one request to Redis, and of the wait for other nodes to report a source's deliveries. Default 5000.
+  # The limit of one request to Redis, and of the wait for other nodes to report a source's deliveries, > 0. Default 5000.
   timeout_ms: 5000
-  # The limit of reading every source. Default 300000.
+  # The limit of reading every source, > 0. Default 300000.
   load_timeout_ms: 300000
 
 # Encrypts the secrets of runtime sources in the store and its backups, with AES-256-GCM. Hooks and the sources in this file

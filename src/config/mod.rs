@@ -85,7 +85,7 @@ pub use redact::{REDACTED, redacted};
 pub use routes::{IpRulesConfig, RoutesAdminConfig, RoutesConfig};
 pub use secrets::{SecretTexts, SecretsConfig};
 use shape::{Origin, Shaper};
-pub use sources::{SourceStoreConfig, SourceStoreType};
+pub use sources::{SourceStoreConfig, SourceStoreTls, SourceStoreType};
 pub use storage::{
     CompactionStyle, QueueConfig, RocksdbConfig, WalConfig, WalType, WriteBuffersConfig,
 };

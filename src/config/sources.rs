@@ -1,6 +1,7 @@
 //! The config section `source_store`: sources that are managed at runtime, in addition to those in `sources`.
 
-use ankusa_actors::model::sink_spec::SinkTls;
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 use super::Secret;
@@ -28,7 +29,7 @@ pub struct SourceStoreConfig {
     /// about twenty metric series.
     pub max_sources: usize,
     pub url: Option<Secret>,
-    pub tls: SinkTls,
+    pub tls: SourceStoreTls,
     /// The prefix of the Redis keys; `None` for `ankusa:sources:<instance>`.
     pub namespace: Option<String>,
     /// The time between two checks of the version, in case a notification was lost.
@@ -39,13 +40,22 @@ pub struct SourceStoreConfig {
     pub load_timeout_ms: u64,
 }
 
+/// The PEM files for a `rediss://` URL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SourceStoreTls {
+    pub ca_file: Option<PathBuf>,
+    pub cert_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+}
+
 impl Default for SourceStoreConfig {
     fn default() -> Self {
         Self {
             kind: SourceStoreType::default(),
             max_sources: 10_000,
             url: None,
-            tls: SinkTls::default(),
+            tls: SourceStoreTls::default(),
             namespace: None,
             tick_ms: 30_000,
             timeout_ms: 5_000,

@@ -14,7 +14,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<SharedSetup>, ConfigError> 
         let default = SourceStoreConfig::default();
         let given = [
             ("url", section.url.is_some()),
-            ("tls", !section.tls.is_empty()),
+            ("tls", section.tls != default.tls),
             ("namespace", section.namespace.is_some()),
             ("tick_ms", section.tick_ms != default.tick_ms),
             ("timeout_ms", section.timeout_ms != default.timeout_ms),
@@ -47,11 +47,16 @@ fn redis(
     url: &str,
     namespace: String,
 ) -> Result<SharedSetup, ConfigError> {
+    use ankusa_actors::model::sink_spec::SinkTls;
+
+    use crate::config::SourceStoreTls;
     use crate::redis_sources::{RedisSettings, RedisSources};
 
     let ms = std::time::Duration::from_millis;
     let (timeout, load_timeout) = (ms(section.timeout_ms), ms(section.load_timeout_ms));
-    let settings = RedisSettings { url, tls: &section.tls, namespace, timeout, load_timeout };
+    let SourceStoreTls { ca_file, cert_file, key_file } = section.tls.clone();
+    let tls = &SinkTls { ca_file, cert_file, key_file };
+    let settings = RedisSettings { url, tls, namespace, timeout, load_timeout };
     let port = RedisSources::new(settings).map_err(|(key, why)| invalid(key, &why))?;
     Ok(SharedSetup { port: std::sync::Arc::new(port), tick: ms(section.tick_ms) })
 }

@@ -51,6 +51,11 @@ fn log() -> Value {
     json!({"type": "log"})
 }
 
+/// The last character also encodes two bits of the random IV.
+fn is_under_k1(entry: &str) -> bool {
+    ('E'..='H').any(|last| entry.contains(&format!("AENC:QUVOQwECaz{last}")))
+}
+
 async fn until_status(node: &TestNode, name: &str, status: u16) {
     let path = format!("/webhooks/acme.{name}");
     until(&path, async || (node.post(&path, b"probe").await.status == status).then_some(())).await;
@@ -213,7 +218,7 @@ async fn secrets_are_encrypted_in_redis_and_rewrapped() {
     assert_eq!(create(&a, "orders", secret_sink).await.status, 201);
     let stored = async || redis.command::<String>(&["HGET", HASH, "acme.orders"]).await.unwrap();
     let value = stored().await;
-    assert!(value.contains("AENC:QUVOQwECazE") && !value.contains("hunter2"), "{value}");
+    assert!(is_under_k1(&value) && !value.contains("hunter2"), "{value}");
     until_status(&b, "orders", 201).await;
 
     assert_eq!(a.stop().await, Some(0));
@@ -228,7 +233,7 @@ async fn secrets_are_encrypted_in_redis_and_rewrapped() {
     );
     assert_eq!(stored().await, value);
     assert_eq!(a.ctl(&["secrets", "rewrap"]).await.out, "rewrapped=1 current=0 key=k2\n");
-    assert!(!stored().await.contains("AENC:QUVOQwECazE"));
+    assert!(!is_under_k1(&stored().await));
     assert_eq!(a.admin(ORDERS).await.value()["revision"], 1);
 
     // The node without the new key keeps the definition that it had.

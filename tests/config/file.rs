@@ -1261,6 +1261,7 @@ fn the_schema_holds_every_number_of_the_structs() {
                 assert!(
                     told.contains(" must be >= ")
                         || told.contains(" must be <= ")
+                        || told.contains("requires source_store.type")
                         || told.contains("another"),
                     "{told}"
                 );

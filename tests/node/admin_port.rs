@@ -349,7 +349,7 @@ async fn beyond_loopback_tokens_say_who_may_ask_what() {
     let worker = taking().await;
     let tokens = json!([
         {"name": "metrics", "token": "metrics-token-0123456789", "scopes": ["metrics:read"]},
-        {"name": "reader", "token": "reader-token-0123456789", "scopes": ["dlq:*", "wal:read", "config:read", "hooks:read", "queue:read"]},
+        {"name": "reader", "token": "reader-token-0123456789", "scopes": ["dlq:*", "node:read", "wal:read", "config:read", "hooks:read", "queue:read"]},
         {"name": "root", "token": "root-token-0123456789", "scopes": ["*"]},
     ]);
     let mut config = json!({"sources": demo(&worker)});

@@ -168,7 +168,7 @@ async fn an_unusable_backup_refuses_the_boot_and_never_becomes_an_empty_store() 
     node.configure(json!({"backup": {"enabled": true}}));
 
     rewrite(|_| {});
-    fs::remove_dir(node.path("archive")).unwrap();
+    fs::remove_dir_all(node.path("archive")).unwrap();
     fs::write(node.path("archive"), "not a directory").unwrap();
     refuses(&mut node, "archive_reconcile_failed").await;
     fs::remove_file(node.path("archive")).unwrap();

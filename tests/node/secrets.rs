@@ -11,10 +11,12 @@ use crate::common::{Client, TestNode, Told, until};
 const K1: &str = "k1:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const K2: &str = "k2:AQECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
-/// The start of every secret in these tests, and of every envelope under each key.
+/// The start of every secret in these tests.
 const SECRET: &str = "hunter2";
-const UNDER_K1: &str = "AENC:QUVOQwECazE";
-const UNDER_K2: &str = "AENC:QUVOQwECazI";
+/// The start of every envelope. The next character also encodes two bits of the random IV, so each key has four.
+const ENVELOPE: &str = "AENC:QUVOQwECaz";
+const UNDER_K1: &str = "EFGH";
+const UNDER_K2: &str = "IJKL";
 
 fn node(secrets: Value) -> TestNode {
     TestNode::new(json!({"source_store": {"type": "persistent"}, "secrets": secrets}))
@@ -60,6 +62,11 @@ fn kinds_with(node: &TestNode, text: &str) -> Vec<String> {
     kinds.sort();
     kinds.dedup();
     kinds
+}
+
+fn kinds_under(node: &TestNode, key: &str) -> Vec<String> {
+    let kinds = key.chars().flat_map(|next| kinds_with(node, &format!("{ENVELOPE}{next}")));
+    kinds.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
 async fn offline(node: &TestNode, options: &[&str], variables: &[(&str, &str)]) -> Told {
@@ -109,7 +116,7 @@ async fn a_rewrap_removes_plaintext_and_old_keys_from_every_file_of_the_store() 
     assert_eq!(done.out, "rewrapped=1 current=1 key=k1\n", "{done:?}");
     assert_eq!(kinds_with(&node, SECRET), [""; 0]);
     // Only the tables remain, because the WAL that had the row of `b` is gone.
-    assert_eq!(kinds_with(&node, UNDER_K1), ["sst"]);
+    assert_eq!(kinds_under(&node, UNDER_K1), ["sst"]);
     stale(&node, 0).await;
     assert_eq!(node.admin("/v1/tenants/acme/sources/a").await.value()["revision"], 1);
     assert!(node.admin("/v1/audit").await.text().contains("secrets.rewrap"));
@@ -123,11 +130,11 @@ async fn a_rewrap_removes_plaintext_and_old_keys_from_every_file_of_the_store() 
     let previous = [("ANKUSA_KEK_PREVIOUS", K1)];
     let dry_run = offline(&node, &["--dry-run", "--json"], &previous).await;
     assert_eq!(dry_run.value()["rewrapped"], 2);
-    assert_eq!(kinds_with(&node, UNDER_K2), [""; 0]);
+    assert_eq!(kinds_under(&node, UNDER_K2), [""; 0]);
     for expected in ["rewrapped=2 current=0 key=k2\n", "rewrapped=0 current=2 key=k2\n"] {
         let done = offline(&node, &[], &previous).await;
         assert_eq!(done.out, expected, "{done:?}");
-        assert_eq!(kinds_with(&node, UNDER_K1), [""; 0]);
+        assert_eq!(kinds_under(&node, UNDER_K1), [""; 0]);
     }
     node.boot().await;
     assert_works(&node, &worker).await;
