@@ -196,7 +196,8 @@ impl State {
     }
 
     fn put(&mut self, key: String, body: Bytes, if_absent: bool) -> Option<Reply> {
-        if !key.ends_with(MANIFEST) {
+        // Day manifests and the records of running nodes are rewritten by design.
+        if !key.ends_with(MANIFEST) && !key.starts_with("nodes/") {
             let digest = Digest::of(&body);
             self.repeated_puts += u64::from(self.first_puts.contains_key(&key));
             if *self.first_puts.entry(key.clone()).or_insert(digest) != digest {
