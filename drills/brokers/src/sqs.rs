@@ -174,10 +174,11 @@ impl Broker for Sqs {
             "QueueUrl": url, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 0,
             "MessageAttributeNames": ["All"], "MessageSystemAttributeNames": ["All"],
         });
-        loop {
+        // Bounded, because a node can publish faster than moto serves a consumer.
+        for _ in 0..20 {
             let page = self.call("ReceiveMessage", query.clone()).await?;
             let Some(page) = page["Messages"].as_array().filter(|page| !page.is_empty()) else {
-                return Ok(received);
+                break;
             };
             received.extend(page.iter().map(message));
             let entry =
@@ -185,5 +186,6 @@ impl Broker for Sqs {
             let entries: Vec<Value> = page.iter().map(entry).collect();
             self.call("DeleteMessageBatch", json!({"QueueUrl": url, "Entries": entries})).await?;
         }
+        Ok(received)
     }
 }

@@ -184,8 +184,11 @@ fn kib(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(KIB)).unwrap_or(u32::MAX)
 }
 
+/// The placement and the SHA-256 of each claim of a pack.
+type Rows = Arc<[(Placement, [u8; 32])]>;
+
 /// Decodes a manifest, which must list exactly the `count` claims of `pack`.
-fn rows(entry: &[u8], pack: PackId, count: u16) -> Result<Arc<[(Placement, [u8; 32])]>, PackError> {
+fn rows(entry: &[u8], pack: PackId, count: u16) -> Result<Rows, PackError> {
     let manifest = Manifest::decode(entry)?;
     let row = |position| {
         let (row, mut sha256) = (manifest.row(pack.claim(position))?, [0; 32]);

@@ -58,6 +58,9 @@ async fn retention_keeps_the_segments_of_other_nodes() {
     assert_eq!(a.reconcile(super::NodeFilter::All).await[0], 1);
     let mut others = a.blob.keys();
     others.retain(|key| !(key.starts_with("a/") && key.contains("/a/")));
-    secs(26 * 3_600).await;
+    for rig in [&a, &sibling, &neighbour] {
+        rig.bench.clock.step_ms(2 * super::DAY_MS);
+    }
+    secs(3_660).await;
     assert_eq!(a.blob.keys(), others);
 }

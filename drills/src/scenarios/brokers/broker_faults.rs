@@ -39,8 +39,11 @@ const BROKERS: [&str; 6] = ["kafka", "nats", "rabbitmq", "redis", "sqs", "google
 
 const CLIENTS: usize = 4;
 
-/// The delay between a client's requests. It keeps the backlog of an outage small enough for the slowest test server.
+/// The delay between a client's requests. It keeps the backlog of an outage small.
 const PACE: Duration = Duration::from_millis(40);
+
+/// The same for moto, whose time per request grows with the length of a FIFO queue.
+const SQS_PACE: Duration = Duration::from_millis(400);
 
 /// The duration of a pause, in milliseconds. It exceeds the sinks' timeout, so that attempts are abandoned.
 const PAUSE_MS: Range<u64> = 5_500..7_000;
@@ -152,7 +155,7 @@ impl Round {
     }
 
     fn load(&self) -> Load {
-        self.stage.load(CLIENTS).paced(PACE)
+        self.stage.load(CLIENTS).paced(if self.name == "sqs" { SQS_PACE } else { PACE })
     }
 
     /// Lets an outage last, and checks that the node accepts hooks meanwhile.
