@@ -44,13 +44,16 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let (writer, bucket) = archive::fill(&mut stage, &s3.config(), SEGMENTS).await?;
         stage.stop(writer, "after filling the bucket").await?;
         let filled = s3.objects.all();
+        // Every running node writes a record of itself under `nodes/`.
+        let data = || s3.objects.all().into_iter().filter(|(key, _)| !key.starts_with("nodes/"));
+        let archived: Vec<_> = data().collect();
         let (mut rounds, mut faulty_pages) = (0, 0);
         while stage.goes_on(rounds, 1) {
             rounds += 1;
             for fault in FAULTS {
                 let mut found = Vec::new();
                 faulty_pages += read(options, &s3, fault, &bucket, &mut found).await?;
-                if s3.objects.all() != filled {
+                if !data().eq(archived.iter().cloned()) {
                     found.push("a node that only reads changed the bucket".to_owned());
                 }
                 succeed(options, &s3, fault, &bucket, &mut found).await?;
