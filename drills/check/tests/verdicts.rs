@@ -526,15 +526,15 @@ fn an_archive_obligation_has_its_hook_and_knows_its_size() {
 fn a_row_that_does_not_decode_is_evidence() {
     let mut scene = Scene::in_order();
     scene.put(Family::Index, &[b'Z', 1], b"");
-    scene.put(Family::Counters, &[0, 0, 0, 1, 9], b"9");
+    scene.put(Family::Counters, &[0, 0, 0, 1, 99], b"9");
     assert_eq!(
         scene.verdict(),
         [
-            "I7: counters row 0000000109 does not start with the version byte 131",
+            "I7: counters row 0000000163 does not start with the version byte 131",
             "I7: index row 5a01 has the unknown tag 0x5a"
         ]
     );
-    scene.put(Family::Counters, &[0, 0, 0, 1, 9], &counter(9));
+    scene.put(Family::Counters, &[0, 0, 0, 1, 99], &counter(9));
     assert_eq!(scene.verdict(), ["I7: index row 5a01 has the unknown tag 0x5a"]);
 }
 
