@@ -94,7 +94,7 @@ impl Record {
         }
     }
 
-    /// Whether the holder is known to have exited. A `starting` record says nothing about the holder that it replaced.
+    /// Whether the holder is known to have exited. A `starting` record does not show the state of its predecessor.
     fn has_exited(&self, own: &Self) -> bool {
         let pid = Pid::from_raw(self.pid.max(0)).filter(|_| self.kernel == own.kernel);
         let is_gone = pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH));
