@@ -4,6 +4,9 @@
 //! cycles take turns: the host is lost while Kafka is frozen; the replacement is killed during its recovery; and the host
 //! is lost soon after an outage of Kafka has ended. Finally the sink must have every hook that got a 201, and none that
 //! got a 503.
+//!
+//! A node rarely lives long enough to finish a scheduled backup, so three cycles in four request one under load. The
+//! replacement must restore that backup or a newer one. The other cycles replay over an older backup, or over none.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -46,7 +49,7 @@ const SINK_DELAY_MS: Range<u64> = 10..30;
 const SLOW_DISPATCH: u64 = 2;
 const FAST_DISPATCH: u64 = 128;
 
-/// The time before the kill, in milliseconds. It is sometimes long enough for a backup.
+/// The time before the kill, in milliseconds.
 const KILL_AFTER_MS: Range<u64> = 0..2_500;
 
 /// The time from the start of a replay to the kill, in milliseconds.
@@ -55,6 +58,9 @@ const KILL_REPLAY_AFTER_MS: Range<u64> = 0..40;
 /// The node's log messages around a replay.
 const REPLAY_BEGINS: &str = "replaying the intake log";
 const RECOVERY_ENDS: &str = "recovered from the intake log";
+
+/// The log message of a restore, up to the backup's id.
+const RESTORED: &str = "restored from the backup id=";
 
 /// The longest time that Kafka is frozen while the drill waits for a rejection.
 const GATE_WITHIN: Duration = Duration::from_secs(10);
@@ -70,6 +76,11 @@ struct Host {
     volume: PathBuf,
     replayed: f64,
     kills_during_recovery: u64,
+    restores: u64,
+    /// Restores of a backup that the lost node itself took.
+    recent_restores: u64,
+    /// The id of the backup that was restored last.
+    restored: Option<String>,
 }
 
 fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
@@ -86,7 +97,16 @@ impl Host {
             .with_config(&archive::in_directory(&bucket))?
             .with_config(&dual::config(&kafka, archive::NODE))?
             .with_config(&json!({"dispatch": {"concurrency": SLOW_DISPATCH}}))?;
-        Ok(Self { stage, kafka, volume, replayed: 0.0, kills_during_recovery: 0 })
+        Ok(Self {
+            stage,
+            kafka,
+            volume,
+            replayed: 0.0,
+            kills_during_recovery: 0,
+            restores: 0,
+            recent_restores: 0,
+            restored: None,
+        })
     }
 
     async fn run(mut self) -> Result<Report, CannotInject> {
@@ -95,7 +115,8 @@ impl Host {
         while let Some(node) = running.take() {
             cycles += 1;
             let place = format!("cycle {cycles}");
-            self.lose(node, cycles, &place).await?;
+            let requested = self.lose(node, cycles, &place).await?;
+            let logged = self.stage.setup.log().len();
             let is_last = !self.stage.goes_on(cycles, CYCLES);
             if is_last {
                 let fast = json!({"dispatch": {"concurrency": FAST_DISPATCH}});
@@ -105,6 +126,7 @@ impl Host {
                 self.kill_during_recovery().await?;
             }
             let Some(node) = self.stage.start(&place).await? else { break };
+            self.check_restore(logged, requested, &place);
             let applied = [("result", "applied")];
             let series = node.series().await?;
             self.replayed += series.sum("ankusa_intake_replay_total", &applied).unwrap_or(0.0);
@@ -116,13 +138,35 @@ impl Host {
         }
         self.stage.report.count("replayed_from_the_log", self.replayed);
         self.stage.report.count("kills_during_recovery", self.kills_during_recovery);
+        self.stage.report.count("restores", self.restores);
+        self.stage.report.count("restores_of_a_recent_backup", self.recent_restores);
         Ok(self.stage.conclude(cycles))
     }
 
-    /// Loads the node, kills it and deletes its volume.
-    async fn lose(&mut self, node: Node, cycle: u64, place: &str) -> Result<(), CannotInject> {
+    /// Counts the restore that the log shows after byte `logged`. It must not be older than the requested backup.
+    fn check_restore(&mut self, logged: usize, requested: Option<String>, place: &str) {
+        let log = self.stage.setup.log().split_off(logged);
+        let id = log.rsplit_once(RESTORED).and_then(|(_, rest)| rest.split_whitespace().next());
+        let id = id.map(str::to_owned);
+        self.restores += u64::from(id.is_some());
+        self.recent_restores += u64::from(id > self.restored);
+        if id < requested {
+            let finding = format!("{place}: restored the backup {id:?} instead of {requested:?}");
+            self.stage.report.violated_as("I9", finding);
+        }
+        self.restored = id;
+    }
+
+    /// Loads the node, kills it and deletes its volume. Returns the id of the backup that it requested, if any.
+    async fn lose(
+        &mut self,
+        node: Node,
+        cycle: u64,
+        place: &str,
+    ) -> Result<Option<String>, CannotInject> {
         let load = self.stage.load(CLIENTS).paced(PACE);
         self.stage.takes_hooks_again(place, Instant::now()).await;
+        let requested = if cycle % 4 == 1 { None } else { Some(backup::take(&node).await?) };
         if cycle.is_multiple_of(3) {
             self.freeze_kafka(place).await?;
             self.kafka.resume().await.or_cannot("resume Kafka")?;
@@ -135,7 +179,8 @@ impl Host {
         node.kill()?;
         load.stop().await;
         self.kafka.resume().await.or_cannot("resume Kafka")?;
-        backup::empty(&self.volume)
+        backup::empty(&self.volume)?;
+        Ok(requested)
     }
 
     /// Freezes Kafka, and waits until the node rejects hooks.
