@@ -5,7 +5,7 @@ use crate::scenarios::at_rest::{flip_objects, flip_store};
 use crate::scenarios::brokers::{broker_faults, fleet, lose_host};
 use crate::scenarios::live::{
     clock, crash_tree, cut_ext4, cut_fuse, dead_disk, drain, full_disk, hostile, kill9,
-    kill9_direct, kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, starve,
+    kill9_direct, kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, soak, starve,
 };
 use crate::scenarios::nth;
 use crate::scenarios::object_stores::{
@@ -355,6 +355,7 @@ pub const DRILLS: &[Drill] = &[
         canary_form: Form::DEFAULT,
         run: cut_ext4::run,
     },
+    soak::DRILL,
 ];
 
 #[cfg(test)]

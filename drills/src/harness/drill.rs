@@ -310,7 +310,13 @@ impl fmt::Display for Report {
             self.acked, self.refused, self.unknown
         )?;
         for (name, value) in &self.counts {
-            writeln!(out, "  {name} {value}")?;
+            match value.as_array().filter(|rows| rows.iter().any(Value::is_object)) {
+                Some(rows) => {
+                    writeln!(out, "  {name}")?;
+                    rows.iter().try_for_each(|row| writeln!(out, "    {row}"))?;
+                }
+                None => writeln!(out, "  {name} {value}")?,
+            }
         }
         if self.violations_total > 0 {
             let by_invariant = &self.invariants_violated;

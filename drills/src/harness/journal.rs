@@ -78,6 +78,7 @@ pub struct Tally {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Settled {
     acked: u64,
+    refused: u64,
     unknown: u64,
     deliveries: u64,
 }
@@ -282,6 +283,14 @@ impl Journal {
         ids
     }
 
+    /// Drops the rejected requests that [`Self::settle`] keeps, and all timings.
+    pub fn forget(&self) {
+        let pages = &mut *self.pages();
+        let refused = pages.answers.extract_if(.., |_, outcome| *outcome == Outcome::Refused);
+        pages.settled.refused += refused.map(|_| 1).sum::<u64>();
+        self.timings.clear();
+    }
+
     /// Returns the number of requests that the sink received, including settled ones.
     #[must_use]
     pub fn sink_requests(&self) -> u64 {
@@ -299,7 +308,7 @@ impl Journal {
         Tally {
             acked: pages.settled.acked + count(|outcome| matches!(outcome, Outcome::Acked { .. })),
             held: count(|outcome| matches!(outcome, Outcome::Held)),
-            refused: count(|outcome| matches!(outcome, Outcome::Refused)),
+            refused: pages.settled.refused + count(|outcome| matches!(outcome, Outcome::Refused)),
             unknown: pages.settled.unknown + count(|outcome| matches!(outcome, Outcome::Unknown)),
         }
     }
@@ -347,6 +356,8 @@ mod tests {
         journal.sending(4);
         journal.answered(4, Outcome::Acked { id: "d".to_owned() });
         assert_eq!(journal.settle(&plan), ["d"], "each id once");
+        journal.forget();
+        assert_eq!(journal.outcome(2), None);
         assert_eq!(journal.tally(), Tally { acked: 2, ..tally });
     }
 

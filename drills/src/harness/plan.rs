@@ -63,26 +63,37 @@ pub struct LoadPlan {
     repeats: bool,
     /// Some requests have an invalid signature.
     forges: bool,
+    /// The large bodies have 16 to 64 KiB.
+    is_large: bool,
 }
 
 impl LoadPlan {
+    /// A request is fewer than this many numbers after the first request of its event.
+    pub const RETRY_SPAN: u64 = LATE.end + AT_ONCE;
+
     /// Creates a plan in which every request is a distinct event.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
-        Self { seed, repeats: false, forges: false }
+        Self { seed, repeats: false, forges: false, is_large: false }
     }
 
     /// Creates a plan with duplicates. For sources that deduplicate, half of the events are sent four times concurrently,
     /// and one request in eight retries an older event. URLs name the tenant.
     #[must_use]
     pub fn with_repeats(seed: u64) -> Self {
-        Self { seed, repeats: true, forges: false }
+        Self { repeats: true, ..Self::new(seed) }
     }
 
     /// Forges one request in [`FORGED_ONE_IN`] and sends it to the quarantining source.
     #[must_use]
     pub const fn with_forgeries(self) -> Self {
         Self { forges: true, ..self }
+    }
+
+    /// Gives one body in 64 a size of 16 to 64 KiB.
+    #[must_use]
+    pub const fn with_large_bodies(self) -> Self {
+        Self { is_large: true, ..self }
     }
 
     /// Returns whether request `number` is forged. A forged event is never repeated.
@@ -178,8 +189,12 @@ impl LoadPlan {
         let number = self.event(number);
         let mut rng = self.rng(number);
         rng.draw();
-        let most = if rng.below(64) == 0 { 16 << 10 } else { 2 << 10 };
-        let length = 64 + rng.up_to(most - 64);
+        let (least, most) = match rng.below(64) {
+            0 if self.is_large => (16 << 10, 64 << 10),
+            0 => (64, 16 << 10),
+            _ => (64, 2 << 10),
+        };
+        let length = least + rng.up_to(most - least);
         let mut body = format!("drill {} request {number} ", self.seed).into_bytes();
         while body.len() < length {
             body.extend_from_slice(&rng.draw().to_le_bytes());
@@ -229,6 +244,7 @@ mod tests {
         for number in &repeated {
             let event = plan.event(*number);
             assert_eq!(plan.event(event), event, "{number}");
+            assert!(number - event < LoadPlan::RETRY_SPAN, "{number}");
             assert_eq!(plan.body(*number), plan.body(event));
             assert_eq!(plan.path(*number), plan.path(event));
             assert!(plan.source(*number).dedupes);

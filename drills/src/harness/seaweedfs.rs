@@ -49,14 +49,27 @@ impl SeaweedFs {
     /// # Errors
     /// It is not installed, or does not start.
     pub async fn start(directory: &Path) -> Result<Self, CannotInject> {
-        fs::create_dir_all(directory).or_cannot("make the server's directory")?;
-        let identities = serde_json::json!({"identities": [{
+        let identity = serde_json::json!({
             "name": "drills",
             "credentials": [{"accessKey": ACCESS_KEY_ID, "secretKey": SECRET_ACCESS_KEY}],
             "actions": ["Admin", "Read", "Write", "List", "Tagging"],
-        }]});
-        let config = directory.join("identities.json");
-        fs::write(&config, identities.to_string()).or_cannot("write the server's identities")?;
+        });
+        Self::start_with(directory, Some(identity)).await
+    }
+
+    /// Like [`Self::start`], but the server checks no signatures, so it accepts a client whose clock is wrong.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_without_signatures(directory: &Path) -> Result<Self, CannotInject> {
+        Self::start_with(directory, None).await
+    }
+
+    async fn start_with(
+        directory: &Path,
+        identity: Option<serde_json::Value>,
+    ) -> Result<Self, CannotInject> {
+        fs::create_dir_all(directory).or_cannot("make the server's directory")?;
         let [port, others @ ..] = ports::free::<10>()?;
         let mut command = Command::new(program()?);
         command
@@ -66,8 +79,13 @@ impl SeaweedFs {
             // Grow volume files on demand instead of preallocating eight gigabytes.
             .args(["-master.volumePreallocate=false", "-master.volumeSizeLimitMB=1024"])
             .args(["-volume.max=64", "-volume.minFreeSpacePercent=0"])
-            .arg(format!("-s3.config={}", config.display()))
             .arg(format!("-s3.port={port}"));
+        if let Some(identity) = identity {
+            let config = directory.join("identities.json");
+            let identities = serde_json::json!({"identities": [identity]}).to_string();
+            fs::write(&config, identities).or_cannot("write the server's identities")?;
+            command.arg(format!("-s3.config={}", config.display()));
+        }
         for (name, port) in PORTS.iter().zip(others) {
             command.arg(format!("-{name}={port}"));
         }

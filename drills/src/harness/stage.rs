@@ -73,6 +73,18 @@ pub async fn start(
     }
 }
 
+/// Stops a node gracefully. An unclean exit is a violation.
+///
+/// # Errors
+/// The stop request fails, or the node does not exit.
+pub async fn stop(node: Node, report: &mut Report, place: &str) -> Result<(), CannotInject> {
+    let status = node.stop().await?;
+    if status != "exit status: 0" {
+        report.violated_by(format!("{place}: the node that was asked to stop ended with {status}"));
+    }
+    Ok(())
+}
+
 /// One store with its node setup, load, sink and report.
 pub struct Stage {
     pub options: DrillOptions,
@@ -295,13 +307,7 @@ impl Stage {
     /// # Errors
     /// The stop request fails, or the node does not exit.
     pub async fn stop(&mut self, node: Node, place: &str) -> Result<(), CannotInject> {
-        let status = node.stop().await?;
-        if status != "exit status: 0" {
-            self.report.violated_by(format!(
-                "{place}: the node that was asked to stop ended with {status}"
-            ));
-        }
-        Ok(())
+        stop(node, &mut self.report, place).await
     }
 
     fn judge(&mut self, place: &str, dump: &Dump, moment: Moment) {

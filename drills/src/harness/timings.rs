@@ -85,6 +85,11 @@ impl Timings {
         self.between(from, Instant::now())
     }
 
+    /// Drops every entry.
+    pub fn clear(&self) {
+        self.waits().clear();
+    }
+
     fn waits(&self) -> MutexGuard<'_, Vec<Wait>> {
         self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -25,6 +25,8 @@ pub struct Bucket {
     /// Objects that do not decode, were overwritten with other bytes, or disappeared.
     pub faults: Vec<String>,
     digests: BTreeMap<String, Digest>,
+    /// The number of frames that [`Self::forget`] dropped from each segment.
+    forgotten: BTreeMap<String, u64>,
 }
 
 impl Bucket {
@@ -55,6 +57,24 @@ impl Bucket {
     /// Removes the hooks archived so far from the evidence, when the ledgers drop their requests.
     pub fn settle(&mut self) {
         self.settled.extend(self.segments.keys().cloned());
+    }
+
+    /// Frees the frames and index entries of the settled segments. Their keys, totals and digests are still checked.
+    pub fn forget(&mut self) {
+        for stem in &self.settled {
+            if let Some(segment) = self.segments.get_mut(stem) {
+                let frames = std::mem::take(&mut segment.frames);
+                self.forgotten.entry(stem.clone()).or_insert(objects::len(&frames));
+            }
+            self.indexes.entry(stem.clone()).and_modify(Index::clear);
+        }
+    }
+
+    /// Returns the number of hooks in a segment, including forgotten ones.
+    #[must_use]
+    pub fn hooks_in(&self, stem: &str) -> u64 {
+        let frames = || self.segments.get(stem).map_or(0, |segment| objects::len(&segment.frames));
+        self.forgotten.get(stem).copied().unwrap_or_else(frames)
     }
 
     /// Iterates over the segments that are not settled.

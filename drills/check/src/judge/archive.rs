@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Evidence, Findings, Invariant, Moment};
 use crate::archive::Bucket;
-use crate::archive::objects::{Catalogued, Index, Manifest, Segment, day_of, len};
+use crate::archive::objects::{Catalogued, Index, Manifest, Segment, day_of};
 use crate::ledger::Outcome;
 use crate::store::Store;
 
@@ -69,7 +69,7 @@ fn check_catalogue(store: &Store, bucket: &Bucket, moment: Moment, faults: &mut 
             seqs: segment.seqs.clone(),
             min_id: segment.min_id.clone(),
             max_id: segment.max_id.clone(),
-            count: len(&segment.frames),
+            count: bucket.hooks_in(stem),
             bytes: segment.bytes,
             sha256: row.sha256.map(|_| segment.trailer),
         };

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use ankusa_drills_check::{Bucket, Digest};
 use futures_util::TryStreamExt;
 use object_store::aws::AmazonS3;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use serde_json::{Value, json};
 
 use self::memory_s3::Objects;
@@ -112,7 +112,8 @@ enum Source {
     /// With the inode, size and modification time of each file, so that a long drill reads a file only once.
     Directory(PathBuf, BTreeMap<String, (u64, u64, i64, i64)>),
     Memory(Objects),
-    Server(AmazonS3),
+    /// With the listed metadata of each object, for the same purpose.
+    Server(AmazonS3, BTreeMap<String, ObjectMeta>),
 }
 
 impl BucketReader {
@@ -129,7 +130,7 @@ impl BucketReader {
     /// # Errors
     /// No client of the server can be built.
     pub fn of_server(server: &SeaweedFs) -> Result<Self, CannotInject> {
-        Ok(Self::of(Source::Server(server.client()?)))
+        Ok(Self::of(Source::Server(server.client()?, BTreeMap::new())))
     }
 
     fn of(source: Source) -> Self {
@@ -161,12 +162,15 @@ impl BucketReader {
                 }
                 self.bucket.faults.extend(objects.take_faults());
             }
-            Source::Server(client) => {
+            Source::Server(client, stamps) => {
                 let listed = client.list(Some(&"archive".into())).try_collect::<Vec<_>>().await;
                 for object in listed.or_cannot("list the bucket")? {
                     let read = async { client.get(&object.location).await?.bytes().await };
                     let key = object.location.to_string();
-                    self.bucket.update(&key, &read.await.or_cannot("read the bucket")?);
+                    if stamps.get(&key) != Some(&object) {
+                        self.bucket.update(&key, &read.await.or_cannot("read the bucket")?);
+                        stamps.insert(key.clone(), object.clone());
+                    }
                     keys.insert(key);
                 }
             }
@@ -177,9 +181,9 @@ impl BucketReader {
 
     /// Adds the size of the archive to a report.
     pub fn count(&self, report: &mut Report) {
-        let segments = self.bucket.segments.values();
+        let segments = self.bucket.segments.keys();
         report.count("segments", segments.len());
-        report.count("archived", segments.map(|segment| segment.frames.len()).sum::<usize>());
+        report.count("archived", segments.map(|stem| self.bucket.hooks_in(stem)).sum::<u64>());
     }
 }
 

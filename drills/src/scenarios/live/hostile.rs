@@ -16,11 +16,12 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::drill::{CannotInject, DrillOptions, OrCannot, Report};
+use crate::harness::drill::{CannotInject, DrillOptions, Report};
 use crate::harness::load::PREFIX;
 use crate::harness::node::Node;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{Stage, on_a_runtime};
+use crate::harness::usage::{RSS, memory_bytes};
 
 /// Default number of rounds.
 const ROUNDS: u64 = 1;
@@ -119,7 +120,7 @@ fn config() -> Value {
 async fn one(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
     let load = stage.load(CLIENTS);
     stage.acks(Instant::now(), CLIENTS, ACCEPTED_WITHIN).await;
-    let before = memory_bytes(node)?;
+    let before = memory_bytes(node, RSS)?;
     let crowd = Arc::new(Crowd::default());
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, stage.setup.http_port()));
     let mut members = JoinSet::new();
@@ -140,7 +141,7 @@ async fn one(stage: &mut Stage, node: &Node) -> Result<(), CannotInject> {
         let acked = stage.since(came).acked();
         stage.report.violated_by(format!("{acked} hooks were accepted beside the crowd"));
     }
-    let grown = memory_bytes(node)?.saturating_sub(before);
+    let grown = memory_bytes(node, RSS)?.saturating_sub(before);
     crowd.goes_home.store(true, Ordering::Relaxed);
     let home = async { while members.join_next().await.is_some() {} };
     if timeout(CLOSED_WITHIN, home).await.is_err() {
@@ -207,14 +208,4 @@ async fn hold_on(stream: &mut TcpStream, kind: Kind) {
             return;
         }
     }
-}
-
-/// Returns the node's resident set size.
-fn memory_bytes(node: &Node) -> Result<u64, CannotInject> {
-    let path = format!("/proc/{}/status", node.pid()?.as_raw_nonzero());
-    let status = std::fs::read_to_string(path).or_cannot("read what the node has in memory")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok());
-    kib.map(|kib| kib * 1_024)
-        .ok_or_else(|| CannotInject("read what the node has in memory".to_owned()))
 }

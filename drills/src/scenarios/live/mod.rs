@@ -15,4 +15,5 @@ pub mod noisy_neighbour;
 pub mod pause;
 pub mod sink_down;
 pub mod slow_disk;
+pub mod soak;
 pub mod starve;

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,6 +26,7 @@ use crate::harness::load::{PREFIX, outcome};
 use crate::harness::node::{Node, NodeSetup};
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::AGAIN_WITHIN;
+use crate::harness::usage::disk_bytes;
 use crate::harness::worker::Worker;
 
 const DISK_MIB: u64 = 256;
@@ -242,11 +241,4 @@ async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) -> Result<(), Sto
         sleep(POLL).await;
     }
     Ok(())
-}
-
-/// Returns the space that the store's files occupy, except for the reserve.
-fn disk_bytes(store: &Path) -> u64 {
-    let files = std::fs::read_dir(store).into_iter().flatten().flatten();
-    let files = files.filter(|file| file.file_name() != "reserve");
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
 }

@@ -1,0 +1,209 @@
+//! A stage for a load with lanes and duplicates, on a node that archives. Shared by `kill9` and `soak`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use ankusa_drills_check::store::{PlaceKind, Store};
+use ankusa_drills_check::{Dump, Evidence, Moment, SeqHistory, judge_lanes, judge_with_archive};
+use serde_json::json;
+
+use crate::harness::archive::{self, BucketReader};
+use crate::harness::drill::{Broken, CannotInject, Report};
+use crate::harness::journal::Journal;
+use crate::harness::load::{Load, LoadPlan};
+use crate::harness::node::{Node, NodeSetup};
+use crate::harness::reader::Reader;
+use crate::harness::repeats::Repeats;
+use crate::harness::scratch::Scratch;
+use crate::harness::stage::start;
+use crate::harness::timings::millis;
+use crate::harness::worker::Worker;
+
+/// Longest wait for the queue to drain.
+const DRAINED_WITHIN: Duration = Duration::from_secs(120);
+
+/// One store with its node setup, load, sink, bucket and report.
+pub struct MixedStage {
+    pub setup: NodeSetup,
+    pub journal: Arc<Journal>,
+    pub archive: BucketReader,
+    pub report: Report,
+    /// Rows that dispatch had claimed when the store's files were checked.
+    pub claimed: usize,
+    plan: LoadPlan,
+    repeats: Repeats,
+    repeated: usize,
+    next: Arc<AtomicU64>,
+    /// Request numbers that [`Self::forget`] skipped.
+    skipped: u64,
+    reader: Reader,
+    history: SeqHistory,
+    began: Instant,
+    slowest_ready: Duration,
+    slowest_judgement: Duration,
+    /// Ids of settled hooks, which must never be reused.
+    given: BTreeSet<String>,
+    events_forgotten: usize,
+    /// The sink. It stops when dropped.
+    _worker: Worker,
+}
+
+impl MixedStage {
+    /// Creates a stage with the store in `data_dir`. The caller configures the bucket that `archive` reads.
+    ///
+    /// # Errors
+    /// The sink or the files cannot be set up.
+    pub async fn new(
+        drill: &'static str,
+        plan: LoadPlan,
+        scratch: &Scratch,
+        data_dir: &Path,
+        archive: BucketReader,
+    ) -> Result<Self, CannotInject> {
+        let journal = Arc::new(Journal::new());
+        let worker = Worker::start(plan.seed, Arc::clone(&journal)).await?;
+        let setup = NodeSetup::with_lanes(scratch.path(), data_dir, &worker.url())?
+            .with_config(&json!({"http": {"routing": "tenant_path"}}))?
+            .with_config(&archive::rolling())?;
+        Ok(Self {
+            setup,
+            journal,
+            archive,
+            report: Report::new(drill, plan.seed),
+            claimed: 0,
+            plan,
+            repeats: Repeats::default(),
+            repeated: 0,
+            next: Arc::default(),
+            skipped: 0,
+            reader: Reader::new(&scratch.subdirectory("logs")?),
+            history: SeqHistory::default(),
+            began: Instant::now(),
+            slowest_ready: Duration::ZERO,
+            slowest_judgement: Duration::ZERO,
+            given: BTreeSet::new(),
+            events_forgotten: 0,
+            _worker: worker,
+        })
+    }
+
+    /// Starts the node. Failing to start on its own store is a violation and ends the drill.
+    ///
+    /// # Errors
+    /// As [`start`].
+    pub async fn start(&mut self, place: &str) -> Result<Option<Node>, CannotInject> {
+        let node = start(&self.setup, &self.journal, &mut self.report, place).await?;
+        let ready_after = node.as_ref().map_or(Duration::ZERO, Node::ready_after);
+        self.slowest_ready = self.slowest_ready.max(ready_after);
+        Ok(node)
+    }
+
+    /// Starts clients that run until stopped.
+    #[must_use]
+    pub fn load(&self, clients: usize) -> Load {
+        Load::start(clients, self.setup.http_port(), self.plan, &self.next, u64::MAX, &self.journal)
+    }
+
+    /// Checks the store's files as the kill left them.
+    pub fn judge_files(&mut self, place: &str) {
+        match self.reader.dump(&self.setup.store()) {
+            Ok(dump) => {
+                let store = Store::decode(&dump);
+                self.claimed += store
+                    .places
+                    .values()
+                    .flatten()
+                    .filter(|at| at.kind == PlaceKind::Claimed)
+                    .count();
+                self.judge(place, &dump, Moment::Crash);
+                self.history.learn(&dump);
+            }
+            Err(error) => self.report.violated_by(format!("{place}: {error}")),
+        }
+    }
+
+    /// Waits for the queue to drain, checks the deliveries, and settles the delivered hooks. Returns false
+    /// if the queue did not drain. No client may be running.
+    ///
+    /// # Errors
+    /// The node does not respond, or the bucket cannot be read. Nothing is settled then.
+    pub async fn drain_and_settle(
+        &mut self,
+        node: &Node,
+        place: &str,
+    ) -> Result<bool, CannotInject> {
+        if !node.drain(DRAINED_WITHIN).await? {
+            self.report.violated_by(format!(
+                "{place}: the queue had not drained within {DRAINED_WITHIN:?}"
+            ));
+            return Ok(false);
+        }
+        let dump = node.settled_dump().await?;
+        self.archive.read().await?;
+        self.judge(place, &dump, Moment::Drained);
+        self.history.learn(&dump);
+        let (answers, repeated) = (self.journal.answers(), self.journal.repeated());
+        self.repeated += repeated.len();
+        self.journal.settle(&self.plan);
+        self.archive.bucket.settle();
+        for id in self.repeats.settle(&self.plan, &answers, &repeated) {
+            if !self.given.insert(id.clone()) {
+                self.report.violated_by(format!("{place}: two requests were acked as hook {id}"));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Frees all evidence of single requests, after [`Self::drain_and_settle`] has succeeded. Later requests retry no
+    /// earlier event, so an earlier hook that reappears counts as one that no client sent. The plan must have no forgeries.
+    pub fn forget(&mut self) {
+        self.next.fetch_add(LoadPlan::RETRY_SPAN, Ordering::SeqCst);
+        self.skipped += LoadPlan::RETRY_SPAN;
+        self.journal.forget();
+        self.archive.bucket.forget();
+        self.events_forgotten += std::mem::take(&mut self.repeats).count();
+        self.given.clear();
+    }
+
+    fn judge(&mut self, place: &str, dump: &Dump, moment: Moment) {
+        let began = Instant::now();
+        let (answers, repeated) = (self.journal.answers(), self.journal.repeated());
+        let (requests, answered_wrong) = self.repeats.requests(&self.plan, &answers, &repeated);
+        let deliveries = self.journal.deliveries();
+        let evidence = Evidence {
+            requests: &requests,
+            deliveries: &deliveries,
+            dump,
+            history: &self.history,
+            moment,
+        };
+        let mut violations = judge_with_archive(&evidence, Some(&self.archive.bucket));
+        violations.extend(answered_wrong);
+        violations.extend(judge_lanes(&self.journal.lane_requests(&self.plan), &deliveries));
+        if let Some(broken) = Broken::by(violations) {
+            self.report.violated(place, &broken);
+        }
+        self.slowest_judgement = self.slowest_judgement.max(began.elapsed());
+    }
+
+    /// Returns the report, with the counts common to these drills.
+    #[must_use]
+    pub fn conclude(self, cycles: u64) -> Report {
+        let (tally, mut report) = (self.journal.tally(), self.report);
+        (report.acked, report.refused, report.unknown) =
+            (tally.acked, tally.refused, tally.unknown);
+        self.archive.count(&mut report);
+        report.count("cycles", cycles);
+        report.count("requests", self.next.load(Ordering::SeqCst) - self.skipped);
+        report.count("sink_requests", self.journal.sink_requests());
+        report.count("events_settled", self.events_forgotten + self.repeats.count());
+        report.count("told_as_duplicates", self.repeated);
+        report.count("slowest_ready_ms", millis(self.slowest_ready));
+        report.count("slowest_judgement_ms", millis(self.slowest_judgement));
+        report.elapsed_ms = self.began.elapsed().as_millis();
+        report
+    }
+}
