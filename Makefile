@@ -26,7 +26,7 @@ build_debug = cargo build --lib --bins --test tidy
 
 build_release = cargo build --release --locked -p ankusa-node --features brokers
 
-.PHONY: help run install package test check fmt tidy lint features shellcheck drills deep drills-long three-brokers fuzz-smoke canaries bench smoke
+.PHONY: help run install package test check fmt tidy lint features shellcheck drills deep drills-long three-brokers fuzz-smoke canaries bench bench-peers smoke
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
@@ -131,6 +131,10 @@ canaries: ## build with one rule broken at a time, and check that a drill detect
 bench: ## benchmark ingest, alternating between the machine's baselines and the node
 	@scripts/setup.sh --servers
 	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench ingest
+
+bench-peers: ## benchmark the node against Redis, PostgreSQL and Restate (ARGS=)
+	@scripts/setup.sh --peers
+	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench peers $(ARGS)
 
 # A debug build on a shared disk: this checks that the benchmark completes; its timings are not meaningful.
 smoke: ## run the dedupe benchmark with 1 million keys instead of 100 million

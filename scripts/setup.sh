@@ -2,7 +2,7 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--check]
+#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--check] [--peers]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
@@ -13,6 +13,8 @@
 #   --test    also all that, and the other test dependencies: Erlang (an independent codec for the stored terms), Python and Node.js (for
 #             third-party clients), Chromium, Prometheus, and third-party object stores (scripts/{gcs-servers,azurite}.sh)
 #   --check   also OpenSSL's headers, rustfmt, clippy and ShellCheck, for `make check`
+#   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
+#             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
 #
 # Tools are detected directly (the compiler runs, libclang has its headers) instead of through the package manager, so
 # tools that were installed another way are accepted.
@@ -23,7 +25,7 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_checks=0
+for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_checks=0 for_peers=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
@@ -32,7 +34,8 @@ for option in "$@"; do
     --servers) for_brokers=1 for_servers=1 ;;
     --test) for_brokers=1 for_servers=1 for_tests=1 ;;
     --check) for_brokers=1 for_checks=1 ;;
-    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test and --check" ;;
+    --peers) for_brokers=1 for_peers=1 ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --check and --peers" ;;
   esac
 done
 
@@ -100,7 +103,11 @@ look() {
     have curl || required+=(curl ca-certificates)
   fi
   [ "$for_servers" = 0 ] || python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
-  [ "$for_tests" = 0 ] || { have node && have npm; } || required+=(nodejs npm)
+  if [ "$for_peers" = 1 ]; then
+    have redis-server && have redis-cli || required+=(redis-server redis-tools)
+    have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || required+=(postgresql)
+  fi
+  [ "$for_tests$for_peers" = 00 ] || { have node && have npm; } || required+=(nodejs npm)
   [ "$for_tests" = 0 ] || have chromium || required+=(chromium)
   [ "$for_tests" = 0 ] || { have prometheus && have promtool; } || required+=(prometheus)
   [ "$for_demo" = 0 ] || have curl || wanted+=(curl)
@@ -171,6 +178,10 @@ fi
 if [ "$for_servers" = 1 ]; then
   scripts/kafka.sh || die "Apache Kafka could not be installed (see above)"
   scripts/s3-servers.sh || die "the S3 servers of the tests could not be installed (see above)"
+fi
+
+if [ "$for_peers" = 1 ]; then
+  scripts/restate.sh || say "Restate could not be installed (see above); the benchmark will skip it"
 fi
 
 if [ "$for_tests" = 1 ]; then

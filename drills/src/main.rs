@@ -1,11 +1,12 @@
 //! The drills' command line.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::slice;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ankusa_drills::bench::peers::{self, Format, PeersOptions};
 use ankusa_drills::bench::{BENCHES, BenchOptions, floor, queue};
 use ankusa_drills::canary;
 use ankusa_drills::ci::{self, Overall};
@@ -97,9 +98,17 @@ enum Command {
         /// Print only the line of JSON.
         #[arg(long)]
         json: bool,
-        /// Directory for the stores, on the disk to measure. Default: the working directory.
+        /// Directory for the stores, on the disk to measure. Default: the working directory; /var/tmp for `peers`.
         #[arg(long)]
         dir: Option<PathBuf>,
+        #[command(flatten)]
+        peers: PeersOptions,
+    },
+    /// Print the results of `bench peers` as a chart or as tables.
+    Render {
+        format: Format,
+        /// A file whose last line is the JSON output of `bench peers`.
+        file: PathBuf,
     },
     /// The program that calibrates the recorder.
     #[command(name = control::COMMAND, hide = true)]
@@ -139,12 +148,22 @@ fn main() -> ExitCode {
             store_mib,
             json,
             dir,
+            peers,
         } => {
             let directory = dir;
             let options =
                 BenchOptions { rounds, seconds, connections, rows, keys, store_mib, directory };
-            bench(&name, &options, report, json)
+            if name == peers::NAME {
+                bench_peers(&options, &peers, report, json)
+            } else if peers == PeersOptions::default() {
+                bench(&name, &options, report, json)
+            } else {
+                complain(&CannotInject(format!(
+                    "bench {name} does not accept the options of `peers`"
+                )))
+            }
         }
+        Command::Render { format, file } => render(format, &file),
         Command::Forgetful { at } => match forgetful::run(&at) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(&CannotInject(error.to_string())),
@@ -292,11 +311,39 @@ fn bench(name: &str, options: &BenchOptions, report_only: bool, json: bool) -> E
     match (bench.run)(options) {
         Ok(report) => {
             say(&if json { report.json() } else { report.to_string() });
-            if report.passes() || report_only {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::from(VIOLATED)
+            bench_status(report.passes() || report_only)
+        }
+        Err(error) => complain(&error),
+    }
+}
+
+fn bench_peers(
+    options: &BenchOptions,
+    peers: &PeersOptions,
+    report_only: bool,
+    json: bool,
+) -> ExitCode {
+    match peers::run(options, peers) {
+        Ok(outcome) => {
+            say(&if json { outcome.json() } else { outcome.to_string() });
+            match outcome.failures() {
+                [] => bench_status(outcome.report.passes() || report_only),
+                failures => complain(&CannotInject(failures.join("\n"))),
             }
+        }
+        Err(error) => complain(&error),
+    }
+}
+
+fn bench_status(passed: bool) -> ExitCode {
+    if passed { ExitCode::SUCCESS } else { ExitCode::from(VIOLATED) }
+}
+
+fn render(format: Format, file: &Path) -> ExitCode {
+    match peers::render(format, file) {
+        Ok(text) => {
+            say(&text);
+            ExitCode::SUCCESS
         }
         Err(error) => complain(&error),
     }

@@ -11,12 +11,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bytes::Buf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::histogram::Histogram;
+use super::protocol::Protocol;
 use super::requests::Requests;
 use crate::harness::drill::{CannotInject, OrCannot};
 
@@ -25,6 +27,9 @@ const ANSWER_BYTES: usize = 4_096;
 
 /// Timeout for the last responses.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The interval at which a load checks its byte limit.
+const LIMIT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pacing of a load.
 #[derive(Clone, Copy, Debug)]
@@ -49,12 +54,12 @@ pub(super) struct Plan {
 /// The result of a load.
 #[derive(Clone, Debug)]
 pub(super) struct Answers<T> {
-    /// The number of 201 responses within [`Answers::lasted`].
+    /// The number of acks within [`Answers::lasted`].
     pub(super) acked: u64,
     /// The number of other responses.
     pub(super) refused: u64,
     pub(super) lasted: Duration,
-    /// The latency of the 201 responses.
+    /// The latency of the acks.
     pub(super) latency: Histogram,
     /// CPU time of the server.
     pub(super) cpu: Duration,
@@ -108,7 +113,8 @@ pub(super) async fn drive<T>(
     let mut clients = JoinSet::new();
     let begin = Instant::now();
     for number in 0..plan.connections {
-        let connection = Connection::open(plan.port).await.or_cannot("connect the load")?;
+        let connection = Connection::open(plan.port, requests.protocol()).await;
+        let connection = connection.or_cannot("connect the load")?;
         let requests = Rc::clone(requests);
         let client = Client { connection, requests, tally: Rc::clone(&tally), request: Vec::new() };
         match plan.pace {
@@ -124,7 +130,12 @@ pub(super) async fn drive<T>(
     let seen = look().await?;
     let (started, cpu_before) = (Instant::now(), cpu()?);
     tally.phase.set(Phase::Measured);
-    sleep(plan.measured).await;
+    loop {
+        sleep(plan.measured.saturating_sub(started.elapsed()).min(LIMIT_INTERVAL)).await;
+        if started.elapsed() >= plan.measured || requests.is_over_limit() {
+            break;
+        }
+    }
     tally.phase.set(Phase::After);
     let (lasted, cpu) = (started.elapsed(), cpu()?.saturating_sub(cpu_before));
     let seen = (seen, look().await?);
@@ -213,31 +224,37 @@ impl Client {
     }
 
     async fn post(&mut self, since: Instant) -> io::Result<()> {
-        self.requests.write(&mut self.request);
-        let acked = self.connection.post(&self.request).await?;
+        let rest = self.requests.write(&mut self.request);
+        let acked = self.connection.post(Buf::chain(self.request.as_slice(), rest)).await?;
+        if acked {
+            self.requests.count_ack();
+        }
         self.tally.answered(acked, since.elapsed());
         Ok(())
     }
 }
 
-/// A keep-alive connection that parses just enough HTTP to find the end of a response.
+/// A connection with one request in flight.
 struct Connection {
     stream: TcpStream,
+    protocol: Protocol,
     buffer: Box<[u8; ANSWER_BYTES]>,
-    /// The length of the last 201. The next has the same length, so its length and status line identify it.
-    expected: usize,
 }
 
 impl Connection {
-    async fn open(port: u16) -> io::Result<Self> {
+    async fn open(port: u16, protocol: Protocol) -> io::Result<Self> {
         let stream = TcpStream::connect(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Box::new([0; ANSWER_BYTES]), expected: 0 })
+        let mut connection = Self { stream, protocol, buffer: Box::new([0; ANSWER_BYTES]) };
+        for message in protocol.handshake() {
+            connection.post(message.as_slice()).await?;
+        }
+        Ok(connection)
     }
 
-    /// Sends a request and returns whether the response was a 201.
-    async fn post(&mut self, request: &[u8]) -> io::Result<bool> {
-        self.stream.write_all(request).await?;
+    /// Sends a request and returns whether the response was an ack.
+    async fn post(&mut self, mut request: impl Buf) -> io::Result<bool> {
+        self.stream.write_all_buf(&mut request).await?;
         let mut filled = 0;
         loop {
             let room = self.buffer.get_mut(filled..).unwrap_or_default();
@@ -246,59 +263,10 @@ impl Connection {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             filled += read;
-            let answer = self.buffer.get(..filled).unwrap_or_default();
-            let acked = is_created(answer);
-            if acked && filled == self.expected {
-                return Ok(true);
-            }
-            match answer_length(answer)? {
-                Some(length) if length == filled => {
-                    if acked {
-                        self.expected = length;
-                    }
-                    return Ok(acked);
-                }
-                Some(length) if length < filled => {
-                    return Err(io::Error::other("more than one answer to one request"));
-                }
-                Some(_) | None => {}
+            let response = self.buffer.get(..filled).unwrap_or_default();
+            if let Some(acked) = self.protocol.is_ack(response)? {
+                return Ok(acked);
             }
         }
-    }
-}
-
-fn is_created(answer: &[u8]) -> bool {
-    answer.starts_with(b"HTTP/1.1 201 ")
-}
-
-/// Returns the total length of a response or request, or `None` if its head is incomplete.
-pub(super) fn answer_length(answer: &[u8]) -> io::Result<Option<usize>> {
-    const NAME: &[u8] = b"content-length:";
-    let Some(head) = memchr::memmem::find(answer, b"\r\n\r\n") else {
-        return Ok(None);
-    };
-    let lines = answer.get(..head).unwrap_or_default().rsplit(|byte| *byte == b'\n');
-    let length =
-        lines.filter_map(|line| line.split_at_checked(NAME.len())).find_map(|(name, value)| {
-            let value =
-                std::str::from_utf8(value).ok().filter(|_| name.eq_ignore_ascii_case(NAME))?;
-            value.trim().parse::<usize>().ok()
-        });
-    let length = length.ok_or_else(|| io::Error::other("an answer without a content-length"))?;
-    Ok(Some(head + 4 + length))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_ends_where_its_length_says() {
-        let answer = b"HTTP/1.1 201 Created\r\nContent-Length: 2\r\ndate: now\r\n\r\nok";
-        assert_eq!(answer_length(answer).unwrap(), Some(answer.len()));
-        assert_eq!(answer_length(&answer[..answer.len() - 1]).unwrap(), Some(answer.len()));
-        assert_eq!(answer_length(&answer[..50]).unwrap(), None);
-        assert!(answer_length(b"HTTP/1.1 201 Created\r\n\r\n").is_err());
-        assert!(is_created(answer) && !is_created(b"HTTP/1.1 503 Service Unavailable\r\n"));
     }
 }

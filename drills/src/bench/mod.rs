@@ -14,7 +14,9 @@ mod histogram;
 mod ingest;
 mod machine;
 mod node;
+pub mod peers;
 mod process;
+mod protocol;
 pub mod queue;
 mod replay;
 mod requests;
@@ -37,7 +39,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 11] = [
+pub const BENCHES: [Bench; 12] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -77,6 +79,11 @@ pub const BENCHES: [Bench; 11] = [
         name: "ingest",
         what: "acking hooks compared with bare HTTP, a bare store and a bare fsync: CPU per hook, throughput, latency and fsyncs",
         run: ingest::run,
+    },
+    Bench {
+        name: peers::NAME,
+        what: "durable acks, alone and with delivery and archiving, compared with Redis, PostgreSQL and Restate at three body sizes",
+        run: |options| Ok(peers::run(options, &peers::PeersOptions::default())?.report),
     },
     Bench {
         name: "queue",
@@ -171,6 +178,14 @@ impl BenchReport {
 
 impl fmt::Display for BenchReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_text(out)?;
+        out.write_str(&self.json())
+    }
+}
+
+impl BenchReport {
+    /// Writes the lines and the bars.
+    fn write_text(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in &self.lines {
             writeln!(out, "{line}")?;
         }
@@ -181,7 +196,7 @@ impl fmt::Display for BenchReport {
             );
             writeln!(out, "{word}  {name}: {value:.3}, {side} {bar}")?;
         }
-        out.write_str(&self.json())
+        Ok(())
     }
 }
 

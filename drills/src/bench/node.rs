@@ -1,19 +1,21 @@
 //! A node under benchmark. It has one source with GitHub signatures, deduplication by event id, rate limits and one sink.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::clients::on_this_thread;
-use super::process::{Process, free_port};
+use super::process::Process;
 use super::requests::SOURCE;
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::Connection;
 use crate::harness::load::{PREFIX, SECRET};
 use crate::harness::node::{COMMAND, store_below};
+use crate::harness::ports;
 
 /// Timeout for a node to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -47,7 +49,7 @@ pub(super) enum Serves {
 
 /// A node that is ready.
 pub(super) struct Node {
-    process: Process,
+    pub(super) process: Process,
     store: PathBuf,
     pub(super) http_port: u16,
     admin_port: u16,
@@ -66,15 +68,35 @@ pub(super) struct Counted {
 impl Node {
     /// Starts a node on an empty store in `directory`, which must exist.
     pub(super) fn start(directory: &Path, serves: Serves) -> Result<Self, CannotInject> {
-        let (http_port, admin_port) = (free_port()?, free_port()?);
+        Self::start_with(directory, None, settings(serves))
+    }
+
+    /// Like [`Node::start`], with other settings, to which it adds the ports and the data directory. `program` is an
+    /// `ankusa` binary to run instead of the built-in node.
+    pub(super) fn start_with(
+        directory: &Path,
+        program: Option<&Path>,
+        mut settings: Value,
+    ) -> Result<Self, CannotInject> {
+        let [http_port, admin_port] = ports::free()?;
         let data_dir = directory.join("data");
+        settings["node"]["data_dir"] = json!(data_dir);
+        settings["http"] = json!({"ip": "127.0.0.1", "port": http_port, "prefix": PREFIX});
+        settings["admin"] = json!({"port": admin_port});
         let config = directory.join("ankusa.yml");
         // JSON is valid YAML.
-        std::fs::write(&config, configuration(&data_dir, http_port, admin_port, serves))
+        std::fs::write(&config, settings.to_string())
             .or_cannot("write the node's configuration")?;
-        let arguments = [COMMAND, "start", "--config", &config.display().to_string()];
+        let arguments = ["start", "--config", &config.display().to_string()].map(str::to_owned);
         let log = directory.join("node.log");
-        let process = Process::start("the node", arguments.map(str::to_owned), &log)?;
+        let process = match program {
+            Some(program) => {
+                Process::of("the node", Command::new(program).args(arguments).env_clear(), &log)
+            }
+            None => {
+                Process::start("the node", [COMMAND.to_owned()].into_iter().chain(arguments), &log)
+            }
+        }?;
         let mut node = Self { process, store: store_below(&data_dir), http_port, admin_port };
         let ready = on_this_thread(node.wait_until_ready());
         ready.map_err(|CannotInject(why)| {
@@ -124,6 +146,25 @@ impl Node {
         )))
     }
 
+    /// Reads a JSON document from the admin port.
+    pub(super) async fn admin(&self, path: &str) -> Result<Value, CannotInject> {
+        serde_json::from_str(&get(self.admin_port, path).await?)
+            .or_cannot(format_args!("parse {path}"))
+    }
+
+    /// Archives every accepted hook, without waiting for the last segment to fill.
+    pub(super) async fn flush_archive(&self) -> Result<(), CannotInject> {
+        const WHAT: &str = "flush the archive";
+        let socket = self.store.with_file_name("control.sock");
+        let mut connection = Connection::to_socket(&socket).await.or_cannot(WHAT)?;
+        let flush =
+            connection.send(Method::POST, "/v1/archive/flush", &[], Bytes::new(), DELIVERED_WITHIN);
+        let body = flush.await.or_cannot(WHAT)?.body;
+        let body = String::from_utf8_lossy(&body);
+        let last: Value = body.lines().last().unwrap_or_default().parse().or_cannot(WHAT)?;
+        if last["done"] == true { Ok(()) } else { Err(last).or_cannot(WHAT) }
+    }
+
     /// Reads the counters from the node's metrics.
     pub(super) async fn counted(&self) -> Result<Counted, CannotInject> {
         let text = get(self.admin_port, "/metrics").await?;
@@ -160,7 +201,7 @@ fn sample_or_why(text: &str, name: &str) -> Result<f64, CannotInject> {
         .ok_or_else(|| CannotInject(format!("cannot find {name} in the node's metrics")))
 }
 
-fn configuration(data_dir: &Path, http_port: u16, admin_port: u16, serves: Serves) -> String {
+fn settings(serves: Serves) -> Value {
     let (roles, sink_port): (&[&str], u16) = match serves {
         // Nothing needs to listen on this port, because no role delivers.
         Serves::AcksAndObligations => (&["edge", "storage"], 9),
@@ -175,10 +216,8 @@ fn configuration(data_dir: &Path, http_port: u16, admin_port: u16, serves: Serve
         "bytes_burst": 1_000_000_000,
     });
     json!({
-        "node": {"data_dir": data_dir, "roles": roles},
+        "node": {"roles": roles},
         "log": {"level": "warning"},
-        "http": {"ip": "127.0.0.1", "port": http_port, "prefix": PREFIX},
-        "admin": {"port": admin_port},
         "egress": {"allow_private": true, "allow_http": true},
         "rate_limits": {"default": limit, "client_ip": limit, "node": limit},
         // Segments are not part of what these benches measure.
@@ -194,7 +233,6 @@ fn configuration(data_dir: &Path, http_port: u16, admin_port: u16, serves: Serve
             }],
         }},
     })
-    .to_string()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Child processes of a benchmark: this executable under another subcommand, and their CPU time.
+//! Child processes of a benchmark: this executable under another subcommand or another server, and their CPU time.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::harness::drill::{CannotInject, OrCannot};
-use crate::harness::ports;
 
 /// Ticks per second in `/proc`. This is fixed by the kernel ABI, regardless of the kernel's own tick rate.
 const TICKS_PER_SECOND: u64 = 100;
@@ -17,6 +18,8 @@ pub(super) struct Process {
     what: String,
     child: Child,
     said: Option<BufReader<ChildStdout>>,
+    /// The signal that ends the process when this is dropped.
+    pub(super) stop_signal: Signal,
 }
 
 impl Process {
@@ -31,19 +34,37 @@ impl Process {
         log: &Path,
     ) -> Result<Self, CannotInject> {
         let this = std::env::current_exe().or_cannot("find this program")?;
-        let log = File::options().create(true).append(true).open(log);
-        let log = log.or_cannot(format_args!("write the log of {what}"))?;
-        let mut child = Command::new(this)
-            .args(arguments)
-            .env_clear()
-            // Kept open until this is dropped: a floor exits when it closes.
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .or_cannot(format_args!("start {what}"))?;
+        let mut command = Command::new(this);
+        // Standard input stays open until this is dropped: a floor exits when it closes.
+        command.args(arguments).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
+        Self::spawn(what, command.stderr(open_log(what, log)?))
+    }
+
+    /// Starts another program, whose output goes to `log`.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub(super) fn of(what: &str, command: &mut Command, log: &Path) -> Result<Self, CannotInject> {
+        command.stdin(Stdio::null()).stdout(open_log(what, log)?).stderr(open_log(what, log)?);
+        Self::spawn(what, command)
+    }
+
+    fn spawn(what: &str, command: &mut Command) -> Result<Self, CannotInject> {
+        let mut child = command.spawn().or_cannot(format_args!("start {what}"))?;
         let said = child.stdout.take().map(BufReader::new);
-        Ok(Self { what: what.to_owned(), child, said })
+        Ok(Self { what: what.to_owned(), child, said, stop_signal: Signal::KILL })
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Sends a signal, unless the process has exited.
+    pub(super) fn signal(&mut self, signal: Signal) {
+        // After the exit, the id may belong to another process.
+        if self.is_alive() {
+            let _ = kill_process(Pid::from_child(&self.child), signal);
+        }
     }
 
     /// Reads the next line of output, without a timeout.
@@ -87,10 +108,14 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Ignore errors: the process has either exited already or cannot be killed.
-        let _ = self.child.kill();
+        self.signal(self.stop_signal);
         let _ = self.child.wait();
     }
+}
+
+fn open_log(what: &str, log: &Path) -> Result<File, CannotInject> {
+    let log = File::options().create(true).append(true).open(log);
+    log.or_cannot(format_args!("write the log of {what}"))
 }
 
 /// CPU time of a process so far, all threads, user and system, to 10 ms. `pid` may be `self`.
@@ -113,15 +138,6 @@ fn ticks(stat: &str) -> Option<u64> {
     let mut fields = fields.split(' ').skip(11);
     let (user, system) = (fields.next()?.parse::<u64>().ok()?, fields.next()?.parse::<u64>().ok()?);
     Some(user + system)
-}
-
-/// Returns an unused port. If another process binds it first, the node reports that and fails to start.
-///
-/// # Errors
-/// No port is free.
-pub(super) fn free_port() -> Result<u16, CannotInject> {
-    let [port] = ports::free()?;
-    Ok(port)
 }
 
 #[cfg(test)]

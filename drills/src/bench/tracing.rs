@@ -161,7 +161,7 @@ async fn collector() -> Result<String, CannotInject> {
 async fn discard(mut stream: TcpStream) -> io::Result<()> {
     let mut request = Vec::with_capacity(1 << 20);
     while stream.read_buf(&mut request).await? > 0 {
-        if clients::answer_length(&request)?.is_some_and(|length| length <= request.len()) {
+        if super::protocol::answer_length(&request)?.is_some_and(|length| length <= request.len()) {
             request.clear();
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await?;
         }

@@ -7,7 +7,12 @@ use std::fs;
 pub(in crate::bench) fn reset() -> Option<f64> {
     // Writing 5 resets the peak to the current value.
     fs::write("/proc/self/clear_refs", "5").ok()?;
-    field("self", "VmRSS:")
+    current("self")
+}
+
+/// Returns the resident memory of a process, in KiB.
+pub(in crate::bench) fn current(pid: impl Display) -> Option<f64> {
+    field(pid, "VmRSS:")
 }
 
 /// Returns the peak since [`reset`], in KiB.

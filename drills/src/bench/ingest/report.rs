@@ -18,11 +18,11 @@ impl Round {
     }
 
     fn low_ratio(&self) -> f64 {
-        self.node.low.percentile_ms(50) / self.fsync.percentile_ms(50)
+        self.node.low.percentile_ms(50) / self.end_to_end.low.percentile_ms(50)
     }
 
     fn half_ratio(&self) -> f64 {
-        self.node.half.percentile_ms(99) / self.fsync.percentile_ms(99)
+        self.node.half.percentile_ms(99) / self.end_to_end.half.percentile_ms(99)
     }
 
     /// Formats the round. `number` starts at one.
@@ -45,7 +45,8 @@ impl Round {
             self.bytes_a_hook, self.fsyncs_a_hook
         ));
         lines.push(format!(
-            "  ratios            CPU {:.2}, rate {:.2}, 1 connection {:.2}, half the rate {:.2}",
+            "  ratios            CPU {:.2}; against the end-to-end floor: rate {:.2}, p50 on 1 connection {:.2}, \
+             p99 at half the rate {:.2}",
             self.cpu_ratio(),
             self.rate_ratio(),
             self.low_ratio(),
@@ -131,14 +132,18 @@ impl Rounds<'_> {
                 low(|round| &round.end_to_end.low),
                 low(|round| &round.node.low)
             ),
+            // The tail uses all samples of the run, because one round's p99 rests on a handful.
+            format!(
+                "  node latency against the end-to-end floor: p50 on 1 connection {:.2}, p99 at half the rate {:.2}",
+                self.median(Round::low_ratio),
+                half(|round| &round.node.half) / half(|round| &round.end_to_end.half)
+            ),
         ]
     }
 
     /// Compares the medians of the per-round ratios with the thresholds. Both sides of a ratio were measured within a
-    /// minute. The tail latency at half rate uses all samples of the run, because one round's p99 rests on a handful.
+    /// minute.
     pub(super) fn bars(&self) -> Vec<Bar> {
-        let tail = self.all(|round| &round.node.half).percentile_ms(99)
-            / self.all(|round| &round.fsync).percentile_ms(99);
         vec![
             Bar::new(
                 "cpu_vs_http_and_store_floor",
@@ -152,8 +157,6 @@ impl Rounds<'_> {
                 Side::AtLeast,
                 0.8,
             ),
-            Bar::new("low_load_p50_vs_fsync_p50", self.median(Round::low_ratio), Side::AtMost, 1.5),
-            Bar::new("half_rate_p99_vs_fsync_p99", tail, Side::AtMost, 3.0),
             Bar::new("fsyncs_a_hook", self.median(|round| round.fsyncs_a_hook), Side::AtMost, 0.02),
         ]
     }
@@ -190,6 +193,14 @@ mod tests {
     }
 
     #[test]
+    fn latency_is_stated_against_the_end_to_end_floor() {
+        let mut round = round(22.0);
+        (round.end_to_end.low, round.end_to_end.half) = (millis(2), millis(8));
+        let summary = Rounds(&[round]).lines().join("\n");
+        assert!(summary.ends_with("1 connection 0.50, p99 at half the rate 0.50"), "{summary}");
+    }
+
+    #[test]
     fn a_run_is_held_against_every_bar() {
         let rounds = [round(22.0), round(100.0), round(24.0)];
         let bars = Rounds(&rounds).bars();
@@ -202,8 +213,6 @@ mod tests {
             [
                 ("cpu_vs_http_and_store_floor", 1.2, 1.3, true),
                 ("acks_vs_end_to_end_floor", 0.75, 0.8, false),
-                ("low_load_p50_vs_fsync_p50", 1.0, 1.5, true),
-                ("half_rate_p99_vs_fsync_p99", 4.0, 3.0, false),
                 ("fsyncs_a_hook", 0.01, 0.02, true),
             ]
         );

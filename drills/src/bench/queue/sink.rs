@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
-use crate::bench::clients;
+use crate::bench::protocol::answer_length;
 use crate::harness::drill::{CannotInject, OrCannot};
 
-/// The largest request the sink reads, head and body.
+/// The initial size of a connection's buffer. It grows to fit the largest request.
 const REQUEST_BYTES: usize = 16_384;
 
 /// A minimal HTTP server that counts requests and responds immediately. It runs on the load generator's thread, because a
@@ -32,7 +32,7 @@ impl Sink {
         Ok(Self { port, listener, taken: Rc::default() })
     }
 
-    /// Serves until the enclosing [`clients::on_this_thread`] returns.
+    /// Serves until the enclosing [`crate::bench::clients::on_this_thread`] returns.
     pub(in crate::bench) fn serve(&self) -> Result<(), CannotInject> {
         let listener = self.listener.try_clone().and_then(TcpListener::from_std);
         let (listener, taken) = (listener.or_cannot("start the sink")?, Rc::clone(&self.taken));
@@ -64,7 +64,10 @@ async fn answer(mut stream: TcpStream, taken: Rc<Cell<u64>>) -> io::Result<()> {
         filled += read;
         let request = buffer.get(..filled).unwrap_or_default();
         // An HTTP/1.1 client sends its next request only after the response.
-        if clients::answer_length(request)?.is_some_and(|length| length <= filled) {
+        let Some(length) = answer_length(request)? else { continue };
+        if length > buffer.len() {
+            buffer.resize(length, 0);
+        } else if length <= filled {
             filled = 0;
             taken.set(taken.get() + 1);
             stream.write_all(OK).await?;
