@@ -12,7 +12,7 @@ pub(super) fn text(results: &Results) -> Vec<String> {
     lines.extend(medians(results));
     lines.extend(results.rows.iter().filter_map(|row| against_first_binary(results, row)));
     for run in &results.long_runs {
-        lines.push(format!("long run, {} KiB, {}: {}", run.kib, run.label, run.figures));
+        lines.push(total(run));
         lines.extend(over_time(run));
     }
     lines.extend(quarters(&results.long_runs));
@@ -21,7 +21,8 @@ pub(super) fn text(results: &Results) -> Vec<String> {
     lines
 }
 
-/// Returns the tables for a page: medians, targets, long runs and settings.
+/// Returns the tables for a page: medians, targets, long runs and settings, with a list of any contenders
+/// that were skipped or failed.
 pub(super) fn markdown(results: &Results) -> Vec<String> {
     let targets = results.bars().into_iter().map(|bar| {
         let side = if bar.side == Side::AtMost { "At most" } else { "At least" };
@@ -34,10 +35,13 @@ pub(super) fn markdown(results: &Results) -> Vec<String> {
     });
     let settings =
         results.settings.iter().map(|(name, settings)| [format!("`{name}`"), settings.clone()]);
+    let missing = results.skipped.iter().chain(&results.failures);
     let tables = [
         medians(results),
         table(["Ratio", "Result", "Target"], targets),
+        missing.filter_map(|text| Some(format!("* {}", text.lines().next()?))).collect(),
         quarters(&results.long_runs),
+        results.long_runs.iter().map(|run| format!("* {}", total(run))).collect(),
         table(["Contender", "Settings"], settings),
     ];
     let tables: Vec<_> = tables.into_iter().filter(|table| !table.is_empty()).collect();
@@ -96,6 +100,10 @@ fn against_first_binary(results: &Results, row: &Row) -> Option<String> {
     ))
 }
 
+fn total(run: &LongRun) -> String {
+    format!("Long run, {} KiB, {}: {}", run.kib, run.label, run.figures)
+}
+
 fn over_time(run: &LongRun) -> Vec<String> {
     let head =
         ["Second", "Acks per second", "Deliveries per second", "Compaction cores", "RSS MiB"];
@@ -113,7 +121,14 @@ fn over_time(run: &LongRun) -> Vec<String> {
 
 /// Summarizes each quarter of each long run.
 fn quarters(runs: &[LongRun]) -> Vec<String> {
-    let head = ["Long run", "Seconds", "Acks per second", "Compaction cores", "Highest RSS MiB"];
+    let head = [
+        "Long run",
+        "Seconds",
+        "Acks per second",
+        "Deliveries per second",
+        "Compaction cores",
+        "Highest RSS MiB",
+    ];
     let mut rows = Vec::new();
     for run in runs {
         let mut start = 0.0;
@@ -125,6 +140,7 @@ fn quarters(runs: &[LongRun]) -> Vec<String> {
                 format!("{}, {} KiB", run.label, run.kib),
                 format!("{start:.0} to {end:.0}"),
                 grouped(mean(|sample| sample.acks_per_second)),
+                grouped(mean(|sample| sample.deliveries_per_second)),
                 format!("{:.2}", mean(|sample| sample.compaction_cores)),
                 grouped(samples.iter().map(|sample| sample.rss_mib).fold(0.0, f64::max)),
             ]);
@@ -137,7 +153,7 @@ fn quarters(runs: &[LongRun]) -> Vec<String> {
 /// Formats a table with aligned columns, or nothing if it has no rows.
 fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
     /// A longer cell does not widen its column.
-    const WIDEST: usize = 40;
+    const WIDEST: usize = 60;
     let mut all = vec![head.map(str::to_owned), head.map(|_| "---".to_owned())];
     all.extend(rows);
     if all.len() == 2 {
