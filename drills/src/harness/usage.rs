@@ -1,5 +1,6 @@
 //! The memory of a node and the disk space of a directory.
 
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -25,10 +26,20 @@ pub fn memory_bytes(node: &Node, field: &str) -> Result<u64, CannotInject> {
 /// Returns the space that the files below a directory occupy, except for a store's reserve file.
 #[must_use]
 pub fn disk_bytes(directory: &Path) -> u64 {
+    total(directory, |file| file.blocks() * 512)
+}
+
+/// Like [`disk_bytes`], but sums the lengths of the files, which leaves out preallocated space.
+#[must_use]
+pub fn file_bytes(directory: &Path) -> u64 {
+    total(directory, Metadata::len)
+}
+
+fn total(directory: &Path, size: fn(&Metadata) -> u64) -> u64 {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let sizes = entries.filter(|entry| entry.file_name() != "reserve").filter_map(|entry| {
         let metadata = entry.metadata().ok()?;
-        Some(if metadata.is_dir() { disk_bytes(&entry.path()) } else { metadata.blocks() * 512 })
+        Some(if metadata.is_dir() { total(&entry.path(), size) } else { size(&metadata) })
     });
     sizes.sum()
 }

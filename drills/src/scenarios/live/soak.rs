@@ -38,7 +38,7 @@ use crate::harness::scratch::Scratch;
 use crate::harness::seaweedfs::SeaweedFs;
 use crate::harness::stage::{AGAIN_WITHIN, on_a_runtime, stop};
 use crate::harness::timings::millis;
-use crate::harness::usage::{PEAK_RSS, RSS, disk_bytes, memory_bytes};
+use crate::harness::usage::{PEAK_RSS, RSS, disk_bytes, file_bytes, memory_bytes};
 
 pub const DRILL: Drill = Drill {
     name: "soak",
@@ -295,7 +295,7 @@ impl Soak {
             return Err(CannotInject(format!("{place}: the queue does not drain")));
         }
         self.stage.forget();
-        self.drained_store_mib.push(mib(disk_bytes(&self.stage.setup.store())));
+        self.drained_store_mib.push(mib(file_bytes(&self.stage.setup.store())));
         self.sample(node, "drained");
         for violation in &self.stage.report.violations {
             self.progress(&format!("VIOLATED: {violation}"));
@@ -343,7 +343,8 @@ impl Soak {
             "uptime_s": self.node_started.elapsed().as_secs(),
             "rss_mib": memory(RSS),
             "rss_peak_mib": memory(PEAK_RSS),
-            "store_mib": mib(disk_bytes(&self.stage.setup.store())),
+            "store_mib": mib(file_bytes(&self.stage.setup.store())),
+            "store_allocated_mib": mib(disk_bytes(&self.stage.setup.store())),
             "archive_mib": directory("archive"),
             "backups_mib": directory("backups"),
         });
