@@ -101,7 +101,7 @@ impl Admin {
 
     /// Whether the node runs a store. A claim gateway that runs alone does not.
     pub fn has_store(&self) -> bool {
-        self.settings.roles.need_store()
+        self.handles.has_store()
     }
 
     /// The handle for reading and changing routes.

@@ -72,8 +72,8 @@ impl Tree {
     /// The root. If it exceeds its restart limit, the process exits 70 and its manager restarts it.
     pub(crate) fn node(&self) -> SupervisorArgs {
         let (core, front) = (self.clone(), self.clone());
-        let has_store = self.settings.roles.need_store();
-        let core = has_store.then(|| ChildSpec::subtree("core", move || core.core()));
+        let core =
+            self.handles.has_store().then(|| ChildSpec::subtree("core", move || core.core()));
         let front = ChildSpec::subtree("front", move || front.front());
         self.supervisor(
             "node",

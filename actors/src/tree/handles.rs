@@ -36,6 +36,8 @@ use crate::upkeep::backlog_counter::BacklogHandle;
 use crate::upkeep::quarantine_reaper::QuarantineReaperMsg;
 use crate::upkeep::{DlqHandle, Evictor, RecountHandle, ScrubHandle};
 
+const CLAIM_CHECK_ROLE: &str = "claim_check";
+
 /// The addresses of all actors, and their shared state. Handles survive restarts.
 #[derive(Clone)]
 pub struct Handles {
@@ -77,6 +79,11 @@ pub struct Handles {
 }
 
 impl Handles {
+    /// Whether the node opens a store. A claim gateway that runs alone does not.
+    pub(crate) fn has_store(&self) -> bool {
+        self.role_names != [CLAIM_CHECK_ROLE]
+    }
+
     pub(crate) fn new(
         ports: &Ports,
         settings: &NodeSettings,
@@ -195,7 +202,7 @@ fn direct(mode: &Mode) -> Option<DirectHandle> {
 }
 
 fn role_names(settings: &NodeSettings, options: &NodeOptions) -> Vec<&'static str> {
-    let gateway = options.serves_claims.then_some("claim_check");
+    let gateway = options.serves_claims.then_some(CLAIM_CHECK_ROLE);
     gateway.into_iter().chain(settings.roles.names()).collect()
 }
 

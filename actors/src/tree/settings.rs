@@ -35,11 +35,6 @@ impl Roles {
         let roles = [("dispatch", self.dispatch), ("edge", self.edge), ("storage", self.storage)];
         roles.into_iter().filter(|(_, runs)| *runs).map(|(name, _)| name).collect()
     }
-
-    /// Whether the node opens a store. A claim gateway that runs alone has none of these roles.
-    pub const fn need_store(self) -> bool {
-        self.edge || self.dispatch || self.storage
-    }
 }
 
 /// The storage that holds a hook before it is acknowledged.

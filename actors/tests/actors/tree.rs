@@ -146,11 +146,8 @@ fn stop_of_core(board: &Board) -> Vec<String> {
 // The complete tree is compared with docs/architecture.md by a test of the node.
 #[tokio::test(start_paused = true)]
 async fn a_disabled_role_has_no_actors() {
-    // A node without any role has no store, so both trees keep the role `storage`.
-    let [mut full, mut tree] = [Tree::default(), Tree::default()];
-    full.bench.settings.roles.storage = true;
-    tree.bench.settings.roles.storage = true;
-    let all = ids(&board(&full.bench.start().await));
+    let all = ids(&board(&Tree::default().bench.start().await));
+    let mut tree = Tree::default();
     tree.bench.settings.roles.dispatch = false;
     tree.bench.settings.roles.edge = false;
     let without = ids(&board(&tree.bench.start().await));
