@@ -7,6 +7,7 @@ mod rewrite;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
+use std::time::Instant;
 use std::{io, path::Path, path::PathBuf};
 
 use ankusa_actors::model::batch::{Batch, Change};
@@ -22,6 +23,7 @@ use rocksdb::{
 use tokio::sync::Mutex;
 use tokio::task::coop::consume_budget;
 
+use super::blob_codec::BlobCodec;
 use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
 use super::reclaim::Reclaimer;
@@ -65,9 +67,12 @@ impl RocksKv {
         });
         let applies = Arc::clone(&database);
         let syncs = Arc::clone(&database);
+        let mut codec = BlobCodec::new(Instant::now());
         Ok(Self {
-            commit: Worker::sequential("ankusa-commit", "apply", move |batch| {
-                applies.apply(&batch)
+            commit: Worker::sequential("ankusa-commit", "apply", move |batch: Batch| {
+                applies.apply(&batch)?;
+                codec.follow(&applies.db, batch.bytes(), Instant::now());
+                Ok(())
             })?,
             sync: Worker::coalescing("ankusa-sync", "sync", move || syncs.sync())?,
             _maintenance: maintenance::start(Arc::clone(&database), reclaimer)?,

@@ -4,6 +4,7 @@
 //! that syncs, so group N+1 is applied while group N is synced. Point reads run on the caller's thread. Everything else
 //! that may touch the disk runs on the blocking pool.
 
+mod blob_codec;
 mod checkpoint;
 mod compression;
 mod error;

@@ -258,6 +258,7 @@ fn keep_bodies_in_blobs(options: &mut Options, sizing: Sizing) {
     options.set_min_blob_size(4_096);
     // A blob file is freed only as a unit, so keep it small enough that one old hook does not pin much space.
     options.set_blob_file_size(sizing.file_bytes(FILE_BYTES));
+    // See `blob_codec` for a heavy load.
     options.set_blob_compression_type(DBCompressionType::Zstd);
     // Without garbage collection, a blob file remains until its last hook is deleted. By default every compaction would
     // copy the oldest quarter of the backlog, regardless of free space, so only `reclaim` raises the cutoff.

@@ -59,3 +59,30 @@ pub(crate) fn scan(file: &impl ReadAt, number: u64) -> impl Iterator<Item = (Vec
         Some((key, BlobRef { file: number, offset, len, compression: compression? }))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::{DB, DBCompressionType, Options};
+
+    use super::*;
+
+    #[test]
+    fn a_blob_is_read_with_either_codec() {
+        let body = b"a body ".repeat(1_000);
+        for codec in [DBCompressionType::Zstd, DBCompressionType::Lz4] {
+            let (directory, mut options) = (tempfile::tempdir().unwrap(), Options::default());
+            options.create_if_missing(true);
+            options.set_enable_blob_files(true);
+            options.set_blob_compression_type(codec);
+            let db = DB::open(&options, &directory).unwrap();
+            db.put(b"key", &body).unwrap();
+            db.flush().unwrap();
+            let mut paths = std::fs::read_dir(&directory).unwrap().map(|file| file.unwrap().path());
+            let path = paths.find(|path| path.extension() == Some("blob".as_ref())).unwrap();
+            let file = std::fs::read(path).unwrap();
+            assert!(file.len() < body.len(), "{codec:?}");
+            let (key, at) = scan(&file.as_slice(), 0).next().unwrap();
+            assert_eq!(at.read(&file.as_slice(), &key).as_ref(), Some(&body), "{codec:?}");
+        }
+    }
+}
