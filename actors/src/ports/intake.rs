@@ -7,7 +7,7 @@ use std::fmt;
 
 use async_trait::async_trait;
 
-use crate::model::intake::LogRecord;
+use crate::model::intake::{LogIdentity, LogRecord};
 
 /// The `class` label of the intake metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,5 +109,17 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
     /// Returns the number of partitions, which needs fewer permissions than [`Self::topic`].
     async fn partitions(&self) -> Result<u32, IntakeError> {
         Ok(self.topic().await?.partitions)
+    }
+
+    /// Returns the current identity of the topic, never a cached one. The node calls this every second, so it must be
+    /// cheap. It needs no permission beyond those of [`Self::positions`].
+    async fn identity(&self) -> Result<LogIdentity, IntakeError> {
+        Ok(LogIdentity::default())
+    }
+
+    /// Proves that the client may read and write the partition, without adding a record. A missing permission is a
+    /// [permanent](IntakeClass::Permanent) error that names it. Every boot calls this.
+    async fn check_access(&self, _partition: u32) -> Result<(), IntakeError> {
+        Ok(())
     }
 }
