@@ -63,6 +63,7 @@ pub(crate) fn options(
         shared_sources: crate::preflight::source_store::open(config)
             .map_err(|it| it.to_string())?,
         secrets,
+        ..NodeOptions::default()
     })
 }
 

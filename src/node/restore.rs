@@ -8,7 +8,7 @@
 use std::io;
 use std::path::Path;
 
-use ankusa_actors::backup::{BackupError, Progress, Target, TargetName};
+use ankusa_actors::backup::{BackupError, Progress, Target, TargetName, restore_order};
 use ankusa_actors::model::backup::{BackupId, CURRENT, Manifest};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::node::{
@@ -73,7 +73,8 @@ pub(crate) async fn download(
     stop: &watch::Receiver<bool>,
 ) -> Result<Option<Restored>, RestoreError> {
     let mut first_error = None::<BackupError>;
-    for target in targets {
+    for target in restore_order(targets).await {
+        let directory = &directory.receiving(target.name, wanted.is_some());
         let downloaded = tokio::select! {
             biased;
             () = stopped(stop.clone()) => return Err(PrepareError::Stopped.into()),
@@ -182,6 +183,9 @@ async fn restore_if_needed(
         Some(_) => StoreOrigin::Restored { archive_node: marker.archive_node },
         None => StoreOrigin::New,
     };
+    let (ports, settings, options) = node;
+    let restored_from = directory.restored_from()?;
+    let node = (ports, settings, NodeOptions { restored_from, ..options });
     let report = watch::Sender::default();
     phase.send_replace(Phase::Reconciling(report.subscribe()));
     let next_seq = prepare_store(node, &origin, &report, stopped(stop.clone())).await?;

@@ -10,6 +10,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ankusa_actors::backup::{RestoredFrom, TargetName};
 use ankusa_actors::model::backup::{CURRENT, FileKind, Manifest};
 use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
 use async_trait::async_trait;
@@ -92,11 +93,7 @@ impl Contents {
         };
         let has_current = names.contains(CURRENT);
         if names.contains(RESTORE_MARKER) {
-            let mut text = Vec::new();
-            File::open(store.join(RESTORE_MARKER))?
-                .take(MARKER_MAX_BYTES)
-                .read_to_end(&mut text)?;
-            let marker = RestoreMarker::decode(&String::from_utf8_lossy(&text));
+            let marker = RestoreMarker::decode(&read_marker(store)?);
             return Ok(if has_current {
                 Self::Restored(marker)
             } else {
@@ -110,6 +107,12 @@ impl Contents {
             (false, false) => Self::Unrecognized(evidence),
         })
     }
+}
+
+fn read_marker(store: &Path) -> io::Result<String> {
+    let mut text = Vec::new();
+    File::open(store.join(RESTORE_MARKER))?.take(MARKER_MAX_BYTES).read_to_end(&mut text)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 fn file_names(store: &Path) -> io::Result<BTreeSet<String>> {
@@ -129,6 +132,8 @@ fn is_store_data(name: &str) -> bool {
 pub struct RestoreDirectory {
     path: PathBuf,
     spare_bytes: u64,
+    /// The target that is being read, and whether the operator named the backup.
+    origin: (TargetName, bool),
     _lock: Arc<File>,
 }
 
@@ -148,13 +153,34 @@ impl RestoreDirectory {
         if matches!(contents, Contents::Empty) {
             make_private(path);
         }
-        Ok((Self { path: path.to_owned(), spare_bytes: 0, _lock: Arc::new(lock) }, contents))
+        let (path, origin) = (path.to_owned(), (TargetName::Primary, false));
+        Ok((Self { path, spare_bytes: 0, origin, _lock: Arc::new(lock) }, contents))
     }
 
     /// Rejects a backup that would leave less than `spare_bytes` free on the disk.
     #[must_use]
     pub fn leaving_free(self, spare_bytes: u64) -> Self {
         Self { spare_bytes, ..self }
+    }
+
+    /// Returns a handle that records this origin in the marker.
+    pub(crate) fn receiving(&self, target: TargetName, is_chosen: bool) -> Self {
+        Self { origin: (target, is_chosen), ..self.clone() }
+    }
+
+    /// Reads the origin from the marker; `None` for a new store.
+    pub(crate) fn restored_from(&self) -> io::Result<Option<RestoredFrom>> {
+        let text = read_marker(&self.path)?;
+        let value = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+        let backup = RestoreMarker::decode(&text).backup.and_then(|id| id.parse().ok());
+        Ok(backup.map(RestoredFrom::new).map(|mut from| {
+            from.created_at_ms = value("created_at_ms=").and_then(|ms| ms.parse().ok());
+            from.is_chosen = value("chosen=") == Some("true");
+            if value("target=") == Some(TargetName::Secondary.as_str()) {
+                from.target = TargetName::Secondary;
+            }
+            from
+        }))
     }
 
     pub fn path(&self) -> &Path {
@@ -166,7 +192,8 @@ impl RestoreDirectory {
     /// # Errors
     /// The file system's error.
     pub async fn begin_fresh(&self) -> Result<(), KvError> {
-        self.run(|path| mark_and_clear(path, &RestoreMarker::default(), &BTreeSet::new())).await
+        self.run(|path| mark_and_clear(path, &RestoreMarker::default().encode(), &BTreeSet::new()))
+            .await
     }
 
     /// Turns the downloaded files into a database by publishing `CURRENT`.
@@ -215,9 +242,9 @@ impl RestoreDirectory {
 }
 
 /// Writes the marker durably, then deletes the files of an earlier attempt except `keep`. Foreign files stay.
-fn mark_and_clear(path: &Path, marker: &RestoreMarker, keep: &BTreeSet<String>) -> io::Result<()> {
+fn mark_and_clear(path: &Path, marker: &str, keep: &BTreeSet<String>) -> io::Result<()> {
     let mut file = File::create(path.join(MARKER_TEMPORARY))?;
-    file.write_all(marker.encode().as_bytes())?;
+    file.write_all(marker.as_bytes())?;
     file.sync_all()?;
     fs::rename(path.join(MARKER_TEMPORARY), path.join(RESTORE_MARKER))?;
     sync_directory(path)?;
@@ -234,7 +261,13 @@ impl RestoreDir for RestoreDirectory {
     async fn begin(&self, manifest: &Manifest, keep: &BTreeSet<String>) -> Result<(), KvError> {
         let missing = manifest.files.iter().filter(|file| !keep.contains(&file.name));
         let needed = missing.fold(self.spare_bytes, |sum, file| sum.saturating_add(file.size));
-        let (marker, keep) = (RestoreMarker::of(manifest), keep.clone());
+        let ((target, is_chosen), keep) = (self.origin, keep.clone());
+        let marker = format!(
+            "{}created_at_ms={}\ntarget={}\nchosen={is_chosen}\n",
+            RestoreMarker::of(manifest).encode(),
+            manifest.created_at_ms,
+            target.as_str()
+        );
         self.run(move |path| {
             mark_and_clear(path, &marker, &keep)?;
             let free = room::measure(path, 0)?.usage.room.free_bytes;

@@ -128,6 +128,14 @@ impl BackupHandle {
         }
     }
 
+    /// Like [`Self::run_now`], but needs only the target that a restore reads.
+    pub(crate) async fn secure(&self) -> Result<(), BackupError> {
+        match self.run_now().await {
+            Ok(_) | Err(BackupError::Secondary(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Makes the next run upload every file to a target, instead of reusing the files that it has.
     pub fn upload_again(&self, target: TargetName) {
         self.slot.cast(BackupMsg::Repair { target, key: None });

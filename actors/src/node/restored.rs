@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::archive::{ArchiveError, NodeFilter, ReconcileReport};
+use crate::backup::{RestoredFrom, descend_from};
 use crate::model::backup::random_token;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
@@ -59,7 +60,7 @@ pub async fn prepare_store(
     if let Some(archive) = &mut options.archive {
         archive.config.interval_ms = 0;
     }
-    let incarnation = random_token(ports.entropy.bits());
+    let (incarnation, from) = (random_token(ports.entropy.bits()), options.restored_from);
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
     let sources = Arc::new(Sources::default()).into();
     let node = Node::spawn(ports, settings, options, sources, front, Tree::store_and_compactor);
@@ -67,7 +68,7 @@ pub async fn prepare_store(
     let prepared = tokio::select! {
         biased;
         () = stop => Err(PrepareError::Stopped),
-        prepared = prepare(node.handles(), origin, &incarnation, report) => prepared,
+        prepared = prepare(node.handles(), (origin, from), &incarnation, report) => prepared,
     };
     let limit = node.stop_limit();
     node.stop(limit).await;
@@ -76,7 +77,7 @@ pub async fn prepare_store(
 
 async fn prepare(
     handles: &Handles,
-    origin: &StoreOrigin,
+    (origin, from): (&StoreOrigin, Option<RestoredFrom>),
     incarnation: &str,
     report: &watch::Sender<ReconcileReport>,
 ) -> Result<Seq, PrepareError> {
@@ -100,6 +101,7 @@ async fn prepare(
     ops.set_next_seq(next_seq);
     if *origin != StoreOrigin::New {
         ops.batch_mut().put(Cf::Default, META_INCARNATION_PENDING, incarnation.as_bytes());
+        descend_from(&handles.store, from, ops.batch_mut())?;
     }
     // This fsync also covers the catalogue rows, unless the store was reopened in between.
     handles.store.apply_synced(ops.finish(), Lane::Background).await?;

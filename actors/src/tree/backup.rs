@@ -17,7 +17,9 @@ const STOP_VERIFIER: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 impl Tree {
     pub(super) fn backup_children(&self) -> Vec<ChildSpec> {
         let handles = &self.handles;
-        let Some(settings) = handles.backup.settings() else { return Vec::new() };
+        let Some(settings) = handles.backup.settings().filter(|_| !self.options.is_draining) else {
+            return Vec::new();
+        };
         let args = BackupArgs {
             settings: settings.clone(),
             source: CheckpointSource {

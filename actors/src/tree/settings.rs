@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::archive::ArchiveSetup;
 use crate::audit::AuditConfig;
-use crate::backup::BackupSetup;
+use crate::backup::{BackupSetup, RestoredFrom};
 use crate::claim_check::ClaimStores;
 use crate::direct::DirectConfig;
 use crate::dispatch::DispatchConfig;
@@ -90,6 +90,10 @@ pub struct NodeOptions {
     pub audit: AuditConfig,
     /// Without it, backups are disabled.
     pub backup: Option<BackupSetup>,
+    /// The backup of a store that is passed to [`prepare_store`](crate::node::prepare_store).
+    pub restored_from: Option<RestoredFrom>,
+    /// The node only delivers its backlog. It reads the targets of `backup`, and writes nothing to them.
+    pub is_draining: bool,
     /// With it, the node is in dual mode. The store must have been recovered from this log.
     pub intake: Option<IntakeSetup>,
     /// Without them, no body is checked in.
