@@ -11,14 +11,15 @@ use super::ledger::{Caller, Group};
 use super::logged::{LoggedGroup, LoggedHook};
 use super::recent_keys::{KeyClaim, RecentKeys};
 use super::reply::{CommitAnswer, Refusal};
+use super::requeue::MAX_TENANTS;
 use super::synced::Hints;
 use super::tenants::{Resolved, Tenants};
-use super::writer_handle::{CommitEntry, Origin};
+use super::writer_handle::CommitEntry;
 use crate::model::batch::Batch;
 use crate::model::delivery::PendingRow;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{DedupeKey, DedupeValue, Held};
-use crate::model::ops::{NewHook, Ops};
+use crate::model::ops::{NewHook, Ops, is_unrouted};
 
 /// The inputs of a group, other than its entries.
 #[derive(Clone, Copy, Debug)]
@@ -111,14 +112,14 @@ impl GroupPlan {
         (end, next_seq): (Seq, Seq),
         known: &mut Known,
     ) -> Option<NewGroup> {
-        let mut making = Self { max_tenants: u32::MAX, ..self }.begin(hooks.len(), known);
+        let mut making = self.begin(hooks.len(), known);
         let mut held = held.into_iter();
         for hook in hooks {
             let key = hook.key.as_deref().and_then(|claim| Some((claim, held.next()?)));
             if making.known.tenants.is_erased(&hook.tenant, hook.received_at_ms) {
                 continue;
             }
-            let Some(tenant) = making.ordinal(&hook.tenant) else { continue };
+            let Some(tenant) = making.ordinal(&hook.tenant, MAX_TENANTS) else { continue };
             making.write(hook.seq, tenant, (&hook.value, &hook.rows), self.archive);
             if let Some((claim, held)) = key {
                 making.take_key(hook.seq, tenant, claim.clone(), held);
@@ -157,12 +158,13 @@ impl Making<'_> {
             Some(Ok(true)) => logged,
             Some(Ok(false)) | None => None,
         };
-        let Some(tenant) = self.ordinal(&entry.tenant) else {
+        let max_tenants = if entry.origin.is_survivor() { MAX_TENANTS } else { self.plan.max_tenants };
+        let Some(tenant) = self.ordinal(&entry.tenant, max_tenants) else {
             return entry.reply.send(CommitAnswer::Refused(Refusal::TenantLimit));
         };
         let seq = self.next;
         self.next = self.next.plus(1);
-        let archive = self.plan.archive && entry.origin != Origin::Copy;
+        let archive = self.plan.archive && !entry.origin.is_archived();
         self.write(seq, tenant, (&entry.value, &entry.rows), archive);
         let claim = if logged.is_some() { entry.key.clone() } else { entry.key.take() };
         if let (Some(claim), Some(held)) = (claim, held) {
@@ -176,7 +178,7 @@ impl Making<'_> {
     }
 
     /// Returns `None` for a hook without a key, and for one that is not stored: it must not suppress a hook that would
-    /// be.
+    /// be. Also for a survivor whose key another hook holds.
     fn verdict(&self, entry: &CommitEntry) -> Option<Verdict> {
         let claim = entry.key.as_deref().filter(|_| self.plan.archive || !entry.rows.is_empty())?;
         let Known { tenants, keys, quota } = &*self.known;
@@ -186,9 +188,10 @@ impl Making<'_> {
             keys.now(&claim.key, claim.held)
         };
         if let Some(value) = held.live_at(self.plan.at_ms) {
-            return Some(Verdict::Repeats(value, seq));
+            let is_duplicate = !entry.origin.is_survivor() || value.original == claim.hook;
+            return is_duplicate.then_some(Verdict::Repeats(value, seq));
         }
-        let is_one_more = held == Held::Nothing;
+        let is_one_more = held == Held::Nothing && !entry.origin.is_survivor();
         if is_one_more && !quota.admits(tenants.known(&entry.tenant)) {
             return Some(Verdict::TooMany);
         }
@@ -213,8 +216,8 @@ impl Making<'_> {
         }
     }
 
-    fn ordinal(&mut self, id: &str) -> Option<TenantOrd> {
-        match self.known.tenants.resolve(id, self.plan.max_tenants) {
+    fn ordinal(&mut self, id: &str, max_tenants: u32) -> Option<TenantOrd> {
+        match self.known.tenants.resolve(id, max_tenants) {
             Resolved::Known(ord) => Some(ord),
             Resolved::New(ord) => {
                 self.ops.new_tenant(ord, id, self.known.tenants.next());
@@ -240,7 +243,7 @@ impl Making<'_> {
             rows,
             archive,
         });
-        if rows.len() == 1 && !archive {
+        if rows.len() == 1 && !archive && !is_unrouted(rows) {
             self.sole_rows.push(seq);
         }
     }

@@ -64,7 +64,7 @@ impl<'a> LoggedGroup<'a> {
             Origin::Release if is_stored && self.allowance.fits_a_record(bytes) => {
                 self.allowance.reserve(bytes).map(|()| true)
             }
-            Origin::Ingest | Origin::Release | Origin::Copy => Ok(false),
+            Origin::Ingest | Origin::Release | Origin::Copy | Origin::Survivor { .. } => Ok(false),
         }
     }
 

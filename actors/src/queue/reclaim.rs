@@ -1,8 +1,9 @@
 //! Reclamation: a hook is deleted with its last obligation.
 //!
 //! A hook's obligations are its delivery rows, which only Dispatch deletes, and its archive obligation (`?a`), which only
-//! the Compactor clears. None is added after the commit. Each actor reads a hook's other obligations before it writes,
-//! and if there are none, deletes the hook in the same batch.
+//! the Compactor clears. None is added after the commit, except that Dispatch replaces an unrouted row by others in one
+//! batch. Each actor reads a hook's other obligations before it writes, and if there are none, deletes the hook in the same
+//! batch.
 //!
 //! The two can race: each reads the other's obligation just before it is cleared, and neither deletes the hook. A marker
 //! (`?c`) covers that case, crashes included:

@@ -23,12 +23,12 @@ use crate::store::StoreHandle;
 /// An encoded hook of a replay.
 #[derive(Debug)]
 pub(crate) struct ReplayedHook {
-    origin: Origin,
-    tenant: String,
-    received_at_ms: u64,
-    value: Bytes,
-    rows: Vec<(u16, PendingRow)>,
-    key: Option<Box<KeyClaim>>,
+    pub(super) origin: Origin,
+    pub(super) tenant: String,
+    pub(super) received_at_ms: u64,
+    pub(super) value: Bytes,
+    pub(super) rows: Vec<(u16, PendingRow)>,
+    pub(super) key: Option<Box<KeyClaim>>,
 }
 
 /// The settings shared by the hooks of one replay.

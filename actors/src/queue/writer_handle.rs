@@ -28,6 +28,19 @@ pub enum Origin {
     Release,
     /// A replay of a hook that was accepted earlier. It gets no archive obligation.
     Copy,
+    /// A [survivor](super::Survivor).
+    Survivor { is_archived: bool },
+}
+
+impl Origin {
+    pub(super) const fn is_survivor(self) -> bool {
+        matches!(self, Self::Survivor { .. })
+    }
+
+    /// Whether a segment contains the hook already.
+    pub(super) const fn is_archived(self) -> bool {
+        matches!(self, Self::Copy | Self::Survivor { is_archived: true })
+    }
 }
 
 /// One encoded hook, which lacks only its seq and its due time.

@@ -1,6 +1,6 @@
 //! Turns a due key into a job, or into the reason that its row cannot be attempted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,9 +22,9 @@ use crate::model::delivery::{DeliveryRow, DeliveryRowError, RowState};
 use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::{ClaimedKey, ClearedKey, HookKey, LaneKey};
-use crate::model::ops::{Claimed, Ops};
+use crate::model::ops::{Claimed, Ops, UNROUTED_SINK};
 use crate::model::sink_binding::RowSink;
-use crate::ports::KvError;
+use crate::ports::{KvError, Sink};
 use crate::store::StoreHandle;
 
 /// The metrics label for a row without a sink.
@@ -113,9 +113,14 @@ pub(crate) struct Claimable {
     pub(crate) parked_replays: Vec<String>,
     /// Markers of rows whose hook is missing.
     pub(crate) cleared: Vec<ClearedKey>,
+    /// The tenants whose unrouted rows were replaced.
+    pub(crate) routed: BTreeSet<TenantOrd>,
     /// The latest of the Writer's timestamps among the rows, in Unix milliseconds.
     pub(crate) stamp_ms: u64,
 }
+
+/// The tenants and the lanes that have new rows in place of unrouted ones.
+pub(crate) type Routed = (BTreeSet<TenantOrd>, Vec<LaneKey>);
 
 /// A tenant's rows that were parked by an open circuit breaker: their number, and the hook and target of the first.
 pub(crate) struct Parked {
@@ -149,6 +154,9 @@ fn is_as_committed(row: &DeliveryRow, due_ms: u64) -> bool {
 impl Claiming<'_> {
     #[expect(clippy::result_large_err, reason = "a job is larger than a change")]
     pub(crate) fn claim(&self, loaded: Loaded, ops: &mut Ops, into: &mut Claimable) {
+        if self.route(&loaded, ops, into) {
+            return;
+        }
         let Loaded { due, row, lane, hook } = loaded;
         if matches!(row, StoredRow::Missing) && lane.is_none() {
             ops.drop_due(&due.key, due.value);
@@ -192,6 +200,30 @@ impl Claiming<'_> {
                 }
             }
         }
+    }
+
+    /// Replaces an unrouted row by a row for each sink of its source. Returns false for another row, or without the source.
+    pub(crate) fn route(&self, loaded: &Loaded, ops: &mut Ops, into: &mut Claimable) -> bool {
+        let Loaded { due, row: StoredRow::Read(unrouted), hook: Some(Ok(hook)), .. } = loaded else {
+            return false;
+        };
+        let source = (due.key.sink == UNROUTED_SINK).then(|| self.targets.source(&hook.source_id));
+        let Some(source) = source.flatten() else { return false };
+        let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
+        // The time in the row differs from its due time, which would otherwise count as a timestamp of the Writer.
+        let at_ms = self.now_ms.saturating_sub(1);
+        let row = |(index, sink): (u16, &Arc<dyn Sink>)| {
+            let row = DeliveryRow {
+                lane: lanes.get(usize::from(index)).copied().flatten(),
+                replay: unrouted.replay.clone(),
+                ..DeliveryRow::pending(sink.module(), &source.id, unrouted.size, at_ms)
+            };
+            (index, row.with_sink_name(sink.name()))
+        };
+        let rows: Vec<_> = (0..).zip(&source.sinks).map(row).collect();
+        into.cleared.extend(ops.route((&due.key, due.value), &rows, self.now_ms, self.rules.version));
+        into.routed.insert(due.key.tenant);
+        true
     }
 
     /// Defers a job that would only lengthen the queue of a limited sink. With a single sink, no other could be blocked.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::backlogs::{Backlogs, Rest};
-use self::load::{Claimable, Claiming, Parked, load};
+use self::load::{Claimable, Claiming, Parked, Routed, load};
 use self::markers::{MarkerPage, Markers, first_due, tenants_of};
 use self::unclaimed::Unclaimed;
 use self::watermarks::ScanWatermarks;
@@ -70,6 +70,7 @@ pub(crate) struct ClaimReport {
     /// Lane heads that were settled without an attempt.
     pub(crate) settled: Vec<Settled>,
     pub(crate) cleared: Vec<ClearedKey>,
+    pub(crate) routed: Routed,
     /// The due rows that were not claimed.
     pub(crate) unclaimed: Unclaimed,
     /// The page was full, so some of those rows can be claimed immediately. Otherwise their tenants are at their limits.
@@ -372,6 +373,7 @@ async fn claim_rows(
     for loaded in load(writer.store(), dues).await? {
         claiming.claim(loaded, &mut ops, &mut claimable);
     }
+    report.routed = (std::mem::take(&mut claimable.routed), ops.marked_lanes());
     writer.apply(ops.finish()).await?;
     if canary::DELETE_BEFORE_SEND {
         let mut ops = Ops::default();

@@ -1,5 +1,6 @@
 //! Identifies sinks for operators. A *sink id* is the sink's name, or without one its type and position: `http:0`.
 
+use crate::model::ops::UNROUTED_SINK;
 use crate::model::sink_binding::RowSink;
 use crate::ports::Sink;
 use crate::sources::{Source, SourceSet};
@@ -43,8 +44,11 @@ impl<'a> SinkRef<'a> {
     }
 }
 
-/// The id that a row's sink had when its hook was accepted.
+/// The id that a row's sink had when its hook was accepted. An unrouted row is for every sink: `*`.
 pub(crate) fn stored_sink_id(row: RowSink<'_>) -> String {
+    if row.index == UNROUTED_SINK {
+        return "*".to_owned();
+    }
     let positional = || {
         let kind = row.module.and_then(|module| module.rsplit('.').next()).unwrap_or("unknown");
         format!("{}:{}", kind.to_lowercase(), row.index)

@@ -158,6 +158,10 @@ impl Targets {
         self.by_source.get(source_id).map(Vec::as_slice).unwrap_or_default()
     }
 
+    pub(crate) fn source(&self, id: &str) -> Option<&Source> {
+        self.set.sources.get(id).map(Arc::as_ref)
+    }
+
     fn is_paused(&self, target: &Target) -> bool {
         self.pauses.paused_at(target.sink_ref()).is_some()
     }

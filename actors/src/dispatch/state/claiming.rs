@@ -35,7 +35,7 @@ impl DispatchState {
     }
 
     pub(super) async fn claim(&mut self) -> Result<(), KvError> {
-        let began = Instant::now();
+        let (began, began_ms) = (Instant::now(), self.clock.now_ms());
         // Clear the flag first: any later wake-up is for a newer commit.
         let was_requested = std::mem::take(&mut self.woken) || self.scan_requested;
         let mut report = ClaimReport::default();
@@ -47,6 +47,9 @@ impl DispatchState {
         if !report.cleared.is_empty() {
             self.sweep.begin();
         }
+        let (tenants, lanes) = report.routed;
+        self.lanes.rejoined(lanes);
+        self.promoted(tenants, began_ms);
         self.outcomes.extend(report.settled);
         report.to_check_in.into_iter().for_each(|job| self.queue(job));
         // An unrequested scan that found nothing must not delay the next hook.
@@ -65,6 +68,7 @@ impl DispatchState {
         let (now_ms, mark) = (self.clock.now_ms(), self.args.mark.get());
         // Read the sources after the mark, so that they are at least as new as those that admitted any hook up to it.
         self.adopt_sources();
+        self.route_waiting(now_ms, mark).await?;
         self.lanes.joined(self.commits.joined.take());
         let promoted = self.lanes.promote(&mut self.writer, now_ms, mark).await?;
         self.promoted(promoted.tenants, now_ms);

@@ -7,6 +7,7 @@ mod operator;
 mod replay;
 mod reporting;
 mod resync;
+mod routing;
 mod sinks;
 mod sources;
 
@@ -102,6 +103,8 @@ pub struct DispatchState {
     started: bool,
     /// Whether the markers that it may have lost have been restored.
     restored: bool,
+    /// The sources have changed since unrouted rows were last checked.
+    must_route: bool,
     /// Hooks may have been synced.
     woken: bool,
     /// There may be other rows to claim.
@@ -178,6 +181,7 @@ impl DispatchState {
             stopping: false,
             started: false,
             restored: false,
+            must_route: true,
             woken: false,
             scan_requested: true,
             page_was_full: false,

@@ -13,6 +13,7 @@ impl DispatchState {
         if !self.targets.follow(self.args.sources.now(), self.clock.now_ms()) {
             return;
         }
+        self.must_route = true;
         self.rebind_queued();
     }
 

@@ -10,7 +10,6 @@
 //! delivered again, with the same id.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::{error, warn};
@@ -19,19 +18,13 @@ use super::archived::Archived;
 use super::republish::StoredHooks;
 use super::{Position, Recovery, RecoverySummary};
 use crate::model::cf::Cf;
-use crate::model::delivery::{DeliveryRow, PendingRow, RowState};
 use crate::model::envelope::Envelope;
-use crate::model::failure::FailureClass;
-use crate::model::ids::{HookId, Seq, TenantOrd};
+use crate::model::ids::{HookId, Seq};
 use crate::model::intake::{BadRecord, LogRecord, Record};
-use crate::model::keys::{DedupeKey, DedupeValue, Held, HookKey};
-use crate::model::ops::{NewHook, Ops, stored_size};
+use crate::model::keys::HookKey;
+use crate::model::ops::Ops;
 use crate::ports::KvError;
-use crate::queue::{Resolved, Tenants};
-use crate::sources::{Source, SourceSet};
-
-/// The sink of the dead letter that keeps an unroutable hook on a node without an archive.
-const ASSUMED_SINK: &str = "Elixir.Ankusa.Sink.Http";
+use crate::queue::{Requeued, Requeuer, Survivor};
 
 /// The maximum number of sources in the warning about unroutable hooks.
 const NAMED_SOURCES: usize = 20;
@@ -39,12 +32,9 @@ const NAMED_SOURCES: usize = 20;
 pub(super) struct Replay<'a> {
     recovery: &'a Recovery<'a>,
     only_counts: bool,
-    sources: Arc<SourceSet>,
-    tenants: Tenants,
+    requeuer: Requeuer,
     /// The hooks that are not visible in the store yet: those of this chunk, or all of a dry run.
     written: BTreeMap<Seq, HookId>,
-    /// The dedupe keys that this chunk has taken.
-    taken_keys: BTreeSet<Vec<u8>>,
     /// The id of every stored hook. The store has no index by id, so this is read at the first collision.
     stored_ids: Option<BTreeSet<HookId>>,
     unroutable: BTreeSet<String>,
@@ -56,14 +46,12 @@ impl<'a> Replay<'a> {
         recovery: &'a Recovery<'a>,
         only_counts: bool,
     ) -> Result<Self, KvError> {
-        let tenants = Tenants::load(recovery.store).await?;
+        let (sources, archives) = (recovery.sources.now(), recovery.archive.is_some());
         Ok(Self {
             recovery,
             only_counts,
-            sources: recovery.sources.now(),
-            tenants,
+            requeuer: Requeuer::load(recovery.store, sources, recovery.version, archives).await?,
             written: BTreeMap::new(),
-            taken_keys: BTreeSet::new(),
             stored_ids: None,
             unroutable: BTreeSet::new(),
             summary: recovery.progress.borrow().summary,
@@ -76,7 +64,7 @@ impl<'a> Replay<'a> {
         page: Vec<(u64, LogRecord)>,
         at: &mut Position,
     ) -> Result<Ops, KvError> {
-        self.taken_keys.clear();
+        self.requeuer.applied();
         if !self.only_counts {
             self.written.clear();
         }
@@ -110,11 +98,7 @@ impl<'a> Replay<'a> {
         for (position, record) in page.into_iter().filter(|(_, record)| record.is_of(node)) {
             self.summary.records += 1;
             match record.decode() {
-                Ok(record)
-                    if !self
-                        .tenants
-                        .is_erased(record.envelope.tenant(), record.envelope.received_at_ms) =>
-                {
+                Ok(record) if !self.requeuer.is_erased(&record.envelope) => {
                     records.push(record);
                     continue;
                 }
@@ -180,75 +164,16 @@ impl<'a> Replay<'a> {
         ops: &mut Ops,
     ) -> Result<(), KvError> {
         let Record { seq: logged_seq, envelope, value } = record;
-        let (now_ms, version) = (self.recovery.audit.clock.now_ms(), self.recovery.version);
-        let archive = self.recovery.archive.is_some() && !is_archived;
-        let tenant = self.ordinal(envelope.tenant(), ops)?;
+        let (now_ms, source_id) = (self.recovery.audit.clock.now_ms(), envelope.source_id.clone());
         self.written.insert(seq, envelope.id);
-        let Some(source) = self.sources.sources.get(&envelope.source_id).cloned() else {
-            let rows = if self.recovery.archive.is_some() {
-                None
-            } else {
-                Some(dead_letter(&envelope, now_ms))
-            };
-            if !is_archived {
-                ops.restore_hook(seq, tenant, (&envelope, value), rows.as_slice(), archive);
-            }
+        let survivor = Survivor { envelope, value, is_archived };
+        if self.requeuer.write(seq, survivor, now_ms, ops)? == Requeued::Unrouted {
             self.summary.unroutable += 1;
-            self.unroutable.insert(envelope.source_id);
-            return Ok(());
-        };
-        let lanes = source.lanes.lanes(&source.id, &envelope.headers, &envelope.body);
-        let row = |(sink, module): (u16, &&'static str)| {
-            let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
-            let lane = lanes.get(usize::from(sink)).copied().flatten();
-            (sink, PendingRow::named(name, lane, module, &source.id, stored_size(&value), version))
-        };
-        let rows: Vec<_> = (0..).zip(source.modules.iter()).map(row).collect();
-        ops.commit_hook(NewHook { seq, tenant, at_ms: now_ms, value, rows: &rows, archive });
-        *(if seq == logged_seq {
-            &mut self.summary.applied
+            self.unroutable.insert(source_id);
+        } else if seq == logged_seq {
+            self.summary.applied += 1;
         } else {
-            &mut self.summary.collided
-        }) += 1;
-        self.take_key(&envelope, &source, tenant, now_ms, ops)
-    }
-
-    /// The hook was acked, so `tenants.max` does not apply.
-    fn ordinal(&mut self, id: &str, ops: &mut Ops) -> Result<TenantOrd, KvError> {
-        match self.tenants.resolve(id, u32::MAX - 1) {
-            Resolved::Known(tenant) => Ok(tenant),
-            Resolved::New(tenant) => {
-                ops.new_tenant(tenant, id, self.tenants.next());
-                Ok(tenant)
-            }
-            Resolved::Full => {
-                let detail = "every tenant ordinal is in use".to_owned();
-                Err(KvError { class: FailureClass::Other, op: "apply", detail })
-            }
-        }
-    }
-
-    /// Writes the hook's dedupe key, unless it has expired or another hook holds it.
-    fn take_key(
-        &mut self,
-        envelope: &Envelope,
-        source: &Source,
-        tenant: TenantOrd,
-        now_ms: u64,
-        ops: &mut Ops,
-    ) -> Result<(), KvError> {
-        let (Some(rule), Some(key)) = (&source.dedupe, &envelope.dedupe_key) else { return Ok(()) };
-        let Some(key) = DedupeKey::new(envelope.tenant(), &envelope.source_id, key) else {
-            return Ok(());
-        };
-        let (expires_at_ms, encoded) =
-            (envelope.received_at_ms.saturating_add(rule.ttl_ms()), key.encode());
-        if expires_at_ms <= now_ms {
-            return Ok(());
-        }
-        let held = Held::read(self.recovery.store.get(Cf::Index, &encoded)?.as_deref());
-        if held.live_at(now_ms).is_none() && self.taken_keys.insert(encoded) {
-            ops.take_key(tenant, key, DedupeValue { expires_at_ms, original: envelope.id }, held);
+            self.summary.collided += 1;
         }
         Ok(())
     }
@@ -258,21 +183,14 @@ impl<'a> Replay<'a> {
             return;
         }
         let sources: Vec<_> = self.unroutable.iter().take(NAMED_SOURCES).collect();
-        let place = if self.recovery.archive.is_some() { "archive" } else { "dead-letter queue" };
         warn!(
             hooks = self.summary.unroutable,
             ?sources,
-            "replayed hooks have no source and are not delivered; create the sources and replay the hooks from the {place}"
+            "replayed hooks have no usable source; repair it, or create it and run `ankusa ctl dlq replay --source ID`"
         );
     }
 }
 
 fn id_of(value: &Bytes) -> Option<HookId> {
     Envelope::decode_shared(value).ok().map(|envelope| envelope.id)
-}
-
-fn dead_letter(envelope: &Envelope, now_ms: u64) -> (u16, DeliveryRow) {
-    let error = Some(format!("source gone: no source {:?} is configured", envelope.source_id));
-    let row = DeliveryRow::pending(ASSUMED_SINK, &envelope.source_id, 0, now_ms);
-    (0, DeliveryRow { state: RowState::Dead, error, ..row })
 }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::Ops;
+use super::{META_UNROUTED, Ops, is_unrouted};
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::delivery::PendingRow;
@@ -115,6 +115,9 @@ impl Ops {
         if archive {
             let owed = ArchiveValue { size, tenant };
             self.batch.put(Cf::Index, &ArchiveKey(seq).encode(), &owed.encode());
+        }
+        if is_unrouted(rows) {
+            self.batch.put(Cf::Default, META_UNROUTED, &[]);
         }
         let members = rows.iter().filter(|(_, row)| row.lane().is_some()).count();
         self.count_hook(tenant, size, [rows.len(), members], archive, 1);

@@ -31,8 +31,8 @@ impl WriterState {
         }
         if let Err(error) = self.read_keys(entries).await {
             warn!(%error, "cannot read dedupe keys; rejecting their hooks");
-            // A release keeps its order, so none of its hooks is committed without the others.
-            entries.retain(|entry| entry.key.is_none() && entry.origin != Origin::Release);
+            // Releases and survivors keep their order, so none of their hooks is committed without the others.
+            entries.retain(|entry| entry.key.is_none() && matches!(entry.origin, Origin::Ingest | Origin::Copy));
         }
     }
 

@@ -1,0 +1,53 @@
+//! Unrouted rows. A recovered hook whose source is unknown or unreadable has one, in place of a row for each sink.
+
+use super::{Claimed, Ops};
+use crate::model::cf::Cf;
+use crate::model::counters::Field;
+use crate::model::delivery::DeliveryRow;
+use crate::model::keys::{ClearedKey, DueKey, DueKind, DueValue, LaneMemberKey, SizeValue};
+use crate::model::value_version::ValueVersion;
+
+/// The sink index of an unrouted row. The two above it belong to the unbound rows of a migration.
+pub(crate) const UNROUTED_SINK: u16 = 0xfffd;
+
+/// Present, with an empty value, while an unrouted row may be pending.
+pub(crate) const META_UNROUTED: &[u8] = b"m:unrouted";
+
+pub(crate) fn is_unrouted<R>(rows: &[(u16, R)]) -> bool {
+    matches!(rows, [(UNROUTED_SINK, _)])
+}
+
+impl Ops {
+    /// Replaces a due unrouted row by `rows`, which join their lanes or are due at `at_ms`. Returns a cleared marker if the
+    /// hook has no row left.
+    pub(crate) fn route(
+        &mut self,
+        (key, value): (&DueKey, DueValue),
+        rows: &[(u16, DeliveryRow)],
+        at_ms: u64,
+        version: ValueVersion,
+    ) -> Option<ClearedKey> {
+        let unrouted = self.claim(key, value);
+        let marker = self.delivered(&unrouted);
+        if rows.is_empty() {
+            return Some(marker);
+        }
+        self.unmark_cleared(marker);
+        let Claimed { tenant, seq, size, .. } = unrouted;
+        for (sink, row) in rows {
+            let delivery = Claimed { sink: *sink, ..unrouted };
+            self.batch.put(Cf::Deliveries, &delivery.row().encode(), &row.encode(version));
+            self.count(tenant, &[(Field::Bytes, i64::from(size))]);
+            if let Some(lane) = row.lane {
+                let member = LaneMemberKey { tenant, lane, seq, sink: *sink };
+                self.batch.put(Cf::Index, &member.encode(), &SizeValue(size).encode());
+                self.mark_lane(member.of());
+                self.count(tenant, &[(Field::LaneMembers, 1)]);
+            } else {
+                self.put_due(&delivery.due(at_ms), DueValue { size, kind: DueKind::First });
+                self.count_due(tenant, DueKind::First, 1);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,209 @@
+//! Puts a survivor back into the queue: an acknowledged hook that the store lacks, and that the intake log or the archive
+//! still has.
+//!
+//! A survivor was admitted once, so no limit applies to it, and it gets no new record in the intake log. It takes its dedupe
+//! key for the rest of the key's lifetime. If another hook holds that key, both are delivered, because both were acked as new.
+//!
+//! If its source is unknown or unreadable, its sinks are unknown too. It then gets one [unrouted row](UNROUTED_SINK), which
+//! Dispatch replaces by a row for each sink once the source exists.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::batcher::claim;
+use super::recent_keys::KeyClaim;
+use super::replayed::{ReplayCommitter, ReplayedHook};
+use super::reply::{CommitAnswer, Refusal};
+use super::tenants::{Resolved, Tenants};
+use super::writer_handle::Origin;
+use crate::model::cf::Cf;
+use crate::model::delivery::{DeliveryRow, PendingRow};
+use crate::model::envelope::Envelope;
+use crate::model::failure::FailureClass;
+use crate::model::ids::{Seq, TenantOrd};
+use crate::model::keys::{DedupeKey, DedupeValue, Held};
+use crate::model::ops::{NewHook, Ops, UNROUTED_SINK, is_unrouted, stored_size};
+use crate::model::value_version::ValueVersion;
+use crate::ports::KvError;
+use crate::sources::SourceSet;
+use crate::store::StoreHandle;
+
+/// The limit that replaces `tenants.max` for a survivor.
+pub(super) const MAX_TENANTS: u32 = u32::MAX - 1;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Survivor {
+    pub(crate) envelope: Envelope,
+    /// The encoded envelope.
+    pub(crate) value: Bytes,
+    /// A segment contains the hook, so it gets no archive obligation.
+    pub(crate) is_archived: bool,
+}
+
+/// The outcome for one survivor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Requeued {
+    Queued,
+    /// Stored with an unrouted row.
+    Unrouted,
+    /// Not stored, because its own id holds its dedupe key: the store has committed it before.
+    Present,
+    /// Not stored, because its tenant is erased.
+    Erased,
+}
+
+impl Requeued {
+    pub(crate) const fn is_stored(self) -> bool {
+        matches!(self, Self::Queued | Self::Unrouted)
+    }
+
+    fn with(rows: &[(u16, PendingRow)]) -> Self {
+        if is_unrouted(rows) { Self::Unrouted } else { Self::Queued }
+    }
+}
+
+impl Survivor {
+    fn rows(&self, sources: &SourceSet, version: ValueVersion) -> Vec<(u16, PendingRow)> {
+        let (hook, size) = (&self.envelope, stored_size(&self.value));
+        let Some(source) = sources.sources.get(&hook.source_id) else {
+            let row = DeliveryRow { module: None, ..DeliveryRow::pending("", &hook.source_id, size, 0) };
+            return vec![(UNROUTED_SINK, PendingRow::replayed(row, None, false, version))];
+        };
+        let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
+        let row = |(sink, module): (u16, &&'static str)| {
+            let name = source.sinks.get(usize::from(sink)).and_then(|sink| sink.name());
+            let lane = lanes.get(usize::from(sink)).copied().flatten();
+            (sink, PendingRow::named(name, lane, module, &source.id, size, version))
+        };
+        (0..).zip(source.modules.iter()).map(row).collect()
+    }
+
+    /// Returns its dedupe key, unless that has expired. Without the source the key's lifetime is unknown, and a guess
+    /// could suppress a new hook.
+    fn key(&self, sources: &SourceSet, now_ms: u64) -> Option<Box<KeyClaim>> {
+        let rule = sources.sources.get(&self.envelope.source_id)?.dedupe.as_ref()?;
+        let ttl_ms = rule.ttl_ms().saturating_sub(now_ms.saturating_sub(self.envelope.received_at_ms));
+        claim(&self.envelope, ttl_ms).filter(|_| ttl_ms > 0)
+    }
+}
+
+/// Writes survivors into a store whose Writer is not running.
+pub(crate) struct Requeuer {
+    store: StoreHandle,
+    sources: Arc<SourceSet>,
+    version: ValueVersion,
+    archives: bool,
+    tenants: Tenants,
+    /// The dedupe keys that the unwritten batch has taken.
+    taken_keys: BTreeSet<Bytes>,
+}
+
+impl Requeuer {
+    /// `archives` is whether the node has the role `storage`.
+    pub(crate) async fn load(
+        store: &StoreHandle,
+        sources: Arc<SourceSet>,
+        version: ValueVersion,
+        archives: bool,
+    ) -> Result<Self, KvError> {
+        let (tenants, taken_keys) = (Tenants::load(store).await?, BTreeSet::new());
+        Ok(Self { store: store.clone(), sources, version, archives, tenants, taken_keys })
+    }
+
+    pub(crate) fn is_erased(&self, hook: &Envelope) -> bool {
+        self.tenants.is_erased(hook.tenant(), hook.received_at_ms)
+    }
+
+    /// Adds a survivor to `ops`. `seq` must be free, and the caller keeps `m:next_seq` above it.
+    pub(crate) fn write(
+        &mut self,
+        seq: Seq,
+        survivor: Survivor,
+        now_ms: u64,
+        ops: &mut Ops,
+    ) -> Result<Requeued, KvError> {
+        if self.is_erased(&survivor.envelope) {
+            return Ok(Requeued::Erased);
+        }
+        let tenant = self.ordinal(survivor.envelope.tenant(), ops)?;
+        if let Some(claim) = survivor.key(&self.sources, now_ms) {
+            self.take_key(&claim, tenant, now_ms, ops)?;
+        }
+        let rows = survivor.rows(&self.sources, self.version);
+        let (value, archive) = (survivor.value, self.archives && !survivor.is_archived);
+        ops.commit_hook(NewHook { seq, tenant, at_ms: now_ms, value, rows: &rows, archive });
+        Ok(Requeued::with(&rows))
+    }
+
+    /// Records that everything written so far is in the store.
+    pub(crate) fn applied(&mut self) {
+        self.taken_keys.clear();
+    }
+
+    fn ordinal(&mut self, id: &str, ops: &mut Ops) -> Result<TenantOrd, KvError> {
+        match self.tenants.resolve(id, MAX_TENANTS) {
+            Resolved::Known(tenant) => Ok(tenant),
+            Resolved::New(tenant) => {
+                ops.new_tenant(tenant, id, self.tenants.next());
+                Ok(tenant)
+            }
+            Resolved::Full => {
+                let detail = "every tenant ordinal is in use".to_owned();
+                Err(KvError { class: FailureClass::Other, op: "apply", detail })
+            }
+        }
+    }
+
+    fn take_key(
+        &mut self,
+        claim: &KeyClaim,
+        tenant: TenantOrd,
+        now_ms: u64,
+        ops: &mut Ops,
+    ) -> Result<(), KvError> {
+        let held = Held::read(self.store.get(Cf::Index, &claim.key)?.as_deref());
+        if let Some(key) = DedupeKey::decode(&claim.key)
+            && held.live_at(now_ms).is_none()
+            && self.taken_keys.insert(claim.key.clone())
+        {
+            let expires_at_ms = now_ms.saturating_add(claim.ttl_ms);
+            ops.take_key(tenant, key, DedupeValue { expires_at_ms, original: claim.hook }, held);
+        }
+        Ok(())
+    }
+}
+
+impl ReplayCommitter {
+    /// Commits survivors through the Writer, in order and under new seqs. Returns the outcomes up to the first hook whose
+    /// commit is not confirmed; the caller repeats the rest later. The caller bounds their size.
+    pub(crate) async fn requeue(
+        &self,
+        sources: &SourceSet,
+        version: ValueVersion,
+        now_ms: u64,
+        survivors: Vec<Survivor>,
+    ) -> Vec<Requeued> {
+        if !self.store.state().takes_hooks() {
+            return Vec::new();
+        }
+        let encode = |survivor: Survivor| ReplayedHook {
+            origin: Origin::Survivor { is_archived: survivor.is_archived },
+            tenant: survivor.envelope.tenant().to_owned(),
+            received_at_ms: survivor.envelope.received_at_ms,
+            rows: survivor.rows(sources, version),
+            key: survivor.key(sources, now_ms),
+            value: survivor.value,
+        };
+        let hooks: Vec<_> = survivors.into_iter().map(encode).collect();
+        let stored: Vec<_> = hooks.iter().map(|hook| Requeued::with(&hook.rows)).collect();
+        let outcome = |(answer, stored)| match answer {
+            CommitAnswer::Committed(_) => Some(stored),
+            CommitAnswer::Duplicate(_) => Some(Requeued::Present),
+            CommitAnswer::Refused(Refusal::TenantErasing) => Some(Requeued::Erased),
+            CommitAnswer::Refused(_) | CommitAnswer::Unknown => None,
+        };
+        self.commit(hooks).await.into_iter().zip(stored).map_while(outcome).collect()
+    }
+}
