@@ -20,6 +20,7 @@ pub mod node;
 pub mod ports;
 pub mod queue;
 pub mod replay;
+mod restore;
 pub mod sources;
 pub mod spans;
 pub mod steady;

@@ -23,7 +23,7 @@ pub use crate::tree::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
 pub use recovery::recover;
-pub use restored::{PrepareError, StoreOrigin, prepare_store};
+pub use restored::{PrepareError, StoreOrigin, prepare_store, prepare_store_with_sources};
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.
 pub struct Node {

@@ -19,6 +19,7 @@ mod lifecycle;
 mod queue;
 mod recovery;
 mod replay;
+mod restore;
 pub(crate) mod settings;
 mod upkeep;
 
@@ -85,8 +86,9 @@ impl Tree {
     }
 
     /// The tree that prepares a restored store.
-    pub(crate) fn store_and_compactor(&self) -> SupervisorArgs {
-        let children = [self.store()].into_iter().chain(self.compactor()).collect();
+    pub(crate) fn preparation(&self) -> SupervisorArgs {
+        let sources = self.sources.store.iter().map(|setup| self.source_store(setup));
+        let children = [self.store()].into_iter().chain(sources).chain(self.compactor()).collect();
         let never = Intensity { restarts: 0, within: Duration::from_secs(60) };
         self.supervisor("node", Strategy::RestForOne, never, Exhausted::Fail, children)
     }
@@ -148,6 +150,7 @@ impl Tree {
             children.extend([self.rate_limiter(), self.quarantine(), self.quarantine_reaper()]);
         }
         children.extend(self.archive_children());
+        children.extend(self.restore_watcher());
         children.extend(self.claim_sweeper());
         // The eraser starts before dispatch, so that no row of a closed tenant is claimed after a boot.
         children.push(self.eraser());

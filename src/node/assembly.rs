@@ -88,7 +88,7 @@ pub(super) async fn start(
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
     super::presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
     let (node, stop) = ((ports.clone(), settings, options.clone()), parts.stop.subscribe());
-    let booted = restore::at_boot(&store, node.clone(), &phase, &stop).await?;
+    let booted = restore::at_boot(&store, node.clone(), &sources, &phase, &stop).await?;
     let recovered = recovery::at_boot(node, &sources, &parts, &phase, &stop);
     if booted == Booted::Interrupted || !recovered.await? {
         return Ok(None);

@@ -88,7 +88,8 @@ pub(crate) async fn offline(
         request.dry_run && matches!(Contents::of(store), Ok(Contents::Restored(_)));
     let phase = watch::Sender::new(Phase::Preparing);
     if !request.is_restored
-        && restore::at_boot(store, node.clone(), &phase, stop).await? == Booted::Interrupted
+        && restore::at_boot(store, node.clone(), &sources, &phase, stop).await?
+            == Booted::Interrupted
     {
         return Err(RecoveryError::Stopped.to_string());
     }

@@ -2,7 +2,7 @@
 //!
 //! 1. [`download`] reads a backup from the first target that has a valid one, publishes `CURRENT`, and checks that the
 //!    database opens with the next seq that the backup recorded.
-//! 2. At boot, [`prepare_store`] reconciles it with the archive and begins a new incarnation.
+//! 2. At boot, [`prepare_store_with_sources`] queues the hooks that were archived after it, and begins a new incarnation.
 //! 3. The marker is removed, and the node starts as on any other store.
 
 use std::io;
@@ -12,9 +12,10 @@ use ankusa_actors::backup::{BackupError, Progress, Target, TargetName, restore_o
 use ankusa_actors::model::backup::{BackupId, CURRENT, Manifest};
 use ankusa_actors::model::failure::SALVAGE_ADVICE;
 use ankusa_actors::node::{
-    NodeOptions, NodeSettings, Ports, PrepareError, StoreOrigin, prepare_store,
+    NodeOptions, NodeSettings, Ports, PrepareError, StoreOrigin, prepare_store_with_sources,
 };
 use ankusa_actors::ports::Engine;
+use ankusa_actors::sources::SourceSetup;
 use ankusa_actors::store::next_seq_offline;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -130,10 +131,11 @@ async fn check(engine: &dyn Engine, recorded: Option<u64>) -> Result<(), BackupE
 pub(super) async fn at_boot(
     store: &Path,
     node: (Ports, NodeSettings, NodeOptions),
+    sources: &SourceSetup,
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
 ) -> Result<Booted, String> {
-    match restore_if_needed(store, node, phase, stop).await {
+    match restore_if_needed(store, node, sources, phase, stop).await {
         Ok(booted) => {
             if store.join(CURRENT).exists()
                 && let Err(error) = remove_checkpoint(store)
@@ -150,6 +152,7 @@ pub(super) async fn at_boot(
 async fn restore_if_needed(
     store: &Path,
     node: (Ports, NodeSettings, NodeOptions),
+    sources: &SourceSetup,
     phase: &watch::Sender<Phase>,
     stop: &watch::Receiver<bool>,
 ) -> Result<Booted, RestoreError> {
@@ -188,7 +191,8 @@ async fn restore_if_needed(
     let node = (ports, settings, NodeOptions { restored_from, ..options });
     let report = watch::Sender::default();
     phase.send_replace(Phase::Reconciling(report.subscribe()));
-    let next_seq = prepare_store(node, &origin, &report, stopped(stop.clone())).await?;
+    let (sources, stop) = (sources.clone(), stopped(stop.clone()));
+    let next_seq = prepare_store_with_sources(node, sources, &origin, &report, stop).await?;
     directory.finish().await.map_err(BackupError::Write)?;
     let report = report.borrow();
     info!(

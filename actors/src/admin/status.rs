@@ -56,12 +56,19 @@ impl Admin {
             "dispatch": self.settings.roles.dispatch.then(|| self.dispatch()),
             "claims": self.claims(),
             "lifecycle": self.lifecycle(),
+            "restore": self.restore_report(),
         }));
         if let Some(direct) = &self.handles.direct {
             status["direct"] =
                 json!({"inflight": direct.inflight(), "inflight_bytes": direct.inflight_bytes()});
         }
         status
+    }
+
+    /// The report of the store's last restore. `None` if it was never restored and its intake log has no gap, or while it is
+    /// closed.
+    pub fn restore_report(&self) -> Option<Value> {
+        crate::restore::report(&self.handles.store).ok().flatten()
     }
 
     /// The work in flight, the open circuit breakers, and the delay that dispatch adds to acks.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::unless_corrupt;
+use super::error::unless_unreadable;
 use super::{ArchiveError, ArchiveSetup, blocking};
 use crate::model::archive::{
     Day, DayManifest, Directory, FormatError, HEADER_BYTES, Index, Layout, Location,
@@ -18,8 +18,8 @@ use crate::ports::{
 
 /// A segment found by a listing.
 #[derive(Clone, Debug)]
-pub(super) struct Listed {
-    pub(super) name: SegmentName,
+pub(crate) struct Listed {
+    pub(crate) name: SegmentName,
     /// Size of the segment object; `None` if only its index was listed.
     pub(super) bytes: Option<u64>,
 }
@@ -96,6 +96,13 @@ impl Bucket {
         Ok((entries, prefixes))
     }
 
+    /// The keys that start with `prefix` and have no `/` after it.
+    pub(super) async fn keys(&self, prefix: &str) -> Result<Vec<String>, ArchiveError> {
+        let query =
+            BlobListing { prefix: prefix.to_owned(), delimited: true, ..BlobListing::default() };
+        Ok(self.list(query).await?.0.into_iter().map(|entry| entry.key).collect())
+    }
+
     async fn prefixes(&self, prefix: String) -> Result<Vec<String>, ArchiveError> {
         Ok(self.list(BlobListing { prefix, delimited: true, ..BlobListing::default() }).await?.1)
     }
@@ -161,12 +168,12 @@ impl Bucket {
         DayManifest::decode(&self.get(&key).await?).map_err(|why| ArchiveError::corrupt(&key, why))
     }
 
-    /// Returns a directory's manifest, empty if it is absent or corrupt, and the segments that it does not count yet.
+    /// Returns a directory's manifest, empty if it is absent, corrupt or in cold storage, and the segments that it does not count yet.
     pub(super) async fn manifest_and_tail(
         &self,
         directory: &Directory,
     ) -> Result<(DayManifest, Vec<Listed>), ArchiveError> {
-        let manifest = unless_corrupt(self.manifest(directory).await)?;
+        let manifest = unless_unreadable(self.manifest(directory).await)?;
         let manifest = manifest.unwrap_or_else(|_| DayManifest::empty(directory));
         let start_after = directory.key_after(Seq(manifest.last_seq));
         Ok((manifest, self.segments(&directory.prefix, Some(start_after)).await?))

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::backlog::Backlog;
-pub(super) use self::backlog::obligations;
+pub(super) use self::backlog::{Obligation, obligations};
 use self::directory::OpenDirectory;
 pub use self::discard::Discarded;
 pub(crate) use self::discard::discard;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use futures_util::stream::{self, StreamExt};
 use tracing::warn;
 
-use super::error::unless_corrupt;
+use super::error::unless_unreadable;
 use super::fetch::Deferred;
 use super::{Archive, ArchiveError, FoundHook, HookLocation, blocking};
 use crate::model::archive::{Day, Directory, SegmentName, decode_hook};
@@ -78,7 +78,7 @@ impl Archive {
         let mut unlikely = Vec::new();
         for day in [day, day.previous()] {
             for directory in self.bucket.directories(day).await? {
-                let manifest = unless_corrupt(self.bucket.manifest(&directory).await)?;
+                let manifest = unless_unreadable(self.bucket.manifest(&directory).await)?;
                 if manifest.is_ok_and(|manifest| manifest.excludes(id.as_str())) {
                     unlikely.push(directory);
                 } else if let Some(hook) = self.scan(&directory, id, &mut errors).await? {
@@ -141,14 +141,14 @@ impl Archive {
         Ok(None)
     }
 
-    /// Searches one segment. A corrupt object is deferred; a failing bucket ends the scan.
+    /// Searches one segment. An unreadable object is deferred; a failing bucket ends the scan.
     async fn probe(
         &self,
         name: &SegmentName,
         id: HookId,
         errors: &mut Deferred,
     ) -> Result<Probe, ArchiveError> {
-        let probe = unless_corrupt(self.read_index(name, id).await)?;
+        let probe = unless_unreadable(self.read_index(name, id).await)?;
         Ok(errors.ok(probe).unwrap_or(Probe::Unknown))
     }
 

@@ -3,7 +3,7 @@
 use crate::model::archive::FormatError;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
-use crate::ports::{BlobError, KvError};
+use crate::ports::{BlobAdvice, BlobError, KvError};
 
 /// The reason an archive operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -48,6 +48,11 @@ impl ArchiveError {
         Self::CorruptRow { family: cf.name(), key: hex(key), reason: reason.to_string() }
     }
 
+    /// Whether a request failed that may succeed without an operator's action.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(self, Self::Bucket { error, .. } if matches!(error.advice(), BlobAdvice::Retry { .. }))
+    }
+
     pub(super) const fn is_missing(&self) -> bool {
         matches!(self, Self::Corrupt { reason: FormatError::Missing, .. })
     }
@@ -60,5 +65,15 @@ pub(super) fn unless_corrupt<T>(
     match result {
         Ok(_) | Err(ArchiveError::Corrupt { .. }) => Ok(result),
         Err(error) => Err(error),
+    }
+}
+
+/// Like [`unless_corrupt`], and also passes an object that the store does not serve, such as one in cold storage.
+pub(super) fn unless_unreadable<T>(
+    result: Result<T, ArchiveError>,
+) -> Result<Result<T, ArchiveError>, ArchiveError> {
+    match &result {
+        Err(error @ ArchiveError::Bucket { .. }) if !error.is_transient() => Ok(result),
+        Ok(_) | Err(_) => unless_corrupt(result),
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::catalogue::END;
+use super::catalogue::{END, SHARED_SLOTS};
 use super::nearby::{Nearby, Table};
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::model::archive::{FORMAT, FormatError, SegmentRow};
@@ -67,13 +67,24 @@ pub enum Fetched {
     },
 }
 
-/// The first error of a search that continues elsewhere. It is returned if the hook is not found.
+/// The first error of a search or a pass that continues. It is returned at the end, unless the hook is found.
 #[derive(Default)]
 pub(super) struct Deferred(Option<ArchiveError>);
 
 impl Deferred {
     pub(super) fn ok<T>(&mut self, result: Result<T, ArchiveError>) -> Option<T> {
         result.map_err(|error| self.0.get_or_insert(error)).ok()
+    }
+
+    /// Keeps the error of a skipped object if a repeated pass may not have it.
+    pub(super) fn keep_if_transient(&mut self, error: ArchiveError) {
+        if error.is_transient() {
+            self.0.get_or_insert(error);
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<(), ArchiveError> {
+        self.0.map_or(Ok(()), Err)
     }
 
     pub(super) fn not_found<T>(self) -> Result<Option<T>, ArchiveError> {
@@ -226,7 +237,8 @@ impl Archive {
         let is_older = |value: &Bytes| {
             SegmentRow::decode(value).is_ok_and(|row| row.max_id.as_str() < id.as_str())
         };
-        let mut scan = Nearby::bisect(&self.store, Table::Catalogue, END, is_older).await?;
+        let scan = Nearby::bisect(&self.store, Table::Catalogue, SHARED_SLOTS, is_older).await?;
+        let mut scan = scan.extended_to(END);
         let mut errors = Deferred::default();
         for _ in 0..max_pages {
             let Some(rows) = self.next_rows(&mut scan).await? else { break };

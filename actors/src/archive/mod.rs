@@ -12,7 +12,7 @@
 //! 2. An obligation is cleared only after its segment and index are durable, in the batch that catalogues the segment.
 //!    The exception is the erase of its tenant.
 //! 3. A segment key is written with one content only. A retry repeats the same bytes, also after a restart.
-//! 4. An object that cannot be read is an error, never a missing hook.
+//! 4. An object that cannot be read is an error, never a missing hook. A pass over many objects reports it and continues.
 
 mod boot;
 mod bucket;
@@ -25,14 +25,17 @@ mod error;
 mod fetch;
 mod handle;
 mod imported;
+mod lineage;
 mod nearby;
 mod reconcile;
 mod retention;
 mod selection;
+mod unseen;
 mod verify;
 
 use std::sync::Arc;
 
+pub(crate) use bucket::Listed;
 pub use bucket::sibling_prefixes;
 pub use config::{ArchiveConfig, ArchiveSetup};
 pub use error::ArchiveError;
@@ -40,6 +43,7 @@ pub use fetch::{Fetched, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalS
 pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
 pub use reconcile::{NodeFilter, ReconcileReport};
 pub(crate) use selection::SelectedSegment;
+pub(crate) use unseen::{ArchivedHook, KnownHooks};
 pub use verify::{BadObject, VerifyReport};
 
 use self::bucket::Bucket;
@@ -72,6 +76,20 @@ impl Archive {
 
     pub fn config(&self) -> &ArchiveConfig {
         &self.config
+    }
+
+    /// Separates the failure of one object, after which a pass continues, from a failure of either store. A failed request
+    /// is the object's if the bucket can still be listed.
+    pub(crate) async fn isolate<T>(
+        &self,
+        result: Result<T, ArchiveError>,
+    ) -> Result<Result<T, ArchiveError>, ArchiveError> {
+        if let Err(ArchiveError::Bucket { key, .. }) = &result
+            && self.bucket.keys(key).await.is_ok()
+        {
+            return Ok(result);
+        }
+        error::unless_corrupt(result)
     }
 }
 

@@ -92,6 +92,12 @@ impl Nearby {
         Ok(Self::at(store, table, low.min(end), end))
     }
 
+    /// Also covers the seqs up to `end`.
+    pub(super) fn extended_to(mut self, end: Seq) -> Self {
+        self.above.end = end;
+        self
+    }
+
     /// Returns the next rows, nearest first; `None` when all have been read.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<(Seq, Bytes)>>, KvError> {
         while !self.above.is_empty() || !self.below.is_empty() {

@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tracing::warn;
 
 use super::bucket::Listed;
-use super::compactor::{Adopted, CompactorMsg, obligations};
-use super::error::unless_corrupt;
+use super::compactor::{Adopted, CompactorMsg, Obligation, obligations};
+use super::fetch::Deferred;
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::model::archive::{FormatError, Index, Segment, SegmentRow, is_same_node};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
-use crate::model::ids::Seq;
+use crate::model::ids::{HookId, Seq};
 use crate::model::keys::HookKey;
+use crate::model::restore::{ArchiveSearch, RestoreRecord};
+use crate::ports::KvError;
+use crate::restore::watcher::WatcherMsg;
 
 pub(super) const MAX_PLAUSIBLE_SEQ: u64 = u64::MAX / 2;
 
@@ -32,9 +35,9 @@ pub struct ReconcileReport {
     pub catalogued: u64,
     /// Already catalogued.
     pub present: u64,
-    /// Not catalogued because another segment starts at the same seq. The day scan still finds their hooks.
+    /// Not catalogued because a longer upload of the same hooks is.
     pub conflicts: u64,
-    /// Not catalogued because the segment or its index is missing or corrupt.
+    /// Not catalogued because the segment or its index is missing, corrupt or unreadable.
     pub skipped: u64,
     pub days_done: usize,
     pub days: usize,
@@ -43,73 +46,105 @@ pub struct ReconcileReport {
     pub highest_seq: u64,
 }
 
+/// One reconcile.
+struct Reconciler<'a> {
+    archive: &'a Archive,
+    compactor: &'a ArchiveHandle,
+    report: &'a watch::Sender<ReconcileReport>,
+    /// The active search of a restored store.
+    search: Option<ArchiveSearch>,
+    transient: Deferred,
+}
+
+impl Reconciler<'_> {
+    async fn prefix(&mut self, prefix: &str, is_of_lineage: bool) -> Result<(), ArchiveError> {
+        let Self { archive, compactor, report, .. } = *self;
+        // In reverse: of two segments with the same first seq, the longer one contains the other.
+        for segment in archive.bucket.segments(prefix, None).await?.iter().rev() {
+            let search =
+                self.search.as_ref().filter(|it| is_of_lineage && it.covers(&segment.name));
+            let result = archive.reconcile_segment(compactor, segment, search).await;
+            let result = archive.isolate(result).await?;
+            // A corrupt name must not exhaust the seq space.
+            if let last @ ..=MAX_PLAUSIBLE_SEQ = segment.name.last.0 {
+                report.send_modify(|report| report.highest_seq = report.highest_seq.max(last));
+            }
+            report.send_modify(|report| match result {
+                Ok(Some(Adopted::Catalogued)) => report.catalogued += 1,
+                Ok(Some(Adopted::Present)) => report.present += 1,
+                Ok(Some(Adopted::Conflict)) => report.conflicts += 1,
+                Ok(None) | Err(_) => report.skipped += 1,
+            });
+            if let Err(error) = result {
+                warn!(%error, "reconcile skipped a segment");
+                self.transient.keep_if_transient(error);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Archive {
     /// Catalogues every matching segment that has no row, and clears the obligations of the hooks that it holds. `report` is
-    /// updated after each segment.
+    /// updated after each segment. In a restored store, the search for missing hooks runs first.
     ///
     /// # Errors
-    /// A listing, a read or a write failed. The rows written until then are valid, and a repeated call continues.
+    /// A listing or a write failed, or a segment was skipped that a retry may read. The rows written until then are valid,
+    /// and a repeated call continues.
     pub async fn reconcile(
         &self,
         compactor: &ArchiveHandle,
         filter: &NodeFilter,
         report: &watch::Sender<ReconcileReport>,
     ) -> Result<(), ArchiveError> {
-        let days = self.bucket.days().await?;
+        let search = self.active_search()?;
+        if search.is_some() {
+            let (reply, searched) = oneshot::channel();
+            compactor.search.cast(WatcherMsg::Search(reply));
+            let _ = searched.await;
+        }
+        let (lineage, days) = (self.lineage().await?, self.bucket.days().await?);
         report.send_modify(|report| report.days = days.len());
-        self.reconcile_prefix(compactor, &self.bucket.layout.undated(), report).await?;
+        let (search, transient) = (self.active_search()?, Deferred::default());
+        let mut reconciler = Reconciler { archive: self, compactor, report, search, transient };
+        reconciler.prefix(&self.bucket.layout.undated(), true).await?;
         for day in days {
             for directory in self.bucket.directories(day).await? {
+                let is_of_lineage = lineage.has(Some(&directory.node));
                 let matches = match filter {
-                    NodeFilter::Own => is_same_node(&directory.node, &self.config.node),
+                    NodeFilter::Own => is_of_lineage,
                     NodeFilter::Named(node) => is_same_node(&directory.node, node),
                     NodeFilter::All => true,
                 };
                 if matches {
-                    self.reconcile_prefix(compactor, &directory.prefix, report).await?;
+                    reconciler.prefix(&directory.prefix, is_of_lineage).await?;
                 }
             }
             report.send_modify(|report| report.days_done += 1);
         }
-        Ok(())
+        reconciler.transient.finish()
     }
 
-    async fn reconcile_prefix(
-        &self,
-        compactor: &ArchiveHandle,
-        prefix: &str,
-        report: &watch::Sender<ReconcileReport>,
-    ) -> Result<(), ArchiveError> {
-        // In reverse: of two segments with the same first seq, the longer one contains the other.
-        for segment in self.bucket.segments(prefix, None).await?.iter().rev() {
-            let result = unless_corrupt(self.reconcile_segment(compactor, segment).await)?;
-            // A corrupt name must not exhaust the seq space.
-            if let last @ ..=MAX_PLAUSIBLE_SEQ = segment.name.last.0 {
-                report.send_modify(|report| report.highest_seq = report.highest_seq.max(last));
-            }
-            if let Err(error) = &result {
-                warn!(%error, "reconcile skipped a segment");
-            }
-            report.send_modify(|report| match result {
-                Ok(Adopted::Catalogued) => report.catalogued += 1,
-                Ok(Adopted::Present) => report.present += 1,
-                Ok(Adopted::Conflict) => report.conflicts += 1,
-                Err(_) => report.skipped += 1,
-            });
-        }
-        Ok(())
+    pub(super) fn active_search(&self) -> Result<Option<ArchiveSearch>, KvError> {
+        let search = RestoreRecord::read(&self.store)?.search;
+        Ok(search.filter(|search| search.is_active(self.clock.now_ms())))
     }
 
-    async fn reconcile_segment(
+    /// Returns `None` for a segment that is left to `search`, which must queue its hooks first.
+    pub(super) async fn reconcile_segment(
         &self,
         compactor: &ArchiveHandle,
         Listed { name, bytes }: &Listed,
-    ) -> Result<Adopted, ArchiveError> {
+        search: Option<&ArchiveSearch>,
+    ) -> Result<Option<Adopted>, ArchiveError> {
         let (key, index_key) = (name.key(), name.index_key());
-        if let Some(known) = self.lookup_segment(name.first, &key)? {
-            return Ok(known);
+        if self.is_catalogued(name.first, &key).await? {
+            return Ok(Some(Adopted::Present));
         }
         let mut index = self.bucket.index(&index_key).await?;
+        if search.is_some_and(|search| search.wants_any(&index)) {
+            return Ok(None);
+        }
         let format = self.bucket.format(&key).await?;
         let expected_bytes = Segment::object_bytes(format, index.frames_end());
         if format == 0 && name.directory().is_some() {
@@ -126,7 +161,8 @@ impl Archive {
         }
         let row = SegmentRow::new(name, &index, format, expected_bytes)
             .ok_or_else(|| ArchiveError::corrupt(&index_key, FormatError::BadIndex))?;
-        compactor.call(|reply| CompactorMsg::Adopt { row: Box::new(row), settles, reply }).await
+        let adopt = |reply| CompactorMsg::Adopt { row: Box::new(row), settles, reply };
+        compactor.call(adopt).await.map(Some)
     }
 
     /// Returns the unarchived local hooks that `index` lists under the same seq and id. Another node's segment has the same
@@ -137,22 +173,30 @@ impl Archive {
         first: Seq,
         last: Seq,
     ) -> Result<BTreeSet<Seq>, ArchiveError> {
-        /// Hooks read at a time. The index does not bound the size of local hooks.
+        let is_listed = |(seq, id): &(Seq, HookId)| {
+            index.entries.get(id.as_str()).is_some_and(|at| at.seq == *seq)
+        };
+        let hooks = self.ids_of(&obligations(&self.store, first..=last).await?).await?;
+        Ok(hooks.into_iter().filter(is_listed).map(|(seq, _)| seq).collect())
+    }
+
+    /// Reads the ids of the hooks that have these obligations, without the unreadable ones.
+    pub(super) async fn ids_of(
+        &self,
+        pending: &[Obligation],
+    ) -> Result<Vec<(Seq, HookId)>, ArchiveError> {
+        /// Hooks read at a time. Nothing bounds their size here.
         const CHUNK: usize = 64;
-        let mut settled = BTreeSet::new();
-        for chunk in obligations(&self.store, first..=last).await?.chunks(CHUNK) {
+        let mut found = Vec::new();
+        for chunk in pending.chunks(CHUNK) {
             let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
             let values = self.store.multi_get(Cf::Hooks, keys).await?;
             let id =
                 |value: Option<Vec<u8>>| Some(Envelope::decode_shared(&value?.into()).ok()?.id);
             let ids = move || values.into_iter().map(id).collect::<Vec<_>>();
-            for ((seq, _), id) in chunk.iter().zip(blocking(&*self.bucket.cpu, ids).await?) {
-                if id.and_then(|id| index.entries.get(id.as_str())).is_some_and(|at| at.seq == *seq)
-                {
-                    settled.insert(*seq);
-                }
-            }
+            let ids = blocking(&*self.bucket.cpu, ids).await?;
+            found.extend(chunk.iter().zip(ids).filter_map(|((seq, _), id)| Some((*seq, id?))));
         }
-        Ok(settled)
+        Ok(found)
     }
 }

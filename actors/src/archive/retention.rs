@@ -1,16 +1,26 @@
 //! Deletes expired catalogue rows and, with `archive.retention_days`, their objects.
 
+use tracing::warn;
+
 use super::selection::ID_SLACK_MS;
 use super::{Archive, ArchiveError};
-use crate::model::archive::{Directory, SegmentName, SegmentRow, is_same_node};
+use crate::model::archive::{Directory, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::keys::{DeliveryKey, SegmentKey};
+use crate::model::ids::HookId;
+use crate::model::keys::{DeliveryKey, SegmentKey, read_u64, u64_value};
 use crate::model::replay::JobKind;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
 use crate::store::scan;
 
 const DAY_MS: u64 = 86_400_000;
+
+const MAX_DELETE_WAIT_MS: u64 = 7 * DAY_MS;
+
+/// The row of a segment that could not be deleted. Its value is two u64: the times of the first and the last attempt.
+fn undeleted_key(row: &SegmentRow) -> Vec<u8> {
+    [b"m:archive_undeleted:", row.key.as_bytes()].concat()
+}
 
 impl Archive {
     fn cutoff_ms(&self, days: u32) -> u64 {
@@ -28,6 +38,7 @@ impl Archive {
         let object_cutoff_ms = self.object_cutoff_ms();
         let cutoff_ms = object_cutoff_ms
             .unwrap_or_else(|| self.cutoff_ms(self.config.catalogue_retention_days));
+        let (lineage, search) = (self.lineage().await?, self.active_search()?);
         let mut scan = self.all_rows();
         while let Some(rows) = self.next_rows(&mut scan).await? {
             for row in rows.into_iter().flatten() {
@@ -37,19 +48,54 @@ impl Archive {
                 {
                     continue;
                 }
-                if object_cutoff_ms.is_some() && self.owns(&row) {
-                    self.delete_objects(&row).await?;
-                }
-                // The Compactor replaces another node's row with its own if both start at the same seq.
-                if self.row(row.first_seq)?.is_some_and(|current| current.key == row.key) {
+                // Another node applies its own retention to its objects.
+                let is_own = row.sha256.is_some() || lineage.has(row.node.as_deref());
+                let can_go = if object_cutoff_ms.is_some() && is_own {
+                    self.try_to_delete(&row, events).await?
+                } else {
+                    // Without its row, the search of a restored store would queue the segment's hooks again.
+                    let newest = HookId::parse(&row.max_id).filter(|_| is_own);
+                    !search.as_ref().zip(newest).is_some_and(|(it, id)| it.wants(id, row.last_seq))
+                };
+                if can_go && let Some((slot, _)) = self.find_row(row.first_seq, &row.key).await? {
                     let mut batch = Batch::default();
-                    batch.delete(Cf::Archive, &SegmentKey(row.first_seq).encode());
+                    batch.delete(Cf::Archive, &SegmentKey(slot).encode());
+                    if self.store.get(Cf::Default, &undeleted_key(&row))?.is_some() {
+                        batch.delete(Cf::Default, &undeleted_key(&row));
+                    }
                     self.store.apply(batch, Lane::Background).await?;
                     events.emit(&Event::Archive(ArchiveEvent::Pruned));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Returns false if the objects remain, for example under an object lock. The wait before the next attempt doubles, so
+    /// such segments do not add up to ever longer passes.
+    async fn try_to_delete(
+        &self,
+        row: &SegmentRow,
+        events: &dyn Events,
+    ) -> Result<bool, ArchiveError> {
+        let (key, now_ms) = (undeleted_key(row), self.clock.now_ms());
+        let failed = self.store.get(Cf::Default, &key)?.and_then(|times| {
+            let (first, last) = times.split_at_checked(8)?;
+            read_u64(first).zip(read_u64(last))
+        });
+        let (first_ms, last_ms) = failed.unwrap_or((now_ms, now_ms));
+        if now_ms.abs_diff(last_ms) < last_ms.saturating_sub(first_ms).min(MAX_DELETE_WAIT_MS) {
+            return Ok(false);
+        }
+        let Err(error) = self.isolate(self.delete_objects(row).await).await? else {
+            return Ok(true);
+        };
+        warn!(%error, "cannot delete an expired segment; skipping it until a later pass");
+        events.emit(&Event::Archive(ArchiveEvent::Failed));
+        let mut batch = Batch::default();
+        batch.put(Cf::Default, &key, &[u64_value(first_ms), u64_value(now_ms)].concat());
+        self.store.apply(batch, Lane::Background).await?;
+        Ok(false)
     }
 
     /// Whether a hook in the segment's seq range has a pending or dead delivery. Its dead letter can be evicted only while
@@ -66,12 +112,6 @@ impl Archive {
         let newest_ms = row.newest_ms().unwrap_or(u64::MAX).saturating_add(ID_SLACK_MS);
         let jobs = self.store.live_replay_jobs(JobKind::Archive).await?;
         Ok(jobs.iter().any(|job| job.filter.from.unwrap_or(0) <= newest_ms))
-    }
-
-    /// Whether this store wrote the segment, or inherited it. Another node applies its own retention to its objects.
-    fn owns(&self, row: &SegmentRow) -> bool {
-        row.sha256.is_some()
-            || row.node.as_ref().is_none_or(|node| is_same_node(node, &self.config.node))
     }
 
     async fn delete_objects(&self, row: &SegmentRow) -> Result<(), ArchiveError> {

@@ -1,7 +1,6 @@
-//! Reads the catalogued segments that hold the hooks of a replay job, one at a time and in seq order.
+//! Reads the catalogued segments that hold the hooks of a replay job, one at a time and in slot order.
 
 use super::catalogue::END;
-use super::error::unless_corrupt;
 use super::{Archive, ArchiveError, blocking};
 use crate::model::archive::{FormatError, Frame, Segment, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
@@ -18,6 +17,7 @@ const PAGE_ROWS: usize = 64;
 
 /// A segment whose id range overlaps the filter's time range.
 pub(crate) struct SelectedSegment {
+    /// Its slot in the catalogue.
     pub(crate) first_seq: Seq,
     /// The number of hooks according to the catalogue; 1 if its row is corrupt.
     pub(crate) count: u64,
@@ -40,7 +40,8 @@ impl Archive {
         Ok(hooks)
     }
 
-    /// Reads the first overlapping segment that starts at or after `start`; `None` if there is none.
+    /// Reads the first overlapping segment that starts at or after `start`; `None` if there is none. A failed read that
+    /// a retry may repair counts as a defect of the segment only if `is_last_attempt`.
     ///
     /// # Errors
     /// The catalogue or the object store cannot be read now.
@@ -48,6 +49,7 @@ impl Archive {
         &self,
         start: Seq,
         filter: &JobFilter,
+        is_last_attempt: bool,
     ) -> Result<Option<SelectedSegment>, ArchiveError> {
         let mut from = Some(start.max(Seq::FIRST));
         while let Some(start) = from {
@@ -55,7 +57,10 @@ impl Archive {
             from = next;
             let Some((first_seq, row)) = rows.into_iter().next() else { continue };
             let (count, frames) = match row {
-                Ok(row) => (row.count, unless_corrupt(self.select(&row, filter).await)?),
+                Ok(row) => match self.select(&row, filter).await {
+                    Err(error) if error.is_transient() && !is_last_attempt => return Err(error),
+                    frames => (row.count, self.isolate(frames).await?),
+                },
                 Err(error) => (1, Err(error)),
             };
             return Ok(Some(SelectedSegment { first_seq, count, frames }));

@@ -6,17 +6,17 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::bucket::Listed;
+use super::fetch::Deferred;
 use super::{Archive, ArchiveError};
 use crate::model::archive::{
     Day, DayManifest, Directory, FormatError, Index, Segment, SegmentName,
 };
-use crate::model::ids::Seq;
 
 /// An object that failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BadObject {
     pub key: String,
-    /// A [`FormatError`] code.
+    /// A [`FormatError`] code, or `unreadable` for an object that the store does not serve, such as one in cold storage.
     pub reason: &'static str,
 }
 
@@ -37,8 +37,9 @@ pub struct VerifyReport {
 struct Verifier<'a> {
     archive: &'a Archive,
     report: &'a watch::Sender<VerifyReport>,
-    /// First seqs of the catalogue rows whose segment has been checked.
-    checked: BTreeSet<Seq>,
+    /// The keys of the catalogued segments that have been checked.
+    checked: BTreeSet<String>,
+    transient: Deferred,
 }
 
 impl Archive {
@@ -46,13 +47,14 @@ impl Archive {
     /// catalogue names. `report` is updated after each segment.
     ///
     /// # Errors
-    /// A listing or a read failed, so the report is incomplete. A bad object is not an error: the report names it.
+    /// A listing failed, or an object was skipped that a retry may read, so the report is incomplete. A bad object is not an error: the report names it.
     pub async fn verify(
         &self,
         day: Option<Day>,
         report: &watch::Sender<VerifyReport>,
     ) -> Result<(), ArchiveError> {
-        let mut verifier = Verifier { archive: self, report, checked: BTreeSet::new() };
+        let (checked, transient) = (BTreeSet::new(), Deferred::default());
+        let mut verifier = Verifier { archive: self, report, checked, transient };
         let days = match day {
             Some(day) => vec![day],
             None => self.bucket.days().await?,
@@ -69,18 +71,27 @@ impl Archive {
             }
             report.send_modify(|report| report.days_done += 1);
         }
-        verifier.unlisted(day.map(|day| day.to_string())).await
+        verifier.unlisted(day.map(|day| day.to_string())).await?;
+        verifier.transient.finish()
     }
 }
 
 impl Verifier<'_> {
-    /// Records a corrupt object, and passes any other error on.
-    fn check<T>(&self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
-        if let Err(ArchiveError::Corrupt { key, reason }) = result {
-            self.report_bad(key, reason);
-            return Ok(None);
+    /// Records an object that is corrupt or unreadable, and passes any other error on.
+    async fn check<T>(
+        &mut self,
+        result: Result<T, ArchiveError>,
+    ) -> Result<Option<T>, ArchiveError> {
+        match self.archive.isolate(result).await? {
+            Ok(object) => return Ok(Some(object)),
+            Err(ArchiveError::Corrupt { key, reason }) => self.report_bad(key, reason),
+            Err(error) if error.is_transient() => self.transient.keep_if_transient(error),
+            Err(ArchiveError::Bucket { key, .. }) => {
+                self.report.send_modify(|it| it.bad.push(BadObject { key, reason: "unreadable" }));
+            }
+            Err(error) => return Err(error),
         }
-        result.map(Some)
+        Ok(None)
     }
 
     fn report_bad(&self, key: String, reason: FormatError) {
@@ -96,7 +107,7 @@ impl Verifier<'_> {
         let mut segments = bucket.segments(&directory.prefix, None).await?;
         if let Some(Listed { name, .. }) = segments.last()
             && name.last.0 > counted_through
-            && self.archive.row(name.first)?.is_none_or(|row| row.key != name.key())
+            && self.archive.find_row(name.first, &name.key()).await?.is_none()
             && bucket.index(&name.index_key()).await.is_err_and(|error| error.is_missing())
         {
             segments.pop();
@@ -121,13 +132,13 @@ impl Verifier<'_> {
             // The manifest follows the first segment of a day, and precedes that segment's catalogue row.
             let is_due = match segments.as_slice() {
                 [] => false,
-                [only] => self.checked.contains(&only.name.first),
+                [only] => self.checked.contains(&only.name.key()),
                 [_, _, ..] => true,
             };
             if is_due {
-                self.check(bucket.manifest(directory).await)?;
+                self.check(bucket.manifest(directory).await).await?;
             }
-        } else if self.check(manifest)?.is_some_and(|found| all_intact && found != expected) {
+        } else if self.check(manifest).await?.is_some_and(|found| all_intact && found != expected) {
             self.report_bad(directory.manifest_key(), FormatError::ManifestMismatch);
         }
         Ok(())
@@ -136,10 +147,10 @@ impl Verifier<'_> {
     /// Verifies a segment and its index, and returns the index if both are intact.
     async fn segment(&mut self, name: &SegmentName) -> Result<Option<Index>, ArchiveError> {
         let (bucket, key) = (&self.archive.bucket, name.key());
-        let row = self.archive.row(name.first)?.filter(|row| row.key == key);
-        self.checked.extend(row.as_ref().map(|row| row.first_seq));
-        let segment = self.check(bucket.segment(&key).await)?;
-        let index = self.check(bucket.index(&name.index_key()).await)?;
+        let row = self.archive.find_row(name.first, &key).await?.map(|(_, row)| row);
+        self.checked.extend(row.as_ref().map(|row| row.key.clone()));
+        let segment = self.check(bucket.segment(&key).await).await?;
+        let index = self.check(bucket.index(&name.index_key()).await).await?;
         self.report.send_modify(|report| report.segments += 1);
         let Some((segment, index)) = segment.zip(index) else { return Ok(None) };
 
@@ -150,7 +161,7 @@ impl Verifier<'_> {
             return Ok(None);
         }
         let (hooks, format) = (segment.frames.len() as u64, segment.format);
-        let index = self.check(bucket.check_index(name, segment, index).await)?;
+        let index = self.check(bucket.check_index(name, segment, index).await).await?;
         if let Some(index) = &index {
             self.report.send_modify(|report| {
                 report.hooks += hooks;
@@ -167,7 +178,7 @@ impl Verifier<'_> {
         while let Some(rows) = self.archive.next_rows(&mut scan).await? {
             for row in rows {
                 let row = row?;
-                if !self.checked.contains(&row.first_seq)
+                if !self.checked.contains(&row.key)
                     && (day.is_none() || row.dt == day)
                     && let Some(name) = SegmentName::parse(&row.key)
                 {

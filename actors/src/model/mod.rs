@@ -45,6 +45,7 @@ pub mod quarantine;
 pub mod rate_limit;
 pub mod reason;
 pub mod replay;
+pub mod restore;
 pub mod retry;
 pub mod route;
 pub mod secret_fields;

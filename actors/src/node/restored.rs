@@ -1,25 +1,39 @@
 //! Prepares a restored store, or a new one, for its first start.
 //!
-//! The archive may be ahead of the backup. Its segments are catalogued and the next seq moves past them before any Writer
-//! or Compactor tick can act on the older state. Only the Store and an idle Compactor run meanwhile. Every step can be
-//! repeated, so an interrupted call is simply made again.
+//! The archive may be ahead of the backup. Its later hooks are queued, and the next seq moves past them, before any Writer or
+//! Compactor tick can act on the older state. Only the Store, the source store and an idle Compactor run meanwhile. Every
+//! step can be repeated, so an interrupted call is simply made again.
+//!
+//! An archive that cannot be read is left to the running node.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
 
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
-use crate::archive::{ArchiveError, NodeFilter, ReconcileReport};
+use crate::archive::{Archive, ArchiveError, NodeFilter, ReconcileReport};
 use crate::backup::{RestoredFrom, descend_from};
+use crate::intake::read_meta;
 use crate::model::backup::random_token;
+use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{META_INCARNATION_PENDING, META_NEXT_SEQ, read_u64};
 use crate::model::ops::Ops;
-use crate::ports::{KvError, Lane};
-use crate::sources::Sources;
+use crate::model::restore::RestoreRecord;
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Clock, KvError, Lane};
+use crate::queue::Requeuer;
+use crate::restore::search::{BOOT_PATIENCE, Pass, Queue};
+use crate::restore::{self, Backup};
+use crate::sources::{SourceSetup, Sources};
 use crate::tree::{Front, Tree};
+
+/// The wait for stored sources. Without them, their hooks are queued without their dedupe keys.
+const SOURCES_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A build that ignores the archive's seqs, for a drill to catch.
 const CANARY_SEQ_REUSE: bool = cfg!(feature = "canary-seq-reuse");
@@ -45,13 +59,27 @@ pub enum PrepareError {
     Stopped,
 }
 
-/// Opens the store, reconciles it with the archive, records a pending incarnation if it was restored, and closes it.
-/// Returns the next seq.
+/// Like [`prepare_store_with_sources`] without sources, so the dedupe keys of archived hooks are not restored.
 ///
 /// # Errors
-/// The first failure, or [`PrepareError::Stopped`] once `stop` completes.
+/// As [`prepare_store_with_sources`].
 pub async fn prepare_store(
+    node: (Ports, NodeSettings, NodeOptions),
+    origin: &StoreOrigin,
+    report: &watch::Sender<ReconcileReport>,
+    stop: impl Future<Output = ()>,
+) -> Result<Seq, PrepareError> {
+    prepare_store_with_sources(node, Arc::new(Sources::default()), origin, report, stop).await
+}
+
+/// Opens the store, reconciles it with the archive, and closes it. A restored store also gets a pending incarnation, a restore
+/// report and the hooks that were archived after its backup. Returns the next seq.
+///
+/// # Errors
+/// The first failure of the store, or [`PrepareError::Stopped`] once `stop` completes.
+pub async fn prepare_store_with_sources(
     (ports, settings, mut options): (Ports, NodeSettings, NodeOptions),
+    sources: impl Into<SourceSetup>,
     origin: &StoreOrigin,
     report: &watch::Sender<ReconcileReport>,
     stop: impl Future<Output = ()>,
@@ -60,53 +88,120 @@ pub async fn prepare_store(
     if let Some(archive) = &mut options.archive {
         archive.config.interval_ms = 0;
     }
-    let (incarnation, from) = (random_token(ports.entropy.bits()), options.restored_from);
+    let (incarnation, clock) = (random_token(ports.entropy.bits()), Arc::clone(&ports.clock));
+    let (from, is_dual, version) =
+        (options.restored_from, options.intake.is_some(), settings.value_version);
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
-    let sources = Arc::new(Sources::default()).into();
-    let node = Node::spawn(ports, settings, options, sources, front, Tree::store_and_compactor);
+    let node = Node::spawn(ports, settings, options, sources.into(), front, Tree::preparation);
     let node = node.await.map_err(|error| PrepareError::Open(error.to_string()))?;
+    let handles = node.handles();
+    let preparation =
+        Preparation { handles, clock: &*clock, report, from, incarnation, is_dual, version };
     let prepared = tokio::select! {
         biased;
         () = stop => Err(PrepareError::Stopped),
-        prepared = prepare(node.handles(), (origin, from), &incarnation, report) => prepared,
+        prepared = preparation.run(origin) => prepared,
     };
     let limit = node.stop_limit();
     node.stop(limit).await;
     prepared
 }
 
-async fn prepare(
-    handles: &Handles,
-    (origin, from): (&StoreOrigin, Option<RestoredFrom>),
-    incarnation: &str,
-    report: &watch::Sender<ReconcileReport>,
-) -> Result<Seq, PrepareError> {
-    let stored = handles.store.get(Cf::Default, META_NEXT_SEQ)?;
-    let mut next_seq = stored.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq);
-    // Every hook in a store that was just opened is durable.
-    handles.mark.raise(Seq(next_seq.0.saturating_sub(1)));
-    if let Some(archive) = handles.archive.archive() {
-        let mut nodes = BTreeSet::from([archive.config().node.clone()]);
+struct Preparation<'a> {
+    handles: &'a Handles,
+    clock: &'a dyn Clock,
+    report: &'a watch::Sender<ReconcileReport>,
+    from: Option<RestoredFrom>,
+    incarnation: String,
+    is_dual: bool,
+    version: ValueVersion,
+}
+
+impl Preparation<'_> {
+    async fn run(&self, origin: &StoreOrigin) -> Result<Seq, PrepareError> {
+        let Handles { store, mark, archive, .. } = self.handles;
+        // Every hook in a store that was just opened is durable.
+        mark.raise(Seq(self.next_seq()?.0.saturating_sub(1)));
         if let StoreOrigin::Restored { archive_node } = origin {
-            nodes.extend(archive_node.clone());
+            self.begin(archive_node.as_deref()).await?;
         }
-        for node in nodes {
-            archive.reconcile(&handles.archive, &NodeFilter::Named(node), report).await?;
+        let read = match (archive.archive().filter(|_| !CANARY_SEQ_REUSE), origin) {
+            (Some(archive), StoreOrigin::Restored { .. }) => self.queue_archived(archive).await,
+            (Some(archive), StoreOrigin::New) => self.catalogue(archive).await,
+            (None, _) => Ok(()),
+        };
+        match read {
+            Err(ArchiveError::Store(error)) => return Err(error.into()),
+            Err(error) => {
+                warn!(%error, "starting without the rest of the archive; the node reads it when it can")
+            }
+            Ok(()) => {}
         }
-        if !CANARY_SEQ_REUSE {
-            next_seq = next_seq.max(Seq(report.borrow().highest_seq).plus(1));
+        let next_seq = self.next_seq()?.max(Seq(self.report.borrow().highest_seq).plus(1));
+        let mut ops = Ops::default();
+        ops.set_next_seq(next_seq);
+        // This fsync also covers the catalogue rows, unless the store was reopened in between.
+        store.apply_synced(ops.finish(), Lane::Background).await?;
+        if store.state().generation > 1 {
+            return Err(PrepareError::Open(
+                "the store was reopened after a failed write".to_owned(),
+            ));
         }
+        Ok(next_seq)
     }
-    let mut ops = Ops::default();
-    ops.set_next_seq(next_seq);
-    if *origin != StoreOrigin::New {
-        ops.batch_mut().put(Cf::Default, META_INCARNATION_PENDING, incarnation.as_bytes());
-        descend_from(&handles.store, from, ops.batch_mut())?;
+
+    fn next_seq(&self) -> Result<Seq, KvError> {
+        let stored = self.handles.store.get(Cf::Default, META_NEXT_SEQ)?;
+        Ok(stored.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq))
     }
-    // This fsync also covers the catalogue rows, unless the store was reopened in between.
-    handles.store.apply_synced(ops.finish(), Lane::Background).await?;
-    if handles.store.state().generation > 1 {
-        return Err(PrepareError::Open("the store was reopened after a failed write".to_owned()));
+
+    /// Records the restore while the store is still as the backup had it, and therefore only once.
+    async fn begin(&self, archive_node: Option<&str>) -> Result<(), KvError> {
+        let (store, archive) = (&self.handles.store, self.handles.archive.archive());
+        let (from, record) = (self.from, RestoreRecord::read(store)?);
+        if store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some()
+            && record.window.is_some()
+            && record.backup_id == from.map(|from| from.backup.to_string())
+        {
+            return Ok(());
+        }
+        let mut batch = Batch::default();
+        let was_logged = read_meta(store)?.node.is_some();
+        let backup = Backup { from, next_seq: self.next_seq()?, was_logged };
+        restore::begin((store, archive), backup, self.clock.now_ms(), &mut batch).await?;
+        if let Some((archive, node)) = archive.zip(archive_node) {
+            archive.inherit_name(node, &mut batch);
+        }
+        batch.put(Cf::Default, META_INCARNATION_PENDING, self.incarnation.as_bytes());
+        descend_from(store, from, &mut batch)?;
+        store.apply_synced(batch, Lane::Background).await
     }
-    Ok(next_seq)
+
+    async fn queue_archived(&self, archive: &Archive) -> Result<(), ArchiveError> {
+        let Handles { store, archive: compactor, sources, .. } = self.handles;
+        let loaded = async {
+            while sources.table().now().is_loading {
+                sleep(SOURCES_PATIENCE / 100).await;
+            }
+        };
+        let _ = timeout(SOURCES_PATIENCE, loaded).await;
+        let requeuer =
+            Box::new(Requeuer::load(store, sources.table().now(), self.version, true).await?);
+        let queue =
+            Queue::Offline { requeuer, next_seq: self.next_seq()?, precedes_log: self.is_dual };
+        Pass { store, archive, compactor, clock: self.clock, report: self.report, queue }
+            .run()
+            .await
+    }
+
+    /// Without a backup, nothing shows which of the archive's hooks were delivered, so none is queued.
+    async fn catalogue(&self, archive: &Archive) -> Result<(), ArchiveError> {
+        let reconciled = archive.reconcile(&self.handles.archive, &NodeFilter::Own, self.report);
+        let timed_out = ArchiveError::Interrupted("the object store did not respond in time");
+        let reconciled = timeout(BOOT_PATIENCE, reconciled).await.unwrap_or(Err(timed_out));
+        if reconciled.is_err() {
+            archive.clone().continue_after_predecessor().await;
+        }
+        reconciled
+    }
 }

@@ -158,7 +158,8 @@ impl Making<'_> {
             Some(Ok(true)) => logged,
             Some(Ok(false)) | None => None,
         };
-        let max_tenants = if entry.origin.is_survivor() { MAX_TENANTS } else { self.plan.max_tenants };
+        let max_tenants =
+            if entry.origin.is_survivor() { MAX_TENANTS } else { self.plan.max_tenants };
         let Some(tenant) = self.ordinal(&entry.tenant, max_tenants) else {
             return entry.reply.send(CommitAnswer::Refused(Refusal::TenantLimit));
         };

@@ -68,7 +68,8 @@ impl Survivor {
     fn rows(&self, sources: &SourceSet, version: ValueVersion) -> Vec<(u16, PendingRow)> {
         let (hook, size) = (&self.envelope, stored_size(&self.value));
         let Some(source) = sources.sources.get(&hook.source_id) else {
-            let row = DeliveryRow { module: None, ..DeliveryRow::pending("", &hook.source_id, size, 0) };
+            let row =
+                DeliveryRow { module: None, ..DeliveryRow::pending("", &hook.source_id, size, 0) };
             return vec![(UNROUTED_SINK, PendingRow::replayed(row, None, false, version))];
         };
         let lanes = source.lanes.lanes(&source.id, &hook.headers, &hook.body);
@@ -84,7 +85,8 @@ impl Survivor {
     /// could suppress a new hook.
     fn key(&self, sources: &SourceSet, now_ms: u64) -> Option<Box<KeyClaim>> {
         let rule = sources.sources.get(&self.envelope.source_id)?.dedupe.as_ref()?;
-        let ttl_ms = rule.ttl_ms().saturating_sub(now_ms.saturating_sub(self.envelope.received_at_ms));
+        let ttl_ms =
+            rule.ttl_ms().saturating_sub(now_ms.saturating_sub(self.envelope.received_at_ms));
         claim(&self.envelope, ttl_ms).filter(|_| ttl_ms > 0)
     }
 }

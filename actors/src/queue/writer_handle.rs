@@ -29,7 +29,9 @@ pub enum Origin {
     /// A replay of a hook that was accepted earlier. It gets no archive obligation.
     Copy,
     /// A [survivor](super::Survivor).
-    Survivor { is_archived: bool },
+    Survivor {
+        is_archived: bool,
+    },
 }
 
 impl Origin {

@@ -15,6 +15,9 @@ use crate::model::replay::{JobCursor, JobFilter, JobStatus, SkipReason};
 use crate::queue::{ReplayEncoder, ReplayedHook, is_erased};
 use crate::sources::SourceSet;
 
+/// The consecutive failed reads, one per second, after which a segment is skipped if the object store works otherwise.
+const MAX_FAILED_READS: u32 = 600;
+
 /// The job's total, if this is its first read, and the next segment.
 type Read = (Option<u64>, Option<SelectedSegment>);
 
@@ -24,6 +27,7 @@ pub(super) struct SegmentReader {
     reading: JoinSet<Result<Read, ArchiveError>>,
     /// Its first seq, and its frames, each with whether the job selects it.
     segment: Option<(Seq, Vec<(Frame, bool)>)>,
+    failed_reads: u32,
 }
 
 /// Encodes a copy of an accepted hook, whose stored form is `value`, for the current sinks of its source.
@@ -45,7 +49,9 @@ impl SegmentReader {
         step: &mut Step,
     ) -> Result<(), Blocked> {
         if let Some(read) = self.reading.try_join_next() {
-            self.adopt(args, read.map_err(Blocked::by)?.map_err(Blocked::by)?, step);
+            let read = read.map_err(Blocked::by)?;
+            self.failed_reads = if read.is_ok() { 0 } else { self.failed_reads.saturating_add(1) };
+            self.adopt(args, read.map_err(Blocked::by)?, step);
         }
         if let Some((first_seq, frames)) = &self.segment
             && send(args, *first_seq, frames, step).await?
@@ -55,7 +61,9 @@ impl SegmentReader {
         if self.segment.is_none() && self.reading.is_empty() && step.job.state.is_live() {
             let compactor = args.has_compactor.then(|| args.archive.clone());
             let (cursor, filter) = (step.job.cursor.clone(), step.job.filter.clone());
-            self.reading.spawn(read(archive.clone(), compactor, cursor, filter));
+            // Not every later attempt, or the first failure after a long outage would skip a segment.
+            let is_last_attempt = self.failed_reads % MAX_FAILED_READS == MAX_FAILED_READS - 1;
+            self.reading.spawn(read(archive.clone(), compactor, cursor, filter, is_last_attempt));
         }
         Ok(())
     }
@@ -69,10 +77,16 @@ impl SegmentReader {
         match frames {
             Ok(frames) => self.segment = Some((first_seq, frames)),
             Err(defect) => {
-                error!(replay = %job.id, hooks = count, error = %defect, "replay skipped a corrupt segment");
+                let is_corrupt = !matches!(defect, ArchiveError::Bucket { .. });
+                let (reason, what) = if is_corrupt {
+                    (SkipReason::CorruptSegment, "a corrupt segment")
+                } else {
+                    (SkipReason::Unreadable, "an unreadable segment")
+                };
+                error!(replay = %job.id, hooks = count, error = %defect, "replay skipped {what}");
                 job.counts.scanned = job.counts.scanned.saturating_add(count);
-                job.counts.skip(SkipReason::CorruptSegment, count);
-                job.error = Some(format!("skipped a corrupt segment: {defect}"));
+                job.counts.skip(reason, count);
+                job.error = Some(format!("skipped {what}: {defect}"));
                 job.cursor = JobCursor::Segment { first_seq, offset: None };
             }
         }
@@ -85,10 +99,11 @@ async fn read(
     compactor: Option<ArchiveHandle>,
     cursor: JobCursor,
     filter: JobFilter,
+    is_last_attempt: bool,
 ) -> Result<Read, ArchiveError> {
     if let JobCursor::Segment { first_seq, offset } = cursor {
         let start = first_seq.plus(offset.is_none().into());
-        return Ok((None, archive.next_selected(start, &filter).await?));
+        return Ok((None, archive.next_selected(start, &filter, is_last_attempt).await?));
     }
     if let Some(compactor) = compactor
         && let Err(error) = compactor.flush(&watch::Sender::default()).await
@@ -98,7 +113,7 @@ async fn read(
         return Err(error);
     }
     let total = archive.count_selected(&filter).await?;
-    Ok((Some(total), archive.next_selected(Seq::FIRST, &filter).await?))
+    Ok((Some(total), archive.next_selected(Seq::FIRST, &filter, is_last_attempt).await?))
 }
 
 /// Commits the next selected frames, and advances the cursor up to the first that failed. Returns whether the segment is

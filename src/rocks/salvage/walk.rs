@@ -18,7 +18,7 @@ use ankusa_actors::model::ids::{HookId, Seq, TenantOrd};
 use ankusa_actors::model::keys::{
     CounterKey, DedupeKey, DedupeValue, DeliveryKey, HookKey, META_ARCHIVE_RECONCILE,
     META_FORMAT_VERSION, META_NEXT_ORD, META_NEXT_SEQ, META_SYNCED_THROUGH, QuarantineKey,
-    QuarantinePart, ReplayKey, TenantKey, read_tolerant,
+    QuarantinePart, ReplayKey, SegmentKey, TenantKey, read_tolerant,
 };
 use ankusa_actors::model::ops::STORE_FORMAT;
 use ankusa_actors::model::quarantine::{HeldKey, Summary};
@@ -153,8 +153,11 @@ impl<'a> Walk<'a, '_> {
             }
             Ok(())
         })?;
-        rows.of(Cf::Archive)?.each_inline(|_, _, value| {
-            if let Ok(segment) = SegmentRow::decode(value) {
+        rows.of(Cf::Archive)?.each_inline(|key, _, value| {
+            // A row under another key describes the seqs of another store.
+            if let Ok(segment) = SegmentRow::decode(value)
+                && key == SegmentKey(segment.first_seq).encode()
+            {
                 let end = segment.last_seq.plus(1).0;
                 archived.insert(segment.first_seq.0..end);
                 self.report.next_seq = self.report.next_seq.max(end);

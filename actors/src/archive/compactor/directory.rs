@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::super::error::unless_corrupt;
+use super::super::error::unless_unreadable;
 use super::super::{Archive, ArchiveError};
 use crate::model::archive::{Day, DayManifest, Directory, Index};
 use crate::model::ids::Seq;
@@ -25,7 +25,8 @@ impl OpenDirectory {
     ) -> Result<Self, ArchiveError> {
         let (mut manifest, tail) = archive.bucket.manifest_and_tail(&directory).await?;
         for segment in tail {
-            let index = unless_corrupt(archive.bucket.index(&segment.name.index_key()).await)?.ok();
+            let index =
+                unless_unreadable(archive.bucket.index(&segment.name.index_key()).await)?.ok();
             let ids = index.as_ref().and_then(Index::id_range);
             manifest.add(&segment.name, segment.bytes.unwrap_or(0), ids);
         }

@@ -68,7 +68,7 @@ pub enum Adopted {
     Catalogued,
     /// It is catalogued already, or the Compactor is writing it.
     Present,
-    /// Another segment with the same first seq is catalogued.
+    /// A longer upload of the same hooks is catalogued.
     Conflict,
 }
 
@@ -206,6 +206,7 @@ impl CompactorState {
         };
         let name = self.directory.insert(open).directory.segment(first, last);
         let mut batch = Batch::default();
+        self.args.archive.register_name(&mut batch).await?;
         batch.put(Cf::Default, META_ARCHIVE_UPLOAD, name.key().as_bytes());
         self.rows.apply_synced(batch, Lane::Background).await?;
         Ok(name)
@@ -227,7 +228,7 @@ impl CompactorState {
         };
         let row = SegmentRow { sha256: Some(sha256), ..row };
         if CANARY_CLEAR_BEFORE_PUT {
-            self.catalogue(&row, &seqs, Ops::default()).await?;
+            self.catalogue(row.first_seq, &row, &seqs, Ops::default()).await?;
         }
 
         let archive = self.args.archive.clone();
@@ -249,7 +250,14 @@ impl CompactorState {
 
         let mut ops = Ops::default();
         ops.batch_mut().delete(Cf::Default, META_ARCHIVE_UPLOAD);
-        self.catalogue(&row, &seqs, ops).await?;
+        // The segment of another branch moves out of this one's slot. A corrupt row is replaced.
+        if let Ok(Some(other)) = archive.row(row.first_seq)
+            && other.key != row.key
+            && let Some(slot) = archive.free_shared_slot(other.first_seq).await?
+        {
+            ops.batch_mut().put(Cf::Archive, &SegmentKey(slot).encode(), &other.encode());
+        }
+        self.catalogue(row.first_seq, &row, &seqs, ops).await?;
 
         let (hooks, bytes) = (row.count, row.bytes);
         debug!(key = row.key, hooks, bytes, "wrote a segment");
@@ -265,22 +273,26 @@ impl CompactorState {
         settles: &BTreeSet<Seq>,
     ) -> Result<Adopted, ArchiveError> {
         self.recover().await?;
-        if let Some(known) = self.args.archive.lookup_segment(row.first_seq, &row.key)? {
-            return Ok(known);
+        if self.args.archive.is_catalogued(row.first_seq, &row.key).await? {
+            return Ok(Adopted::Present);
         }
-        self.catalogue(row, settles, Ops::default()).await?;
+        let Some(slot) = self.args.archive.slot_for(row).await? else {
+            return Ok(Adopted::Conflict);
+        };
+        self.catalogue(slot, row, settles, Ops::default()).await?;
         Ok(Adopted::Catalogued)
     }
 
     /// Steps 6 and 7, in one batch with `ops`.
     async fn catalogue(
         &mut self,
+        slot: Seq,
         row: &SegmentRow,
         seqs: &BTreeSet<Seq>,
         mut ops: Ops,
     ) -> Result<(), ArchiveError> {
         let pending = self.still_pending(seqs).await?;
-        ops.batch_mut().put(Cf::Archive, &SegmentKey(row.first_seq).encode(), &row.encode());
+        ops.batch_mut().put(Cf::Archive, &SegmentKey(slot).encode(), &row.encode());
         let markers = reclaim::clear_archive(&mut self.rows, ops, &pending).await?;
         self.backlog.remove(|seq| seqs.contains(&seq));
         if reclaim::reclaim(&mut self.rows, markers).await.is_err() {

@@ -204,7 +204,8 @@ impl Claiming<'_> {
 
     /// Replaces an unrouted row by a row for each sink of its source. Returns false for another row, or without the source.
     pub(crate) fn route(&self, loaded: &Loaded, ops: &mut Ops, into: &mut Claimable) -> bool {
-        let Loaded { due, row: StoredRow::Read(unrouted), hook: Some(Ok(hook)), .. } = loaded else {
+        let Loaded { due, row: StoredRow::Read(unrouted), hook: Some(Ok(hook)), .. } = loaded
+        else {
             return false;
         };
         let source = (due.key.sink == UNROUTED_SINK).then(|| self.targets.source(&hook.source_id));
@@ -221,7 +222,12 @@ impl Claiming<'_> {
             (index, row.with_sink_name(sink.name()))
         };
         let rows: Vec<_> = (0..).zip(&source.sinks).map(row).collect();
-        into.cleared.extend(ops.route((&due.key, due.value), &rows, self.now_ms, self.rules.version));
+        into.cleared.extend(ops.route(
+            (&due.key, due.value),
+            &rows,
+            self.now_ms,
+            self.rules.version,
+        ));
         into.routed.insert(due.key.tenant);
         true
     }

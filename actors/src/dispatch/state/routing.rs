@@ -41,13 +41,16 @@ impl DispatchState {
         let (mut range, mut left) = (DueKey::all(), 0);
         loop {
             let page = self.writer.store().scan(scan(Cf::Index, range.clone(), PAGE_ROWS)).await?;
-            let pairs = page.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
+            let pairs =
+                page.pairs.iter().filter(|(key, value)| !is_sentinel(Cf::Index, key, value));
             let dues = pairs.filter_map(|(key, value)| {
                 Some(Due { key: DueKey::decode(key)?, value: DueValue::decode(value)? })
             });
             let mut dues: Vec<_> = dues.filter(|due| due.key.sink == UNROUTED_SINK).collect();
             left += dues.len();
-            dues.retain(|due| due.key.seq <= mark && !self.closed.borrow().contains(&due.key.tenant));
+            dues.retain(|due| {
+                due.key.seq <= mark && !self.closed.borrow().contains(&due.key.tenant)
+            });
             for chunk in dues.chunks(CHUNK_ROWS) {
                 left -= self.route(chunk.to_vec(), now_ms).await?;
             }

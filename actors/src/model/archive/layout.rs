@@ -4,6 +4,7 @@
 //! <key_prefix>archive/v1/dt=<day>/<node>/seg-<first seq>-<last seq>.seg   and .idx
 //! <key_prefix>archive/v1/dt=<day>/<node>/_manifest.json
 //! <key_prefix>seg/<first seq>-<last seq>.seg                              and .idx; read, never written
+//! <key_prefix>archive/stores/<store id>/<node>                            empty: the store has archived under this name
 //! ```
 //!
 //! Seqs have 20 digits, so a listing returns segments in seq order.
@@ -98,6 +99,11 @@ impl Layout {
     /// The prefix of the segments that releases before the dated layout wrote.
     pub fn undated(&self) -> String {
         format!("{}{UNDATED}", self.key_prefix)
+    }
+
+    /// The prefix of the node names that one store has registered.
+    pub(crate) fn names(&self, store_id: &str) -> String {
+        format!("{}archive/stores/{store_id}/", self.key_prefix)
     }
 
     /// Parses a prefix returned by a delimited listing of [`Layout::days`].

@@ -16,6 +16,11 @@ const MAX_MS: u64 = (1 << 48) - 1;
 pub struct BackupId(u128);
 
 impl BackupId {
+    /// The time in the id, in Unix milliseconds.
+    pub(crate) fn at_ms(self) -> u64 {
+        u64::try_from(self.0 >> 80).unwrap_or(u64::MAX)
+    }
+
     /// Creates an id that sorts after `previous`, even if the clock has stepped back.
     pub fn after(previous: Option<Self>, now_ms: u64, random: u128) -> Self {
         let earliest_ms = previous.map_or(0, |id| (id.0 >> 80) + 1);

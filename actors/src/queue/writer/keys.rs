@@ -32,7 +32,9 @@ impl WriterState {
         if let Err(error) = self.read_keys(entries).await {
             warn!(%error, "cannot read dedupe keys; rejecting their hooks");
             // Releases and survivors keep their order, so none of their hooks is committed without the others.
-            entries.retain(|entry| entry.key.is_none() && matches!(entry.origin, Origin::Ingest | Origin::Copy));
+            entries.retain(|entry| {
+                entry.key.is_none() && matches!(entry.origin, Origin::Ingest | Origin::Copy)
+            });
         }
     }
 

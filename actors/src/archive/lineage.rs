@@ -1,0 +1,83 @@
+//! The node names under which a store and its ancestors have archived. A replacement may have another host name.
+//!
+//! The store has a row for each name. A replacement that is lost before its first backup leaves no row behind, so a store
+//! with backups also registers its name in the bucket, before its first segment under that name.
+
+use std::collections::BTreeSet;
+
+use super::{Archive, ArchiveError};
+use crate::model::archive::is_same_node;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::META_STORE_ID;
+use crate::ports::{KvError, Lane};
+use crate::store::scan;
+
+/// The keys are this prefix and a name. The values are empty.
+const ROWS: &[u8] = b"m:archive_node:";
+const ROWS_END: &[u8] = b"m:archive_node;";
+
+pub(super) struct Lineage(BTreeSet<String>);
+
+impl Lineage {
+    /// Whether a directory with this node name belongs to the lineage. The undated layout names no node, and always does.
+    pub(super) fn has(&self, directory: Option<&str>) -> bool {
+        directory.is_none_or(|directory| self.0.iter().any(|node| is_same_node(directory, node)))
+    }
+}
+
+fn row_key(node: &str) -> Vec<u8> {
+    [ROWS, node.as_bytes()].concat()
+}
+
+impl Archive {
+    pub(super) async fn lineage(&self) -> Result<Lineage, KvError> {
+        let rows = scan(Cf::Default, ROWS.to_vec()..ROWS_END.to_vec(), usize::MAX);
+        let rows = self.store.scan(rows).await?.pairs;
+        let names =
+            rows.iter().filter_map(|(key, _)| std::str::from_utf8(key.strip_prefix(ROWS)?).ok());
+        Ok(Lineage(names.chain([self.config.node.as_str()]).map(str::to_owned).collect()))
+    }
+
+    /// Adds an ancestor's name to the lineage.
+    pub(crate) fn inherit_name(&self, node: &str, batch: &mut Batch) {
+        if node != self.config.node {
+            batch.put(Cf::Default, &row_key(node), &[]);
+        }
+    }
+
+    /// Registers this node's name, unless that is done. The caller writes `batch`.
+    pub(super) async fn register_name(&self, batch: &mut Batch) -> Result<(), ArchiveError> {
+        let node = &self.config.node;
+        if self.store.get(Cf::Default, &row_key(node))?.is_none() {
+            if let Some(prefix) = self.names_prefix()? {
+                self.bucket.put(&format!("{prefix}{node}"), Vec::new()).await?;
+            }
+            batch.put(Cf::Default, &row_key(node), &[]);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::lineage`], after adding the names that are registered in the bucket.
+    pub(super) async fn registered_lineage(&self) -> Result<Lineage, ArchiveError> {
+        let (mut lineage, mut batch) = (self.lineage().await?, Batch::default());
+        let Some(prefix) = self.names_prefix()? else { return Ok(lineage) };
+        for key in self.bucket.keys(&prefix).await? {
+            if let Some(node) = key.strip_prefix(&prefix)
+                && lineage.0.insert(node.to_owned())
+            {
+                self.inherit_name(node, &mut batch);
+            }
+        }
+        if !batch.is_empty() {
+            self.store.apply(batch, Lane::Background).await?;
+        }
+        Ok(lineage)
+    }
+
+    /// Returns `None` for a store that has had no backup.
+    fn names_prefix(&self) -> Result<Option<String>, KvError> {
+        let id = self.store.get(Cf::Default, META_STORE_ID)?;
+        Ok(id.map(|id| self.bucket.layout.names(&String::from_utf8_lossy(&id))))
+    }
+}

@@ -1,0 +1,258 @@
+//! Finds and reads the segments of a restored store's lineage that its catalogue lacks, for a [search](crate::restore).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use tokio::sync::watch;
+
+use super::bucket::Listed;
+use super::catalogue::SHARED_SLOTS;
+use super::compactor::obligations;
+use super::error::unless_corrupt;
+use super::lineage::Lineage;
+use super::reconcile::MAX_PLAUSIBLE_SEQ;
+use super::{Archive, ArchiveError, ArchiveHandle, ReconcileReport, blocking};
+use crate::model::archive::{Day, Index, Segment, SegmentName, SegmentRow, decode_hook};
+use crate::model::cf::Cf;
+use crate::model::ids::{HookId, Seq};
+use crate::model::keys::{ArchiveKey, META_ARCHIVE_RECONCILE, SegmentKey};
+use crate::model::restore::ArchiveSearch;
+use crate::ports::KvError;
+use crate::queue::Survivor;
+use crate::store::scan;
+
+const CONCURRENT_REQUESTS: usize = 16;
+
+/// A hook of a segment.
+pub(crate) struct ArchivedHook {
+    /// The number of frames before it.
+    pub(crate) position: usize,
+    pub(crate) seq: Seq,
+    /// Without an index, `seq` may be only a lower bound.
+    pub(crate) is_seq_exact: bool,
+    pub(crate) survivor: Survivor,
+}
+
+/// The hooks that the store has committed, as far as a search can meet them.
+pub(crate) struct KnownHooks {
+    unarchived: BTreeSet<HookId>,
+    segments: Vec<SegmentRow>,
+}
+
+impl KnownHooks {
+    pub(crate) fn add_hook(&mut self, id: HookId) {
+        self.unarchived.insert(id);
+    }
+
+    pub(crate) fn add_segment(&mut self, row: SegmentRow) {
+        self.segments.push(row);
+    }
+}
+
+impl ArchiveSearch {
+    /// Whether every pass lists this day. A segment is in the directory of its oldest hook.
+    fn lists(&self, day: Day) -> bool {
+        (Day::of_ms(self.days.from_ms).previous()..=Day::of_ms(self.days.to_ms)).contains(&day)
+    }
+
+    /// Whether the next pass lists this segment of the lineage.
+    pub(super) fn covers(&self, name: &SegmentName) -> bool {
+        let is_listed = name.directory().is_some_and(|directory| self.lists(directory.day))
+            || self.list_from_seq.is_some_and(|from| name.first.0 >= from);
+        is_listed && !self.uncatalogued.contains(&name.key())
+    }
+
+    pub(super) fn wants_any(&self, index: &Index) -> bool {
+        index
+            .entries
+            .iter()
+            .any(|(id, at)| HookId::parse(id).is_some_and(|id| self.wants(id, at.seq)))
+    }
+}
+
+impl Archive {
+    /// Returns the lowest unarchived seq and `next_seq`, unless an older store may have archived higher seqs.
+    pub(crate) async fn own_seqs(&self, next_seq: Seq) -> Result<Option<(Seq, Seq)>, KvError> {
+        let key = |seq| SegmentKey(seq).encode().to_vec();
+        let higher =
+            self.store.scan(scan(Cf::Archive, key(next_seq)..key(SHARED_SLOTS), 1)).await?;
+        if !higher.pairs.is_empty()
+            || self.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_some()
+        {
+            return Ok(None);
+        }
+        let key = |seq| ArchiveKey(seq).encode().to_vec();
+        let first =
+            self.store.scan(scan(Cf::Index, key(Seq::FIRST)..key(next_seq), 1)).await?.pairs;
+        let first = first.first().and_then(|(key, _)| ArchiveKey::decode(key));
+        Ok(Some((first.map_or(next_seq, |key| key.0), next_seq)))
+    }
+
+    /// Lists the uncatalogued segments that `search` covers, oldest first, and raises `report.highest_seq` to them.
+    pub(crate) async fn unseen_segments(
+        &self,
+        search: &ArchiveSearch,
+        report: &watch::Sender<ReconcileReport>,
+    ) -> Result<Vec<Listed>, ArchiveError> {
+        let (lineage, mut days) = (self.registered_lineage().await?, self.bucket.days().await?);
+        let mut listed = Vec::new();
+        if search.list_from_seq.is_some() {
+            listed = self.bucket.segments(&self.bucket.layout.undated(), None).await?;
+        } else {
+            days.retain(|day| search.lists(*day));
+        }
+        report.send_modify(|report| report.days = days.len());
+        let days: Vec<_> =
+            days.into_iter().map(|day| self.list_day(day, search, &lineage)).collect();
+        let mut days = stream::iter(days).buffered(CONCURRENT_REQUESTS);
+        while let Some(segments) = days.try_next().await? {
+            listed.extend(segments);
+            report.send_modify(|report| report.days_done += 1);
+        }
+        let mut unseen = Vec::new();
+        // A corrupt name must not exhaust the seq space.
+        for segment in listed.into_iter().filter(|it| it.name.last.0 <= MAX_PLAUSIBLE_SEQ) {
+            let name = &segment.name;
+            report.send_modify(|report| report.highest_seq = report.highest_seq.max(name.last.0));
+            if search.covers(name) && !self.is_catalogued(name.first, &name.key()).await? {
+                unseen.push(segment);
+            }
+        }
+        Ok(self.oldest_first(unseen).await)
+    }
+
+    async fn list_day(
+        &self,
+        day: Day,
+        search: &ArchiveSearch,
+        lineage: &Lineage,
+    ) -> Result<Vec<Listed>, ArchiveError> {
+        let (from, mut listed) = (search.list_from_seq.filter(|_| !search.lists(day)), Vec::new());
+        for directory in self.bucket.directories(day).await? {
+            if lineage.has(Some(&directory.node)) {
+                let start_after = from.map(|from| directory.key_after(Seq(from.saturating_sub(1))));
+                listed.extend(self.bucket.segments(&directory.prefix, start_after).await?);
+            }
+        }
+        Ok(listed)
+    }
+
+    /// Sorts by seq, which no clock can disturb. If two stores have used the same seqs, sorts their directories by time.
+    async fn oldest_first(&self, mut segments: Vec<Listed>) -> Vec<Listed> {
+        // Of two segments with the same first seq in one directory, the longer one contains the other.
+        segments.sort_by_key(|it| (it.name.first, std::cmp::Reverse(it.name.last)));
+        if segments.is_sorted_by(|earlier, later| earlier.name.last < later.name.first) {
+            return segments;
+        }
+        let oldest_id = |key: String| async move {
+            self.bucket.index(&key).await.ok()?.entries.into_keys().next()
+        };
+        let ids: Vec<_> = segments.iter().map(|it| oldest_id(it.name.index_key())).collect();
+        let ids: Vec<_> = stream::iter(ids).buffered(CONCURRENT_REQUESTS).collect().await;
+        let (mut latest, mut timed) = (BTreeMap::<_, Option<String>>::new(), Vec::new());
+        for (segment, id) in segments.into_iter().zip(ids) {
+            let latest = latest.entry(segment.name.directory().map(|it| it.prefix)).or_default();
+            *latest = latest.take().max(id);
+            timed.push((latest.clone(), segment));
+        }
+        // A segment whose time is unknown is probably the last upload of its host.
+        timed.sort_by_key(|(id, _)| (id.is_none(), id.clone()));
+        timed.into_iter().map(|(_, segment)| segment).collect()
+    }
+
+    /// Reads the hooks of a segment that `search` wants. They count as archived only if the index is intact: the host may
+    /// have been lost before it wrote the index.
+    pub(crate) async fn wanted_hooks(
+        &self,
+        Listed { name, .. }: &Listed,
+        search: &ArchiveSearch,
+    ) -> Result<Vec<ArchivedHook>, ArchiveError> {
+        let index = unless_corrupt(self.bucket.index(&name.index_key()).await)?.ok();
+        if index.as_ref().is_some_and(|index| !search.wants_any(index)) {
+            return Ok(Vec::new());
+        }
+        let (segment, owned) = (self.bucket.segment(&name.key()).await?, name.clone());
+        let mut hooks =
+            blocking(&*self.bucket.cpu, move || hooks_of(&owned, segment, index)).await??;
+        hooks.retain(|hook| search.wants(hook.survivor.envelope.id, hook.seq));
+        Ok(hooks)
+    }
+
+    pub(crate) async fn known_hooks(
+        &self,
+        search: &ArchiveSearch,
+    ) -> Result<KnownHooks, ArchiveError> {
+        // In this order: a hook is catalogued when its obligation is cleared.
+        let pending = obligations(&self.store, Seq::FIRST..=Seq(MAX_PLAUSIBLE_SEQ)).await?;
+        let unarchived = self.ids_of(&pending).await?.into_iter().map(|(_, id)| id).collect();
+        let (mut scan, mut segments) = (self.all_rows(), Vec::new());
+        while let Some(rows) = self.next_rows(&mut scan).await? {
+            let is_recent = |row: &SegmentRow| {
+                HookId::parse(&row.max_id).is_some_and(|id| search.wants(id, row.last_seq))
+            };
+            segments.extend(rows.into_iter().flatten().filter(is_recent));
+        }
+        Ok(KnownHooks { unarchived, segments })
+    }
+
+    /// A hook that cannot be checked stays, because a second delivery is better than none.
+    pub(crate) async fn remove_known(
+        &self,
+        known: &KnownHooks,
+        hooks: &mut Vec<ArchivedHook>,
+    ) -> Result<(), ArchiveError> {
+        hooks.retain(|hook| !known.unarchived.contains(&hook.survivor.envelope.id));
+        let ids = || hooks.iter().map(|hook| hook.survivor.envelope.id);
+        let Some((oldest, newest)) = ids().min().zip(ids().max()) else { return Ok(()) };
+        for row in &known.segments {
+            if row.max_id.as_str() < oldest.as_str() || row.min_id.as_str() > newest.as_str() {
+                continue;
+            }
+            match self.bucket.index(&row.idx_key).await {
+                Ok(index) => {
+                    hooks.retain(|hook| {
+                        !index.entries.contains_key(hook.survivor.envelope.id.as_str())
+                    });
+                }
+                Err(error) if error.is_transient() => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Catalogues a segment whose hooks are queued. Returns its row; `None` if it cannot have one.
+    pub(crate) async fn catalogue_unseen(
+        &self,
+        compactor: &ArchiveHandle,
+        segment: &Listed,
+    ) -> Result<Option<SegmentRow>, ArchiveError> {
+        if unless_corrupt(self.reconcile_segment(compactor, segment, None).await)?.is_err() {
+            return Ok(None);
+        }
+        let found = self.find_row(segment.name.first, &segment.name.key()).await?;
+        Ok(found.map(|(_, row)| row))
+    }
+}
+
+fn hooks_of(
+    name: &SegmentName,
+    segment: Segment,
+    index: Option<Index>,
+) -> Result<Vec<ArchivedHook>, ArchiveError> {
+    let index = index.filter(|index| segment.check_index(index).is_ok());
+    let is_dense = segment.frames.len() as u64 == name.last.0 - name.first.0 + 1;
+    let mut hooks = Vec::with_capacity(segment.frames.len());
+    for (position, frame) in segment.frames.into_iter().enumerate() {
+        let envelope = decode_hook(&frame.payload)
+            .map_err(|reason| ArchiveError::corrupt(&name.key(), reason))?;
+        let indexed = index.as_ref().and_then(|index| index.entries.get(envelope.id.as_str()));
+        hooks.push(ArchivedHook {
+            position,
+            seq: indexed.map_or(name.first.plus(position as u64), |at| at.seq.min(name.last)),
+            is_seq_exact: indexed.is_some() || is_dense,
+            survivor: Survivor { envelope, value: frame.payload, is_archived: indexed.is_some() },
+        });
+    }
+    Ok(hooks)
+}

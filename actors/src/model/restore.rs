@@ -1,0 +1,233 @@
+//! The record of a store's last restore, and the report that operators read. Both rows are JSON.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::date::rfc3339_of_ms;
+use super::ids::{HookId, Seq};
+
+/// [`RestoreRecord`].
+pub(crate) const META_RESTORE: &[u8] = b"m:restore";
+/// [`LogFacts`].
+pub(crate) const META_RESTORE_LOG: &[u8] = b"m:restore_log";
+
+/// The allowance for requests in flight and for the difference between two clocks.
+const MARGIN_MS: u64 = 60_000;
+
+/// The allowance if the backup is from the future, which proves that one of the two clocks is wrong.
+const WRONG_CLOCK_MARGIN_MS: u64 = 86_400_000;
+
+/// The time for which a replaced host that is still running is expected to archive hooks.
+pub(crate) const SEARCH_MS: u64 = 7 * 86_400_000;
+
+const MAX_EARLIER_WINDOWS: usize = 8;
+
+/// A period in which acknowledged hooks may have been lost, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    pub(crate) from_ms: u64,
+    pub(crate) to_ms: u64,
+}
+
+impl Window {
+    fn around(at_ms: u64, margin_ms: u64) -> Self {
+        Self { from_ms: at_ms.saturating_sub(margin_ms), to_ms: at_ms.saturating_add(margin_ms) }
+    }
+
+    fn union(self, other: Self) -> Self {
+        Self { from_ms: self.from_ms.min(other.from_ms), to_ms: self.to_ms.max(other.to_ms) }
+    }
+
+    /// Widens the window to a time that one of the hosts has read from its clock.
+    pub(crate) fn include(&mut self, at_ms: u64) {
+        *self = self.union(Self::around(at_ms, MARGIN_MS));
+    }
+
+    fn describe(self) -> Value {
+        let Self { from_ms, to_ms } = self;
+        json!({"from": rfc3339_of_ms(from_ms), "to": rfc3339_of_ms(to_ms), "from_ms": from_ms, "to_ms": to_ms})
+    }
+}
+
+/// The search for hooks that were archived after the backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ArchiveSearch {
+    /// A hook received since this time is missing from the backup, unless the store knows its id.
+    pub(crate) since_ms: u64,
+    /// So is a hook with this seq or a higher one, whatever the clocks did. `None` if older stores have archived such seqs.
+    pub(crate) next_seq: Option<u64>,
+    /// The lowest seq that was unarchived in the backup. Every day is listed from here once; afterwards it is `None`.
+    pub(crate) list_from_seq: Option<u64>,
+    /// The days that each pass lists. Passes end with the last one, if the search is complete.
+    pub(crate) days: Window,
+    /// The last pass has left no segment that a retry could read.
+    pub(crate) is_complete: bool,
+    pub(crate) unread: u64,
+    /// The first few of them.
+    pub(crate) unread_keys: Vec<String>,
+    /// The segment in progress, and the number of its hooks that are done.
+    pub(crate) resume: Option<(String, usize)>,
+    /// The segments that are done, and cannot have a catalogue row.
+    pub(crate) uncatalogued: Vec<String>,
+}
+
+impl ArchiveSearch {
+    /// `seqs` are the backup's lowest unarchived seq and its next seq.
+    pub(crate) fn new(backup_ms: u64, now_ms: u64, seqs: Option<(Seq, Seq)>) -> Self {
+        let since_ms = backup_ms.min(now_ms).saturating_sub(MARGIN_MS);
+        let to_ms = backup_ms.max(now_ms).saturating_add(SEARCH_MS);
+        Self {
+            since_ms,
+            next_seq: seqs.map(|(_, next)| next.0),
+            list_from_seq: seqs.map(|(unarchived, _)| unarchived.0),
+            days: Window { from_ms: since_ms, to_ms },
+            ..Self::default()
+        }
+    }
+
+    /// Continues the search that the backed-up store had not ended.
+    pub(crate) fn inherit(&mut self, earlier: Self) {
+        let mut since_ms = earlier.since_ms.max(self.since_ms.saturating_sub(SEARCH_MS));
+        if !earlier.is_complete {
+            since_ms = earlier.since_ms;
+            self.days = self.days.union(earlier.days);
+            let lowest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
+            self.next_seq = lowest(self.next_seq, earlier.next_seq);
+            self.list_from_seq = lowest(self.list_from_seq, earlier.list_from_seq);
+        }
+        self.since_ms = self.since_ms.min(since_ms);
+        self.days.from_ms = self.days.from_ms.min(since_ms);
+        (self.resume, self.uncatalogued) = (earlier.resume, earlier.uncatalogued);
+    }
+
+    pub(crate) const fn is_active(&self, now_ms: u64) -> bool {
+        !self.is_complete || now_ms <= self.days.to_ms
+    }
+
+    /// Whether the backup may lack this archived hook.
+    pub(crate) fn wants(&self, id: HookId, seq: Seq) -> bool {
+        id.at_ms() >= self.since_ms || self.next_seq.is_some_and(|next| seq.0 >= next)
+    }
+}
+
+/// The last restore of a store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreRecord {
+    pub(crate) backup_id: Option<String>,
+    pub(crate) backup_at_ms: Option<u64>,
+    pub(crate) target: Option<String>,
+    /// The first start of the node; `None` before it, and for a store that only has a gap in its log.
+    pub(crate) restored_at_ms: Option<u64>,
+    /// The backup was taken in dual mode.
+    pub(crate) was_logged: bool,
+    /// The window, unless the intake log closes it. `None` if the store was not restored.
+    pub(crate) window: Option<Window>,
+    /// The windows of earlier restores, oldest first.
+    pub(crate) earlier: Vec<Window>,
+    pub(crate) hooks_from_archive: u64,
+    /// `None` without the role `storage`.
+    pub(crate) search: Option<ArchiveSearch>,
+    /// The digest of the last report in the audit trail.
+    pub(crate) audited: String,
+}
+
+/// The part of the report that the intake log contributes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LogFacts {
+    /// The hooks that were taken from the log since the restore.
+    pub(crate) hooks: u64,
+    /// A recovery has reached the end of the log.
+    pub(crate) is_replayed: bool,
+    /// Covers every gap.
+    gap: Option<Window>,
+    /// A gap begins at the backup.
+    is_gap_since_backup: bool,
+}
+
+impl LogFacts {
+    /// Records that the log has lost records which were written since `since_ms`, or with `None` since the backup.
+    pub(crate) fn add_gap(&mut self, since_ms: Option<u64>, now_ms: u64) {
+        let gap = self.gap.get_or_insert(Window::around(now_ms, MARGIN_MS));
+        gap.include(now_ms);
+        gap.include(since_ms.unwrap_or(now_ms));
+        self.is_gap_since_backup |= since_ms.is_none();
+    }
+}
+
+impl RestoreRecord {
+    /// Returns the record of a new restore of the store that has this one.
+    pub(crate) fn succeed(&self, log: &LogFacts, backup_at_ms: Option<u64>, now_ms: u64) -> Self {
+        let backup_ms = backup_at_ms.unwrap_or(0);
+        let is_clock_wrong = backup_ms > now_ms.saturating_add(MARGIN_MS);
+        let margin_ms = if is_clock_wrong { WRONG_CLOCK_MARGIN_MS } else { MARGIN_MS };
+        let window = Window::around(backup_ms, margin_ms).union(Window::around(now_ms, margin_ms));
+        let mut earlier: Vec<_> = self.earlier.iter().copied().chain(self.resend(log)).collect();
+        earlier.drain(..earlier.len().saturating_sub(MAX_EARLIER_WINDOWS));
+        Self { backup_at_ms, window: Some(window), earlier, ..Self::default() }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        // Strings and integers always serialize.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
+
+    /// The window for which providers must resend. Hooks from the archive do not narrow it: the archive has no quarantined
+    /// hooks, and another host may have accepted hooks in the same period.
+    fn resend(&self, log: &LogFacts) -> Option<Window> {
+        let is_closed = self.was_logged && log.is_replayed && !log.is_gap_since_backup;
+        let unbounded = log.is_gap_since_backup.then(Window::default);
+        let since_backup = self.window.or(unbounded).filter(|_| !is_closed);
+        since_backup.into_iter().chain(log.gap).reduce(Window::union)
+    }
+
+    /// Returns the report; `None` if the store was never restored and its log has no gap.
+    pub(crate) fn report(&self, log: &LogFacts) -> Option<Value> {
+        self.window.or(log.gap)?;
+        let (resend, search) = (self.resend(log), self.search.as_ref());
+        let archive = search.map_or("none", |it| if it.is_complete { "read" } else { "pending" });
+        let log_state = match (log.gap, log.is_replayed, self.was_logged) {
+            (Some(_), _, _) => "gap",
+            (None, true, _) => "replayed",
+            (None, false, true) => "pending",
+            (None, false, false) => "none",
+        };
+        let mut advice = resend.map_or_else(
+            || "No acknowledged hook was lost.".to_owned(),
+            |Window { from_ms, to_ms }| {
+                let (from, to) = (rfc3339_of_ms(from_ms), rfc3339_of_ms(to_ms));
+                format!("Have the providers resend their hooks from {from} to {to}.")
+            },
+        );
+        if log_state == "pending" {
+            advice.push_str(" The intake log is not replayed: start the node with wal.type dual.");
+        }
+        if archive == "pending" {
+            advice.push_str(
+                " Part of the archive is not read yet; its hooks are queued once it is readable.",
+            );
+        }
+        Some(json!({
+            "backup_id": self.backup_id,
+            "backup_at": self.backup_at_ms.map(rfc3339_of_ms),
+            "target": self.target,
+            "restored_at": self.restored_at_ms.map(rfc3339_of_ms),
+            "hooks_from_archive": self.hooks_from_archive,
+            "hooks_from_log": log.hooks,
+            "archive": archive,
+            "unread_segments": search.map_or(0, |it| it.unread),
+            "unread_keys": search.map(|it| it.unread_keys.as_slice()).unwrap_or_default(),
+            "log": log_state,
+            "resend": resend.map(Window::describe),
+            "earlier": self.earlier.iter().map(|window| window.describe()).collect::<Vec<_>>(),
+            "advice": advice,
+        }))
+    }
+}

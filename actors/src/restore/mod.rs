@@ -1,0 +1,98 @@
+//! The work that follows the download of a backup: queueing the hooks that were archived after it, and reporting the window in
+//! which hooks may have been lost.
+//!
+//! * [`begin`] records the restore, and starts a *search* of the archive.
+//! * [`search`] runs one pass of it. The first pass precedes the start of the node, so its hooks precede newer ones.
+//! * The [`watcher`] repeats the pass on the running node, and publishes the report whenever it changes.
+//!
+//! Invariants:
+//!
+//! 1. A segment with hooks that the search wants is catalogued only after they are queued. A catalogued segment is therefore
+//!    never read again, and an interrupted pass loses nothing.
+//! 2. A hook is not queued if the store knows its id: it waits to be archived, or a catalogued segment lists it.
+//! 3. The archive cannot fail a boot, and delays it only while segments are being read.
+
+pub(crate) mod search;
+pub(crate) mod watcher;
+
+use serde_json::Value;
+use tracing::warn;
+
+use crate::archive::Archive;
+use crate::backup::RestoredFrom;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::restore::{ArchiveSearch, META_RESTORE, META_RESTORE_LOG, RestoreRecord};
+use crate::ports::KvError;
+use crate::store::StoreHandle;
+
+pub(crate) use crate::model::restore::LogFacts;
+
+impl RestoreRecord {
+    /// Returns the default if the store was never restored.
+    pub(crate) fn read(store: &StoreHandle) -> Result<Self, KvError> {
+        let value = store.get(Cf::Default, META_RESTORE)?;
+        Ok(value.and_then(|value| Self::decode(&value)).unwrap_or_default())
+    }
+
+    pub(crate) fn write(&self, batch: &mut Batch) {
+        batch.put(Cf::Default, META_RESTORE, &self.encode());
+    }
+}
+
+impl LogFacts {
+    pub(crate) fn read(store: &StoreHandle) -> Result<Self, KvError> {
+        let value = store.get(Cf::Default, META_RESTORE_LOG)?;
+        Ok(value.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or_default())
+    }
+
+    pub(crate) fn write(&self, batch: &mut Batch) {
+        // Integers always serialize.
+        batch.put(Cf::Default, META_RESTORE_LOG, &serde_json::to_vec(self).unwrap_or_default());
+    }
+}
+
+/// Returns the report; `None` if the store was never restored and its log has no gap.
+pub(crate) fn report(store: &StoreHandle) -> Result<Option<Value>, KvError> {
+    Ok(RestoreRecord::read(store)?.report(&LogFacts::read(store)?))
+}
+
+/// The state of a store as its backup had it.
+pub(crate) struct Backup {
+    pub(crate) from: Option<RestoredFrom>,
+    pub(crate) next_seq: Seq,
+    /// It was taken in dual mode.
+    pub(crate) was_logged: bool,
+}
+
+/// Adds to `batch` the record of a new restore, which replaces the one in the backup.
+pub(crate) async fn begin(
+    (store, archive): (&StoreHandle, Option<&Archive>),
+    Backup { from, next_seq, was_logged }: Backup,
+    now_ms: u64,
+    batch: &mut Batch,
+) -> Result<(), KvError> {
+    let backup_at_ms = from.map(|from| from.created_at_ms.unwrap_or(from.backup.at_ms()));
+    let earlier = RestoreRecord::read(store)?;
+    let mut record = RestoreRecord {
+        backup_id: from.map(|from| from.backup.to_string()),
+        target: from.map(|from| from.target.as_str().to_owned()),
+        was_logged,
+        ..earlier.succeed(&LogFacts::read(store)?, backup_at_ms, now_ms)
+    };
+    let backup_ms = backup_at_ms.unwrap_or(now_ms);
+    let unfinished = earlier.search.filter(|search| search.is_active(backup_ms));
+    if let Some(archive) = archive {
+        let seqs = archive.own_seqs(next_seq).await?;
+        let search = record.search.insert(ArchiveSearch::new(backup_ms, now_ms, seqs));
+        unfinished.into_iter().for_each(|earlier| search.inherit(earlier));
+    } else if unfinished.is_some_and(|search| !search.is_complete) {
+        warn!(
+            "the role storage is off, so the archive is not searched for an earlier restore's hooks"
+        );
+    }
+    record.write(batch);
+    batch.delete(Cf::Default, META_RESTORE_LOG);
+    Ok(())
+}

@@ -1,0 +1,236 @@
+//! One pass of the search: queues the hooks of the lineage's segments that the store has not seen, oldest first.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+use crate::archive::{
+    Archive, ArchiveError, ArchiveHandle, ArchivedHook, KnownHooks, Listed, ReconcileReport,
+};
+use crate::model::archive::Day;
+use crate::model::ids::Seq;
+use crate::model::ops::Ops;
+use crate::model::restore::{ArchiveSearch, RestoreRecord};
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Clock, Lane};
+use crate::queue::{ReplayCommitter, Requeuer};
+use crate::sources::SourceTable;
+use crate::store::{Demand, StoreHandle};
+
+/// The time without progress after which a boot continues without the archive.
+pub(crate) const BOOT_PATIENCE: Duration = Duration::from_secs(15);
+
+/// The limits of one batch of hooks.
+const CHUNK_HOOKS: usize = 512;
+const CHUNK_BYTES: usize = 2 << 20;
+
+const MAX_UNREAD_KEYS: usize = 5;
+
+/// The way in which hooks enter the queue.
+pub(crate) enum Queue<'a> {
+    /// Before the node starts. A hook keeps its seq if that is free.
+    Offline {
+        requeuer: Box<Requeuer>,
+        next_seq: Seq,
+        /// The replay of the intake log follows. It finds a hook only under its own seq, so the pass ends at the first
+        /// hook that would need another.
+        precedes_log: bool,
+    },
+    Writer(&'a ReplayCommitter, &'a SourceTable, ValueVersion),
+}
+
+pub(crate) struct Pass<'a> {
+    pub(crate) store: &'a StoreHandle,
+    pub(crate) archive: &'a Archive,
+    pub(crate) compactor: &'a ArchiveHandle,
+    pub(crate) clock: &'a dyn Clock,
+    pub(crate) report: &'a watch::Sender<ReconcileReport>,
+    pub(crate) queue: Queue<'a>,
+}
+
+/// The state of a pass. `search` is stored as a part of `record`.
+struct State {
+    record: RestoreRecord,
+    search: ArchiveSearch,
+    known: Option<KnownHooks>,
+    progressed_at: Instant,
+}
+
+impl State {
+    fn record(&self) -> RestoreRecord {
+        RestoreRecord { search: Some(self.search.clone()), ..self.record.clone() }
+    }
+}
+
+impl Pass<'_> {
+    /// Does nothing if the store has no active search.
+    ///
+    /// # Errors
+    /// The archive or the store has failed as a whole. The next pass continues.
+    pub(crate) async fn run(mut self) -> Result<(), ArchiveError> {
+        let record = RestoreRecord::read(self.store)?;
+        let search = record.search.clone().filter(|it| it.is_active(self.clock.now_ms()));
+        let Some(search) = search else { return Ok(()) };
+        let mut state = State { record, search, known: None, progressed_at: Instant::now() };
+        let listing = self.archive.unseen_segments(&state.search, self.report);
+        let segments = self.patiently(&state, listing).await?;
+        let result = self.read_all(&segments, &mut state).await;
+        state.search.is_complete &= result.is_ok();
+        if !matches!(result, Err(ArchiveError::Store(_))) && state.record() != state.record {
+            self.save(&mut state, Ops::default()).await?;
+        }
+        result
+    }
+
+    async fn read_all(
+        &mut self,
+        segments: &[Listed],
+        state: &mut State,
+    ) -> Result<(), ArchiveError> {
+        let (mut unread, mut can_retry) = (Vec::new(), false);
+        for segment in segments {
+            let result = self.read(segment, state).await;
+            let result = self.patiently(state, self.archive.isolate(result)).await?;
+            let Err(error) = result else {
+                state.progressed_at = Instant::now();
+                continue;
+            };
+            if unread.len() < MAX_UNREAD_KEYS {
+                warn!(%error, "cannot read a segment that was archived after the backup; skipping it for now");
+            }
+            self.report.send_modify(|report| report.skipped += 1);
+            unread.push(segment.name.key());
+            can_retry |= !matches!(error, ArchiveError::Corrupt { .. });
+            let day = segment.name.directory().map(|directory| directory.day);
+            day.map(Day::start_ms).into_iter().for_each(|ms| state.search.days.include(ms));
+        }
+        let search = &mut state.search;
+        (search.list_from_seq, search.is_complete) = (None, !can_retry);
+        search.unread = unread.len() as u64;
+        unread.truncate(MAX_UNREAD_KEYS);
+        search.unread_keys = unread;
+        Ok(())
+    }
+
+    /// Queues the missing hooks of one segment, and then catalogues it.
+    async fn read(&mut self, segment: &Listed, state: &mut State) -> Result<(), ArchiveError> {
+        let (archive, key) = (self.archive, segment.name.key());
+        let mut hooks = self.patiently(state, archive.wanted_hooks(segment, &state.search)).await?;
+        let resume = state.search.resume.as_ref().filter(|(resumed, _)| *resumed == key);
+        let done = resume.map_or(0, |(_, done)| *done);
+        hooks.retain(|hook| hook.position >= done);
+        if !hooks.is_empty() {
+            let known = match state.known.take() {
+                Some(known) => known,
+                None => archive.known_hooks(&state.search).await?,
+            };
+            self.patiently(state, archive.remove_known(&known, &mut hooks)).await?;
+            state.known = Some(known);
+        }
+        let mut hooks = hooks.into_iter().peekable();
+        while hooks.peek().is_some() {
+            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            while let Some(hook) =
+                hooks.next_if(|_| chunk.len() < CHUNK_HOOKS && bytes < CHUNK_BYTES)
+            {
+                bytes += hook.survivor.value.len();
+                chunk.push(hook);
+            }
+            self.queue(&key, chunk, bytes, state).await?;
+        }
+        state.progressed_at = Instant::now();
+        let row = self.patiently(state, archive.catalogue_unseen(self.compactor, segment)).await?;
+        match (row, &mut state.known) {
+            (Some(row), known) => {
+                self.report.send_modify(|report| report.catalogued += 1);
+                known.iter_mut().for_each(|known| known.add_segment(row.clone()));
+            }
+            (None, _) => state.search.uncatalogued.push(key.clone()),
+        }
+        state.search.resume.take_if(|(resumed, _)| *resumed == key);
+        Ok(())
+    }
+
+    /// Queues a chunk of the segment `key`, and records the progress. Offline, both are one batch.
+    async fn queue(
+        &mut self,
+        key: &str,
+        chunk: Vec<ArchivedHook>,
+        bytes: usize,
+        state: &mut State,
+    ) -> Result<(), ArchiveError> {
+        let (now_ms, mut ops) = (self.clock.now_ms(), Ops::default());
+        let facts = |hook: &ArchivedHook| {
+            (hook.position, hook.survivor.envelope.id, hook.survivor.is_archived)
+        };
+        let facts: Vec<_> = chunk.iter().map(facts).collect();
+        let outcomes = match &mut self.queue {
+            Queue::Offline { requeuer, next_seq, precedes_log } => {
+                if *precedes_log
+                    && chunk.iter().any(|hook| !hook.is_seq_exact || hook.seq < *next_seq)
+                {
+                    return Err(ArchiveError::Interrupted("the intake log is replayed first"));
+                }
+                if !self.store.has_space_for(Demand::Hooks(bytes as u64)).await {
+                    return Err(ArchiveError::Interrupted(
+                        "the store's volume has no space for more hooks",
+                    ));
+                }
+                requeuer.applied();
+                let mut outcomes = Vec::new();
+                for hook in chunk {
+                    let seq = hook.seq.max(*next_seq);
+                    *next_seq = seq.plus(1);
+                    outcomes.push(requeuer.write(seq, hook.survivor, now_ms, &mut ops)?);
+                }
+                ops.set_next_seq(*next_seq);
+                outcomes
+            }
+            Queue::Writer(committer, sources, version) => {
+                let survivors = chunk.into_iter().map(|hook| hook.survivor).collect();
+                committer.requeue(&sources.now(), *version, now_ms, survivors).await
+            }
+        };
+        for ((position, id, is_archived), outcome) in facts.iter().zip(&outcomes) {
+            state.search.resume = Some((key.to_owned(), position + 1));
+            state.record.hooks_from_archive += u64::from(outcome.is_stored());
+            state.known.iter_mut().filter(|_| !is_archived).for_each(|known| known.add_hook(*id));
+            // A host that accepted a hook after the restore may have accepted others since.
+            let is_late = state.record.restored_at_ms.is_some_and(|at_ms| id.at_ms() >= at_ms);
+            if let Some(window) = &mut state.record.window {
+                window.include(id.at_ms());
+                window.include(if is_late { now_ms } else { id.at_ms() });
+            }
+        }
+        self.save(state, ops).await?;
+        if outcomes.len() < facts.len() {
+            return Err(ArchiveError::Interrupted("the store does not accept hooks now"));
+        }
+        Ok(())
+    }
+
+    async fn save(&self, state: &mut State, mut ops: Ops) -> Result<(), ArchiveError> {
+        state.record = state.record();
+        state.record.write(ops.batch_mut());
+        Ok(self.store.apply_synced(ops.finish(), Lane::Background).await?)
+    }
+
+    /// Limits a read from the archive while a boot waits for it.
+    async fn patiently<T>(
+        &self,
+        state: &State,
+        read: impl Future<Output = Result<T, ArchiveError>>,
+    ) -> Result<T, ArchiveError> {
+        if matches!(self.queue, Queue::Writer(..)) {
+            return read.await;
+        }
+        let timed_out = ArchiveError::Interrupted("the object store did not respond in time");
+        let deadline = state.progressed_at + BOOT_PATIENCE;
+        if Instant::now() >= deadline {
+            return Err(timed_out);
+        }
+        timeout_at(deadline, read).await.unwrap_or(Err(timed_out))
+    }
+}

@@ -1,0 +1,182 @@
+//! Completes a restore on the running node: repeats the search of the archive, and publishes each new report in the log and
+//! the audit trail.
+//!
+//! The search continues for a week after it is complete, because the replaced host may still be archiving.
+//!
+//! * **Owns:** `m:restore`.
+//! * **Talks to:** the store, the object store, the Writer, the Compactor and the audit trail.
+//! * **Supervised by:** `services`, one_for_one. A pass can be interrupted at any point; the next repeats at most one batch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use sha2::{Digest, Sha256};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::LogFacts;
+use super::search::{Pass, Queue};
+use crate::archive::ArchiveHandle;
+use crate::audit::AuditHandle;
+use crate::model::audit::Entry;
+use crate::model::batch::Batch;
+use crate::model::digest::hex;
+use crate::model::restore::RestoreRecord;
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Clock, KvError};
+use crate::queue::ReplayCommitter;
+use crate::sources::SourceTable;
+use crate::supervision::{Crash, told_to_crash};
+
+const REPORT_ACTION: &str = "store.restore_report";
+
+/// The interval at which the report is read, and the shortest one between two passes.
+const TICK: Duration = Duration::from_secs(5);
+
+/// The interval between passes doubles while they find nothing, up to these limits.
+const MAX_WAIT: Duration = Duration::from_secs(600);
+const MAX_WAIT_AFTER_FAILURE: Duration = Duration::from_secs(60);
+
+pub(crate) enum WatcherMsg {
+    Tick,
+    /// Run a pass now, and reply at its end.
+    Search(oneshot::Sender<()>),
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for WatcherMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct WatcherArgs {
+    pub(crate) instance: String,
+    pub(crate) version: ValueVersion,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) committer: ReplayCommitter,
+    pub(crate) sources: SourceTable,
+    /// `None` without the role `storage`.
+    pub(crate) compactor: Option<ArchiveHandle>,
+    pub(crate) audit: AuditHandle,
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+pub(crate) struct WatcherState {
+    args: WatcherArgs,
+    next_pass: Instant,
+    wait: Duration,
+}
+
+pub(crate) struct Watcher;
+
+impl Actor for Watcher {
+    type Msg = WatcherMsg;
+    type State = WatcherState;
+    type Arguments = WatcherArgs;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<WatcherMsg>,
+        args: WatcherArgs,
+    ) -> Result<WatcherState, ActorProcessingErr> {
+        let state = WatcherState { args, next_pass: Instant::now(), wait: TICK };
+        // The report is final before the node serves requests. After a failure, the first tick repeats this.
+        let _ = state.publish().await;
+        myself.cast(WatcherMsg::Tick)?;
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<WatcherMsg>,
+        message: WatcherMsg,
+        state: &mut WatcherState,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut stopping = state.args.stopping.clone();
+        tokio::select! {
+            biased;
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => {}
+            () = state.receive(message, &myself) => {}
+        }
+        Ok(())
+    }
+}
+
+impl WatcherState {
+    /// The store reports its own failures, and the next tick repeats the work.
+    async fn receive(&mut self, message: WatcherMsg, myself: &ActorRef<WatcherMsg>) {
+        match message {
+            WatcherMsg::Tick => {
+                if Instant::now() >= self.next_pass {
+                    let _ = self.search().await;
+                }
+                let _ = self.publish().await;
+                myself.send_after(TICK, || WatcherMsg::Tick);
+            }
+            WatcherMsg::Search(reply) => {
+                let _ = self.search().await;
+                let _ = self.publish().await;
+                let _ = reply.send(());
+            }
+            WatcherMsg::Crash => told_to_crash(),
+        }
+    }
+
+    async fn search(&mut self) -> Result<(), KvError> {
+        let WatcherArgs { version, clock, committer, sources, compactor, .. } = &self.args;
+        let Some(compactor) = compactor.as_ref() else { return Ok(()) };
+        let Some(archive) = compactor.archive() else { return Ok(()) };
+        let (store, report) = (&committer.store, &watch::Sender::default());
+        let before = RestoreRecord::read(store)?.hooks_from_archive;
+        let queue = Queue::Writer(committer, sources, *version);
+        let result = Pass { store, archive, compactor, clock: &**clock, report, queue }.run().await;
+        if let Err(error) = &result {
+            warn!(%error, "cannot search the archive for hooks that the backup lacks; retrying");
+        }
+        let limit = if result.is_ok() { MAX_WAIT } else { MAX_WAIT_AFTER_FAILURE };
+        let has_found = RestoreRecord::read(store)?.hooks_from_archive > before;
+        self.wait = if has_found { TICK } else { self.wait.min(limit) };
+        self.next_pass = Instant::now() + self.wait;
+        self.wait *= 2;
+        Ok(())
+    }
+
+    /// Logs and audits the report, if it has changed.
+    async fn publish(&self) -> Result<(), KvError> {
+        let WatcherArgs { instance, clock, committer, audit, .. } = &self.args;
+        let mut record = RestoreRecord::read(&committer.store)?;
+        // The replaced host may have accepted hooks until now, however long ago the backup was downloaded.
+        if let Some(window) = record.window.as_mut().filter(|_| record.restored_at_ms.is_none()) {
+            window.include(*record.restored_at_ms.insert(clock.now_ms()));
+        }
+        let Some(report) = record.report(&LogFacts::read(&committer.store)?) else { return Ok(()) };
+        let digest = hex(&Sha256::digest(report.to_string()));
+        if digest == record.audited {
+            return Ok(());
+        }
+        record.audited = digest;
+        let mut batch = Batch::default();
+        record.write(&mut batch);
+        audit.commit(batch, [Entry::new(REPORT_ACTION, instance).detail(report.clone())]).await?;
+        let text = |name: &str| report[name].as_str();
+        let message = format!(
+            "restore report: {} hooks from the archive and {} from the intake log. {}",
+            report["hooks_from_archive"],
+            report["hooks_from_log"],
+            text("advice").unwrap_or_default()
+        );
+        let (backup, backup_at) = (text("backup_id"), text("backup_at"));
+        let unread_segments = report["unread_segments"].as_u64();
+        if report["resend"].is_null() {
+            info!(backup, backup_at, unread_segments, "{message}");
+        } else {
+            warn!(backup, backup_at, unread_segments, "{message}");
+        }
+        Ok(())
+    }
+}
