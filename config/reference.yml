@@ -1138,7 +1138,7 @@ backup:
   # Time between the starts of two backups, in milliseconds, > 0. A lost host loses the hooks of up to one
   # interval plus one upload. Default 60000.
   interval_ms: 60000
-  # Backups kept in each store, 1 to 1000. Default 3.
+  # Backups kept in each store, 1 to 1000. Those at a start or after an administrative change count too. Default 3.
   keep: 3
   # The limit of each object store call and of each part of an upload, in milliseconds, > 0. Default 120000.
   timeout_ms: 120000

@@ -6,6 +6,7 @@ mod backup;
 mod claims;
 mod deliveries;
 mod dlq;
+mod drain;
 mod dump;
 mod erase;
 mod hooks;
@@ -34,6 +35,7 @@ use crate::model::audit::Caller;
 use crate::node::{Handles, NodeSettings};
 
 pub use backup::describe_run;
+pub use drain::Remaining;
 pub use dump::{Dump, DumpCursor};
 pub use erase::EraseError;
 pub use hooks::describe_hook;

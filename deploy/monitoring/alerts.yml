@@ -219,6 +219,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no recent backup"
           runbook: docs/runbook.md#ankusabackupstale
+      - alert: AnkusaStoreNotCurrent
+        expr: >-
+          ankusa_backup_current{job="ankusa"} == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} takes no {{ $labels.target }} backup, because another copy of its store has taken over"
+          runbook: docs/runbook.md#ankusastorenotcurrent
+      - alert: AnkusaBackupsDiverged
+        expr: >-
+          ankusa_backup_diverged{job="ankusa"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $labels.target }} backups with hooks that its store may lack"
+          runbook: docs/runbook.md#ankusabackupsdiverged
       - alert: AnkusaBackupCorrupt
         expr: >-
           increase(ankusa_backup_verify_failed_total{job="ankusa"}[1h]) > 0

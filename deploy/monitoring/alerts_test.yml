@@ -346,6 +346,30 @@ tests:
               runbook: docs/runbook.md#ankusabackupstale
   - interval: 1m
     input_series:
+      - {series: 'ankusa_backup_current{job="ankusa", instance="bad", target="primary"}', values: 0x60}
+      - {series: 'ankusa_backup_current{job="ankusa", instance="good", target="primary"}', values: 1x60}
+    alert_rule_test:
+      - alertname: AnkusaStoreNotCurrent
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical, target: primary}
+            exp_annotations:
+              summary: bad takes no primary backup, because another copy of its store has taken over
+              runbook: docs/runbook.md#ankusastorenotcurrent
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_backup_diverged{job="ankusa", instance="bad", target="primary"}', values: 2x60}
+      - {series: 'ankusa_backup_diverged{job="ankusa", instance="good", target="primary"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaBackupsDiverged
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning, target: primary}
+            exp_annotations:
+              summary: bad has primary backups with hooks that its store may lack
+              runbook: docs/runbook.md#ankusabackupsdiverged
+  - interval: 1m
+    input_series:
       - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="bad", target="primary"}', values: 0x10 1x49}
       - {series: 'ankusa_backup_verify_failed_total{job="ankusa", instance="good", target="primary"}', values: 0x60}
     alert_rule_test:

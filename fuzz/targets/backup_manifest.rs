@@ -1,13 +1,20 @@
 //! Backup manifests: decoding never panics, an accepted manifest names only plain files below its root, and it survives
-//! signing and re-encoding.
+//! signing and re-encoding. So do lineage rows and records.
 #![no_main]
 
 use std::collections::BTreeSet;
 
+use ankusa_actors::model::backup::lineage::{Lineage, LineageRecord};
 use ankusa_actors::model::backup::{Manifest, SigningKeys};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
+    if let Some(row) = Lineage::decode(bytes) {
+        assert_eq!(Lineage::decode(&row.encode()), Some(row));
+    }
+    if let Some(record) = LineageRecord::decode(bytes) {
+        assert_eq!(LineageRecord::decode(&record.encode()), Some(record));
+    }
     let Ok(parsed) = Manifest::decode(bytes, None) else { return };
     let (manifest, keys) =
         (&parsed.manifest, SigningKeys::new(["a key that no seed was signed with"]));

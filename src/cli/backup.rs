@@ -60,11 +60,15 @@ pub(super) struct RestoreArgs {
     #[command(flatten)]
     common: Common,
     /// Restore this backup instead of the latest
-    #[arg(long, value_name = "ID", value_parser = |text: &str| text.trim().to_ascii_uppercase().parse::<BackupId>())]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
     backup: Option<BackupId>,
     /// The directory that receives the database files. Default: the node's store, <data_dir>/<instance>/store
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
+}
+
+pub(super) fn parse_id(text: &str) -> Result<BackupId, &'static str> {
+    text.trim().to_ascii_uppercase().parse()
 }
 
 pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
@@ -118,20 +122,31 @@ fn with_session(
     }
     telemetry::logs::start(&config.log);
     let _handover = Handover::of_object_stores(&config);
-    let result = run_to_completion(async {
-        let world = host::world(Arc::new(NoEvents));
-        let cpu: Arc<dyn Cpu> =
-            Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
-        let targets = stores::open(&config, &world)?.backup.targets(&cpu);
-        work(&Session { config, targets, progress: watch::Sender::default() }).await
-    });
+    let result = run_to_completion(async { work(&Session::open(config)?).await });
     result.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|why| {
         print_error(why);
         ExitCode::FAILURE
     })
 }
 
+/// Restores the backup `id` into the empty directory `path`.
+pub(super) async fn restore_into(config: &Config, path: &Path, id: BackupId) -> Result<(), String> {
+    let mut config = config.clone();
+    config.backup.enabled = true;
+    // A node may be running on the same disk.
+    let spare_bytes = config.store.resume_free_bytes;
+    Session::open(config)?.restore(path, Some(id), spare_bytes).await.map(drop)
+}
+
 impl Session {
+    fn open(config: Config) -> Result<Self, String> {
+        let world = host::world(Arc::new(NoEvents));
+        let cpu: Arc<dyn Cpu> =
+            Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
+        let targets = stores::open(&config, &world)?.backup.targets(&cpu);
+        Ok(Self { config, targets, progress: watch::Sender::default() })
+    }
+
     /// Runs `work` with a progress bar, if standard error is a terminal.
     async fn with_bar<T>(&self, what: &'static str, work: impl Future<Output = T>) -> T {
         let (bar, mut work) = (bytes_bar(what), std::pin::pin!(work));

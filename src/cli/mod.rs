@@ -17,6 +17,7 @@ mod check_config;
 mod config_schema;
 mod ctl;
 mod demo;
+mod drain;
 mod handover;
 mod healthcheck;
 mod http;
@@ -109,6 +110,8 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restore a backup into an empty directory. Never overwrites a database. A node on an empty volume does this itself
     Restore(backup::RestoreArgs),
+    /// Deliver the backlog of a stopped node's store, or of a backup, and exit. Accepts no hook and writes to no backup or log. Exits 0 if no hook is left
+    Drain(drain::DrainArgs),
     /// Check the Kafka topic of wal.type: dual
     #[command(subcommand)]
     Intake(intake::IntakeCommand),
@@ -154,6 +157,7 @@ pub(crate) fn run(args: impl Iterator<Item = String>) -> ExitCode {
         Command::Salvage(args) => salvage::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore(&args),
+        Command::Drain(args) => drain::run(&args),
         Command::Intake(command) => intake::run(&command),
         Command::Recover(args) => recover::run(&args),
         Command::Ctl(args) => ctl::run(&args),

@@ -101,9 +101,7 @@ impl GaugesState {
             }
         }
         metrics.archive.set_oldest_age_ms(admin.oldest_unarchived_age_ms().unwrap_or(0));
-        if admin.handles.backup.settings().is_some() {
-            metrics.backup.set_age(admin.handles.backup.status().age());
-        }
+        metrics.backup.sample(&admin.handles.backup);
         if let Ok(backlog) = admin.handles.audit.backlog() {
             metrics.audit.set(admin.handles.audit.status(), backlog);
         }

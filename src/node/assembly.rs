@@ -86,21 +86,22 @@ pub(super) async fn start(
     let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
-    super::presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
+    let presence =
+        super::presence::at_boot(config, &parts.stores, is_first_boot, found_unsafe).await?;
     let (node, stop) = ((ports.clone(), settings, options.clone()), parts.stop.subscribe());
     let booted = restore::at_boot(&store, node.clone(), &sources, &phase, &stop).await?;
     let recovered = recovery::at_boot(node, &sources, &parts, &phase, &stop);
     if booted == Booted::Interrupted || !recovered.await? {
         return Ok(None);
     }
+    // The start would take over the backups of a node that has since shown that it is running.
+    found_unsafe.borrow().clone().map_or(Ok(()), Err)?;
     phase.send_replace(opening(&ports).await);
     let (node, live) = start_tree(parts, ports, options, sources).await?;
+    presence.send_replace(Some(node.handles().backup.clone()));
     unless_started.forget();
+    after_start(config, &store, &node, booted);
     sink_history::record(&live.now());
-    if booted == Booted::PrimaryIsCorrupt {
-        node.handles().backup.upload_again(TargetName::Primary);
-    }
-    warn_of_store(config, &store, &node);
     super::left_dual::report(&node, may_restore);
     probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some((node, live)))
@@ -143,7 +144,10 @@ fn create_instance_dir(directory: &Path) -> Result<(), String> {
         .map_err(|error| format!("node.data_dir: cannot create {}: {error}", directory.display()))
 }
 
-fn warn_of_store(config: &Config, store: &Path, node: &Node) {
+fn after_start(config: &Config, store: &Path, node: &Node, booted: Booted) {
+    if booted == Booted::PrimaryIsCorrupt {
+        node.handles().backup.upload_again(TargetName::Primary);
+    }
     warn_of_public_store(store);
     warn_of_unarchived_hooks(config, node);
 }

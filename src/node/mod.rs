@@ -2,6 +2,7 @@
 
 mod assembly;
 mod config_diff;
+pub(crate) mod drain;
 mod hangups;
 pub(crate) mod keys;
 mod left_dual;

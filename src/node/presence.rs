@@ -6,8 +6,10 @@
 //! 1. A node that starts and finds another holder's record replaces it with its own, marked `starting`.
 //! 2. A live holder writes its record back. The starting node sees that, and exits.
 //! 3. Without that response the holder counts as lost, and the new node marks its record `running`.
-//! 4. A holder that finds another `running` record was replaced while it was paused or cut off, and stops.
+//! 4. A holder that finds another `running` record was paused or cut off. It tries a backup. If that succeeds, its store is
+//!    still the current one and it writes its record back, which stops the other node. Otherwise it stops.
 //!
+//! This only spares the operator a second node. The backups are protected by their own records, whatever the timing.
 //! No clocks are compared. A store that is down prevents neither a boot nor an ack: the check runs once the store responds.
 
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::archive::sibling_prefixes;
+use ankusa_actors::backup::BackupHandle;
 use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::{Blob, BlobError, BlobKey, BlobScope, BlobStores};
 use futures_util::future::try_join_all;
@@ -24,7 +27,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tracing::{info, warn};
 
 use super::probing::Unsafe;
@@ -34,11 +37,20 @@ use crate::config::{Config, Role, WalType};
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time that a holder has to respond, and the time between two checks for its response.
-const RESPONSE_WAIT: Duration = Duration::from_secs(3);
+const RESPONSE_WAIT: Duration = Duration::from_secs(4);
 const RESPONSE_POLL: Duration = Duration::from_millis(250);
 
-/// The delay after a failed request.
+/// The timeout of the holder's requests until one has failed. The retry must still be in time for a starting node.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The additional delay after this many consecutive failures.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+const PROMPT_RETRIES: u32 = 5;
+
+/// A holder stops if its record is replaced this often, with less than this time in between. The other node then has the
+/// same archive directory but other backups, so both are current.
+const MAX_DISPUTES: u32 = 3;
+const DISPUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// The timeout of each request during a boot. A new store waits longer, because it may restore the holder's backup.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,7 +135,11 @@ impl From<BlobError> for Failure {
     }
 }
 
-/// Acquires the node's records, and keeps them in the background. A collision that is found later is sent to `found`.
+/// Receives the node's backups once it has started.
+type Started = watch::Receiver<Option<BackupHandle>>;
+
+/// Acquires the node's records, and keeps them in the background. A collision that is found later is sent to `found`. The
+/// caller sends the node's backups to the result.
 ///
 /// # Errors
 /// Another live node holds one of them.
@@ -132,7 +148,8 @@ pub(super) async fn at_boot(
     stores: &BlobStores,
     is_first_boot: bool,
     found: &Arc<watch::Sender<Unsafe>>,
-) -> Result<(), String> {
+) -> Result<watch::Sender<Option<BackupHandle>>, String> {
+    let started = watch::Sender::new(None);
     let timeout = if is_first_boot { FIRST_BOOT_TIMEOUT } else { BOOT_TIMEOUT };
     if is_first_boot {
         tokio::time::timeout(timeout, check_name_in_log(config, &stores.backup))
@@ -152,10 +169,12 @@ pub(super) async fn at_boot(
     for (presence, is_held) in
         try_join_all(records(config, stores).into_iter().map(acquire)).await?
     {
-        let found = Arc::clone(found);
-        tokio::spawn(async move { found.send_replace(Some(presence.hold(is_held).await)) });
+        let (found, started) = (Arc::clone(found), started.subscribe());
+        tokio::spawn(
+            async move { found.send_replace(Some(presence.hold(is_held, started).await)) },
+        );
     }
-    Ok(())
+    Ok(started)
 }
 
 /// Refuses the first use of a prefix if the node of a sibling prefix has the same name in the same intake log. The recovery
@@ -250,25 +269,47 @@ impl Presence {
         Ok(self.write(true, timeout).await?)
     }
 
-    /// Responds to starting nodes.
-    async fn renew(&self) -> Result<(), Failure> {
-        match read(&self.store, &self.key, None).await? {
-            Some(record) if record == self.own => Ok(()),
+    /// Responds to starting nodes, unless this one `yields`.
+    async fn renew(&self, yields: bool, timeout: Option<Duration>) -> Result<(), Failure> {
+        match read(&self.store, &self.key, timeout).await? {
             Some(other) if other.running && other.holder != self.own.holder => {
                 Err(Failure::Collision(other))
             }
-            Some(_) | None => Ok(self.write(true, None).await?),
+            record if yields || record.as_ref() == Some(&self.own) => Ok(()),
+            Some(_) | None => Ok(self.write(true, timeout).await?),
         }
     }
 
     /// Keeps the record until another node has it, and returns the error.
-    async fn hold(self, mut is_held: bool) -> String {
+    async fn hold(self, mut is_held: bool, started: Started) -> String {
+        let (mut failures, mut disputes, mut disputed_at) = (0, 0, Instant::now());
+        let mut ticks = interval_at(Instant::now() + READ_INTERVAL, READ_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            sleep(READ_INTERVAL).await;
-            match if is_held { self.renew().await } else { self.acquire(None).await } {
-                Ok(()) => is_held = true,
-                Err(Failure::Collision(other)) => return self.describe(&other),
+            ticks.tick().await;
+            let backup = started.borrow().clone().filter(|backup| backup.settings().is_some());
+            // A store that was replaced must not keep the current one from starting.
+            let yields = backup.as_ref().is_some_and(BackupHandle::is_superseded);
+            let timeout = (failures == 0).then_some(RENEW_TIMEOUT);
+            match if is_held { self.renew(yields, timeout).await } else { self.acquire(None).await }
+            {
+                Ok(()) => (is_held, failures) = (true, 0),
+                Err(Failure::Collision(other)) => {
+                    disputes =
+                        if disputed_at.elapsed() < DISPUTE_WINDOW { disputes + 1 } else { 1 };
+                    let Some(backup) = backup.filter(|_| disputes <= MAX_DISPUTES) else {
+                        return self.describe(&other);
+                    };
+                    if backup.secure().await.is_ok() {
+                        warn!(host = ?other.host, "another node started with the same keys; this store is the current one and continues");
+                        is_held |= self.write(true, None).await.is_ok();
+                    } else if backup.is_superseded() {
+                        return self.describe(&other);
+                    }
+                    disputed_at = Instant::now();
+                }
                 // The store's adapter reports its failures.
+                Err(Failure::Store(_)) if failures < PROMPT_RETRIES => failures += 1,
                 Err(Failure::Store(_)) => sleep(RETRY_DELAY).await,
             }
         }
@@ -277,7 +318,8 @@ impl Presence {
     fn describe(&self, other: &Record) -> String {
         format!(
             "node_collision: node {:?} on host {:?} is running and holds {}, so both nodes would write the same {}. \
-             To replace that node, stop it first",
+             To replace that node, stop it first. If it has replaced this one, `ankusa drain` delivers the hooks on this \
+             volume",
             other.node,
             other.host,
             self.key.as_str(),

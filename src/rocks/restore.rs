@@ -10,8 +10,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ankusa_actors::backup::{RestoredFrom, TargetName};
-use ankusa_actors::model::backup::{CURRENT, FileKind, Manifest};
+use ankusa_actors::model::backup::{CURRENT, FileKind, Manifest, RestoredFrom, TargetName};
 use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
 use async_trait::async_trait;
 use bytes::Bytes;

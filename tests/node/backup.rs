@@ -313,3 +313,51 @@ async fn the_commands_list_verify_rehearse_restore_and_inspect() {
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(node.ctl(&["backup", "verify"]).await.code, Some(0));
 }
+
+#[tokio::test]
+async fn an_old_volume_is_not_current_and_its_hooks_are_drained() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({})).await;
+    let swap = |node: &mut TestNode, away: &str, back: &str| {
+        node.kill();
+        fs::rename(node.path("data"), node.path(away)).unwrap();
+        let _ = fs::rename(node.path(back), node.path("data"));
+    };
+    let delivered = |body: &str| worker.seen().iter().any(|seen| seen.body == body.as_bytes());
+    back_up(&node).await;
+    send(&node, "only on the old volume").await;
+    swap(&mut node, "old", "none");
+    node.boot().await;
+    send(&node, "only in the newer backup").await;
+    let newer = back_up(&node).await;
+
+    swap(&mut node, "new", "old");
+    node.spawn();
+    let ready = until("the store is found to be stale", async || {
+        let ready = node.control("GET", "/ready").await.ok()?;
+        (ready.value()["reasons"]["backup"] == "not_current").then_some(ready)
+    })
+    .await;
+    assert_eq!((ready.status, &node.status().await["backup"]["current"]), (503, &json!(false)));
+    let running = offline(&node, &["drain"]).await;
+    assert!(running.code == Some(1) && running.err.contains("stop it first"), "{running:?}");
+    assert_eq!(node.stop().await, Some(0));
+    let drained = offline(&node, &["drain", "--json"]).await;
+    let nothing = json!({"deliveries": 0, "dead": 0, "unarchived": 0, "quarantined": 0});
+    assert_eq!((drained.code, drained.value()), (Some(0), nothing), "{drained:?}");
+    assert!(delivered("only on the old volume"));
+    assert_eq!(fs::read_to_string(node.path("primary/backup/LATEST")).unwrap(), newer);
+
+    node.spawn();
+    until("the takeover succeeds", async || {
+        (node.ctl(&["backup", "take-over"]).await.code == Some(0)).then_some(())
+    })
+    .await;
+    assert_eq!(node.get("/ready").await.status, 200);
+    assert_eq!(offline(&node, &["drain", "--backup", &newer]).await.code, Some(0));
+    assert!(delivered("only in the newer backup"));
+    let own = back_up(&node).await;
+    assert_eq!(node.ctl(&["backup", "discard", &newer, &own]).await.code, Some(1));
+    let discarded = node.ctl(&["--json", "backup", "discard", &newer]).await.value();
+    assert_eq!(discarded, json!({"discarded": [{"target": "primary", "id": newer}]}));
+}

@@ -18,10 +18,17 @@ pub fn describe_run(run: &RunReport) -> Value {
 }
 
 impl Admin {
+    /// The member `backup` of `ctl status`; `None` if backups are disabled.
+    pub(super) fn backup_summary(&self) -> Option<Value> {
+        let all = self.handles.backup.settings().map(|_| self.backup_status())?;
+        let shown = ["age_ms", "current", "advice", "diverged", "failures"];
+        Some(shown.into_iter().map(|name| (name.to_owned(), all[name].clone())).collect())
+    }
+
     /// The last backup, failures and verifications since the node started. It sends no request to the object store.
     pub fn backup_status(&self) -> Value {
         let backup = &self.handles.backup;
-        let status = backup.status();
+        let (status, superseded) = (backup.status(), backup.superseded_in());
         let verified = status.verified.iter().map(|(target, (at, result))| {
             let shown = json!({"ago_ms": millis(at.elapsed()), "id": result["id"], "error": result["message"]});
             (target.as_str().to_owned(), shown)
@@ -31,6 +38,9 @@ impl Admin {
             "targets": backup.targets().iter().map(|target| target.name.as_str()).collect::<Vec<_>>(),
             "age_ms": backup.settings().map(|_| millis(status.age())),
             "fresh": backup.is_fresh(),
+            "current": backup.settings().map(|_| superseded.is_empty()),
+            "advice": superseded.values().next(),
+            "diverged": backup.targets().iter().map(|target| backup.diverged_in(target.name)).sum::<usize>(),
             "running": status.is_running,
             "last": status.last.as_ref().map(describe_run),
             "failures": status.failures,

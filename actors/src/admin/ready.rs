@@ -5,6 +5,10 @@ use serde_json::{Map, Value, json};
 use super::Admin;
 use crate::model::failure::FailureClass;
 
+/// It names no bucket or backup, because `/ready` is public.
+const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
+    `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
+
 impl Admin {
     /// Liveness: `ok` while the process can respond, regardless of the store's state.
     pub fn health(&self) -> Value {
@@ -24,7 +28,7 @@ impl Admin {
     /// Readiness: whether a hook sent now would be accepted. The body has a key for each check, `ok` or `failing`, and in
     /// `reasons` one of the eight failure classes for each that fails. The check `dlq` appears only while it fails, with
     /// its own reasons and with `advice`. The check `backup` appears with `backup.max_age_ms`, and affects the status only
-    /// with `backup.require_fresh`. `store` is `none` if no ack depends on a store. The check `sinks` appears in
+    /// with `backup.require_fresh`. It also fails, with `advice`, if the store is not current. `store` is `none` if no ack depends on a store. The check `sinks` appears in
     /// direct mode.
     pub async fn ready(&self) -> (bool, Value) {
         let draining = *self.handles.stopping.borrow();
@@ -43,10 +47,15 @@ impl Admin {
         checks.extend(dlq.map(|why| ("dlq", Some(why.as_str()))));
         let mut is_ready = checks.iter().all(|(_, failure)| failure.is_none());
         let backup = &self.handles.backup;
-        if let Some((is_fresh, settings)) = backup.is_fresh().zip(backup.settings()) {
-            checks.push(("backup", (!is_fresh).then_some("stale")));
-            is_ready &= is_fresh || !settings.require_fresh;
+        let (superseded, is_fresh) =
+            ((!backup.superseded_in().is_empty()).then_some(NOT_CURRENT), backup.is_fresh());
+        match (&superseded, is_fresh) {
+            (Some(_), _) => checks.push(("backup", Some("not_current"))),
+            (None, Some(is_fresh)) => checks.push(("backup", (!is_fresh).then_some("stale"))),
+            (None, None) => {}
         }
+        let needs_fresh = backup.settings().is_some_and(|settings| settings.require_fresh);
+        is_ready &= !backup.is_superseded() && (is_fresh != Some(false) || !needs_fresh);
         let status = match (draining, is_ready) {
             (true, _) => "draining",
             (false, true) => "ready",
@@ -65,8 +74,8 @@ impl Admin {
         if !reasons.is_empty() {
             answer.insert("reasons".to_owned(), Value::Object(reasons));
         }
-        if let Some(why) = dlq {
-            answer.insert("advice".to_owned(), json!(why.advice()));
+        if let Some(advice) = dlq.map(|why| why.advice()).or(superseded.map(str::to_owned)) {
+            answer.insert("advice".to_owned(), json!(advice));
         }
         (status == "ready", Value::Object(answer))
     }

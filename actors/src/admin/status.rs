@@ -54,6 +54,7 @@ impl Admin {
             "buffered_hooks": self.handles.batchers.iter().map(|b| b.admission().records()).sum::<usize>(),
             "queue": counters,
             "dispatch": self.settings.roles.dispatch.then(|| self.dispatch()),
+            "backup": self.backup_summary(),
             "claims": self.claims(),
             "lifecycle": self.lifecycle(),
             "restore": self.restore_report(),

@@ -54,6 +54,7 @@ pub struct AuditHandle {
     slot: Slot<AuditMsg>,
     pub(super) store: StoreHandle,
     pub(super) status: Arc<watch::Sender<AuditStatus>>,
+    pub(super) changes: watch::Sender<()>,
     pub(super) caller: Arc<Caller>,
     publishes: bool,
 }
@@ -67,7 +68,8 @@ impl AuditHandle {
     /// Returns a handle that acts as `system`. With `publishes`, changes are also written to the lifecycle outbox.
     pub fn new(store: &StoreHandle, publishes: bool) -> Self {
         let (store, caller) = (store.clone(), Arc::new(Caller::system()));
-        Self { slot: Slot::default(), store, status: Arc::default(), caller, publishes }
+        let (status, changes) = (Arc::default(), watch::Sender::default());
+        Self { slot: Slot::default(), store, status, changes, caller, publishes }
     }
 
     pub fn slot(&self) -> &Slot<AuditMsg> {
@@ -96,6 +98,11 @@ impl AuditHandle {
     /// The receiver is notified after every commit.
     pub fn subscribe(&self) -> watch::Receiver<AuditStatus> {
         self.status.subscribe()
+    }
+
+    /// The receiver is notified after each change that a restore must not undo.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
     /// Whether there is room for another requested change. [`Self::commit`] does not check it, so that work which has begun,

@@ -49,6 +49,9 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 /// The delay before the trail is read again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// The changes that a restored store repeats by itself, so that they need no early backup.
+const AUTOMATIC_ACTIONS: [&str; 2] = ["dlq.evict", "quarantine.retention"];
+
 pub enum AuditMsg {
     Commit(Box<Commit>),
     /// Store an action as pending, and reply whether that succeeded.
@@ -187,6 +190,9 @@ impl AuditState {
             }
             Err(error) => Err(error),
         };
+        if entries.iter().any(|entry| !AUTOMATIC_ACTIONS.contains(&entry.action())) {
+            self.trail.args.handle.changes.send_replace(());
+        }
         let _ = reply.send(result);
     }
 }

@@ -1,8 +1,9 @@
-//! Schedules backup runs: one per interval, one on request, and a final one at a clean stop.
+//! Schedules backup runs: at the start, once per interval, soon after an administrative change, on request, and at a
+//! clean stop. The run at the start is what backs up a node that crashes more often than its interval.
 //!
 //! A run is a task of this actor, so a restart of the store never waits for an upload.
 //!
-//! * **Owns:** `m:store_id`, the checkpoint, and everything under the backup root of each target.
+//! * **Owns:** `m:store_id`, the store's lineage, the checkpoint, and the backups and records in each target.
 //! * **Talks to:** the store, the ledger, the Quarantine and the object stores. Nothing on the ack path waits for it.
 //! * **Supervised by:** `services`, one_for_one. It starts first, so it stops after everything that changes rows.
 
@@ -15,13 +16,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info};
 
-use super::run::Uploader;
+use super::run::{Purpose, Uploader};
 use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
 use crate::model::retry::{Next, RetryPolicy};
 use crate::ports::{BackupEvent, Clock, Entropy, Event, Events};
 use crate::supervision::{Crash, told_to_crash};
 
 const MAX_BACKOFF_MS: u64 = 60_000;
+
+/// The delay between an administrative change and its backup, so that a burst of changes shares one.
+const CHANGE_DELAY: Duration = Duration::from_secs(1);
+
+/// The delay is at least this many times the duration of the last run, so that steady changes do not keep the node busy.
+const CHANGE_DELAY_FACTOR: u32 = 3;
 
 type RunResult = Result<RunReport, BackupError>;
 
@@ -30,6 +37,10 @@ pub enum BackupMsg {
     Tick { timer: u64 },
     /// Run a backup that begins after this message.
     Now(RpcReplyPort<RunResult>),
+    /// Like `Now`, after making this store the current one.
+    TakeOver(RpcReplyPort<RunResult>),
+    /// An administrative change has been committed.
+    Changed,
     /// The task of the current run is ending.
     Finished,
     /// Upload this object again with the next run, because it is missing or corrupt; with `None`, every object.
@@ -84,7 +95,14 @@ pub struct BackupState {
     /// Callers and repairs for the next run.
     callers: Vec<RpcReplyPort<RunResult>>,
     repairs: Vec<(TargetName, Option<String>)>,
+    purpose: Purpose,
+    /// A change or a repair has arrived since the last run began.
+    is_urgent: bool,
     timer: u64,
+    /// The time at which the newest timer fires.
+    due: Instant,
+    /// Forwards the notifications of changes, until it is dropped.
+    _forwarder: JoinSet<()>,
 }
 
 pub struct Backup;
@@ -99,12 +117,31 @@ impl Actor for Backup {
         myself: ActorRef<BackupMsg>,
         args: BackupArgs,
     ) -> Result<BackupState, ActorProcessingErr> {
-        args.handle.status.send_modify(|status| status.is_running = false);
-        // After a restart of this actor, the interval continues.
-        let wait = args.settings.interval.saturating_sub(args.handle.status().age());
-        myself.send_after(wait, || BackupMsg::Tick { timer: 0 });
-        let uploader = Some(Uploader::new(args.clone()));
-        Ok(BackupState { args, uploader, run: None, callers: vec![], repairs: vec![], timer: 0 })
+        let now_ms = args.clock.now_ms();
+        // A store that cannot be read has no hooks to back up either.
+        let age = args.source.last_success(now_ms).await.map(|at_ms| now_ms.saturating_sub(at_ms));
+        let since = age.ok().and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
+        args.handle.status.send_modify(|status| {
+            status.is_running = false;
+            status.started = since.unwrap_or(status.started);
+        });
+        myself.cast(BackupMsg::Tick { timer: 0 })?;
+        let (mut forwarder, mut changes) = (JoinSet::new(), args.handle.changes.clone());
+        forwarder.spawn(async move {
+            while changes.changed().await.is_ok() && myself.cast(BackupMsg::Changed).is_ok() {}
+        });
+        Ok(BackupState {
+            uploader: Some(Uploader::new(args.clone())),
+            args,
+            run: None,
+            callers: Vec::new(),
+            repairs: Vec::new(),
+            purpose: Purpose::Scheduled,
+            is_urgent: false,
+            timer: 0,
+            due: Instant::now(),
+            _forwarder: forwarder,
+        })
     }
 
     async fn handle(
@@ -116,12 +153,14 @@ impl Actor for Backup {
         match message {
             BackupMsg::Tick { timer } if timer == state.timer => state.start_run(&myself),
             BackupMsg::Tick { .. } => {}
-            BackupMsg::Now(caller) => {
-                state.callers.push(caller);
-                state.start_run(&myself);
-            }
+            BackupMsg::Now(caller) => state.request(Purpose::Requested, caller, &myself),
+            BackupMsg::TakeOver(caller) => state.request(Purpose::TakeOver, caller, &myself),
+            BackupMsg::Changed => state.hurry(&myself),
             BackupMsg::Finished => state.finish_run(&myself).await?,
-            BackupMsg::Repair { target, key } => state.repairs.push((target, key)),
+            BackupMsg::Repair { target, key } => {
+                state.repairs.push((target, key));
+                state.hurry(&myself);
+            }
             BackupMsg::Crash => told_to_crash(),
         }
         Ok(())
@@ -140,7 +179,8 @@ impl Actor for Backup {
         let is_clean_stop = *state.args.stopping.borrow();
         if let Some(mut uploader) = state.take_uploader().filter(|_| is_clean_stop) {
             let timed_out = BackupError::Interrupted("backup.final_timeout_ms has elapsed");
-            let result = timeout(state.args.settings.final_timeout, uploader.run()).await;
+            let result =
+                timeout(state.args.settings.final_timeout, uploader.run(Purpose::Scheduled)).await;
             match state.record(result.unwrap_or(Err(timed_out))) {
                 Ok(RunReport { id, .. }) => info!(%id, "final backup complete"),
                 Err(error) => {
@@ -155,8 +195,37 @@ impl Actor for Backup {
 impl BackupState {
     fn take_uploader(&mut self) -> Option<Uploader> {
         let mut uploader = self.uploader.take()?;
-        uploader.corrupt.extend(self.repairs.drain(..));
+        for (target, key) in self.repairs.drain(..) {
+            uploader.destinations.entry(target).or_default().corrupt.insert(key);
+        }
         Some(uploader)
+    }
+
+    fn request(
+        &mut self,
+        purpose: Purpose,
+        caller: RpcReplyPort<RunResult>,
+        myself: &ActorRef<BackupMsg>,
+    ) {
+        self.callers.push(caller);
+        self.purpose = self.purpose.max(purpose);
+        self.start_run(myself);
+    }
+
+    /// Brings the next run forward. During a run, its end does that.
+    fn hurry(&mut self, myself: &ActorRef<BackupMsg>) {
+        self.is_urgent = true;
+        let took = self.args.handle.status().last.map(|last| last.took).unwrap_or_default();
+        let wait = CHANGE_DELAY.max(took * CHANGE_DELAY_FACTOR);
+        if self.run.is_none() && Instant::now() + wait < self.due {
+            self.schedule(wait, myself);
+        }
+    }
+
+    fn schedule(&mut self, wait: Duration, myself: &ActorRef<BackupMsg>) {
+        (self.timer, self.due) = (self.timer + 1, Instant::now() + wait);
+        let timer = self.timer;
+        myself.send_after(wait, move || BackupMsg::Tick { timer });
     }
 
     /// Starts a run, unless one is in progress.
@@ -164,13 +233,14 @@ impl BackupState {
         let Some(mut uploader) = self.take_uploader() else { return };
         self.args.handle.status.send_modify(|status| status.is_running = true);
         let ((cancel, cancelled), notify) = (oneshot::channel(), NotifyOnDrop(myself.clone()));
-        let mut task = JoinSet::new();
+        let (mut task, purpose) = (JoinSet::new(), std::mem::take(&mut self.purpose));
+        self.is_urgent = false;
         task.spawn(async move {
             let _notify = notify;
             let result = tokio::select! {
                 biased;
                 _ = cancelled => None,
-                result = uploader.run() => Some(result),
+                result = uploader.run(purpose) => Some(result),
             };
             (uploader, result)
         });
@@ -208,10 +278,10 @@ impl BackupState {
         for caller in run.callers {
             let _ = caller.send(result.clone());
         }
-        self.timer += 1;
-        let (timer, wait) =
-            (self.timer, if self.callers.is_empty() { wait } else { Duration::ZERO });
-        myself.send_after(wait, move || BackupMsg::Tick { timer });
+        self.schedule(if self.callers.is_empty() { wait } else { Duration::ZERO }, myself);
+        if self.is_urgent {
+            self.hurry(myself);
+        }
         Ok(())
     }
 

@@ -10,11 +10,12 @@ use tokio::time::{sleep, timeout};
 
 use super::{BackupError, TargetName};
 use crate::edge::QuarantineHandle;
+use crate::model::backup::lineage::META_BACKED_UP_AT;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::intake::META_INTAKE_OFFSET;
-use crate::model::keys::{META_NEXT_SEQ, META_STORE_ID, read_u64};
+use crate::model::keys::{META_NEXT_SEQ, META_STORE_ID, read_u64, u64_value};
 use crate::ports::{Checkpoint, Entropy, Lane};
 use crate::queue::Ledger;
 use crate::store::{Demand, StoreHandle};
@@ -51,6 +52,26 @@ impl CheckpointSource {
         Ok(self.store.get(Cf::Default, META_INTAKE_OFFSET)?.as_deref().and_then(read_u64))
     }
 
+    pub(super) fn next_seq(&self) -> Result<u64, BackupError> {
+        Ok(self.store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64).unwrap_or(1))
+    }
+
+    /// Returns the time of the last success. A store without one counts from this call.
+    pub(super) async fn last_success(&self, now_ms: u64) -> Result<u64, BackupError> {
+        let stored = self.store.get(Cf::Default, META_BACKED_UP_AT)?.as_deref().and_then(read_u64);
+        if stored.is_none() {
+            self.record_success(now_ms).await;
+        }
+        Ok(stored.unwrap_or(now_ms))
+    }
+
+    /// If the write is lost, the next process only overstates the age. The store reports its own failures.
+    pub(super) async fn record_success(&self, at_ms: u64) {
+        let mut batch = Batch::default();
+        batch.put(Cf::Default, META_BACKED_UP_AT, &u64_value(at_ms));
+        let _ = self.store.apply(batch, Lane::Background).await;
+    }
+
     /// Returns a checkpoint, and a lower bound of its next seq.
     pub(super) async fn take(&self) -> Result<(Checkpoint, u64), BackupError> {
         let failed = |why: &str| BackupError::Checkpoint(why.to_owned());
@@ -63,14 +84,14 @@ impl CheckpointSource {
         if !self.is_settled(before.generation, fences).await {
             return Err(failed("the store is recovering from a failed write"));
         }
-        let next_seq = self.store.get(Cf::Default, META_NEXT_SEQ)?;
+        let next_seq = self.next_seq()?;
         let checkpoint = self.store.checkpoint().await?;
         if !self.is_settled(before.generation, fences).await {
             return Err(failed(
                 "a write failed or stalled during the checkpoint, which was discarded",
             ));
         }
-        Ok((checkpoint, next_seq.as_deref().and_then(read_u64).unwrap_or(1)))
+        Ok((checkpoint, next_seq))
     }
 
     /// Whether old backups may be what fills the volume, and the smallest new one fits. Only a new backup purges them.

@@ -16,7 +16,7 @@ use crate::ports::{BlobError, RestoreDir};
 /// Concurrent requests of a restore. Each holds one chunk in memory. A verification reads one file at a time.
 const RESTORE_CONCURRENCY: usize = 8;
 
-/// How often a download moves on to a newer backup because a purge removed the one it was reading.
+/// How often a download moves on to a newer backup.
 const MAX_RESTARTS: u32 = 5;
 
 /// A build that does not compare checksums, for a drill to catch.
@@ -55,17 +55,17 @@ impl Target {
         let Some(mut id) = id else { return Ok(None) };
         let (mut done, mut restarts) = (Downloaded::default(), 0);
         loop {
-            let error = match self.download_one(id, directory, &mut done, progress).await {
-                Ok(manifest) => return Ok(Some(manifest)),
-                Err(error) => error,
-            };
-            let may_restart = wanted.is_none() && restarts < MAX_RESTARTS;
+            let result = self.download_one(id, directory, &mut done, progress).await;
+            // A purge may have removed the backup. And a store that is restored from any but the latest is not current.
+            let may_restart = wanted.is_none()
+                && restarts < MAX_RESTARTS
+                && (result.is_err() || directory.is_some());
             match if may_restart { self.latest().await.ok().flatten() } else { None } {
                 Some(newer) if newer != id => {
-                    info!(%error, %newer, "LATEST has moved; continuing with the newer backup");
+                    info!(%newer, "a newer backup has been published; continuing with it");
                     (id, restarts) = (newer, restarts + 1);
                 }
-                Some(_) | None => return Err(error),
+                Some(_) | None => return result.map(Some),
             }
         }
     }

@@ -36,12 +36,14 @@ pub enum BackupError {
     )]
     Foreign { root: String, theirs: String, ours: String },
     #[error(
-        "prefix_shared: backup refused: LATEST in {root} names {latest}, a backup of this store that this node \
-         did not write; stop one of the two nodes and restart the other"
+        "prefix_shared: this store is not current, so it takes no backup: another copy of it has taken over {root}, \
+         where the latest backup is {latest}. To continue with this store, run `ankusa ctl backup take-over`. To \
+         continue with the other, stop this node and run `ankusa drain`, which delivers the hooks on this volume"
     )]
     PrefixShared { root: String, latest: BackupId },
     #[error(
-        "{0}; backup refused because the latest backup's owner is unknown. If the prefix is this node's, delete LATEST"
+        "{0}; backup refused because the latest backup's owner is unknown. If the prefix is this node's, run \
+         `ankusa ctl backup take-over`"
     )]
     OwnerUnknown(Box<Self>),
     #[error("checkpoint_failed: {0}")]

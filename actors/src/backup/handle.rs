@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ractor::RpcReplyPort;
 use ractor::rpc::CallResult;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use super::actor::BackupMsg;
 use super::{BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification};
@@ -33,6 +34,7 @@ pub struct RunReport {
 /// The history of backups since the node started. It survives restarts of the actor.
 #[derive(Clone, Debug)]
 pub struct BackupStatus {
+    /// The time of the last success before the node started. Without one, the first start with backups.
     pub started: Instant,
     pub is_running: bool,
     pub last: Option<RunReport>,
@@ -47,10 +49,23 @@ pub struct BackupStatus {
 }
 
 impl BackupStatus {
-    /// The age of the data in the last successful backup; before the first, the time since the node started.
+    /// The age of the data in the last successful backup, also if an earlier process took it.
     pub fn age(&self) -> Duration {
         self.last.map_or(self.started, |last| last.taken_at).elapsed()
     }
+}
+
+/// The relation of the store to its targets, as the last runs found it.
+#[derive(Clone, Debug)]
+pub(super) struct Standing {
+    /// The target that a restore of this store reads.
+    pub(super) home: TargetName,
+    /// The targets in which another copy of the store is current, and the advice.
+    superseded: BTreeMap<TargetName, String>,
+    diverged: BTreeMap<TargetName, usize>,
+    /// The number of runs that have begun, and the last of them that reached the home.
+    runs: u64,
+    secured: u64,
 }
 
 /// Cheap to clone.
@@ -61,14 +76,17 @@ pub struct BackupHandle {
     events: Arc<dyn Events>,
     pub(super) status: watch::Sender<BackupStatus>,
     pub(super) progress: watch::Sender<Progress>,
+    pub(super) standing: watch::Sender<Standing>,
+    /// Notified after each administrative change.
+    pub(super) changes: watch::Receiver<()>,
     slot: Slot<BackupMsg>,
 }
 
 impl BackupHandle {
     pub(crate) fn new(
         setup: Option<&BackupSetup>,
-        cpu: &Arc<dyn Cpu>,
-        events: &Arc<dyn Events>,
+        (cpu, events): (&Arc<dyn Cpu>, &Arc<dyn Events>),
+        changes: watch::Receiver<()>,
     ) -> Self {
         Self {
             enabled: setup.map(|setup| Arc::new((setup.settings.clone(), setup.targets(cpu)))),
@@ -83,6 +101,14 @@ impl BackupHandle {
                 verified: BTreeMap::new(),
             }),
             progress: watch::Sender::default(),
+            standing: watch::Sender::new(Standing {
+                home: TargetName::Primary,
+                superseded: BTreeMap::new(),
+                diverged: BTreeMap::new(),
+                runs: 0,
+                secured: 0,
+            }),
+            changes,
             slot: Slot::default(),
         }
     }
@@ -121,19 +147,96 @@ impl BackupHandle {
     /// # Errors
     /// The run's error.
     pub async fn run_now(&self) -> Result<RunReport, BackupError> {
+        self.call(BackupMsg::Now).await
+    }
+
+    /// Like [`Self::run_now`], but needs only the target that a restore reads.
+    ///
+    /// # Errors
+    /// The run's error.
+    pub async fn secure(&self) -> Result<(), BackupError> {
+        let mut standing = self.standing.subscribe();
+        let begun = standing.borrow().runs;
+        tokio::select! {
+            biased;
+            Ok(()) = async { standing.wait_for(|it| it.secured > begun).await.map(drop) } => Ok(()),
+            result = self.run_now() => result.map(drop),
+        }
+    }
+
+    /// Makes this store the current one in every target, and takes a backup. The other store's backups stay, as diverged.
+    ///
+    /// # Errors
+    /// The run's error.
+    pub async fn take_over(&self) -> Result<RunReport, BackupError> {
+        self.call(BackupMsg::TakeOver).await
+    }
+
+    async fn call(
+        &self,
+        message: fn(RpcReplyPort<Result<RunReport, BackupError>>) -> BackupMsg,
+    ) -> Result<RunReport, BackupError> {
         let not_running = || BackupError::Interrupted("the Backup actor is not running");
-        match self.slot.get().ok_or_else(not_running)?.call(BackupMsg::Now, None).await {
+        match self.slot.get().ok_or_else(not_running)?.call(message, None).await {
             Ok(CallResult::Success(result)) => result,
             Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => Err(not_running()),
         }
     }
 
-    /// Like [`Self::run_now`], but needs only the target that a restore reads.
-    pub(crate) async fn secure(&self) -> Result<(), BackupError> {
-        match self.run_now().await {
-            Ok(_) | Err(BackupError::Secondary(_)) => Ok(()),
-            Err(error) => Err(error),
+    /// The targets in which another copy of this store is current, each with the error that names both remedies.
+    pub fn superseded_in(&self) -> BTreeMap<TargetName, String> {
+        self.standing.borrow().superseded.clone()
+    }
+
+    /// Whether another copy of this store has replaced it, so that it takes no backup at all.
+    pub fn is_superseded(&self) -> bool {
+        let standing = self.standing.borrow();
+        standing.superseded.contains_key(&standing.home)
+    }
+
+    /// The number of diverged backups in a target, as of this process's last backup there.
+    pub fn diverged_in(&self, target: TargetName) -> usize {
+        self.standing.borrow().diverged.get(&target).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of the run.
+    pub(super) fn begin_run(&self) -> u64 {
+        self.standing.send_modify(|standing| standing.runs += 1);
+        self.standing.borrow().runs
+    }
+
+    pub(super) fn published_in(&self, target: TargetName, run: u64) {
+        self.status.send_modify(|status| status.published.extend([target]));
+        // The home is written first.
+        self.standing.send_modify(|standing| standing.secured = run);
+    }
+
+    pub(super) fn became_current_in(&self, target: TargetName) {
+        self.standing.send_modify(|standing| drop(standing.superseded.remove(&target)));
+    }
+
+    /// Records the error of a target, and returns it as the error of the run.
+    pub(super) fn failed_in(&self, target: &Target, error: BackupError) -> BackupError {
+        if matches!(error, BackupError::PrefixShared { .. }) {
+            let advice = (target.name, error.to_string());
+            self.standing.send_modify(|standing| standing.superseded.extend([advice]));
         }
+        match target.name {
+            TargetName::Primary => error,
+            TargetName::Secondary => BackupError::Secondary(error.into()),
+        }
+    }
+
+    pub(super) fn found_diverged(&self, target: TargetName, backups: usize) {
+        if backups > self.diverged_in(target) {
+            warn!(
+                target = target.as_str(),
+                backups,
+                "diverged backups may hold hooks that this store never had. `ankusa backup list` shows them, \
+                 `ankusa drain --backup ID` delivers their hooks, and `ankusa ctl backup discard` deletes them"
+            );
+        }
+        self.standing.send_modify(|standing| standing.diverged.extend([(target, backups)]));
     }
 
     /// Makes the next run upload every file to a target, instead of reusing the files that it has.

@@ -7,24 +7,31 @@
 //!
 //! Invariants:
 //!
-//! 1. `LATEST` names only a complete backup: it is written after the files and the manifest.
+//! 1. A record, and then `LATEST`, names only a complete backup: both are written after the files and the manifest.
 //! 2. A published checkpoint contains no hook that was, or may still be, answered 503.
 //! 3. An object that a manifest lists is never overwritten with other content, and is deleted only after that manifest.
-//! 4. A node writes to a target only after reading that the latest backup there is its own, or that there is none.
-//! 5. A target that cannot be read is an error, never an empty target.
+//! 4. Only the **current** store of a target publishes there: the one that descends from its highest
+//!    [record](crate::model::backup::lineage). It publishes by creating the next record, so two stores cannot both succeed.
+//! 5. A purge deletes only backups that the current store descends from.
+//! 6. A target that cannot be read is an error, never an empty target.
 
 pub mod actor;
 mod checkpoint;
+mod commit;
 mod config;
+mod diverged;
 mod download;
 mod error;
 mod handle;
-mod inventory;
+mod head;
+mod purge;
 mod report;
 mod restored;
 mod run;
 mod sha256;
+mod standing;
 mod target;
+mod upload;
 pub mod verifier;
 
 pub use checkpoint::CheckpointSource;
@@ -34,5 +41,7 @@ pub use error::BackupError;
 pub use handle::{BackupHandle, BackupStatus, RunReport};
 pub use report::{Verification, list_backups, verification_report};
 pub(crate) use restored::descend_from;
-pub use restored::{RestoredFrom, restore_order};
-pub use target::{ListedBackup, Target, TargetName};
+pub use restored::restore_order;
+pub use target::{ListedBackup, Target};
+
+pub use crate::model::backup::{RestoredFrom, TargetName};

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::{BackupError, Progress, Target, TargetName};
+use super::{BackupError, ListedBackup, Progress, Target, TargetName};
 use crate::model::backup::Manifest;
 
 /// The result of reading one target back.
@@ -42,12 +42,22 @@ pub fn verification_report(verifications: &[Verification]) -> Value {
 pub async fn list_backups(targets: &[Target]) -> Value {
     let (mut backups, mut errors) = (Vec::new(), Vec::new());
     for target in targets {
-        match target.list().await {
+        match list(target).await {
             Ok(listed) => backups.extend(listed),
             Err(error) => errors.push(target_error(target.name, &error)),
         }
     }
     json!({"backups": backups, "errors": errors})
+}
+
+async fn list(target: &Target) -> Result<Vec<Value>, BackupError> {
+    let (listed, diverged) = (target.list().await?, target.diverged().await?);
+    let row = |backup: &ListedBackup| {
+        let mut row = json!(backup);
+        row["diverged"] = json!(diverged.contains(&backup.id));
+        row
+    };
+    Ok(listed.iter().map(row).collect())
 }
 
 fn target_error(target: TargetName, error: &BackupError) -> Value {

@@ -1,41 +1,54 @@
-//! The origin of a restored store, and the choice of the target to restore from.
+//! The choice of the target to restore from, and the lineage of a restored store.
 
-use super::{Target, TargetName};
-use crate::model::backup::BackupId;
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use tokio::time::timeout;
+
+use super::standing::read_lineage;
+use super::{RestoredFrom, Target, TargetName};
+use crate::model::backup::lineage::{META_BACKED_UP_AT, META_LINEAGE};
 use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::u64_value;
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
-/// The backup that a store was restored from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RestoredFrom {
-    pub backup: BackupId,
-    /// The time of its checkpoint. `None` if an earlier release downloaded it.
-    pub created_at_ms: Option<u64>,
-    pub target: TargetName,
-    /// The operator named this backup, so the store takes over even if newer ones exist.
-    pub is_chosen: bool,
-}
-
-impl RestoredFrom {
-    /// The latest backup of the primary.
-    pub const fn new(backup: BackupId) -> Self {
-        Self { backup, created_at_ms: None, target: TargetName::Primary, is_chosen: false }
-    }
-}
+/// The longest wait for the comparison of the targets. One that is down must not delay a restore from the other.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the targets in the order in which a restore tries them: primary first, unless the secondary has a newer backup
 /// of the same store. That happens after a node was restored from the secondary while the primary was down.
 pub async fn restore_order(targets: &[Target]) -> Vec<Target> {
-    targets.to_vec()
+    let mut order = targets.to_vec();
+    if let [primary, secondary] = targets
+        && let Ok(Ok((first, second))) =
+            timeout(COMPARE_TIMEOUT, try_join(primary.head(0), secondary.head(0))).await
+        && let Some(record) = &second.record
+        && first.record.as_ref().is_none_or(|it| it.store_id == record.store_id)
+        && first.newest().is_some_and(|newest| second.latest() > Some(newest))
+    {
+        order.reverse();
+    }
+    order
 }
 
-/// Records in `batch` that the store descends from its backup, and takes over at its first boot.
+/// Records in `batch` that a restored store descends from its backup, and takes over at its first boot. A store whose
+/// backup is unknown is treated like one that the operator chose.
 pub(crate) fn descend_from(
-    _store: &StoreHandle,
-    _from: Option<RestoredFrom>,
-    _batch: &mut Batch,
+    store: &StoreHandle,
+    from: Option<RestoredFrom>,
+    batch: &mut Batch,
 ) -> Result<(), KvError> {
+    let mut lineage = read_lineage(store)?;
+    lineage.ancestors.extend(from.map(|from| from.backup));
+    let targets = [TargetName::Primary, TargetName::Secondary];
+    lineage.taking_over = targets.map(|target| target.as_str().to_owned()).into();
+    lineage.is_chosen = from.is_none_or(|from| from.is_chosen);
+    lineage.follows_secondary = from.is_some_and(|from| from.target == TargetName::Secondary);
+    batch.put(Cf::Default, META_LINEAGE, &lineage.encode());
+    if let Some(at_ms) = from.and_then(|from| from.created_at_ms) {
+        batch.put(Cf::Default, META_BACKED_UP_AT, &u64_value(at_ms));
+    }
     Ok(())
 }

@@ -1,64 +1,161 @@
 //! One backup run.
 //!
-//! 1. Check that the primary belongs to this store and this process.
-//! 2. Take a checkpoint, and hash the files that have not been hashed before.
-//! 3. For each target, primary first: upload the shared files that it lacks, the private files, the manifest and
-//!    `LATEST`; then purge.
+//! 1. Check that the store is current in its home target, which is normally the primary.
+//! 2. End here if the store is idle and every target still has the last backup. A store is idle once all kept backups have
+//!    its present data, so that deleted hooks and replaced secrets leave the targets as they do on a busy node.
+//! 3. Take a checkpoint, and hash the files that have not been hashed before.
+//! 4. For each target, home first: upload the files that it lacks and the manifest, create the record, write `LATEST`, and
+//!    purge.
 //!
-//! The secondary is first contacted after the primary has its backup, so a secondary that is down cannot prevent it.
+//! The other target is first contacted after the home has its backup, so its outage cannot prevent that.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::actor::BackupArgs;
-use super::inventory::{Inventory, Owner};
+use super::commit::Admitted;
 use super::sha256::{CHUNK_BYTES, Sha256};
-use super::target::manifest_key;
+use super::standing::{Identity, behind, could_have_written};
+use super::target::{Objects, backup_ids, manifest_key};
+use super::upload::{Destination, put};
 use super::{BackupError, Progress, RunReport, Target, TargetName};
 use crate::model::backup::{BackupFile, BackupId, FileKind, LATEST_KEY, Manifest};
 use crate::model::ops::STORE_FORMAT;
-use crate::ports::{BackupEvent, BlobBody, BlobSource, Checkpoint, Event};
+use crate::ports::{BackupEvent, BlobSource, Checkpoint, Event};
 use crate::spans;
+use crate::store::Changes;
+
+/// The reason for a run. A later one includes the earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    /// Uploads nothing if the store is idle.
+    #[default]
+    Scheduled,
+    Requested,
+    /// Makes the store current, whichever store is current now.
+    TakeOver,
+}
 
 /// Performs runs, and remembers what makes the next one cheaper. A run can be cancelled at any await.
 pub(super) struct Uploader {
-    args: BackupArgs,
+    pub(super) args: BackupArgs,
+    /// The random bits of all its ids.
+    pub(super) writer_bits: u128,
+    pub(super) last_id: Option<BackupId>,
+    pub(super) destinations: BTreeMap<TargetName, Destination>,
     /// The SHA-256 of shared files by name and size. RocksDB does not reuse a live file's name while the node runs.
     digests: BTreeMap<(String, u64), String>,
-    /// The digests of the shared keys written since each target's last manifest, so that a failed run is resumed.
-    uploaded: BTreeMap<TargetName, BTreeMap<String, String>>,
-    /// Full keys that must be uploaded again. `None` stands for every key of the target.
-    pub(super) corrupt: BTreeSet<(TargetName, Option<String>)>,
+    /// The store's next seq before the first run.
+    first_seq: Option<u64>,
+    complete: Option<Complete>,
+}
+
+/// The last backup that reached every target.
+#[derive(Clone, Copy)]
+struct Complete {
+    report: RunReport,
+    /// The state of the store before its checkpoint, and the number of consecutive backups of that state.
+    changes: Changes,
+    repeats: usize,
+    /// The size of the store's files. A compaction frees space without a write.
+    disk_bytes: u64,
+}
+
+impl Complete {
+    /// Whether the store has shrunk by a quarter.
+    const fn exceeds(&self, disk_bytes: u64) -> bool {
+        disk_bytes < self.disk_bytes / 4 * 3
+    }
 }
 
 impl Uploader {
     pub(super) fn new(args: BackupArgs) -> Self {
-        Self { args, digests: BTreeMap::new(), uploaded: BTreeMap::new(), corrupt: BTreeSet::new() }
+        Self {
+            writer_bits: args.entropy.bits(),
+            last_id: None,
+            destinations: BTreeMap::new(),
+            digests: BTreeMap::new(),
+            first_seq: args.source.next_seq().ok(),
+            complete: None,
+            args,
+        }
     }
 
-    pub(super) async fn run(&mut self) -> Result<RunReport, BackupError> {
-        spans::run(spans::backup(), self.back_up()).await
+    pub(super) async fn run(&mut self, purpose: Purpose) -> Result<RunReport, BackupError> {
+        spans::run(spans::backup(), self.back_up(purpose)).await
     }
 
-    async fn back_up(&mut self) -> Result<RunReport, BackupError> {
-        let BackupArgs { source, entropy, clock, handle, archive_node, writer, .. } =
-            self.args.clone();
-        let Some(primary) = handle.targets().first() else {
+    async fn back_up(&mut self, purpose: Purpose) -> Result<RunReport, BackupError> {
+        let BackupArgs { source, entropy, clock, handle, .. } = self.args.clone();
+        handle.progress.send_replace(Progress::default());
+        let run = handle.begin_run();
+        let mut identity = Identity::read(&source.store, source.store_id(&*entropy).await?)?;
+        let mut targets: Vec<_> = handle.targets().iter().collect();
+        targets.sort_by_key(|target| target.name != identity.home());
+        let Some(home) = targets.first().copied() else {
             return Err(BackupError::Interrupted("backups are disabled"));
         };
-        handle.progress.send_replace(Progress::default());
-        let store_id = source.store_id(&*entropy).await?;
-        let inventory = self.inventory(primary, &store_id).await?;
+        handle.standing.send_modify(|standing| standing.home = home.name);
+        let (began, began_ms) = (Instant::now(), clock.now_ms());
+        let idle = if purpose == Purpose::Scheduled { self.idle_since().await } else { None };
+        let report = match idle {
+            Some(last) if self.is_everywhere(last.id, &targets).await => {
+                RunReport { uploaded_bytes: 0, taken_at: began, took: began.elapsed(), ..last }
+            }
+            Some(_) | None => self.publish_all(&mut identity, &targets, purpose, run).await?,
+        };
+        source.record_success(began_ms).await;
+        spans::describe(|span| {
+            span.text("ankusa.backup.id", report.id);
+            span.count("ankusa.bytes", report.uploaded_bytes);
+        });
+        Ok(report)
+    }
+
+    /// Returns the last backup if another one would add nothing, and let the purge remove nothing of note.
+    async fn idle_since(&self) -> Option<RunReport> {
+        let (last, store) = (self.complete?, &self.args.source.store);
+        let has_shrunk = last.exceeds(store.stats().await.ok()?.disk_bytes);
+        let is_unchanged = last.changes == store.changes() && !has_shrunk;
+        (is_unchanged && last.repeats >= self.args.settings.keep).then_some(last.report)
+    }
+
+    /// Whether `id` is complete and the latest in every target, and no other store has taken over.
+    async fn is_everywhere(&mut self, id: BackupId, targets: &[&Target]) -> bool {
+        for target in targets {
+            let Ok(head) = self.head(target).await else { return false };
+            let is_latest =
+                head.pointer == Some(id) && head.record.is_some_and(|it| it.token == id);
+            let is_intact = |objects| self.destinations[&target.name].is_intact(id, &objects);
+            if !is_latest || !target.objects().await.is_ok_and(is_intact) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn publish_all(
+        &mut self,
+        identity: &mut Identity,
+        targets: &[&Target],
+        purpose: Purpose,
+        run: u64,
+    ) -> Result<RunReport, BackupError> {
+        let BackupArgs { source, clock, handle, archive_node, writer, .. } = self.args.clone();
+        let (home, is_forced) = (targets[0], purpose == Purpose::TakeOver);
+        let earlier = self.complete.take();
+        let admitted = self.admit(identity, home, is_forced).await;
+        let admitted = admitted.map_err(|error| handle.failed_in(home, error))?;
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
-        let intake_offset = source.intake_offset()?;
+        let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
         let (checkpoint, next_seq) = source.take().await?;
+        let disk_bytes = source.store.stats().await.map_or(0, |stats| stats.disk_bytes);
         let mut manifest = Manifest {
-            id: BackupId::after(inventory.latest, created_at_ms, entropy.bits()),
+            id: self.next_id(identity, &admitted.head),
             created_at_ms,
-            store_id: Some(store_id.clone()),
+            store_id: Some(identity.store_id.clone()),
             writer: Some(writer),
             format_version: Some(STORE_FORMAT),
             intake_offset,
@@ -68,14 +165,18 @@ impl Uploader {
         };
         let checkpoint_bytes = checkpoint.values().map(|file| file.bytes()).sum();
         let upload = async {
-            manifest.files = self.describe(primary, &checkpoint).await?;
-            let mut bytes = self.publish(primary, inventory, &manifest, &checkpoint).await?;
-            for target in handle.targets().iter().skip(1) {
+            manifest.files = self.describe(home, &checkpoint).await?;
+            let (mut admitted, mut bytes) = (Some(admitted), 0);
+            for target in targets {
                 let published = async {
-                    let inventory = self.inventory(target, &store_id).await?;
-                    self.publish(target, inventory, &manifest, &checkpoint).await
+                    let admitted = match admitted.take() {
+                        Some(admitted) => admitted,
+                        None => self.admit(identity, target, is_forced).await?,
+                    };
+                    self.prove(identity, target, &admitted, &manifest, is_forced).await?;
+                    self.publish(identity, target, admitted, (&manifest, &checkpoint), run).await
                 };
-                bytes += published.await.map_err(|it| BackupError::Secondary(it.into()))?;
+                bytes += published.await.map_err(|error| handle.failed_in(target, error))?;
             }
             Ok(bytes)
         };
@@ -86,17 +187,16 @@ impl Uploader {
                 "the store's disk is nearly full, so the checkpoint was released",
             )),
         }?;
+        let listed = self.destinations.values().flat_map(|it| it.backups.iter().copied());
+        identity.lineage.ancestors.forget_unlisted(listed);
+        identity.save(&source.store).await?;
         let (id, files, bytes) = (manifest.id, manifest.files.len(), manifest.bytes());
-        spans::describe(|span| {
-            span.text("ankusa.backup.id", id);
-            span.count("ankusa.bytes", uploaded_bytes);
-        });
-        Ok(RunReport { id, files, bytes, uploaded_bytes, taken_at, took: taken_at.elapsed() })
-    }
-
-    async fn inventory(&self, target: &Target, store_id: &str) -> Result<Inventory, BackupError> {
-        let has_published = self.args.handle.status().published.contains(&target.name);
-        Inventory::read(target, &Owner { store_id, writer: &self.args.writer, has_published }).await
+        let took = taken_at.elapsed();
+        let report = RunReport { id, files, bytes, uploaded_bytes, taken_at, took };
+        let earlier = earlier.filter(|it| it.changes == changes && !it.exceeds(disk_bytes));
+        let repeats = earlier.map_or(1, |earlier| earlier.repeats + 1);
+        self.complete = Some(Complete { report, changes, repeats, disk_bytes });
+        Ok(report)
     }
 
     /// Lists the files of a checkpoint in manifest order, without their keys.
@@ -123,91 +223,97 @@ impl Uploader {
         Ok(files)
     }
 
-    /// Step 3 for one target. Returns the bytes uploaded.
+    /// Compares the checkpoint with a latest backup that no record covers. A negative result is stored, because the seqs
+    /// and file numbers of a stale store keep rising.
+    async fn prove(
+        &mut self,
+        identity: &mut Identity,
+        target: &Target,
+        Admitted { head, unproven }: &Admitted,
+        ours: &Manifest,
+        is_forced: bool,
+    ) -> Result<(), BackupError> {
+        let Some(theirs) = unproven else { return Ok(()) };
+        if could_have_written(
+            theirs,
+            ours,
+            *self.first_seq.get_or_insert(ours.next_seq.unwrap_or(1)),
+        ) {
+            return self.adopt(identity, target, head).await;
+        }
+        if is_forced {
+            return Ok(());
+        }
+        identity.lineage.behind_in.insert(target.name.as_str().to_owned());
+        identity.save(&self.args.source.store).await?;
+        Err(behind(target, theirs.id))
+    }
+
+    /// Step 4 for one target. Returns the bytes uploaded.
     async fn publish(
         &mut self,
+        identity: &mut Identity,
         target: &Target,
-        inventory: Inventory,
-        manifest: &Manifest,
-        checkpoint: &Checkpoint,
+        Admitted { head: before, .. }: Admitted,
+        (manifest, checkpoint): (&Manifest, &Checkpoint),
+        run: u64,
     ) -> Result<u64, BackupError> {
-        let (mut manifest, id) = (manifest.clone(), manifest.id);
-        let missing = self.assign_keys(target, &inventory, &mut manifest);
-        let object = manifest.encode(&target.keys);
-        // A manifest that a restore would reject is never published.
-        let decoded = Manifest::decode(&object, Some(id));
-        decoded.map_err(|why| BackupError::CheckpointIncomplete(why.to_string()))?;
+        let (args, mut manifest, id) = (&self.args.clone(), manifest.clone(), manifest.id);
+        // A failed listing prevents the purge, but not the backup.
+        let objects = target.objects().await;
+        let destination = self.destinations.entry(target.name).or_default();
+        if let Some(latest) = before.latest()
+            && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
+        {
+            destination.previous = target.manifest(latest).await.ok().map(|it| it.manifest);
+        }
+        let (object, bytes) = destination
+            .upload((args, target), objects.as_ref().ok(), &mut manifest, checkpoint)
+            .await?;
 
-        let bytes = missing.iter().map(|file| file.size).sum::<u64>() + object.len() as u64;
-        self.args.handle.progress.send_modify(|progress| progress.bytes_total += bytes);
-        let mut remaining = bytes;
-        for (file, source) in missing.iter().filter_map(|it| Some((it, checkpoint.get(&it.name)?)))
-        {
-            self.args.source.check_space(target.name, remaining).await?;
-            remaining -= file.size;
-            self.put(target, file.relative_key(), BlobBody::of_source(Arc::clone(source))).await?;
-            if file.kind == FileKind::Shared {
-                let uploaded = self.uploaded.entry(target.name).or_default();
-                uploaded.insert(file.relative_key().to_owned(), file.sha256.clone());
-                self.corrupt.remove(&(target.name, Some(file.key.clone())));
-            }
+        // The upload may have taken long. Without this check, a store that has lost would leave a manifest behind.
+        let head = self.head(target).await?;
+        identity.check_record(target, &head)?;
+        if let Some(other) = head.unrecorded().filter(|id| Some(*id) != before.pointer) {
+            return Err(behind(target, other));
         }
-        // The upload may have taken long, and another node that has published since may also have purged these files. The
-        // write of a cancelled run of this process can land late, and is harmless.
-        if let Some(latest) = target.latest().await?.filter(|now| Some(*now) != inventory.latest)
-            && target.manifest(latest).await?.manifest.writer != manifest.writer
-        {
-            return Err(BackupError::PrefixShared { root: target.root.clone(), latest });
+        // Before the manifest, which would count as diverged after a crash.
+        identity.lineage.ancestors.extend([id]);
+        identity.save(&args.source.store).await?;
+        put(args, target, &manifest_key(id), object.into()).await?;
+        self.commit(identity, target, head, (id, true), false).await?;
+        self.destinations.entry(target.name).or_default().published(&manifest);
+        if target.name == TargetName::Primary {
+            identity.lineage.follows_secondary = false;
+            identity.save(&args.source.store).await?;
         }
-        self.put(target, &manifest_key(id), object.into()).await?;
         target.put(LATEST_KEY, id.to_string().into_bytes().into()).await?;
-        self.args.handle.status.send_modify(|status| status.published.extend([target.name]));
-        self.uploaded.remove(&target.name);
-        self.corrupt.retain(|(name, _)| *name != target.name);
-
-        if let Err(error) = inventory.purge(target, &manifest, self.args.settings.keep).await {
-            let target = target.name.as_str();
-            warn!(%error, target, "cannot purge old backups; the next backup tries again");
-            self.args.events.emit(&Event::Backup(BackupEvent::PurgeFailed { target }));
-        }
+        args.handle.published_in(target.name, run);
+        self.purge(identity, target, objects, &manifest).await;
         Ok(bytes)
     }
 
-    /// Sets the key of each file in this target, and returns the files to upload.
-    fn assign_keys(
+    async fn purge(
         &mut self,
+        identity: &Identity,
         target: &Target,
-        inventory: &Inventory,
-        manifest: &mut Manifest,
-    ) -> Vec<BackupFile> {
-        let (uploaded, mut missing) = (self.uploaded.entry(target.name).or_default(), Vec::new());
-        for file in &mut manifest.files {
-            let (key, is_present) = match file.kind {
-                FileKind::Shared => {
-                    inventory.place((&file.name, file.size, &file.sha256), uploaded)
-                }
-                FileKind::Private => (format!("{}/{}", manifest.id, file.name), false),
-            };
-            file.key = target.full_key(&key);
-            let is_suspect =
-                self.corrupt.contains(&(target.name, None)) && !uploaded.contains_key(&key);
-            if !is_present
-                || is_suspect
-                || self.corrupt.contains(&(target.name, Some(file.key.clone())))
-            {
-                missing.push(file.clone());
-            }
+        objects: Result<Objects, BackupError>,
+        published: &Manifest,
+    ) {
+        let (ancestors, args) = (&identity.lineage.ancestors, &self.args);
+        let Destination { backups, purger, .. } = self.destinations.entry(target.name).or_default();
+        let purged = async {
+            let objects = objects?;
+            *backups = backup_ids(&objects).chain([published.id]).collect();
+            let diverged = backups.iter().filter(|id| !ancestors.contains(**id)).count();
+            args.handle.found_diverged(target.name, diverged);
+            purger.purge(target, &objects, (published, ancestors), args.settings.keep).await
+        };
+        if let Err(error) = purged.await {
+            let target = target.name.as_str();
+            warn!(%error, target, "cannot purge every old backup; the next backup tries again");
+            args.events.emit(&Event::Backup(BackupEvent::PurgeFailed { target }));
         }
-        missing
-    }
-
-    async fn put(&self, target: &Target, key: &str, body: BlobBody) -> Result<(), BackupError> {
-        let bytes = body.bytes();
-        target.put(key, body).await?;
-        self.args.handle.progress.send_modify(|progress| progress.bytes_done += bytes);
-        let uploaded = BackupEvent::Uploaded { target: target.name.as_str(), bytes };
-        self.args.events.emit(&Event::Backup(uploaded));
-        Ok(())
     }
 }
 

@@ -11,27 +11,9 @@ use tracing::warn;
 use super::{BackupError, BackupSettings};
 use crate::model::backup::{
     BackupId, LATEST_KEY, MANIFEST_MAX_BYTES, MANIFEST_NAME, Manifest, ManifestError, Parsed,
-    SigningKeys,
+    SigningKeys, TargetName,
 };
 use crate::ports::{Blob, BlobBody, BlobError, BlobKey, BlobListing, BlobPager, Cpu};
-
-/// The most bytes of `LATEST` that are read: an id and any whitespace around it.
-const LATEST_MAX_BYTES: u64 = 256;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TargetName {
-    Primary,
-    Secondary,
-}
-
-impl TargetName {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Primary => "primary",
-            Self::Secondary => "secondary",
-        }
-    }
-}
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -90,6 +72,12 @@ impl Target {
         }
     }
 
+    /// The same store, with keys relative to another directory of the prefix.
+    pub(super) fn sibling(&self, directory: &str) -> Self {
+        let prefix = self.root.strip_suffix("backup/").unwrap_or_default();
+        Self { root: format!("{prefix}{directory}"), ..self.clone() }
+    }
+
     pub(super) fn full_key(&self, relative: &str) -> String {
         format!("{}{relative}", self.root)
     }
@@ -103,11 +91,11 @@ impl Target {
         Some(Instant::now() + self.timeout)
     }
 
-    fn unreachable(&self, relative: &str, error: BlobError) -> BackupError {
+    pub(super) fn unreachable(&self, relative: &str, error: BlobError) -> BackupError {
         BackupError::Unreachable { key: self.full_key(relative), error }
     }
 
-    fn invalid(&self, relative: &str, why: ManifestError) -> BackupError {
+    pub(super) fn invalid(&self, relative: &str, why: ManifestError) -> BackupError {
         BackupError::ManifestInvalid { key: self.full_key(relative), why }
     }
 
@@ -116,7 +104,11 @@ impl Target {
     }
 
     /// Reads the first `limit` bytes of an object; `None` if it does not exist.
-    async fn read(&self, relative: &str, limit: u64) -> Result<Option<bytes::Bytes>, BackupError> {
+    pub(super) async fn read(
+        &self,
+        relative: &str,
+        limit: u64,
+    ) -> Result<Option<bytes::Bytes>, BackupError> {
         let read = async {
             self.blob.get_range(&self.blob_key(relative)?, 0, limit, self.deadline()).await
         };
@@ -140,7 +132,12 @@ impl Target {
 
     /// Lists the target. A listing that breaks off is an error.
     pub(super) async fn objects(&self) -> Result<Objects, BackupError> {
-        let query = BlobListing { prefix: self.root.clone(), ..BlobListing::default() };
+        self.objects_after(None).await
+    }
+
+    pub(super) async fn objects_after(&self, key: Option<&str>) -> Result<Objects, BackupError> {
+        let (prefix, start_after) = (self.root.clone(), key.map(|key| self.full_key(key)));
+        let query = BlobListing { prefix, start_after, ..BlobListing::default() };
         let (mut pager, mut objects) =
             (BlobPager::new(Arc::clone(&self.blob), query), Objects::new());
         loop {
@@ -153,25 +150,6 @@ impl Target {
                 Some((entry.key.strip_prefix(&self.root)?.to_owned(), entry.bytes))
             }));
         }
-    }
-
-    /// Returns the id in `LATEST`, or `None` if there is no backup. An empty store would start on `None`, so a listing
-    /// must confirm it.
-    ///
-    /// # Errors
-    /// `backup_unreachable`, or `manifest_invalid` if the content is not an id.
-    pub async fn latest(&self) -> Result<Option<BackupId>, BackupError> {
-        let Some(object) = self.read(LATEST_KEY, LATEST_MAX_BYTES).await? else {
-            if self.objects().await?.contains_key(LATEST_KEY) {
-                let why = "the object is listed, but reading it returned not_found".to_owned();
-                return Err(self.unreachable(LATEST_KEY, BlobError::Transport(why)));
-            }
-            return Ok(None);
-        };
-        // An operator may have written it with an editor that adds a byte order mark.
-        let text = String::from_utf8_lossy(&object);
-        let id = text.trim_start_matches('\u{feff}').trim().parse();
-        id.map(Some).map_err(|_| self.invalid(LATEST_KEY, ManifestError::BadId))
     }
 
     /// Reads a manifest without checking its signature.
@@ -200,10 +178,7 @@ impl Target {
     /// `backup_unreachable`. An invalid manifest is reported in its row.
     pub async fn list(&self) -> Result<Vec<ListedBackup>, BackupError> {
         // The list is most needed when LATEST is invalid.
-        let latest = match self.latest().await {
-            Err(BackupError::ManifestInvalid { .. }) => None,
-            latest => latest?,
-        };
+        let latest = self.head(0).await?.latest();
         let mut ids: Vec<_> = backup_ids(&self.objects().await?).chain(latest).collect();
         ids.sort_unstable_by(|a, b| b.cmp(a));
         ids.dedup();

@@ -11,6 +11,7 @@ use ractor::rpc::CallResult;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::changes::WriteCounter;
 use super::recount::{self, Recounted};
 use super::room::RoomLimits;
 use super::{Recount, StoreMsg};
@@ -146,6 +147,7 @@ pub(super) struct SharedDb {
     opened: Mutex<Option<Opened>>,
     notes: watch::Sender<OpenNotes>,
     state: watch::Sender<StoreState>,
+    pub(super) writes: WriteCounter,
 }
 
 impl SharedDb {
@@ -247,6 +249,7 @@ impl Default for StoreHandle {
             opened: Mutex::new(None),
             notes: watch::Sender::default(),
             state: watch::channel(StoreState::CLOSED).0,
+            writes: WriteCounter::default(),
         };
         Self { db: Arc::new(db), slot: Slot::default(), shared_volume: SharedVolume::default() }
     }
@@ -292,7 +295,7 @@ impl StoreHandle {
 
     /// Applies a batch. A failure is reported to the Store before it is returned.
     pub async fn apply(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
-        let lease = self.lease()?;
+        let (lease, _counted) = (self.lease()?, self.db.writes.begin(&batch));
         let applied = lease.kv().apply(batch, lane).await;
         self.report_result(lease.generation, applied)
     }
@@ -307,7 +310,7 @@ impl StoreHandle {
     /// Applies a batch and fsyncs it within one generation: an fsync after a reopen proves nothing about a write before
     /// it.
     pub async fn apply_synced(&self, batch: Batch, lane: Lane) -> Result<(), KvError> {
-        let lease = self.lease()?;
+        let (lease, _counted) = (self.lease()?, self.db.writes.begin(&batch));
         let mut written = lease.kv().apply(batch, lane).await;
         if written.is_ok() {
             written = lease.sync().await;

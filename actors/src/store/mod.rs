@@ -11,6 +11,7 @@
 
 mod boot;
 mod budget;
+mod changes;
 mod checkpoint;
 mod config;
 mod disk_monitor;
@@ -35,6 +36,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 pub use boot::BootError;
 pub(crate) use budget::SpaceBudget;
+pub(crate) use changes::Changes;
 pub use config::StoreConfig;
 pub(crate) use format::check_families;
 pub use format::{check_current, format_of};

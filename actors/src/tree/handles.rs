@@ -110,6 +110,11 @@ impl Handles {
         let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
+        let backup = BackupHandle::new(
+            options.backup.as_ref(),
+            (&ports.cpu, &ports.events),
+            audit.changes(),
+        );
         let mark = SyncedMark::default();
         let archive = options.archive.as_ref();
         let archive = archive.map(|setup| Archive::new(setup, &store, &ports.cpu, &ports.clock));
@@ -118,7 +123,7 @@ impl Handles {
             role_names: role_names(settings, options),
             board: Board::default(),
             archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
-            backup: BackupHandle::new(options.backup.as_ref(), &ports.cpu, &ports.events),
+            backup,
             check_in,
             claim_sweeper: SweeperHandle::default(),
             readiness: Readiness::new(store.clone(), Arc::clone(&ports.clock)),

@@ -1,5 +1,6 @@
 //! The backup format: golden manifests, validation and signatures.
 
+use ankusa_actors::model::backup::lineage::{Lineage, LineageRecord};
 use ankusa_actors::model::backup::{
     BackupId, MANIFEST_MAX_BYTES, Manifest, ManifestError, SigningKeys, random_token,
 };
@@ -123,4 +124,14 @@ fn oversized_input_is_rejected_before_it_is_parsed() {
         assert_eq!(Manifest::decode(&object, None).err(), Some(ManifestError::TooLarge));
     }
     assert!(matches!(Manifest::decode(b"{\"version\":", None), Err(ManifestError::Json(_))));
+}
+
+#[test]
+fn golden_lineage_decodes_and_encodes_to_the_same_bytes() {
+    let (row, record) = (golden("lineage_row"), golden("lineage_record"));
+    assert_eq!(Lineage::decode(row.as_bytes()).unwrap().encode(), row.as_bytes());
+    assert_eq!(LineageRecord::decode(record.as_bytes()).unwrap().encode(), record.as_bytes());
+    for (valid, invalid) in [("\"version\":1", "\"version\":2"), ("abc", "\\n"), (ID, "x")] {
+        assert_eq!(LineageRecord::decode(record.replace(valid, invalid).as_bytes()), None);
+    }
 }

@@ -2,12 +2,15 @@
 
 use std::process::ExitCode;
 
+use ankusa_actors::model::backup::BackupId;
 use clap::Subcommand;
 use hyper::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::super::backup::{bytes_bar, show, show_list, show_verification};
+use super::super::backup::{bytes_bar, parse_id, show, show_list, show_verification};
+use super::super::print;
 use super::client::Client;
+use super::confirm::{Confirm, Plan, counted};
 use super::jobs::{last_line, object, request};
 use super::render;
 
@@ -21,6 +24,58 @@ pub(super) enum BackupVerb {
     List,
     /// Read the latest backup of each target and check its signature and every checksum. Exits 1 if a check fails
     Verify,
+    /// Make this node's store the current one, and take a backup. The store that was current takes no more backups; its existing ones stay, as diverged
+    TakeOver {
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Permanently delete diverged backups. `ankusa drain --backup ID` delivers their hooks first. Exits 1 if an ID is not a diverged backup
+    Discard {
+        /// The backups, as `backup list` shows them
+        #[arg(value_name = "ID", value_parser = parse_id, required_unless_present = "all")]
+        ids: Vec<BackupId>,
+        /// Every diverged backup
+        #[arg(long, conflicts_with = "ids")]
+        all: bool,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+}
+
+/// Returns the exit code if the verb must not proceed.
+async fn confirm(
+    client: &Client,
+    verb: &BackupVerb,
+    json: bool,
+) -> Result<Option<ExitCode>, String> {
+    match verb {
+        BackupVerb::TakeOver { confirm } => {
+            let action =
+                "make this store the current one, and end the backups of every other copy of it";
+            confirm.check(client, json, async || Ok(Plan::new(action, json!({})))).await
+        }
+        BackupVerb::Discard { ids, confirm, .. } => {
+            let Some(listed) = request(client, Method::GET, "/v1/backup/list", json).await? else {
+                return Ok(Some(ExitCode::FAILURE));
+            };
+            let listed = Value::Object(object(listed).await?);
+            let rows = listed["backups"].as_array().into_iter().flatten();
+            let mut diverged: Vec<_> = rows.filter(|row| row["diverged"] == true).collect();
+            diverged.retain(|row| ids.is_empty() || ids.iter().any(|id| row["id"] == json!(id)));
+            if let Some(id) =
+                ids.iter().find(|id| diverged.iter().all(|row| row["id"] != json!(id)))
+            {
+                return Err(format!(
+                    "{id} is not a diverged backup in a target that can be listed, so nothing was deleted; \
+                     see `ankusa ctl backup list`"
+                ));
+            }
+            let action = format!("delete {}", counted(diverged.len() as u64, "diverged backup"));
+            let plan = Plan::new(action, json!({"backups": diverged}));
+            confirm.check(client, json, async || Ok(plan)).await
+        }
+        BackupVerb::Now | BackupVerb::Status | BackupVerb::List | BackupVerb::Verify => Ok(None),
+    }
 }
 
 pub(super) async fn run(
@@ -28,7 +83,17 @@ pub(super) async fn run(
     verb: &BackupVerb,
     json: bool,
 ) -> Result<ExitCode, String> {
+    if let Some(code) = confirm(client, verb, json).await? {
+        return Ok(code);
+    }
+    let discard;
     let (method, target, activity) = match verb {
+        BackupVerb::TakeOver { .. } => (Method::POST, "/v1/backup/take-over", Some("uploading")),
+        BackupVerb::Discard { ids, all, .. } => {
+            let ids = ids.iter().map(BackupId::to_string).collect::<Vec<_>>().join(",");
+            discard = format!("/v1/backup/discard?ids={}", if *all { "all" } else { &ids });
+            (Method::POST, discard.as_str(), Some("uploading"))
+        }
         BackupVerb::Now => (Method::POST, "/v1/backup/now", Some("uploading")),
         BackupVerb::Status => (Method::GET, "/v1/backup", None),
         BackupVerb::List => (Method::GET, "/v1/backup/list", None),
@@ -56,7 +121,14 @@ pub(super) async fn run(
         return Err(render::cell(&report["message"]));
     }
     Ok(match verb {
-        BackupVerb::Now | BackupVerb::Status => show(&report, json),
+        BackupVerb::Discard { .. } if !json => print(&super::table(
+            "discarded backups",
+            &json!({"discarded backups": report["discarded"]}),
+        )),
+        BackupVerb::Now
+        | BackupVerb::Status
+        | BackupVerb::TakeOver { .. }
+        | BackupVerb::Discard { .. } => show(&report, json),
         BackupVerb::List => show_list(&report, json),
         BackupVerb::Verify => show_verification(&report, json),
     })

@@ -51,7 +51,7 @@ pub(super) enum Verb {
     Archive(ArchiveVerb),
     /// List administrative changes, newest first, with who made them
     Audit(AuditArgs),
-    /// Take, show, list or verify backups
+    /// Take, show, list, verify, take over or discard backups
     #[command(subcommand)]
     Backup(BackupVerb),
     /// Show the queue counters of the node or of one tenant

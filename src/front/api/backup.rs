@@ -3,6 +3,7 @@
 use ankusa_actors::admin::describe_run;
 use ankusa_actors::backup::{BackupError, BackupHandle, list_backups, verification_report};
 use ankusa_actors::model::audit::Entry;
+use ankusa_actors::model::backup::BackupId;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 
 use super::caller::acting;
 use super::jobs;
-use super::query::Fields;
+use super::query::{Fields, InvalidFilter};
 use super::queue::Answer;
 use super::refusal::Refusal;
 use super::router::{Api, Control};
@@ -33,6 +34,8 @@ pub(super) fn routes() -> Table<Api> {
 pub(super) fn control_routes() -> Router<Control> {
     Router::new()
         .route("/v1/backup/now", post(acting(now)))
+        .route("/v1/backup/take-over", post(acting(take_over)))
+        .route("/v1/backup/discard", post(acting(discard)))
         .route("/v1/backup/verify", post(verify))
 }
 
@@ -62,6 +65,44 @@ async fn now(State(control): State<Control>, query: RawQuery) -> Result<Response
             Ok(run) => done(describe_run(&run)),
             Err(error) => error.to_json(),
         }
+    };
+    Ok(jobs::stream(progress, job, panicked))
+}
+
+async fn take_over(State(control): State<Control>, query: RawQuery) -> Result<Response, Refusal> {
+    let audit = control.api.admin.handles.audit.clone();
+    let backup = enabled(control.api, query)?;
+    // Not pending, like `backup.request`.
+    audit.record(Entry::new("backup.take_over", "backup")).await;
+    let progress = backup.progress();
+    let job = async move {
+        backup
+            .take_over()
+            .await
+            .map_or_else(|error| error.to_json(), |run| done(describe_run(&run)))
+    };
+    Ok(jobs::stream(progress, job, panicked))
+}
+
+/// `ids` is `all`, or backup ids with commas between them.
+async fn discard(
+    State(control): State<Control>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Refusal> {
+    let parse = |text: &str| match text {
+        "all" => Some(Vec::new()),
+        ids => ids.split(',').map(|id| id.parse().ok()).collect::<Option<Vec<BackupId>>>(),
+    };
+    let fields = Fields::read(query.as_deref(), &["ids"])?;
+    let ids = fields.text("ids").and_then(parse).ok_or_else(|| InvalidFilter::of("ids"))?;
+    let audit = control.api.admin.handles.audit.clone();
+    let backup = enabled(control.api, RawQuery(None))?;
+    let detail = json!({"ids": fields.text("ids")});
+    audit.record(Entry::new("backup.discard", "backup").detail(detail)).await;
+    let progress = backup.progress();
+    let job = async move {
+        let discarded = backup.discard(&ids).await;
+        discarded.map_or_else(|error| error.to_json(), |rows| done(json!({"discarded": rows})))
     };
     Ok(jobs::stream(progress, job, panicked))
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use ankusa_actors::backup::BackupHandle;
 use ankusa_actors::ports::BackupEvent;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,6 +21,8 @@ pub struct BackupSeries {
     verified: Family<Counter>,
     verify_failed: Family<Counter>,
     age: Gauge<f64, AtomicU64>,
+    current: Family<Gauge>,
+    diverged: Family<Gauge>,
     duration: Gauge<f64, AtomicU64>,
     size: Gauge<u64, AtomicU64>,
 }
@@ -35,9 +38,11 @@ impl BackupSeries {
             verify_failed: to.counters("ankusa_backup_verify_failed", "Failed verifications of the latest backup"),
             age: to.add(
                 "ankusa_backup_age_seconds",
-                "Age of the data in the last successful backup; before the first, time since the start; 0 if backups are disabled",
+                "Age of the data in the last successful backup, also across restarts; 0 if backups are disabled",
                 Gauge::default(),
             ),
+            current: to.add("ankusa_backup_current", "1 if this store may publish to the target; 0 if another copy of it has taken over", to.family(Gauge::default)),
+            diverged: to.add("ankusa_backup_diverged", "Backups in the target that this store does not descend from", to.family(Gauge::default)),
             duration: to.add("ankusa_backup_duration_seconds", "Duration of the last successful backup", Gauge::default()),
             size: to.add("ankusa_backup_size_bytes", "Size of the last successful backup", Gauge::default()),
         };
@@ -58,6 +63,16 @@ impl BackupSeries {
 
     pub fn set_age(&self, age: Duration) {
         self.age.set(age.as_secs_f64());
+    }
+
+    pub(crate) fn sample(&self, backup: &BackupHandle) {
+        let superseded = backup.superseded_in();
+        for name in backup.targets().iter().map(|target| target.name) {
+            let labels = [("target", name.as_str())];
+            self.set_age(backup.status().age());
+            self.current.of(labels).set((!superseded.contains_key(&name)).into());
+            self.diverged.of(labels).set(backup.diverged_in(name).try_into().unwrap_or(i64::MAX));
+        }
     }
 
     pub(super) fn emit(&self, event: BackupEvent) {

@@ -40,6 +40,12 @@ impl Pauses {
         self.0.get(source_id).into_iter().flatten()
     }
 
+    /// The sources that have a paused sink.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &String> {
+        let paused = self.0.iter().filter(|(_, sinks)| sinks.values().any(|it| !it.is_resuming));
+        paused.map(|(source_id, _)| source_id)
+    }
+
     pub(crate) fn has_source(&self, source_id: &str) -> bool {
         self.0.contains_key(source_id)
     }

@@ -82,6 +82,10 @@ impl Entry {
         }
     }
 
+    pub(crate) const fn action(&self) -> &'static str {
+        self.action
+    }
+
     pub fn tenant(self, tenant: impl Into<String>) -> Self {
         Self { tenant: Some(tenant.into()), ..self }
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const LOWERCASE_BASE32: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
@@ -27,6 +27,11 @@ impl BackupId {
         let ms = u128::from(now_ms).max(earliest_ms).min(u128::from(MAX_MS));
         Self(ms << 80 | (random & u128::from(u64::MAX)) << 16)
     }
+
+    /// The random bits, which all ids of one writer share.
+    pub(crate) fn writer_bits(self) -> u64 {
+        u64::try_from(self.0 >> 16 & u128::from(u64::MAX)).unwrap_or_default()
+    }
 }
 
 impl fmt::Display for BackupId {
@@ -38,6 +43,12 @@ impl fmt::Display for BackupId {
 impl Serialize for BackupId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for BackupId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

@@ -2,19 +2,22 @@
 //!
 //! | Key | Content |
 //! |---|---|
-//! | `sst/<name>` | A *shared* file: an immutable `.sst` or `.blob`, used by every backup that lists it |
+//! | `sst/<16 hex digits>-<name>` | A *shared* file: an immutable `.sst` or `.blob`, used by every backup that lists it. Earlier releases also wrote `sst/<name>` |
 //! | `<id>/<name>` | A *private* file of one backup: `CURRENT`, the RocksDB manifest, its options and WAL |
 //! | `<id>/manifest.json` | The [`Manifest`]: every file with its size and SHA-256 |
-//! | `LATEST` | The id of the newest complete backup |
+//! | `LATEST` | The id of the newest complete backup, for readers that do not know the [`lineage`] |
 
 mod id;
+pub mod lineage;
 mod manifest;
+mod origin;
 mod signature;
 
 pub use id::{BackupId, random_token};
 pub use manifest::{
     BackupFile, CURRENT, FileKind, MANIFEST_MAX_BYTES, Manifest, ManifestError, Parsed,
 };
+pub use origin::{RestoredFrom, TargetName};
 pub use signature::{SIGNING_KEY_MIN_BYTES, SigningKeys};
 
 /// Keys relative to the backup root.

@@ -58,12 +58,12 @@ async fn a_run_waits_for_the_fsync_of_the_hooks_in_its_checkpoint() {
     millis(100).await;
     let run = tokio::spawn(async move { backup.run_now().await });
     millis(100).await;
-    let second = rig.bench.sending(&rig.node, rig.bench.hook("acme", "second"));
+    let second = rig.bench.sending(&rig.node, rig.bench.hook("acme", "second hook"));
     rig.bench.disk.fail(Fault::sync_landed(FailureClass::IoError));
     assert!(matches!(first.await.unwrap(), CommitAnswer::Committed(_)));
     assert_eq!(second.await.unwrap(), UNAVAILABLE);
     assert!(run.await.unwrap().unwrap_err().to_string().contains("discarded"));
-    assert_eq!(key_with(&rig.primary, "second"), None);
+    assert_eq!(key_with(&rig.primary, "second hook"), None);
 }
 
 #[tokio::test(start_paused = true)]

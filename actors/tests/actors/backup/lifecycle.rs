@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::backup::BackupSettings;
+use ankusa_actors::model::audit::Entry;
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
 use ankusa_actors::ports::BlobVerb;
 use serde_json::json;
 
@@ -19,9 +22,9 @@ async fn a_backup_runs_every_interval_and_resumes_after_an_outage() {
     let rig = Rig::start(BackupSettings::default()).await;
     rig.accept("one").await;
     secs(59).await;
-    assert!(rig.primary.journal().is_empty());
+    assert_eq!((rig.events("Backup(Succeeded"), latest(&rig.primary).next_seq), (1, Some(1)));
     secs(62).await;
-    assert_eq!((rig.events("Backup(Succeeded"), latest(&rig.primary).next_seq), (2, Some(2)));
+    assert_eq!((rig.events("Backup(Succeeded"), latest(&rig.primary).next_seq), (3, Some(2)));
 
     rig.primary.fail(down(BlobVerb::Put));
     secs(300).await;
@@ -32,6 +35,60 @@ async fn a_backup_runs_every_interval_and_resumes_after_an_outage() {
     secs(61).await;
     assert!(key_with(&rig.primary, "two").is_some());
     assert_eq!(rig.backup().status().failures, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_start_takes_a_backup_and_the_age_counts_from_the_last_success() {
+    let Rig { bench, primary, node } = Rig::start(BackupSettings::default()).await;
+    primary.fail(down(BlobVerb::Put));
+    bench.acked(&node, "acme", "one").await;
+    secs(500).await;
+    assert!(node.stop(seconds(60)).await);
+    let rig = Rig::on(bench, &primary, None, BackupSettings::default()).await;
+    assert!(rig.backup().status().age() >= seconds(500));
+
+    let Rig { bench, node, .. } = rig;
+    assert!(node.stop(seconds(60)).await);
+    primary.heal();
+    let rig = Rig::on(bench, &primary, None, BackupSettings::default()).await;
+    assert!(key_with(&primary, "one").is_some() && rig.backup().status().age() < seconds(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_store_uploads_nothing_and_stays_fresh_until_a_row_or_its_backup_changes() {
+    let settings = BackupSettings { max_age: Some(seconds(90)), ..BackupSettings::default() };
+    let rig = Rig::start(settings).await;
+    let admin = Admin::new(rig.node.handles().clone(), rig.bench.settings.clone(), "0");
+    let first = latest(&rig.primary).id.to_string();
+    rig.accept("one").await;
+    secs(200).await;
+    assert!(!rig.primary.keys().iter().any(|key| key.contains(&first)), "older data has expired");
+    rig.primary.take_journal();
+    for _ in 0..10 {
+        secs(60).await;
+        assert_eq!(admin.ready().await.1["backup"], "ok");
+    }
+    let requests = rig.primary.take_journal();
+    assert!(!requests.iter().any(|line| line.starts_with("put")), "{requests:?}");
+
+    rig.primary.lose(&key_with(&rig.primary, "one").unwrap());
+    secs(60).await;
+    assert_eq!(rig.verify().await, ["ok"]);
+    rig.accept("two").await;
+    secs(60).await;
+    assert!(key_with(&rig.primary, "two").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_administrative_change_is_backed_up_without_waiting_for_the_interval() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    for (action, is_backed_up) in [("dlq.evict", false), ("source.update", true)] {
+        let mut batch = Batch::default();
+        batch.put(Cf::Default, b"m:test", b"changed row");
+        rig.node.handles().audit.commit(batch, [Entry::new(action, "it")]).await.unwrap();
+        secs(2).await;
+        assert_eq!(key_with(&rig.primary, "changed row").is_some(), is_backed_up);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,6 +143,7 @@ async fn a_final_backup_that_times_out_leaves_the_previous_one_and_a_clean_stop(
         Rig::start(BackupSettings { final_timeout, timeout, ..BackupSettings::default() }).await;
     rig.run().await;
     let before = rig.primary.objects()[LATEST].clone();
+    rig.accept("last").await;
     rig.primary.slow(seconds(1_000));
     let limit = rig.node.stop_limit();
     assert!(rig.node.stop(limit).await);

@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod lifecycle;
+mod lineage;
 mod targets;
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use ankusa_actors::node::Node;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob, SimEntropy};
 use ankusa_actors::ports::{BlobError, BlobVerb};
 
-use crate::common::Bench;
+use crate::common::{Bench, millis};
 
 const LATEST: &str = "backup/LATEST";
 
@@ -66,7 +67,10 @@ impl Rig {
     ) -> Self {
         let secondary = secondary.map(|blob| blob.clone() as _);
         bench.options.backup = Some(BackupSetup { primary: primary.clone(), secondary, settings });
-        Self { node: bench.start().await, bench, primary: Arc::clone(primary) }
+        let node = bench.start().await;
+        // The run at the start.
+        millis(100).await;
+        Self { node, bench, primary: Arc::clone(primary) }
     }
 
     /// A node with another store on the same bucket.

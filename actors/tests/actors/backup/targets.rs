@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ankusa_actors::backup::BackupSettings;
 use ankusa_actors::model::backup::{Manifest, SigningKeys};
+use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::ports::sim::{BlobFault, SimBlob};
 use ankusa_actors::ports::{BlobError, BlobVerb};
 
@@ -36,25 +37,35 @@ async fn a_shared_file_is_uploaded_once_even_across_failed_runs() {
     secs(2).await;
     rig.primary.fail(BlobFault::refuse(BlobVerb::Put, BlobError::Deadline).below("backup/0"));
     assert_eq!(rig.run().await, "upload_failed");
-    assert!(shared_uploads(&rig.primary) > 0 && !rig.primary.objects().contains_key(LATEST));
+    assert!(shared_uploads(&rig.primary) > 0 && key_with(&rig.primary, "one").is_none());
+    let hooks =
+        rig.primary.objects().into_iter().find(|(_, it)| it.windows(3).any(|it| it == b"one"));
+    let hooks = hooks.unwrap().0;
     assert_eq!([rig.run().await, rig.run().await], ["ok", "ok"]);
-    assert_eq!(shared_uploads(&rig.primary), 0);
+    assert!(
+        !rig.primary.journal().iter().any(|line| line.starts_with("put") && line.contains(&hooks))
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_content_under_the_same_name_and_size_is_neither_reused_nor_overwritten() {
-    let rig = with_one_backup(BackupSettings::default()).await;
-    let key = key_with(&rig.primary, "one").unwrap();
-    let other = vec![b'x'; rig.primary.objects()[&key].len()];
-    rig.primary.plant(&key, other.clone());
-    rewrite_latest(&rig.primary, |manifest| {
-        let file = manifest.files.iter_mut().find(|file| file.key == key).unwrap();
-        file.sha256 = ankusa_actors::model::digest::sha256_hex(&other);
-    });
-    assert_eq!(rig.run().await, "ok");
-    assert!(key_with(&rig.primary, "one").is_some_and(|new| new != key));
-    assert_eq!(rig.primary.objects()[&key], other);
-    assert_eq!(rig.verify().await, ["ok"]);
+async fn a_file_under_its_plain_name_is_reused_only_if_it_has_the_same_content() {
+    for is_same in [true, false] {
+        let Rig { bench, primary, node } = with_one_backup(BackupSettings::default()).await;
+        assert!(node.stop(Duration::from_secs(60)).await);
+        let key = key_with(&primary, "one").unwrap();
+        let mut content = primary.objects()[&key].to_vec();
+        content[0] ^= u8::from(!is_same);
+        let plain = format!("backup/sst/{}", key.split_once('-').unwrap().1);
+        primary.plant(&plain, content.clone());
+        rewrite_latest(&primary, |manifest| {
+            let file = manifest.files.iter_mut().find(|file| file.key == key).unwrap();
+            (file.key, file.sha256) = (plain.clone(), sha256_hex(&content));
+        });
+        let rig = Rig::on(bench, &primary, None, BackupSettings::default()).await;
+        assert_eq!(key_with(&primary, "one"), Some(if is_same { plain.clone() } else { key }));
+        assert_eq!(primary.objects()[&plain], content);
+        assert_eq!(rig.verify().await, ["ok"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,73 +82,68 @@ async fn a_purge_leaves_exactly_the_kept_backups_and_foreign_objects() {
         expected.insert(manifest_key(&manifest));
         expected.extend(manifest.files.into_iter().map(|file| file.key));
     }
+    expected.extend((2..=4).map(|number| format!("lineage/{number:020}.json")));
     assert_eq!(BTreeSet::from_iter(rig.primary.keys()), expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purge_deletes_nothing_after_a_failed_listing_or_an_unreadable_kept_manifest() {
+async fn a_purge_deletes_no_shared_file_after_a_failed_listing_or_with_an_unreadable_manifest() {
     for fails_listing in [true, false] {
-        let rig = with_one_backup(BackupSettings::default()).await;
-        rig.run().await;
-        let kept = manifest_key(&latest(&rig.primary));
-        rig.accept("two").await;
-        rig.run().await;
+        let rig = with_one_backup(BackupSettings { keep: 1, ..BackupSettings::default() }).await;
         if fails_listing {
-            rig.primary.fail(BlobFault::listing_breaks_off().until_healed());
+            rig.primary.fail(BlobFault::listing_breaks_off().below("backup/").until_healed());
         } else {
-            rig.primary.plant(&kept, "{");
+            rig.primary.plant("backup/01H47BDB4P04HMASW9NF6YY000/manifest.json", "{");
         }
-        let before = rig.primary.keys();
-        rig.accept("three").await;
+        let mut shared = rig.primary.keys().into_iter().filter(|key| key.contains("/sst/"));
+        rig.accept("two").await;
         assert_eq!((rig.run().await.as_str(), rig.events("PurgeFailed")), ("ok", 1));
-        assert!(before.iter().all(|key| rig.primary.objects().contains_key(key)));
+        assert!(shared.all(|key| rig.primary.objects().contains_key(&key)));
         assert_eq!(rig.verify().await, ["ok"]);
     }
 }
 
 #[tokio::test(start_paused = true)]
+async fn objects_that_cannot_be_deleted_neither_end_a_purge_nor_make_later_ones_more_expensive() {
+    let rig = with_one_backup(BackupSettings { keep: 1, ..BackupSettings::default() }).await;
+    let (locked, denied) = (latest(&rig.primary), || BlobError::Forbidden("locked".to_owned()));
+    rig.primary.fail(BlobFault::refuse(BlobVerb::Delete, denied()).until_healed());
+    let mut requests = Vec::new();
+    for _ in 0..40 {
+        rig.accept("more").await;
+        rig.primary.take_journal();
+        assert_eq!(rig.run().await, "ok");
+        requests.push(rig.primary.journal().len());
+    }
+    assert!(requests[39] <= requests[10], "{requests:?}");
+
+    rig.primary.heal();
+    let fault = BlobFault::refuse(BlobVerb::Delete, denied()).below(&manifest_key(&locked));
+    rig.primary.fail(fault.until_healed());
+    rig.run().await;
+    let target = &rig.backup().targets()[0];
+    assert_eq!(target.list().await.unwrap().len(), 2);
+    assert!(target.download(Some(locked.id), None, &Default::default()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_run_writes_nothing_unless_the_latest_backup_is_known_to_be_its_own() {
     let rig = with_one_backup(BackupSettings::default()).await;
-    let (blob, key) = (&rig.primary, manifest_key(&latest(&rig.primary)));
+    let blob = &rig.primary;
     let refusal = async |rig: &Rig| {
         let (before, code) = (blob.objects(), rig.run().await);
         assert_eq!(blob.objects(), before, "{code}");
         code
     };
-    assert_eq!(refusal(&rig.neighbour().await).await, "foreign_backup");
-    rewrite_latest(blob, |manifest| manifest.writer = Some("anotherprocess".to_owned()));
-    assert_eq!(refusal(&rig).await, "prefix_shared");
     blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::NotFound).below(LATEST));
     assert_eq!(refusal(&rig).await, "backup_unreachable", "the listing contradicts the 404");
-    blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline).below(&key));
+    blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline).below("lineage/"));
     assert_eq!(refusal(&rig).await, "backup_unreachable");
-    blob.lose(&key);
+    blob.plant(LATEST, "71H47BDB4P04HMASW9NF6YY000");
     assert_eq!(refusal(&rig).await, "manifest_invalid");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_publishes_during_the_upload_is_not_overwritten() {
-    let rig = Rig::start(BackupSettings::default()).await;
-    let (neighbour, backup) = (rig.neighbour().await, rig.backup().clone());
-    rig.primary.slow(Duration::from_secs(1));
-    let slow = tokio::spawn(async move { backup.run_now().await });
-    millis(4_500).await;
-    rig.primary.slow(Duration::ZERO);
-    let winner = neighbour.backup().run_now().await.unwrap().id;
-    assert_eq!(super::code(&slow.await.unwrap()), "prefix_shared");
-    assert_eq!(latest(&rig.primary).id, winner);
-}
-
-#[tokio::test(start_paused = true)]
-async fn backups_of_another_store_survive_the_loss_of_latest() {
-    let rig = with_one_backup(BackupSettings::default()).await;
-    rig.primary.lose(LATEST);
-    let (before, neighbour) = (rig.primary.objects(), rig.neighbour().await);
-    neighbour.bench.clock.step_ms(3_600_000);
-    for _ in 0..5 {
-        assert_eq!(neighbour.run().await, "ok");
-    }
-    assert!(before.iter().all(|(key, object)| rig.primary.objects()[key] == object));
+    blob.plant("lineage/00000000000000000009.json", r#"{"version":2}"#);
+    assert_eq!(refusal(&rig).await, "prefix_shared");
+    assert_eq!(super::code(&rig.backup().take_over().await), "ok");
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,31 +157,28 @@ async fn a_failing_secondary_fails_the_run_but_not_the_primary() {
     assert_eq!(rig.run().await, "secondary");
     assert!(key_with(&primary, "one").is_some() && shared_uploads(&primary) > 0);
     secondary.heal();
-    assert_eq!((rig.run().await.as_str(), shared_uploads(&primary)), ("ok", 0));
+    // Only the file with the store's lineage has changed.
+    assert_eq!((rig.run().await.as_str(), shared_uploads(&primary)), ("ok", 1));
     assert_eq!(latest(&primary), latest(&secondary));
     assert_eq!(rig.verify().await, ["ok", "ok"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_run_repairs_a_file_that_is_corrupt_or_has_expired() {
-    let verify_interval = Some(Duration::from_secs(25));
-    let rig = Rig::start(BackupSettings { verify_interval, ..BackupSettings::default() }).await;
-    rig.accept("one").await;
-    secs(61).await;
-    assert_eq!(rig.events("Verified"), 0, "no backup is not a failure before the first run");
+    let rig = with_one_backup(BackupSettings::default()).await;
     let key = key_with(&rig.primary, "one").unwrap();
     let mut object = rig.primary.objects()[&key].to_vec();
     object[0] ^= 1;
     rig.primary.plant(&key, object);
     assert_eq!(rig.verify().await, ["checksum_mismatch"]);
-    secs(65).await;
-    assert_eq!((rig.events("ok: false"), rig.events("ok: true")), (3, 1));
+    secs(2).await;
+    assert_eq!(rig.verify().await, ["ok"]);
 
     rig.primary.lose(&key);
     assert_eq!(rig.run().await, "ok");
     assert_eq!(rig.verify().await, ["ok"]);
-    rig.primary.lose(LATEST);
-    assert_eq!((rig.verify().await, rig.events("ok: false")), (vec!["no_backup".to_owned()], 4));
+    rig.primary.keys().iter().for_each(|key| assert!(rig.primary.lose(key)));
+    assert_eq!((rig.verify().await, rig.events("ok: false")), (vec!["no_backup".to_owned()], 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +188,7 @@ async fn a_download_continues_with_the_newer_backup_when_its_own_is_purged() {
     rig.primary.slow(Duration::from_secs(1));
     let download =
         tokio::spawn(async move { target.download(None, None, &Default::default()).await });
-    millis(3_500).await;
+    millis(5_500).await;
     rig.primary.slow(Duration::ZERO);
     rig.accept("two").await;
     let newer = rig.backup().run_now().await.unwrap().id;

@@ -18,7 +18,9 @@ const RECENT_RESTART_MS = 3_600_000;
 /** @param {Status} status @returns {Generator<Finding>} */
 function* findings({ ready, sinks, archive, backup, tree, jobs }) {
   const reasons = Object.entries(ready.reasons ?? {}).map(([check, reason]) => `${check}: ${words(reason)}`);
-  if (ready.status !== 'ready') yield ['bad', 'The node is not accepting hooks', [ready.startup?.phase ?? ready.status, ...reasons, ready.advice].filter(Boolean).join(' · ')];
+  const isSuperseded = ready.reasons?.backup === 'not_current';
+  if (isSuperseded) yield ['bad', 'This store is not current', backup?.advice ?? ready.advice, 'backups'];
+  if (ready.status !== 'ready' && !(isSuperseded && reasons.length === 1)) yield ['bad', 'The node is not accepting hooks', [ready.startup?.phase ?? ready.status, ...reasons, ready.advice].filter(Boolean).join(' · ')];
   for (const child of tree ?? []) {
     if (child.state === 'down') yield ['bad', `${child.id} is down`, child.last_failure, 'tree'];
     else if (child.last_failure && child.for_ms < RECENT_RESTART_MS) yield ['warn', `${child.id} restarted ${duration(child.for_ms)} ago`, child.last_failure, 'tree'];
@@ -29,8 +31,9 @@ function* findings({ ready, sinks, archive, backup, tree, jobs }) {
     if (found.length) yield [tone, `${count(found.length, 'sink is', 'sinks are')} ${state}`, names + (found.length > 3 ? ', …' : ''), 'sources'];
   }
   if (archive?.failures) yield ['bad', 'The archive is failing', archive.last_error];
-  if (backup?.failures) yield ['bad', 'Backups are failing', backup.last_error, 'backups'];
+  if (backup?.failures && !isSuperseded) yield ['bad', 'Backups are failing', backup.last_error, 'backups'];
   else if (backup?.fresh === false) yield ['bad', 'The last backup is too old', 'It is older than backup.max_age_ms.', 'backups'];
+  if (backup?.diverged) yield ['warn', count(backup.diverged, 'diverged backup'), 'They may hold hooks that this store never had.', 'backups'];
   for (const [target, { error }] of Object.entries(backup?.verified ?? {})) if (error) yield ['bad', `The ${target} backup failed verification`, error, 'backups'];
   const { disk_free_bytes: free = 0, disk_total_bytes: total = 0, quarantine_entries: quarantined } = samples.scrape?.gauges ?? {};
   if (free < total * LOW_DISK_SHARE) yield ['warn', 'Disk space is low', `${bytes(free)} of ${bytes(total)} is free.`];

@@ -22,12 +22,12 @@ interface Archive {
 interface Backup {
   enabled: boolean; targets: string[]; age_ms: number | null; fresh: boolean | null; running: boolean; failures: number;
   last_error: string | null; last: { id: string; bytes: number; uploaded_bytes: number; took_ms: number } | null;
-  verified: Record<string, { ago_ms: number; error: string | null }>;
+  verified: Record<string, { ago_ms: number; error: string | null }>; advice: string | null; diverged: number;
 }
 interface BackupList {
   backups: {
     target: string; id: string; latest: boolean; created_at_ms: number | null; files: number | null; bytes: number | null;
-    error: string | null;
+    error: string | null; diverged: boolean;
   }[];
   errors: { target: string; message: string }[];
 }

@@ -9,13 +9,14 @@ import { badge, card, empty, failure, heading, region, stat, table, time } from 
 const error = (title, text) => h('div.notice.bad', {}, h('div', {}, h('strong', {}, title), h('p', {}, text)));
 
 /** @param {Backup} status */
-function summary({ last, age_ms, fresh, running, failures, last_error, targets, verified }) {
+function summary({ last, age_ms, fresh, running, failures, last_error, targets, verified, advice, diverged }) {
   const checks = Object.entries(verified);
   return [
-    failures > 0 && error(`The last ${count(failures, 'backup')} failed`, last_error),
+    advice ? error('This store is not current', advice) : failures > 0 && error(`The last ${count(failures, 'backup')} failed`, last_error),
+    diverged > 0 && error(count(diverged, 'diverged backup'), 'Deliver their hooks with ankusa drain --backup ID, then delete them with ankusa ctl backup discard.'),
     checks.map(([target, check]) => check.error && error(`The ${target} backup failed verification`, check.error)),
     h('div.grid', {},
-      stat('Age', last ? duration(age_ms) : 'None yet', running ? 'A backup is running' : fresh === false ? 'Older than backup.max_age_ms' : `In ${targets.join(' and ')}`),
+      stat('Age', duration(age_ms), running ? 'A backup is running' : fresh === false ? 'Older than backup.max_age_ms' : `In ${targets.join(' and ')}`),
       stat('Size', bytes(last?.bytes), last && `${bytes(last.uploaded_bytes)} uploaded in ${duration(last.took_ms)}`),
       stat('Verification', checks.length === 0 ? 'None yet' : checks.some(([, check]) => check.error) ? 'Failed' : 'Passed',
         checks.map(([target, check]) => `${target} ${duration(check.ago_ms)} ago`).join(', ') || 'Set backup.verify_interval_ms, or run ankusa ctl backup verify')),
@@ -27,7 +28,7 @@ function stored({ backups: rows, errors }) {
   return [errors.map(({ target, message }) => error(`Cannot list the ${target} store`, message)),
     card('Stored backups', rows.length === 0 ? empty('No backups yet', 'Run ankusa ctl backup now to take one immediately.')
       : table(rows.toSorted((a, b) => b.id.localeCompare(a.id)), [
-        ['Backup', (row) => [h('span.mono', {}, row.id), ' ', row.latest && badge('latest'), failure(row.error, null)]],
+        ['Backup', (row) => [h('span.mono', {}, row.id), ' ', row.latest && badge('latest'), row.diverged && badge('diverged'), failure(row.error, null)]],
         ['Store', (row) => row.target], ['Created', (row) => time(row.created_at_ms)],
         ['Files', (row) => number(row.files)], ['Size', (row) => bytes(row.bytes)],
       ]))];

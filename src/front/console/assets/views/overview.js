@@ -29,7 +29,7 @@ function archiveLag(archive) {
 function backupAge(backup) {
   if (!backup) return stat('Backup age', '–', UNKNOWN);
   if (!backup.enabled) return stat('Backup age', 'Off', 'Set backup.enabled to survive the loss of this host');
-  return stat('Backup age', backup.last ? duration(backup.age_ms) : 'None yet', `In ${backup.targets.join(' and ')}`);
+  return stat('Backup age', duration(backup.age_ms), `In ${backup.targets.join(' and ')}`);
 }
 
 /** @param {Page} page @param {boolean} isDirect */

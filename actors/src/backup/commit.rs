@@ -1,0 +1,125 @@
+//! The steps of a run that change which store is current in a target: the check, the takeover and the publication.
+
+use tracing::{info, warn};
+
+use super::head::Head;
+use super::run::Uploader;
+use super::standing::{Identity, behind};
+use super::target::backup_ids;
+use super::{BackupError, Target};
+use crate::model::backup::{BackupId, Manifest};
+
+/// The attempts to create a record. One can lose to a late write of a cancelled run of this process.
+const MAX_ATTEMPTS: usize = 3;
+
+/// The most backups of a release without lineage that become ancestors. Older ones count as diverged.
+const MAX_ADOPTED: usize = 1_000;
+
+/// A target in which this store may publish.
+pub(super) struct Admitted {
+    pub(super) head: Head,
+    /// A backup that the store must first be compared with.
+    pub(super) unproven: Option<Manifest>,
+}
+
+impl Uploader {
+    /// Checks that the store is current in `target`, and takes it over if the store was restored or `is_forced`.
+    pub(super) async fn admit(
+        &mut self,
+        identity: &mut Identity,
+        target: &Target,
+        is_forced: bool,
+    ) -> Result<Admitted, BackupError> {
+        let mut head = self.head(target).await?;
+        let checked = identity.check(target, &head).await;
+        let is_refused = !matches!(checked, Ok(_) | Err(BackupError::Unreachable { .. }));
+        let unproven = if is_refused && is_forced { None } else { checked? };
+        let ancestors = &mut identity.lineage.ancestors;
+        if let Some(record) = head.record.as_ref().filter(|it| ancestors.contains(it.token)) {
+            ancestors.extend(Vec::from(record.ancestors.clone()));
+        }
+        if head.pointer.is_some_and(|id| ancestors.contains(id)) {
+            self.adopt(identity, target, &head).await?;
+        }
+        if is_refused || (unproven.is_none() && identity.is_taking_over(target)) {
+            let token = self.next_id(identity, &head);
+            head = self.commit(identity, target, head, (token, false), is_forced).await?;
+            let (target, latest) = (target.name.as_str(), head.latest().map(|id| id.to_string()));
+            info!(target, latest, "took over the backups; no other store can publish here");
+        }
+        Ok(Admitted { head, unproven })
+    }
+
+    pub(super) async fn head(&mut self, target: &Target) -> Result<Head, BackupError> {
+        let destination = self.destinations.entry(target.name).or_default();
+        let head = target.head(destination.number).await?;
+        destination.number = head.number;
+        Ok(head)
+    }
+
+    /// Returns an id of this writer that is higher than every known one.
+    pub(super) fn next_id(&mut self, identity: &Identity, head: &Head) -> BackupId {
+        let known = head.newest().max(identity.lineage.ancestors.newest()).max(self.last_id);
+        *self.last_id.insert(BackupId::after(known, self.args.clock.now_ms(), self.writer_bits))
+    }
+
+    /// In a target without records, makes this store's backups up to the latest its ancestors. The store must descend from
+    /// the latest.
+    pub(super) async fn adopt(
+        &self,
+        identity: &mut Identity,
+        target: &Target,
+        head: &Head,
+    ) -> Result<(), BackupError> {
+        if head.number > 0 {
+            return Ok(());
+        }
+        let objects = target.objects().await?;
+        let earlier = backup_ids(&objects).rev().filter(|id| Some(*id) <= head.pointer);
+        for id in earlier.take(MAX_ADOPTED).collect::<Vec<_>>() {
+            match target.manifest(id).await.map(|parsed| parsed.manifest.store_id) {
+                Ok(Some(store_id)) if store_id != identity.store_id => {}
+                Ok(_) => identity.lineage.ancestors.extend([id]),
+                Err(error) => warn!(%error, "cannot read an earlier backup; it counts as diverged"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the next record, which publishes the backup `token` or only takes over. Returns the new state.
+    ///
+    /// # Errors
+    /// `prefix_shared` or `foreign_backup` if another store was first, unless `is_forced`.
+    pub(super) async fn commit(
+        &mut self,
+        identity: &mut Identity,
+        target: &Target,
+        mut head: Head,
+        (token, is_backup): (BackupId, bool),
+        is_forced: bool,
+    ) -> Result<Head, BackupError> {
+        let store = &self.args.source.store;
+        identity.lineage.ancestors.extend([token]);
+        identity.save(store).await?;
+        for _ in 0..MAX_ATTEMPTS {
+            let is_highest;
+            (head, is_highest) =
+                target.append(&head, &identity.record(&head, token, is_backup)).await?;
+            if is_highest {
+                self.destinations.entry(target.name).or_default().number = head.number;
+                self.args.handle.became_current_in(target.name);
+                identity.lineage.taking_over.remove(target.name.as_str());
+                identity.lineage.behind_in.remove(target.name.as_str());
+                identity.save(store).await?;
+                return Ok(head);
+            }
+            if !is_forced {
+                identity.check_record(target, &head)?;
+                if head.record.is_none() {
+                    return Err(behind(target, head.latest().unwrap_or(token)));
+                }
+            }
+        }
+        Err(BackupError::Interrupted("the target's records kept changing"))
+    }
+}

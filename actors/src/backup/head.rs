@@ -1,0 +1,152 @@
+//! Reads and creates the numbered records of a target, which [`crate::model::backup::lineage`] describes.
+
+use tracing::{debug, warn};
+
+use super::target::manifest_key;
+use super::{BackupError, Target};
+use crate::model::backup::lineage::{LINEAGE_DIRECTORY, LINEAGE_MAX_BYTES, LineageRecord};
+use crate::model::backup::{BackupId, LATEST_KEY, ManifestError};
+use crate::ports::BlobError;
+
+/// The most bytes of `LATEST` that are read: an id and any whitespace around it.
+const LATEST_MAX_BYTES: u64 = 256;
+
+/// The records that a cleanup leaves, for readers that have listed them.
+const KEPT_RECORDS: u64 = 3;
+
+/// The state of a target: its highest record, and `LATEST`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Head {
+    /// 0 if there is no record.
+    pub(super) number: u64,
+    /// `None` if there is no record, or it cannot be decoded.
+    pub(super) record: Option<LineageRecord>,
+    /// The id in `LATEST`.
+    pub(super) pointer: Option<BackupId>,
+    /// The error, if `LATEST` contains no id.
+    pub(super) bad_pointer: Option<BackupError>,
+    /// The numbers that were listed.
+    listed: Vec<u64>,
+}
+
+impl Head {
+    /// The id in `LATEST`, if a release that writes no records has published it.
+    pub(super) fn unrecorded(&self) -> Option<BackupId> {
+        self.pointer.filter(|id| self.record.as_ref().is_none_or(|record| *id > record.newest))
+    }
+
+    /// The backup that a restore uses. `LATEST` is written after the record, so it can be older.
+    pub(super) fn latest(&self) -> Option<BackupId> {
+        self.unrecorded().or(self.record.as_ref().and_then(|record| record.backup)).or(self.pointer)
+    }
+
+    /// Every new id must be higher than this one.
+    pub(super) fn newest(&self) -> Option<BackupId> {
+        self.pointer.max(self.record.as_ref().map(|record| record.newest))
+    }
+}
+
+impl Target {
+    /// Returns the id of the newest complete backup, or `None` if there is none.
+    ///
+    /// # Errors
+    /// `backup_unreachable`, or `manifest_invalid` if `LATEST` does not contain an id.
+    pub async fn latest(&self) -> Result<Option<BackupId>, BackupError> {
+        let head = self.head(0).await?;
+        head.bad_pointer.clone().map_or(Ok(head.latest()), Err)
+    }
+
+    /// `known` is a number that has existed, or 0. It keeps the listing short in a bucket that forbids deletes.
+    pub(super) async fn head(&self, known: u64) -> Result<Head, BackupError> {
+        let mut head = Head::default();
+        // First, because it is written last: it then names no backup that the record does not know.
+        let pointer = self.read(LATEST_KEY, LATEST_MAX_BYTES).await?;
+        self.read_record(known, &mut head).await?;
+        if let Some(object) = pointer {
+            // An operator may have written it with an editor that adds a byte order mark.
+            let text = String::from_utf8_lossy(&object);
+            head.pointer = text.trim_start_matches('\u{feff}').trim().parse().ok();
+            head.bad_pointer =
+                head.pointer.is_none().then(|| self.invalid(LATEST_KEY, ManifestError::BadId));
+            return Ok(head);
+        }
+        // An empty store would start if there is no backup, so a listing must confirm that.
+        let objects = self.objects().await?;
+        if objects.contains_key(LATEST_KEY) {
+            let why = "the object is listed, but reading it returned not_found".to_owned();
+            return Err(self.unreachable(LATEST_KEY, BlobError::Transport(why)));
+        }
+        // The operator has deleted the backups, but not the records.
+        if let Some(record) = &mut head.record {
+            record.backup = record.backup.filter(|id| objects.contains_key(&manifest_key(*id)));
+        }
+        Ok(head)
+    }
+
+    async fn read_record(&self, known: u64, head: &mut Head) -> Result<(), BackupError> {
+        let records = self.records();
+        let recent = known.checked_sub(KEPT_RECORDS).map(LineageRecord::key);
+        // The second listing follows if the recent records are gone, or a cleanup was faster than the read.
+        for after in [recent, None] {
+            let listed = records.objects_after(after.as_deref()).await?;
+            head.listed = listed.keys().filter_map(|key| LineageRecord::number(key)).collect();
+            head.number = head.listed.last().copied().unwrap_or(0);
+            let key = LineageRecord::key(head.number);
+            if head.number == 0 && after.is_none() {
+                return Ok(());
+            }
+            if head.number > 0
+                && let Some(object) = records.read(&key, LINEAGE_MAX_BYTES + 1).await?
+            {
+                head.record = LineageRecord::decode(&object);
+                if head.record.is_none() {
+                    warn!(key = records.full_key(&key), "cannot decode the record; using LATEST");
+                }
+                return Ok(());
+            }
+        }
+        Err(records.unreachable(&LineageRecord::key(head.number), BlobError::NotFound))
+    }
+
+    /// Creates the record after `head`. Returns the new state of the target, and whether `record` is its highest.
+    pub(super) async fn append(
+        &self,
+        head: &Head,
+        record: &LineageRecord,
+    ) -> Result<(Head, bool), BackupError> {
+        let (records, number) = (self.records(), head.number + 1);
+        let key = LineageRecord::key(number);
+        let create = async {
+            let key = records.blob_key(&key)?;
+            self.blob.put_if_absent(&key, record.encode().into(), self.deadline()).await
+        };
+        let is_created = match create.await {
+            Ok(()) => true,
+            Err(BlobError::AlreadyExists) => false,
+            Err(error) => return Err(BackupError::Upload { key: records.full_key(&key), error }),
+        };
+        // A node that was paused can create a number that a cleanup has deleted. Only a listing shows that.
+        let mut now = head.clone();
+        self.read_record(number, &mut now).await?;
+        if is_created && now.number <= number {
+            now = Head { number, record: Some(record.clone()), ..now };
+            self.delete_records(&head.listed, number).await;
+            return Ok((now, true));
+        }
+        Ok((now, false))
+    }
+
+    /// Old records are harmless, so a failure only ends the cleanup.
+    async fn delete_records(&self, listed: &[u64], highest: u64) {
+        for number in listed.iter().filter(|number| number.saturating_add(KEPT_RECORDS) <= highest)
+        {
+            if let Err(error) = self.records().delete(&LineageRecord::key(*number)).await {
+                return debug!(%error, "cannot delete an old record");
+            }
+        }
+    }
+
+    fn records(&self) -> Self {
+        self.sibling(LINEAGE_DIRECTORY)
+    }
+}

@@ -1,0 +1,125 @@
+//! Uploads the files of a checkpoint to one target.
+//!
+//! The key of a new shared file includes the start of its digest. Two copies of a store issue the same file names, so a
+//! node that was paused during an upload could otherwise overwrite a file of its replacement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::actor::BackupArgs;
+use super::purge::Purger;
+use super::target::{Objects, manifest_key};
+use super::{BackupError, Target};
+use crate::model::backup::{BackupFile, BackupId, FileKind, Manifest, SHARED_DIRECTORY};
+use crate::ports::{BackupEvent, BlobBody, Checkpoint, Event};
+
+/// This process's knowledge of one target.
+#[derive(Default)]
+pub(super) struct Destination {
+    /// The highest record that has been seen.
+    pub(super) number: u64,
+    /// The latest manifest, whose files the next backup can reuse.
+    pub(super) previous: Option<Manifest>,
+    /// The shared keys written since then, so that a failed run is resumed.
+    uploaded: BTreeSet<String>,
+    /// Full keys that must be uploaded again. `None` stands for every key.
+    pub(super) corrupt: BTreeSet<Option<String>>,
+    /// The backups that the target had after the last run.
+    pub(super) backups: BTreeSet<BackupId>,
+    pub(super) purger: Purger,
+}
+
+impl Destination {
+    /// Sets the keys of `manifest`, and uploads the files that the target lacks. `objects` is `None` if the listing failed.
+    /// Returns the encoded manifest, and the bytes of the upload including it.
+    pub(super) async fn upload(
+        &mut self,
+        (args, target): (&BackupArgs, &Target),
+        objects: Option<&Objects>,
+        manifest: &mut Manifest,
+        checkpoint: &Checkpoint,
+    ) -> Result<(Vec<u8>, u64), BackupError> {
+        let missing = self.assign_keys(target, objects, manifest);
+        let object = manifest.encode(&target.keys);
+        // A manifest that a restore would reject is never published.
+        let decoded = Manifest::decode(&object, Some(manifest.id));
+        decoded.map_err(|why| BackupError::CheckpointIncomplete(why.to_string()))?;
+
+        let bytes = missing.iter().map(|file| file.size).sum::<u64>() + object.len() as u64;
+        args.handle.progress.send_modify(|progress| progress.bytes_total += bytes);
+        let mut remaining = bytes;
+        for (file, source) in missing.iter().filter_map(|it| Some((it, checkpoint.get(&it.name)?)))
+        {
+            args.source.check_space(target.name, remaining).await?;
+            remaining -= file.size;
+            put(args, target, file.relative_key(), BlobBody::of_source(Arc::clone(source))).await?;
+            if file.kind == FileKind::Shared {
+                self.uploaded.insert(file.relative_key().to_owned());
+                self.corrupt.remove(&Some(file.key.clone()));
+            }
+        }
+        Ok((object, bytes))
+    }
+
+    /// Returns the files to upload.
+    fn assign_keys(
+        &self,
+        target: &Target,
+        objects: Option<&Objects>,
+        manifest: &mut Manifest,
+    ) -> Vec<BackupFile> {
+        let previous = self.previous.iter().flat_map(|previous| &previous.files);
+        let previous: BTreeMap<_, _> =
+            previous.map(|file| ((&file.name, &file.sha256), file.relative_key())).collect();
+        let mut missing = Vec::new();
+        for file in &mut manifest.files {
+            let (name, tag) = (&file.name, file.sha256.get(..16).unwrap_or_default());
+            let reused = previous.get(&(name, &file.sha256));
+            let key = match (file.kind, reused) {
+                (FileKind::Private, _) => format!("{}/{name}", manifest.id),
+                (FileKind::Shared, Some(key)) => (*key).to_owned(),
+                (FileKind::Shared, None) => format!("{SHARED_DIRECTORY}{tag}-{name}"),
+            };
+            let is_uploaded = self.uploaded.contains(&key);
+            let is_present = objects.map_or(reused.is_some() || is_uploaded, |objects| {
+                objects.get(&key) == Some(&file.size)
+            });
+            file.key = target.full_key(&key);
+            let is_corrupt = (self.corrupt.contains(&None) && !is_uploaded)
+                || self.corrupt.contains(&Some(file.key.clone()));
+            if file.kind == FileKind::Private || !is_present || is_corrupt {
+                missing.push(file.clone());
+            }
+        }
+        missing
+    }
+
+    pub(super) fn published(&mut self, manifest: &Manifest) {
+        self.previous = Some(manifest.clone());
+        self.uploaded.clear();
+        self.corrupt.clear();
+    }
+
+    /// Whether the backup `id` is the latest, and `objects` has all of it.
+    pub(super) fn is_intact(&self, id: BackupId, objects: &Objects) -> bool {
+        let is_listed = |file: &BackupFile| objects.get(file.relative_key()) == Some(&file.size);
+        let previous = self.previous.as_ref().filter(|previous| previous.id == id);
+        self.corrupt.is_empty()
+            && objects.contains_key(&manifest_key(id))
+            && previous.is_some_and(|previous| previous.files.iter().all(is_listed))
+    }
+}
+
+/// Uploads an object, and counts it in the progress and the metrics.
+pub(super) async fn put(
+    args: &BackupArgs,
+    target: &Target,
+    key: &str,
+    body: BlobBody,
+) -> Result<(), BackupError> {
+    let bytes = body.bytes();
+    target.put(key, body).await?;
+    args.handle.progress.send_modify(|progress| progress.bytes_done += bytes);
+    args.events.emit(&Event::Backup(BackupEvent::Uploaded { target: target.name.as_str(), bytes }));
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! The proof that a store descends from a backup, and the records that name the current store of a prefix.
+//!
+//! A store *descends* from a backup if it wrote or restored it, or restored a backup that descends from it. The backup is
+//! then an *ancestor*. Every other backup in the prefix has *diverged*: it may hold hooks that this store never had.
+//!
+//! | Place | Content |
+//! |---|---|
+//! | The row `m:backup_lineage` | The store's [`Lineage`], as JSON |
+//! | `<storage.key_prefix>lineage/<20 digits>.json` | A [`LineageRecord`]. It is created once, and the highest number counts |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::BackupId;
+
+pub(crate) const META_LINEAGE: &[u8] = b"m:backup_lineage";
+
+/// u64: the Unix milliseconds at which every target last had the store's data; before that, the first start with backups.
+pub(crate) const META_BACKED_UP_AT: &[u8] = b"m:ran:backup";
+
+pub(crate) const LINEAGE_DIRECTORY: &str = "lineage/";
+
+/// The largest record or row. [`MAX_WRITERS`] ids need less than a third of it.
+pub(crate) const LINEAGE_MAX_BYTES: u64 = 1 << 20;
+
+const VERSION: u64 = 1;
+
+/// The writers that are remembered although no target lists a backup of theirs, for a target that returns from an outage.
+const RECENT_WRITERS: usize = 64;
+
+/// Beyond this, the oldest writers are forgotten, and their backups count as diverged.
+const MAX_WRITERS: usize = 10_000;
+
+/// A set of backups. All ids of one writer have the same random bits and rise, so the set holds only each writer's newest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<BackupId>", into = "Vec<BackupId>")]
+pub(crate) struct Ancestors(BTreeMap<u64, BackupId>);
+
+impl Ancestors {
+    pub(crate) fn contains(&self, id: BackupId) -> bool {
+        self.0.get(&id.writer_bits()).is_some_and(|newest| id <= *newest)
+    }
+
+    pub(crate) fn newest(&self) -> Option<BackupId> {
+        self.0.values().copied().max()
+    }
+
+    /// Adds these backups, and the earlier ones of their writers.
+    pub(crate) fn extend(&mut self, ids: impl IntoIterator<Item = BackupId>) {
+        for id in ids {
+            let newest = self.0.entry(id.writer_bits()).or_insert(id);
+            *newest = id.max(*newest);
+        }
+        if self.0.len() > MAX_WRITERS {
+            self.keep_newest(MAX_WRITERS, &BTreeSet::new());
+        }
+    }
+
+    /// Forgets the old writers that have no backup among `listed`.
+    pub(crate) fn forget_unlisted(&mut self, listed: impl IntoIterator<Item = BackupId>) {
+        self.keep_newest(RECENT_WRITERS, &listed.into_iter().map(BackupId::writer_bits).collect());
+    }
+
+    fn keep_newest(&mut self, count: usize, also: &BTreeSet<u64>) {
+        if let Some(cut) = Vec::from(self.clone()).into_iter().nth_back(count) {
+            self.0.retain(|writer, id| *id > cut || also.contains(writer));
+        }
+    }
+}
+
+impl From<Vec<BackupId>> for Ancestors {
+    fn from(ids: Vec<BackupId>) -> Self {
+        let mut ancestors = Self::default();
+        ancestors.extend(ids);
+        ancestors
+    }
+}
+
+impl From<Ancestors> for Vec<BackupId> {
+    fn from(ancestors: Ancestors) -> Self {
+        ancestors.0.into_values().collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+/// The relation of a store to its backups. A store that has never had the row has the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    pub(crate) ancestors: Ancestors,
+    /// The targets that this restored store has yet to take over, by name.
+    pub(crate) taking_over: BTreeSet<String>,
+    /// The operator named the restored backup, so newer backups do not prevent the takeover.
+    pub(crate) is_chosen: bool,
+    /// The store was restored from the secondary, and has published nothing to the primary since.
+    pub(crate) follows_secondary: bool,
+    /// The targets in which a release without records has published a backup that this store did not write.
+    pub(crate) behind_in: BTreeSet<String>,
+}
+
+/// One publication or takeover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LineageRecord {
+    pub(crate) store_id: String,
+    /// The id of the published backup, or an unused id for a takeover. The current store has it among its ancestors.
+    pub(crate) token: BackupId,
+    /// The backup that a restore uses. A takeover repeats that of the previous record.
+    pub(crate) backup: Option<BackupId>,
+    /// The highest id that the target has had. A higher one in `LATEST` is from a release that writes no records.
+    pub(crate) newest: BackupId,
+    /// Those of the store that wrote the record, so that a listing can mark diverged backups without that store.
+    pub(crate) ancestors: Ancestors,
+}
+
+impl Lineage {
+    pub fn encode(&self) -> Vec<u8> {
+        encode(json!(self))
+    }
+
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        decode(value)
+    }
+}
+
+impl LineageRecord {
+    pub fn encode(&self) -> Vec<u8> {
+        encode(json!(self))
+    }
+
+    pub fn decode(object: &[u8]) -> Option<Self> {
+        // The store id appears in logs.
+        let is_printable = |id: &str| id.len() <= 255 && id.bytes().all(|b| b.is_ascii_graphic());
+        decode(object).filter(|record: &Self| is_printable(&record.store_id))
+    }
+
+    /// The key of a record, relative to [`LINEAGE_DIRECTORY`].
+    pub(crate) fn key(number: u64) -> String {
+        format!("{number:020}.json")
+    }
+
+    /// The highest number is not valid, so that every record has a successor.
+    pub(crate) fn number(key: &str) -> Option<u64> {
+        let number = key.strip_suffix(".json")?.parse().ok();
+        number.filter(|number| *number < u64::MAX && Self::key(*number) == key)
+    }
+}
+
+fn encode(mut value: Value) -> Vec<u8> {
+    value["version"] = json!(VERSION);
+    value.to_string().into_bytes()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: u64,
+    }
+    let bytes = Some(bytes).filter(|bytes| bytes.len() as u64 <= LINEAGE_MAX_BYTES)?;
+    serde_json::from_slice(bytes).ok().filter(|it: &Versioned| it.version == VERSION)?;
+    serde_json::from_slice(bytes).ok()
+}

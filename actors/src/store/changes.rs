@@ -1,0 +1,54 @@
+//! Counts the writes that a backup must contain, so that an idle store needs none.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::StoreHandle;
+use crate::model::backup::lineage::META_LINEAGE;
+use crate::model::batch::{Batch, Change};
+use crate::model::cf::Cf;
+use crate::model::keys::{META_READY_PROBE, META_SYNCED_THROUGH};
+
+/// The rows that an idle node writes, by the start of their keys. A restore needs none of these writes.
+const HOUSEKEEPING: [&[u8]; 4] = [META_READY_PROBE, META_SYNCED_THROUGH, META_LINEAGE, b"m:ran:"];
+
+/// If two of these are equal, no write that matters has returned in between.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Changes {
+    generation: u64,
+    writes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct WriteCounter(AtomicU64);
+
+/// Counts a write when it is dropped. Counting earlier would let a checkpoint seem to contain it.
+pub(super) struct CountOnDrop<'a>(&'a WriteCounter);
+
+impl Drop for CountOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.0.fetch_add(1, Ordering::Release);
+    }
+}
+
+impl WriteCounter {
+    pub(super) fn begin(&self, batch: &Batch) -> Option<CountOnDrop<'_>> {
+        let is_housekeeping = |change| match change {
+            Change::Put { cf, key, .. } | Change::Delete { cf, key } => {
+                cf == Cf::Default && HOUSEKEEPING.iter().any(|start| key.starts_with(start))
+            }
+            Change::Merge { .. } => false,
+        };
+        (!batch.changes().all(is_housekeeping)).then(|| self.begin_any())
+    }
+
+    pub(super) const fn begin_any(&self) -> CountOnDrop<'_> {
+        CountOnDrop(self)
+    }
+}
+
+impl StoreHandle {
+    pub(crate) fn changes(&self) -> Changes {
+        let writes = self.db.writes.0.load(Ordering::Acquire);
+        Changes { generation: self.state().generation, writes }
+    }
+}

@@ -1,0 +1,92 @@
+//! `ankusa drain`: delivers the hooks of a store that is no longer current, or of a diverged backup.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use ankusa_actors::admin::Remaining;
+use ankusa_actors::model::backup::BackupId;
+use clap::Args;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use super::backup::{parse_id, restore_into, show};
+use super::handover::Handover;
+use super::{ConfigFile, print_error};
+use crate::config::Config;
+use crate::node::drain;
+use crate::rocks::Contents;
+use crate::telemetry;
+
+#[derive(Debug, Args)]
+pub(super) struct DrainArgs {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Deliver the backlog of this backup instead. It is restored into <data_dir>/drain-ID, so the node can keep running
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    backup: Option<BackupId>,
+    /// Also resume paused sinks, and replay the dead letters
+    #[arg(long)]
+    all: bool,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &DrainArgs) -> ExitCode {
+    let config = match args.config.load() {
+        Ok(config) => config,
+        Err(code) => return code,
+    };
+    telemetry::logs::start(&config.log);
+    let own = config.instance_dir().join("store");
+    let store = args.backup.map_or(own, |id| config.node.data_dir.join(format!("drain-{id}")));
+    let _handover = Handover::of_object_stores(&config).with_store(&store);
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let drained = runtime.map_err(|error| error.to_string());
+    let remaining = match drained.and_then(|it| it.block_on(drain(config, &store, args))) {
+        Ok(remaining) => remaining,
+        Err(why) => {
+            print_error(why);
+            return ExitCode::FAILURE;
+        }
+    };
+    let printed = show(&json!(remaining), args.json);
+    if let Some(advice) = advice(remaining) {
+        print_error(format_args!("{} still has {advice}", store.display()));
+        return ExitCode::FAILURE;
+    }
+    if args.backup.is_some()
+        && let Err(error) = std::fs::remove_dir_all(&store)
+    {
+        print_error(format_args!("cannot remove {}: {error}", store.display()));
+    }
+    printed
+}
+
+async fn drain(config: Config, store: &Path, args: &DrainArgs) -> Result<Remaining, String> {
+    let contents = Contents::of(store).map_err(|it| format!("{}: {it}", store.display()))?;
+    let is_running = || std::os::unix::net::UnixStream::connect(config.control_socket()).is_ok();
+    match (matches!(contents, Contents::Database | Contents::Restored(_)), args.backup) {
+        (false, Some(id)) => restore_into(&config, store, id).await?,
+        (false, None) => return Err(format!("{} contains no store", store.display())),
+        (true, None) if is_running() => return Err("the node is running; stop it first".to_owned()),
+        (true, _) => {}
+    }
+    let (stop, stopped) = watch::channel(false);
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let (mut signal, stop) = (signal(kind).map_err(|error| error.to_string())?, stop.clone());
+        tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
+    }
+    drain::run(config, store, args.all, &stopped).await
+}
+
+fn advice(left: Remaining) -> Option<&'static str> {
+    let kinds = [
+        (left.deliveries > 0, "unfinished deliveries; run the command again to continue"),
+        (left.dead > 0, "dead letters; run the command with --all to send them again"),
+        (left.unarchived > 0, "hooks to archive; run the command again with a working archive"),
+        (left.quarantined > 0, "quarantined hooks, which only a running node can release"),
+    ];
+    kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
+}

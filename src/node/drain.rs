@@ -1,0 +1,93 @@
+//! Runs a store only to deliver its backlog. It has no listener, and writes to no backup or intake log.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::admin::{Admin, Remaining, SinkError};
+use ankusa_actors::node::{Node, NodeOptions};
+use ankusa_actors::ports::Clock;
+use ankusa_actors::tree::Front;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::restore::stopped;
+use super::{assembly, keys, parts, stores};
+use crate::config::{Config, Role, WalType};
+use crate::host::{self, HostClock, HostCpu};
+use crate::sources::SourceRules;
+use crate::telemetry::metrics::Metrics;
+
+const POLL: Duration = Duration::from_millis(100);
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+/// Delivers the backlog of the store in the directory `store`, until it is empty or `stop` is raised. Returns what is left.
+/// `is_all` includes paused sinks and dead letters.
+pub(crate) async fn run(
+    mut config: Config,
+    store: &Path,
+    is_all: bool,
+    stop: &watch::Receiver<bool>,
+) -> Result<Remaining, String> {
+    config.node.roles.retain(|role| *role == Role::Storage);
+    config.node.roles.insert(Role::Dispatch);
+    config.wal.kind = WalType::Disk;
+    // The current store publishes the lifecycle events.
+    config.lifecycle = None;
+    let (clock, metrics): (Arc<dyn Clock>, _) =
+        (Arc::new(HostClock), Arc::new(Metrics::new(&config)));
+    let rules = Arc::new(SourceRules::new(&config, &clock).map_err(|error| error.to_string())?);
+    let objects = stores::open(&config, &host::world(Arc::clone(&metrics) as _))?;
+    let options = parts::options(&config, &objects, keys::load(&config.secrets).await?, &rules)?;
+    let options = NodeOptions { is_draining: true, ..options };
+    let engine = assembly::engine(&config, store, false).await?;
+    let cpu = HostCpu { main: Handle::current(), dispatch: None };
+    let (ports, settings) =
+        (assembly::ports(&config, engine, cpu, &metrics), parts::settings(&config));
+    let front = Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() });
+    let sources = parts::sources(&config, &rules)?;
+    let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
+    let mut node = node.map_err(|error| error.to_string())?;
+    let admin = Admin::new(node.handles().clone(), settings, assembly::VERSION);
+    let delivered = tokio::select! {
+        biased;
+        () = stopped(stop.clone()) => Ok(()),
+        () = node.gave_up() => Err("the supervision tree failed".to_owned()),
+        delivered = deliver(&admin, is_all) => delivered,
+    };
+    let remaining = admin.remaining().await.map_err(|error| error.to_string());
+    let limit = node.stop_limit();
+    node.stop(limit).await;
+    delivered.and(remaining)
+}
+
+async fn deliver(admin: &Admin, is_all: bool) -> Result<(), String> {
+    while admin.handles.sources.table().now().is_loading {
+        sleep(POLL).await;
+    }
+    admin.release_backlog(is_all).await.map_err(|error| {
+        if matches!(error, SinkError::Paused) {
+            "this store has paused sinks; --all resumes them".to_owned()
+        } else {
+            error.to_string()
+        }
+    })?;
+    let mut log_at = Instant::now();
+    // After an error the store is reopened.
+    while let deliveries @ (Ok(1..) | Err(_)) = admin.unfinished() {
+        if log_at <= Instant::now() {
+            let deliveries = deliveries.ok();
+            info!(deliveries, "delivering the backlog; Ctrl-C stops, and a later run continues");
+            log_at = Instant::now() + LOG_EVERY;
+        }
+        sleep(POLL).await;
+    }
+    if admin.handles.role_names.contains(&Role::Storage.as_str())
+        && let Err(error) = admin.handles.archive.flush(&watch::Sender::default()).await
+    {
+        warn!(%error, "cannot archive the remaining hooks");
+    }
+    Ok(())
+}
