@@ -182,20 +182,20 @@ impl GaugesState {
 
     fn queue(&self) -> Option<QueueGauges> {
         let admin = &self.args.admin;
+        let counts = admin.counters_together(Field::ALL).ok()?;
         // A counter should never be negative. Report 0 if it is.
-        let counter =
-            |field| admin.counter(field).ok().map(|count| u64::try_from(count).unwrap_or(0));
+        let counter = |field: Field| u64::try_from(counts[field.index()]).unwrap_or(0);
         let oldest = admin.handles.dispatch.snapshot().oldest_due_at_ms;
         Some(QueueGauges {
-            pending: counter(Field::Pending)?,
-            scheduled: counter(Field::Scheduled)?,
-            inflight: counter(Field::Inflight)?,
-            dead: counter(Field::Dead)?,
-            lanes: counter(Field::Lanes)?,
-            lanes_blocked: counter(Field::LanesBlocked)?,
-            lane_members: counter(Field::LaneMembers)?,
-            archive_pending: counter(Field::ArchivePending)?,
-            dedupe_keys: counter(Field::Dedupe)?,
+            pending: counter(Field::Pending),
+            scheduled: counter(Field::Scheduled),
+            inflight: counter(Field::Inflight),
+            dead: counter(Field::Dead),
+            lanes: counter(Field::Lanes),
+            lanes_blocked: counter(Field::LanesBlocked),
+            lane_members: counter(Field::LaneMembers),
+            archive_pending: counter(Field::ArchivePending),
+            dedupe_keys: counter(Field::Dedupe),
             oldest_due_age_ms: oldest.map_or(0, |at| self.args.clock.now_ms().saturating_sub(at)),
         })
     }

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
 use crate::model::cf::Cf;
-use crate::model::counters::{self, Field};
-use crate::model::ids::{Seq, TenantOrd};
-use crate::model::keys::{CounterKey, META_NEXT_SEQ, read_u64};
+use crate::model::counters::Field;
+use crate::model::ids::Seq;
+use crate::model::keys::{META_NEXT_SEQ, read_u64};
 use crate::ports::{KvError, StoreStats};
 
 impl From<KvError> for AdminError {
@@ -18,16 +18,18 @@ impl From<KvError> for AdminError {
 impl Admin {
     /// One of the node's counters: O(1), never a scan. [`Field::Pending`] includes the lane members.
     pub fn counter(&self, field: Field) -> Result<i64, AdminError> {
-        // Read the members first, so that one that is promoted between the two reads is not missed.
-        let members =
-            if field == Field::Pending { self.stored_counter(Field::LaneMembers)? } else { 0 };
-        Ok(members.saturating_add(self.stored_counter(field)?))
+        self.counters_together([field]).map(|[count]| count)
     }
 
-    fn stored_counter(&self, field: Field) -> Result<i64, AdminError> {
-        let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();
-        let stored = self.handles.store.get(Cf::Counters, &key)?;
-        Ok(stored.as_deref().and_then(counters::read).unwrap_or(0))
+    /// Several of the node's counters from one snapshot, each as [`Self::counter`] returns it.
+    pub fn counters_together<const N: usize>(
+        &self,
+        fields: [Field; N],
+    ) -> Result<[i64; N], AdminError> {
+        let mut counts = self.handles.store.node_counters()?;
+        counts[Field::Pending.index()] =
+            counts[Field::Pending.index()].saturating_add(counts[Field::LaneMembers.index()]);
+        Ok(fields.map(|field| counts[field.index()]))
     }
 
     pub fn next_seq(&self) -> Result<Seq, AdminError> {

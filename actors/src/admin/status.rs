@@ -30,10 +30,9 @@ impl Admin {
         let opened = self.handles.store.notes();
         // Read this before the next seq, which must not appear to be at or below it.
         let synced = self.handles.mark.get();
-        let counters: Map<String, Value> = SHOWN
-            .into_iter()
-            .map(|field| (field.as_str().to_owned(), json!(self.counter(field).ok())))
-            .collect();
+        let counts = self.counters_together(SHOWN).map_or([None; SHOWN.len()], |all| all.map(Some));
+        let named = |(field, count): (Field, _)| (field.as_str().to_owned(), json!(count));
+        let counters: Map<String, Value> = SHOWN.into_iter().zip(counts).map(named).collect();
         let mut status = self.with_intake(json!({
             "instance": self.settings.instance,
             "version": self.version,

@@ -153,7 +153,13 @@ pub trait Kv: Send + Sync + 'static {
     /// A point read. Cheap enough to run inline.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// Point reads in one column family. Returns the values in the order of `keys`.
+    /// A few point reads that see each batch fully or not at all. Cheap enough to run inline. The default is correct only
+    /// if no other thread writes, so a wrapper must forward this call.
+    fn get_together(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
+        keys.iter().map(|key| self.get(cf, key)).collect()
+    }
+
+    /// Point reads in one column family, not necessarily from one snapshot. Returns the values in the order of `keys`.
     async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, KvError>;
 
     async fn scan(&self, scan: Scan) -> Result<Page, KvError>;

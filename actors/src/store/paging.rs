@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use super::{StoreHandle, recount};
 use crate::model::cf::Cf;
+use crate::model::counters::{self, Field};
+use crate::model::ids::TenantOrd;
+use crate::model::keys::CounterKey;
 use crate::ports::{Direction, KvError, Moment, Scan};
 
 /// A forward scan of up to `max_rows` rows, with no limit on bytes.
@@ -17,6 +20,16 @@ pub fn after(key: &[u8]) -> Vec<u8> {
 }
 
 impl StoreHandle {
+    /// Reads the node's counters, indexed by [`Field::index`], from one snapshot. Separate reads could miss a row that
+    /// moves from one counter to another, or count it twice.
+    pub(crate) fn node_counters(&self) -> Result<[i64; Field::COUNT], KvError> {
+        let key = |field| CounterKey { tenant: TenantOrd::NODE, field }.encode().to_vec();
+        let stored = self.lease()?.kv().get_together(Cf::Counters, &Field::ALL.map(key))?;
+        let mut stored = stored.into_iter();
+        Ok(Field::ALL
+            .map(|_| stored.next().flatten().and_then(|it| counters::read(&it)).unwrap_or(0)))
+    }
+
     /// Runs `read` off the runtime on one snapshot of the store, so that counters and rows agree with each other.
     pub async fn read_snapshot<T: Send + 'static>(
         &self,

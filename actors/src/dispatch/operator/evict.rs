@@ -12,10 +12,10 @@ use super::purge::{hook_size, tenant_id};
 use crate::audit::AuditHandle;
 use crate::model::audit::Entry;
 use crate::model::cf::Cf;
-use crate::model::counters::{self, Field};
+use crate::model::counters::Field;
 use crate::model::delivery::DeliveryRow;
 use crate::model::ids::{Seq, TenantOrd};
-use crate::model::keys::{CounterKey, DeadKey, DeadValue};
+use crate::model::keys::{DeadKey, DeadValue};
 use crate::model::ops::Ops;
 use crate::ports::{DlqEviction, Event, Events, KvError};
 use crate::queue::reclaim::Owed;
@@ -34,12 +34,9 @@ impl DlqSize {
     /// # Errors
     /// The store cannot be read.
     pub fn read(store: &StoreHandle) -> Result<Self, KvError> {
-        let counter = |field| {
-            let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();
-            let count = store.get(Cf::Counters, &key)?.as_deref().and_then(counters::read);
-            Ok(count.and_then(|count| u64::try_from(count).ok()).unwrap_or(0))
-        };
-        Ok(Self { rows: counter(Field::Dead)?, bytes: counter(Field::DeadBytes)? })
+        let counts = store.node_counters()?;
+        let count = |field: Field| u64::try_from(counts[field.index()]).unwrap_or(0);
+        Ok(Self { rows: count(Field::Dead), bytes: count(Field::DeadBytes) })
     }
 
     /// The amount by which this is above `other`.
