@@ -1,4 +1,5 @@
-//! Checkpoints: a directory of hard links to the database's files, which exists while a backup reads it.
+//! Checkpoints: a directory of hard links to the database's files, which exists while a backup reads it. Without
+//! hard links, most files are [read in place](super::checkpoint_in_place).
 
 use std::fs::{self, File};
 use std::io;
@@ -16,8 +17,8 @@ use tokio::sync::OwnedMutexGuard;
 use tracing::warn;
 
 use super::error::{class_of_io, kv_error};
-use super::guard;
 use super::probe::make_private;
+use super::{checkpoint_in_place, guard};
 
 const NAME: &str = "store.checkpoint";
 
@@ -44,8 +45,15 @@ pub fn remove_checkpoint(store: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Undoes one `disable_file_deletions`, unless the database has been closed.
+type EnableDeletions = Box<dyn FnOnce() + Send + Sync>;
+
 /// Creates a checkpoint. `turn` is held until its directory has been removed.
-pub(super) fn create(db: &DB, turn: OwnedMutexGuard<()>) -> Result<Checkpoint, KvError> {
+pub(super) fn create(
+    db: &DB,
+    turn: OwnedMutexGuard<()>,
+    enable_deletions: EnableDeletions,
+) -> Result<Checkpoint, KvError> {
     let failed = |error: io::Error| KvError {
         class: class_of_io(&error),
         op: "checkpoint",
@@ -53,46 +61,60 @@ pub(super) fn create(db: &DB, turn: OwnedMutexGuard<()>) -> Result<Checkpoint, K
     };
     let store = db.path();
     remove_checkpoint(store).map_err(failed)?;
-    // Without links RocksDB copies every file. Device numbers do not reveal a bind mount, so this tries a link.
-    let [sibling, inside] = locations(store);
-    let can_link = fs::hard_link(store.join("CURRENT"), &sibling).is_ok();
-    if can_link {
-        fs::remove_file(&sibling).map_err(failed)?;
-    }
-    let path = if can_link { sibling } else { inside };
-    let directory = Arc::new(Directory { store: store.to_owned(), path, turn: Some(turn) });
-    let created = rocksdb::checkpoint::Checkpoint::new(db)
-        .and_then(|checkpoint| checkpoint.create_checkpoint(&directory.path));
-    // An error that does not name the checkpoint came from the database's own files.
-    let op =
-        |error: &rocksdb::Error| if error.as_ref().contains(NAME) { "checkpoint" } else { "flush" };
-    created.map_err(|error| kv_error(op(&error), error))?;
+    // Device numbers do not reveal a bind mount, so this tries a link.
+    let linkable = locations(store)
+        .into_iter()
+        .find(|path| fs::hard_link(store.join("CURRENT"), path).is_ok());
+    let path = linkable.clone().unwrap_or_else(|| store.join(NAME));
+    let mut directory =
+        Directory { store: store.to_owned(), path, turn: Some(turn), enable_deletions: None };
+    let mut paths = if linkable.is_some() {
+        fs::remove_file(&directory.path).map_err(failed)?;
+        let created = rocksdb::checkpoint::Checkpoint::new(db)
+            .and_then(|checkpoint| checkpoint.create_checkpoint(&directory.path));
+        // An error that does not name the checkpoint came from the database's own files.
+        let op = |error: &rocksdb::Error| {
+            if error.as_ref().contains(NAME) { "checkpoint" } else { "flush" }
+        };
+        created.map_err(|error| kv_error(op(&error), error))?;
+        Vec::new()
+    } else {
+        db.disable_file_deletions().map_err(|error| kv_error("checkpoint", error))?;
+        directory.enable_deletions = Some(enable_deletions);
+        let files = checkpoint_in_place::live_files(db)?;
+        checkpoint_in_place::copy_growing(store, &files, &directory.path).map_err(failed)?
+    };
+    let directory = Arc::new(directory);
     make_private(&directory.path);
     if let Err(error) = guard::after_checkpoint(store, &directory.path) {
         warn!(%error, "cannot seal the store's new manifest; the next backup tries again");
     }
-    let file = |entry: io::Result<fs::DirEntry>| {
-        let entry = entry?;
-        let (path, bytes) = (entry.path(), entry.metadata()?.len());
+    for entry in fs::read_dir(&directory.path).map_err(failed)? {
+        paths.push(entry.map_err(failed)?.path());
+    }
+    let file = |path: PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let bytes = fs::metadata(&path).map_err(failed)?.len();
         let source = CheckpointFile { path, bytes, _directory: Arc::clone(&directory) };
-        Ok((
-            entry.file_name().to_string_lossy().into_owned(),
-            Arc::new(source) as Arc<dyn BlobSource>,
-        ))
+        Ok((name, Arc::new(source) as Arc<dyn BlobSource>))
     };
-    fs::read_dir(&directory.path).and_then(|entries| entries.map(file).collect()).map_err(failed)
+    paths.into_iter().map(file).collect()
 }
 
 struct Directory {
     store: PathBuf,
     path: PathBuf,
     turn: Option<OwnedMutexGuard<()>>,
+    /// Set if files are read in place.
+    enable_deletions: Option<EnableDeletions>,
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
         let (store, turn) = (self.store.clone(), self.turn.take());
+        let enable_deletions = self.enable_deletions.take();
         let remove = move || {
+            enable_deletions.into_iter().for_each(|enable| enable());
             if let Err(error) = remove_checkpoint(&store) {
                 warn!(%error, "cannot remove the backup's checkpoint");
             }

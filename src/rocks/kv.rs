@@ -1,5 +1,6 @@
 //! An open database.
 
+mod backup;
 mod maintenance;
 mod memory;
 mod rewrite;
@@ -28,7 +29,7 @@ use super::error::{kv_error, not_running};
 use super::guard::{self, CloseFacts};
 use super::reclaim::Reclaimer;
 use super::threads::{Periodic, Worker};
-use super::{checkpoint, scrub, stats};
+use super::{scrub, stats};
 
 /// Maximum keys that `multi_get` looks up in memory on the caller's thread, at about 1 us each, so that a group of new
 /// dedupe keys needs no thread handoff. Larger requests, and keys that need the disk, go to the blocking pool, which costs
@@ -137,6 +138,11 @@ impl Kv for RocksKv {
         self.database.get(cf, key)
     }
 
+    fn get_together(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
+        // One MultiGet reads all of its keys at one sequence number.
+        self.database.multi_get(cf, keys, &self.database.reading)
+    }
+
     async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, KvError> {
         if keys.len() > INLINE_KEYS_MAX {
             return self.multi_get_on_blocking_pool(cf, keys).await;
@@ -184,19 +190,8 @@ impl Kv for RocksKv {
 
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
         let turn = Arc::clone(&self.checkpoint_turn).lock_owned().await;
-        self.on_blocking_pool("checkpoint", move |database| {
-            // After a failed write, only the next open may decide what is flushed.
-            if database.write_failed.load(Ordering::Relaxed) {
-                return Err(not_running(
-                    "checkpoint",
-                    "a write has failed since the store was opened",
-                ));
-            }
-            checkpoint::create(&database.db, turn).inspect_err(|error| {
-                database.write_failed.fetch_or(error.op == "flush", Ordering::Relaxed);
-            })
-        })
-        .await
+        let database = Arc::clone(&self.database);
+        self.on_blocking_pool("checkpoint", move |_| database.checkpoint(turn)).await
     }
 
     async fn rewrite_files(&self, cf: Cf) -> Result<Vec<PathBuf>, KvError> {

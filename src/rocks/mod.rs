@@ -6,6 +6,7 @@
 
 mod blob_codec;
 mod checkpoint;
+mod checkpoint_in_place;
 mod compression;
 mod error;
 mod garbage;

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, BlobKey};
 use bytes::Bytes;
@@ -22,6 +23,10 @@ const NAMES_MAX: u32 = 100;
 /// memory, which took ten times as long as the copy (ext4 on Linux 6.18: 200 ms for 16 MiB in one call, 20 ms in 64).
 const WRITE_BYTES: usize = 256 << 10;
 
+/// The wait for the lock of a concurrent create: the number of attempts, and the time between two.
+const LOCK_ATTEMPTS: u32 = 500;
+const LOCK_RETRY: Duration = Duration::from_millis(10);
+
 pub(super) struct Unfinished {
     directory: Directory,
     /// `<name>.tmp.<number>`
@@ -39,12 +44,12 @@ enum PublishMethod {
     Rename,
     /// A hard link, which fails if the name exists.
     Link,
-    /// A check followed by a rename. An object created between the two is overwritten.
-    CheckThenRename,
+    /// A check followed by a rename, under a lock that every create of the name acquires.
+    LockedRename,
 }
 
 impl PublishMethod {
-    const ALL: [Self; 3] = [Self::Rename, Self::Link, Self::CheckThenRename];
+    const ALL: [Self; 3] = [Self::Rename, Self::Link, Self::LockedRename];
 }
 
 impl Unfinished {
@@ -113,7 +118,11 @@ impl Unfinished {
                 Err(errno) => return Err(failed("rename to", self.key.as_str(), errno)),
             }
         }
-        Err(failed("rename to", self.key.as_str(), Errno::PERM))
+        Err(BlobError::Misconfigured(format!(
+            "cannot create {} atomically: the file system denies RENAME_NOREPLACE, hard links and a rename under flock; \
+             use another volume",
+            self.key
+        )))
     }
 
     fn make_durable(mut self) -> Result<bool, BlobError> {
@@ -130,17 +139,40 @@ impl Unfinished {
                 // If the unlink fails, the temporary name is never listed and a later sweep removes it.
                 let _swept_later = unlinkat(dir, from, AtFlags::empty());
             }),
-            PublishMethod::CheckThenRename => match statat(dir, to, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(_there) => Err(Errno::EXIST),
-                Err(Errno::NOENT) => renameat(dir, from, dir, to),
-                Err(errno) => Err(errno),
-            },
+            PublishMethod::LockedRename => self.rename_under_lock(),
         };
         match taken {
             Ok(()) => Ok(true),
             Err(Errno::EXIST) => Ok(false),
             Err(errno) => Err(errno),
         }
+    }
+
+    /// The lock is a file with a temporary name, so it is never listed, and a sweep removes one that is left behind.
+    fn rename_under_lock(&self) -> Result<(), Errno> {
+        let (dir, lock_name) = (self.directory.fd(), format!("{}.tmp.0", self.name));
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        for _attempt in 0..LOCK_ATTEMPTS {
+            let lock = openat(dir, &lock_name, flags, Mode::from_raw_mode(0o666))?;
+            match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+                Err(Errno::WOULDBLOCK) => std::thread::sleep(LOCK_RETRY),
+                Err(errno) => return Err(errno),
+                // The previous holder has removed this file, so its lock excludes no other create.
+                Ok(()) if fstat(&lock)?.st_nlink == 0 => {}
+                Ok(()) => {
+                    let renamed = match statat(dir, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
+                        Ok(_there) => Err(Errno::EXIST),
+                        Err(Errno::NOENT) => renameat(dir, &self.temporary_name, dir, &self.name),
+                        Err(errno) => Err(errno),
+                    };
+                    if matches!(renamed, Ok(()) | Err(Errno::EXIST)) {
+                        let _swept_later = unlinkat(dir, &lock_name, AtFlags::empty());
+                    }
+                    return renamed;
+                }
+            }
+        }
+        Err(Errno::WOULDBLOCK)
     }
 
     pub(super) fn sync(&self) -> Result<(), BlobError> {
@@ -214,6 +246,21 @@ mod tests {
             assert_eq!(names(dir.path()), ["k"], "{method:?}");
             assert_eq!(fs::read(dir.path().join("k")).unwrap(), b"first", "{method:?}");
         }
+    }
+
+    #[test]
+    fn a_locked_rename_waits_for_the_create_that_holds_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, key) = (Directory::root(dir.path()).unwrap(), BlobKey::new("k").unwrap());
+        let late = Unfinished::new(root, "k", &key).unwrap();
+        let lock = File::create(dir.path().join("k.tmp.0")).unwrap();
+        flock(&lock, FlockOperation::LockExclusive).unwrap();
+        let late = std::thread::spawn(move || late.publish(PublishMethod::LockedRename));
+        std::thread::sleep(LOCK_RETRY * 5);
+        fs::write(dir.path().join("k"), "first").unwrap();
+        drop(lock);
+        assert_eq!(late.join().unwrap(), Ok(false));
+        assert_eq!(names(dir.path()), ["k"]);
     }
 
     #[test]
