@@ -26,7 +26,7 @@ const SUGGESTED_PARTITIONS: u32 = 12;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum IntakeCommand {
-    /// Check the topic's settings and the store's node id as a boot does, and print the command that creates a suitable topic. Changes nothing. Exits 0 if all pass
+    /// Check the topic's settings, the permissions and the store's node id as a boot does, and print the command that creates a suitable topic. Changes nothing. Exits 0 if all pass
     Check(CheckArgs),
 }
 
@@ -94,7 +94,25 @@ async fn check_topic(
     problems: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> Result<(), IntakeError> {
-    let topic = log.topic().await?;
+    let partitions = log.partitions().await?;
+    let partition =
+        stamped.unwrap_or_else(|| phash2::partition(settings.node_id.as_bytes(), partitions));
+    (facts["partitions"], facts["partition"]) = (json!(partitions), json!(partition));
+    // Each check runs even if an earlier one fails, so that one run shows every missing permission.
+    let used = async {
+        let positions = log.positions(partition).await?;
+        (facts["earliest"], facts["end"]) = (json!(positions.earliest), json!(positions.end));
+        let identity = log.identity().await?;
+        (facts["cluster_id"], facts["topic_id"]) = (json!(identity.cluster), json!(identity.topic));
+        log.check_access(partition).await
+    };
+    problems.extend(used.await.err().map(|error| error.detail));
+    let (topic, unreported) = log.topic_with_unreported().await?;
+    warnings.extend(
+        unreported
+            .iter()
+            .map(|name| format!("the brokers do not report {name}, so it is not checked")),
+    );
     problems.extend(topic_problems(&topic, settings));
     if let Some(bytes) = topic.retention_bytes {
         warnings.push(format!(
@@ -104,11 +122,6 @@ async fn check_topic(
     if topic.replicas >= MIN_REPLICAS && topic.min_insync_replicas >= topic.replicas {
         warnings.push("min.insync.replicas is not below the replication factor, so one failed broker stops ingest".to_owned());
     }
-    let partition =
-        stamped.unwrap_or_else(|| phash2::partition(settings.node_id.as_bytes(), topic.partitions));
-    (facts["partitions"], facts["partition"]) = (json!(topic.partitions), json!(partition));
-    let positions = log.positions(partition).await?;
-    (facts["earliest"], facts["end"]) = (json!(positions.earliest), json!(positions.end));
     Ok(())
 }
 

@@ -2,13 +2,16 @@
 //!
 //! The producer is not idempotent: recovery ignores repeated and reordered records, and a plain producer has no state that
 //! can fail permanently.
+//!
+//! A client that outlives its topic keeps prefetched records, and ignores the new topic's leaders because their epochs are
+//! lower. The clients are therefore replaced when the topic's identity changes.
 
 use std::fmt;
-use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
-use ankusa_actors::model::intake::LogRecord;
+use ankusa_actors::model::intake::{LogIdentity, LogRecord};
 use ankusa_actors::model::sink_spec::SinkTls;
 use ankusa_actors::model::sink_spec::broker::KafkaSpec;
 use ankusa_actors::ports::{
@@ -19,15 +22,16 @@ use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::metadata::MetadataPartition;
+use tracing::warn;
 
+use super::describe::{Description, describe};
 use super::reader::Reader;
+use super::settings::{Partition, count, topic_settings};
 use crate::kafka::{self, Context, Detached, Failure, Producer, Record};
 
 /// The time limit of a request for the topic's metadata or settings.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The values of `compression.type` whose records this build cannot decompress.
-const UNREADABLE_CODECS: [&str; 2] = ["gzip", "zstd"];
 
 pub(super) struct KafkaLog(Arc<Shared>);
 
@@ -35,10 +39,40 @@ pub(super) struct KafkaLog(Arc<Shared>);
 struct Shared {
     topic: String,
     config: ClientConfig,
+    producing: ClientConfig,
     timeout: Duration,
+    clients: Mutex<Arc<Clients>>,
+    /// The partition of the last query of positions. Its leader is the first to know of a new topic that gets records.
+    partition: AtomicU32,
+    warned_of_unreported: Once,
+}
+
+/// The clients of one incarnation of the topic.
+struct Clients {
     producer: Producer,
-    /// The consumer of the last read. It prefetches the next page.
+    /// The consumer of the last read.
     reader: Mutex<Option<Reader>>,
+    seen: Mutex<Seen>,
+}
+
+/// The results of earlier descriptions.
+#[derive(Default)]
+struct Seen {
+    identity: Option<LogIdentity>,
+    was_missing: bool,
+    /// `None` after a failure.
+    leader: Option<i32>,
+}
+
+impl Clients {
+    fn start(producing: &ClientConfig, seen: Seen) -> Result<Arc<Self>, Failure> {
+        let producer = Producer::start(producing.clone(), Context::default())?;
+        Ok(Arc::new(Self { producer, reader: Mutex::default(), seen: Mutex::new(seen) }))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl fmt::Debug for KafkaLog {
@@ -57,9 +91,15 @@ impl KafkaLog {
         kafka::confirm_within(&mut producing, spec.publish_timeout_ms, spec.max_record_bytes);
         // Two retries hide a planned change of leader, and still report a lasting error instead of a timeout.
         producing.set("retries", "2").set("max.in.flight", "5");
-        let producer = Producer::start(producing, Context::default())?;
-        let (topic, reader) = (spec.topic.clone(), Mutex::default());
-        Ok(Self(Arc::new(Shared { topic, config, timeout, producer, reader })))
+        Ok(Self(Arc::new(Shared {
+            topic: spec.topic.clone(),
+            clients: Mutex::new(Clients::start(&producing, Seen::default())?),
+            config,
+            producing,
+            timeout,
+            partition: AtomicU32::new(0),
+            warned_of_unreported: Once::new(),
+        })))
     }
 
     async fn blocking<T: Send + 'static>(
@@ -71,7 +111,7 @@ impl KafkaLog {
         result.unwrap_or_else(|error| Err(Failure::local(error))).map_err(classify)
     }
 
-    async fn describe(&self) -> Result<ConfigResource, IntakeError> {
+    async fn settings(&self) -> Result<ConfigResource, IntakeError> {
         let admin = self.blocking(|shared| {
             let admin = shared.config.create_with_context(Context::default());
             admin.map(Detached::<AdminClient<Context>>::new).map_err(Failure::local)
@@ -91,13 +131,18 @@ impl KafkaLog {
 }
 
 impl Shared {
-    fn failure(&self, error: &KafkaError) -> Failure {
-        self.producer.client().context().failure(&self.topic, error)
+    fn clients(&self) -> Arc<Clients> {
+        Arc::clone(&lock(&self.clients))
     }
 
-    /// Returns the number of replicas of each partition, for at least one partition.
-    fn replicas(&self) -> Result<Vec<u32>, Failure> {
-        let metadata = self.producer.client().fetch_metadata(Some(&self.topic), DESCRIBE_TIMEOUT);
+    fn failure(&self, error: &KafkaError) -> Failure {
+        self.clients().producer.client().context().failure(&self.topic, error)
+    }
+
+    /// Queries any broker for the partitions, of which there is at least one.
+    fn partitions(&self) -> Result<Vec<Partition>, Failure> {
+        let metadata =
+            self.clients().producer.client().fetch_metadata(Some(&self.topic), DESCRIBE_TIMEOUT);
         let metadata = metadata.map_err(|error| self.failure(&error))?;
         let topic = metadata.topics().first();
         let partitions = topic.map(|topic| topic.partitions()).unwrap_or_default();
@@ -106,25 +151,66 @@ impl Shared {
             let code = code.unwrap_or(RDKafkaErrorCode::UnknownTopicOrPartition);
             return Err(self.failure(&KafkaError::MetadataFetch(code)));
         }
-        Ok(partitions.iter().map(|partition| count(partition.replicas().len())).collect())
+        let partition = |it: &MetadataPartition| Partition {
+            id: it.id(),
+            leader: it.leader(),
+            replicas: count(it.replicas().len()),
+        };
+        Ok(partitions.iter().map(partition).collect())
     }
-}
 
-fn count(length: usize) -> u32 {
-    u32::try_from(length).unwrap_or(u32::MAX)
+    /// Queries the partition's leader, so that the failure of another broker has no effect.
+    fn query_leader(&self, clients: &Clients, partition: i32) -> Result<Description, Failure> {
+        let known = lock(&clients.seen).leader.take();
+        let leader = match known {
+            Some(leader) => Some(leader),
+            None => {
+                let led = self.partitions()?.into_iter().filter(|it| it.leader >= 0);
+                // A new topic may lack the partition.
+                led.min_by_key(|it| it.id != partition).map(|it| it.leader)
+            }
+        };
+        let client = clients.producer.client();
+        let leader = leader.ok_or(RDKafkaErrorCode::LeaderNotAvailable);
+        let described =
+            leader.and_then(|leader| describe(client, &self.topic, leader, self.timeout));
+        described.map_err(|code| self.failure(&KafkaError::MetadataFetch(code)))
+    }
+
+    /// Describes the topic, and replaces the clients if it is not the one that they have used.
+    fn describe(&self) -> Result<Description, Failure> {
+        let (clients, partition) =
+            (self.clients(), self.partition.load(Ordering::Relaxed).cast_signed());
+        let described = self.query_leader(&clients, partition);
+        let mut seen = lock(&clients.seen);
+        let described =
+            described.inspect_err(|failure| seen.was_missing |= is_missing(failure.code))?;
+        let identity = Some(described.identity.clone());
+        if seen.was_missing || (seen.identity.is_some() && seen.identity != identity) {
+            // The new client knows no broker id yet.
+            *lock(&self.clients) =
+                Clients::start(&self.producing, Seen { identity, ..Seen::default() })?;
+        } else {
+            (seen.identity, seen.leader) = (identity, described.leaders.get(&partition).copied());
+        }
+        Ok(described)
+    }
 }
 
 #[async_trait]
 impl IntakeLog for KafkaLog {
     async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
         let records = records.iter().map(|record| outgoing(partition, record));
-        let sent = self.0.producer.send(&self.0.topic, records);
+        let clients = self.0.clients();
+        let sent = clients.producer.send(&self.0.topic, records);
         position(sent.wait().await.map_err(classify)?).map_err(classify)
     }
 
     async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {
+        self.0.partition.store(partition, Ordering::Relaxed);
         self.blocking(move |shared| {
-            let client = shared.producer.client();
+            let clients = shared.clients();
+            let client = clients.producer.client();
             let found =
                 client.fetch_watermarks(&shared.topic, partition.cast_signed(), shared.timeout);
             let (earliest, end) = found.map_err(|error| shared.failure(&error))?;
@@ -140,12 +226,11 @@ impl IntakeLog for KafkaLog {
         max_records: usize,
     ) -> Result<LogPage, IntakeError> {
         self.blocking(move |shared| {
-            let mut slot = shared.reader.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut reader = match slot.take().filter(|reader| reader.is_at(partition, from)) {
-                Some(reader) => reader,
-                None => Reader::open(&shared.config, &shared.topic, partition, from)?,
-            };
-            let page = reader.read(max_records)?;
+            let clients = shared.clients();
+            let mut slot = lock(&clients.reader);
+            let mut reader =
+                slot.take().map_or_else(|| Reader::open(&shared.config, &shared.topic), Ok)?;
+            let page = reader.read(partition, from, max_records)?;
             *slot = Some(reader);
             Ok(page)
         })
@@ -153,31 +238,56 @@ impl IntakeLog for KafkaLog {
     }
 
     async fn partitions(&self) -> Result<u32, IntakeError> {
-        Ok(count(self.blocking(Shared::replicas).await?.len()))
+        Ok(count(self.blocking(Shared::partitions).await?.len()))
     }
 
     async fn topic(&self) -> Result<TopicSettings, IntakeError> {
-        let replicas = self.blocking(Shared::replicas).await?;
-        let found = self.describe().await?;
-        let codec: String = setting(&found, "compression.type").unwrap_or_default();
-        if UNREADABLE_CODECS.contains(&codec.as_str()) {
+        let (settings, unreported) = self.topic_with_unreported().await?;
+        self.0.warned_of_unreported.call_once(|| {
+            for setting in unreported {
+                warn!(setting, "the brokers do not report this setting of the intake topic, so it is not checked");
+            }
+        });
+        Ok(settings)
+    }
+
+    async fn topic_with_unreported(
+        &self,
+    ) -> Result<(TopicSettings, Vec<&'static str>), IntakeError> {
+        let partitions = self.blocking(Shared::partitions).await?;
+        let found = self.settings().await?;
+        Ok(topic_settings(&partitions, |name| found.get(name)?.value.as_deref()))
+    }
+
+    async fn identity(&self) -> Result<LogIdentity, IntakeError> {
+        Ok(self.blocking(Shared::describe).await?.identity)
+    }
+
+    async fn check_access(&self, partition: u32) -> Result<(), IntakeError> {
+        let lacks = |denied: &str| {
+            let topic = &self.0.topic;
             let detail = format!(
-                "compression.type is {codec}, which recovery cannot read; use producer, lz4 or snappy"
+                "permission denied for topic {topic}; the user needs its {denied} permission"
             );
-            return Err(IntakeError::new(IntakeClass::Permanent, detail));
+            IntakeError::new(IntakeClass::Permanent, detail)
+        };
+        let end = self.positions(partition).await?.end;
+        let denied = self.blocking(Shared::describe).await?.denied;
+        if !denied.is_empty() {
+            return Err(lacks(&denied.join(" and ")));
         }
-        // A negative limit is unlimited.
-        let limit = |name| setting::<i64>(&found, name).map(|value| u64::try_from(value).ok());
-        Ok(TopicSettings {
-            partitions: count(replicas.len()),
-            replicas: replicas.into_iter().min().unwrap_or(0),
-            min_insync_replicas: setting(&found, "min.insync.replicas")?,
-            unclean_leader_election: setting(&found, "unclean.leader.election.enable")?,
-            retention_ms: limit("retention.ms")?,
-            retention_bytes: limit("retention.bytes")?,
-            is_compacted: setting::<String>(&found, "cleanup.policy")?.contains("compact"),
-            max_message_bytes: setting(&found, "max.message.bytes")?,
-        })
+        // Not every broker reports permissions. A missing Write then shows at the first publish, before any ack.
+        let read = self.blocking(move |shared| {
+            match Reader::open(&shared.config, &shared.topic)?.read(partition, end, 1) {
+                Err(failure) if failure.code == RDKafkaErrorCode::TopicAuthorizationFailed => {
+                    Ok(false)
+                }
+                // The leader checks the permission before the offset.
+                Err(failure) if failure.code == RDKafkaErrorCode::AutoOffsetReset => Ok(true),
+                read => read.map(|_| true),
+            }
+        });
+        read.await?.then_some(()).ok_or_else(|| lacks("Read"))
     }
 }
 
@@ -190,20 +300,15 @@ fn outgoing(partition: u32, record: &LogRecord) -> Record<'_> {
     Record { partition, key, value: &record.value, headers, timestamp_ms: None }
 }
 
-fn setting<T: FromStr>(topic: &ConfigResource, name: &str) -> Result<T, IntakeError> {
-    let value = topic.get(name).and_then(|entry| entry.value.as_deref()?.parse().ok());
-    value.ok_or_else(|| {
-        IntakeError::new(
-            IntakeClass::Permanent,
-            format!("the brokers do not report a valid {name}"),
-        )
-    })
-}
-
 /// A broker reports a negative offset if it does not know the real one.
 pub(super) fn position(offset: i64) -> Result<u64, Failure> {
     u64::try_from(offset)
         .map_err(|_| Failure::local(format!("the broker reported offset {offset}")))
+}
+
+const fn is_missing(code: RDKafkaErrorCode) -> bool {
+    use RDKafkaErrorCode as Code;
+    matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition)
 }
 
 fn classify(failure: Failure) -> IntakeError {
@@ -215,10 +320,7 @@ fn classify(failure: Failure) -> IntakeError {
             Code::TopicAuthorizationFailed | Code::AutoOffsetReset | Code::NotImplemented
         ) {
         IntakeClass::Permanent
-    } else if matches!(
-        code,
-        Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition
-    ) {
+    } else if is_missing(code) {
         IntakeClass::NotFound
     } else if failure.is_throttle() {
         IntakeClass::Throttled

@@ -1,9 +1,15 @@
 //! The adapter of the intake log: one Kafka topic.
 
 #[cfg(feature = "kafka")]
+mod describe;
+#[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(feature = "kafka")]
 mod reader;
+#[cfg(feature = "kafka")]
+mod settings;
+#[cfg(all(test, feature = "kafka"))]
+mod tests;
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Reads one partition of the intake topic from an offset. All calls block.
+//! Reads the intake topic from any offset, with one consumer. All calls block.
+//!
+//! The consumer prefetches after a full page. At the end of the partition it stops fetching, so that a running node does not
+//! receive its own records again.
 
 use std::time::{Duration, Instant};
 
@@ -22,17 +25,12 @@ const MAX_PAGE_BYTES: usize = 16 << 20;
 pub(super) struct Reader {
     consumer: Detached<BaseConsumer<Context>>,
     topic: String,
-    partition: u32,
-    next: u64,
+    /// The partition and the offset at which the consumer continues; `None` while it does not fetch.
+    at: Option<(u32, u64)>,
 }
 
 impl Reader {
-    pub(super) fn open(
-        config: &ClientConfig,
-        topic: &str,
-        partition: u32,
-        from: u64,
-    ) -> Result<Self, Failure> {
+    pub(super) fn open(config: &ClientConfig, topic: &str) -> Result<Self, Failure> {
         let mut config = config.clone();
         config
             // The client requires a group. The consumer never joins it and commits nothing, so it needs no permission on it.
@@ -46,21 +44,38 @@ impl Reader {
             .set("fetch.wait.max.ms", "20")
             .set("fetch.queue.backoff.ms", "10");
         let consumer = config.create_with_context(Context::default()).map_err(Failure::local)?;
-        let consumer: Detached<BaseConsumer<Context>> = Detached::new(consumer);
-        let offset = Offset::Offset(i64::try_from(from).map_err(Failure::local)?);
-        let mut assignment = TopicPartitionList::new();
-        let added = assignment.add_partition_offset(topic, partition.cast_signed(), offset);
-        added.and_then(|()| consumer.assign(&assignment)).map_err(Failure::local)?;
-        Ok(Self { consumer, topic: topic.to_owned(), partition, next: from })
-    }
-
-    pub(super) fn is_at(&self, partition: u32, position: u64) -> bool {
-        (self.partition, self.next) == (partition, position)
+        Ok(Self { consumer: Detached::new(consumer), topic: topic.to_owned(), at: None })
     }
 
     /// Reads until the page is full or the partition ends. After an error the reader must be dropped, because the client
     /// continues after a batch that it cannot decode.
-    pub(super) fn read(&mut self, max_records: usize) -> Result<LogPage, Failure> {
+    pub(super) fn read(
+        &mut self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogPage, Failure> {
+        if self.at == Some((partition, from)) {
+            let page = self.poll(partition, from, max_records)?;
+            // The end that was prefetched may no longer be the end.
+            if page.next > from {
+                return Ok(page);
+            }
+        }
+        // A new assignment discards what was prefetched.
+        let offset = Offset::Offset(i64::try_from(from).map_err(Failure::local)?);
+        let mut assignment = TopicPartitionList::new();
+        let added = assignment.add_partition_offset(&self.topic, partition.cast_signed(), offset);
+        added.and_then(|()| self.consumer.assign(&assignment)).map_err(Failure::local)?;
+        self.poll(partition, from, max_records)
+    }
+
+    fn poll(
+        &mut self,
+        partition: u32,
+        mut next: u64,
+        max_records: usize,
+    ) -> Result<LogPage, Failure> {
         let (deadline, mut records, mut bytes) = (Instant::now() + READ_TIMEOUT, Vec::new(), 0);
         while records.len() < max_records && bytes < MAX_PAGE_BYTES {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -69,12 +84,14 @@ impl Reader {
                     let position = position(message.offset())?;
                     bytes += message.payload_len();
                     records.push((position, record(&message)));
-                    self.next = position + 1;
+                    next = position + 1;
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => {
                     // The last offsets may be transaction markers, which are not returned.
-                    self.next = self.next.max(self.consumed().unwrap_or(0));
-                    break;
+                    next = next.max(self.consumed().unwrap_or(0));
+                    self.at = None;
+                    self.consumer.unassign().map_err(Failure::local)?;
+                    return Ok(LogPage { records, next });
                 }
                 Some(Err(error)) if is_harmless(&error) => {}
                 Some(Err(error)) => return Err(self.failure(&error)),
@@ -85,7 +102,8 @@ impl Reader {
                 None => break,
             }
         }
-        Ok(LogPage { records, next: self.next })
+        self.at = Some((partition, next));
+        Ok(LogPage { records, next })
     }
 
     fn consumed(&self) -> Option<u64> {

@@ -106,6 +106,13 @@ pub trait IntakeLog: fmt::Debug + Send + Sync + 'static {
 
     async fn topic(&self) -> Result<TopicSettings, IntakeError>;
 
+    /// [`Self::topic`], and the names of the settings that the brokers do not report. Those have a safe value.
+    async fn topic_with_unreported(
+        &self,
+    ) -> Result<(TopicSettings, Vec<&'static str>), IntakeError> {
+        Ok((self.topic().await?, Vec::new()))
+    }
+
     /// Returns the number of partitions, which needs fewer permissions than [`Self::topic`].
     async fn partitions(&self) -> Result<u32, IntakeError> {
         Ok(self.topic().await?.partitions)
