@@ -314,8 +314,8 @@ store:
   # values per second, 0 to 1099511627776; 0 disables it. A slow scrub finds corruption late; a fast one competes with
   # deliveries for the disk.
   scrub_bytes_per_s: 8388608
-  # Time from the end of one scrub to the start of the next, in milliseconds, 1 to 31622400000. The first scrub starts ten
-  # minutes after boot, or after this interval if it is shorter.
+  # Time from the end of one scrub to the start of the next, in milliseconds, 1 to 31622400000. A restart does not postpone
+  # a scrub, and an interrupted one continues.
   scrub_interval_ms: 604800000
   # Size of the reserve file in the store's directory, in bytes, 0 to 68719476736; 0 for none. On a full disk the node
   # deletes it so that the store can reopen, and recreates it when there is space. A small reserve may not be enough to
@@ -1144,7 +1144,8 @@ backup:
   timeout_ms: 120000
   # The limit of the backup at a clean stop, in milliseconds, > 0. Default 20000.
   final_timeout_ms: 20000
-  # Time between two reads of the complete latest backup, in milliseconds, 1 to 2592000000. Default null: never.
+  # Time between two reads of the complete latest backup, in milliseconds, 1 to 2592000000. It counts from the last
+  # success, also across restarts. Default null: never.
   verify_interval_ms: null
   # /ready reports an older backup as stale. In milliseconds, 1 to 2592000000, and at least interval_ms. Default null.
   max_age_ms: null

@@ -17,6 +17,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::META_ARCHIVE_RECONCILE;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
+use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
 
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -63,7 +64,8 @@ impl Actor for CatalogueKeeper {
         args: CatalogueKeeperArgs,
     ) -> Result<CatalogueKeeperState, ActorProcessingErr> {
         myself.cast(CatalogueKeeperMsg::Reconcile)?;
-        myself.send_after(RETENTION_INTERVAL, || CatalogueKeeperMsg::ApplyRetention);
+        // With a full interval, a node that restarts every hour would never apply it.
+        myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
         Ok(CatalogueKeeperState { args })
     }
 

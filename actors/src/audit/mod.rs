@@ -39,10 +39,8 @@ use self::handle::Commit;
 use self::trail::Trail;
 use crate::model::audit::{Caller, Entry};
 use crate::ports::{Clock, Entropy, Events, KvError};
+use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
-
-/// The delay before the first sweep. With a full interval, a node that restarts every hour would never sweep.
-const FIRST_SWEEP: Duration = Duration::from_secs(60);
 
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 
@@ -115,7 +113,7 @@ impl Actor for Audit {
             warn!(%error, "cannot read the audit trail; retrying");
         }
         state.retry_if_behind(&myself);
-        myself.send_after(FIRST_SWEEP, || AuditMsg::Sweep);
+        myself.send_after(SOON, || AuditMsg::Sweep);
         Ok(state)
     }
 

@@ -15,6 +15,7 @@ use super::actor::BackupMsg;
 use super::{BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification};
 use crate::model::backup::BackupId;
 use crate::ports::{BackupEvent, Cpu, Event, Events};
+use crate::store::Schedule;
 use crate::supervision::Slot;
 
 /// A successful run.
@@ -80,6 +81,8 @@ pub struct BackupHandle {
     /// Notified after each administrative change.
     pub(super) changes: watch::Receiver<()>,
     slot: Slot<BackupMsg>,
+    /// Set in the verifier's handle.
+    pub(crate) verify_schedule: Option<Schedule>,
 }
 
 impl BackupHandle {
@@ -110,6 +113,7 @@ impl BackupHandle {
             }),
             changes,
             slot: Slot::default(),
+            verify_schedule: None,
         }
     }
 

@@ -1,15 +1,19 @@
-//! Reads the latest backup of each target back every `backup.verify_interval_ms`. Rounds never overlap.
+//! Reads the latest backup of each target back every `backup.verify_interval_ms`. Rounds never overlap. The first round
+//! of a process is due one interval after the last in which every target passed.
 //!
-//! * **Owns:** nothing. A round can be interrupted at any point.
-//! * **Talks to:** the object stores, and Backup, which uploads a corrupt file again.
+//! * **Owns:** `m:ran:backup_verify`. A round can be interrupted at any point.
+//! * **Talks to:** the store, the object stores, and Backup, which uploads a corrupt file again.
 //! * **Supervised by:** `services`, one_for_one.
 
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use serde_json::Value;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::BackupHandle;
+use crate::store::Schedule;
 use crate::supervision::{Crash, told_to_crash};
 
 pub enum BackupVerifierMsg {
@@ -47,7 +51,18 @@ impl Actor for BackupVerifier {
         myself: ActorRef<BackupVerifierMsg>,
         args: BackupVerifierArgs,
     ) -> Result<BackupVerifierState, ActorProcessingErr> {
-        myself.send_after(args.interval, || BackupVerifierMsg::Verify);
+        let schedule = args.backup.verify_schedule.as_ref();
+        if let Some(at) =
+            schedule.and_then(Schedule::age).and_then(|age| Instant::now().checked_sub(age))
+        {
+            args.backup.status.send_modify(|status| {
+                for target in args.backup.targets() {
+                    status.verified.entry(target.name).or_insert((at, Value::Null));
+                }
+            });
+        }
+        let wait = schedule.map_or(args.interval, |it| it.first_wait(args.interval));
+        myself.send_after(wait, || BackupVerifierMsg::Verify);
         Ok(BackupVerifierState { args })
     }
 
@@ -60,11 +75,17 @@ impl Actor for BackupVerifier {
         let BackupVerifierMsg::Verify = message else { told_to_crash() };
         let (BackupVerifierArgs { interval, backup, stopping }, progress) =
             (&mut state.args, watch::Sender::default());
-        tokio::select! {
+        let verified = tokio::select! {
             biased;
-            Ok(_) = stopping.wait_for(|stopping| *stopping) => {}
-            _ = backup.verify(&progress) => drop(myself.send_after(*interval, || BackupVerifierMsg::Verify)),
+            Ok(_) = stopping.wait_for(|stopping| *stopping) => return Ok(()),
+            verified = backup.verify(&progress) => verified,
+        };
+        if let Some(schedule) = &backup.verify_schedule
+            && verified.iter().all(|target| target.result.is_ok())
+        {
+            schedule.succeeded().await;
         }
+        myself.send_after(*interval, || BackupVerifierMsg::Verify);
         Ok(())
     }
 }

@@ -27,6 +27,7 @@ mod replay_jobs;
 mod rewrite;
 mod room;
 mod row_writer;
+mod schedule;
 mod state;
 mod unarchived;
 
@@ -49,6 +50,7 @@ pub use reopen::{PROBE_RETRY, ReopenPlan};
 pub(crate) use rewrite::{close_offline, open_offline};
 pub use room::{Demand, Recovery, RoomLimits};
 pub use row_writer::{RowWriter, not_settled};
+pub(crate) use schedule::{SOON, Schedule};
 pub use state::{LOOK_EVERY, StoreActorState};
 
 use crate::model::failure::FailureClass;

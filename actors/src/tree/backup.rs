@@ -7,6 +7,7 @@ use super::Tree;
 use crate::backup::CheckpointSource;
 use crate::backup::actor::{Backup, BackupArgs};
 use crate::backup::verifier::{BackupVerifier, BackupVerifierArgs};
+use crate::store::Schedule;
 use crate::supervision::{ChildSpec, Shutdown, Slot};
 
 /// Added to `backup.final_timeout_ms`, so that Backup can report a timeout itself.
@@ -39,7 +40,9 @@ impl Tree {
         let backup =
             ChildSpec::new("backup", stop, handles.backup.slot(), move || (Backup, args.clone()));
         let verifier = settings.verify_interval.map(|interval| {
-            let (backup, stopping) = (handles.backup.clone(), handles.stopping.clone());
+            let (mut backup, stopping) = (handles.backup.clone(), handles.stopping.clone());
+            backup.verify_schedule =
+                Some(Schedule::new("backup_verify", &handles.store, &self.ports.clock));
             let args = BackupVerifierArgs { interval, backup, stopping };
             let make = move || (BackupVerifier, args.clone());
             ChildSpec::new("backup_verifier", STOP_VERIFIER, &Slot::default(), make)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Tree;
+use crate::store::Schedule;
 use crate::supervision::{ChildSpec, Shutdown, Slot};
 use crate::upkeep::dedupe_sweeper::{DedupeSweeper, DedupeSweeperArgs};
 use crate::upkeep::recounter::{Recounter, RecounterArgs};
@@ -34,11 +35,13 @@ impl Tree {
     }
 
     pub(super) fn scrubber(&self) -> ChildSpec {
+        let mut handle = self.handles.scrub.clone();
+        handle.schedule = Some(Schedule::new("scrub", &self.handles.store, &self.ports.clock));
         let args = ScrubberArgs {
             config: self.settings.store.clone(),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
-            handle: self.handles.scrub.clone(),
+            handle,
         };
         let slot = self.handles.scrub.slot().clone();
         ChildSpec::new("scrubber", Shutdown::Stop(STOP_SCRUBBER), &slot, move || {

@@ -22,7 +22,7 @@ use crate::dispatch::{DispatchError, DlqSize, EvictRule};
 use crate::model::cf::Cf;
 use crate::model::keys::{SegmentKey, is_sentinel};
 use crate::ports::{Clock, KvError};
-use crate::store::scan;
+use crate::store::{SOON, scan};
 use crate::supervision::{Crash, told_to_crash};
 
 /// Time between checks with the default caps.
@@ -102,7 +102,7 @@ impl Actor for DlqReaper {
             failing: false,
         };
         // A queue that was full before a restart has to be found full again promptly.
-        let first = if state.has_cap() { Duration::ZERO } else { EVERY };
+        let first = if state.has_cap() { Duration::ZERO } else { SOON };
         myself.send_after(first, || DlqReaperMsg::Tick);
         Ok(state)
     }

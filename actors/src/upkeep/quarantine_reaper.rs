@@ -1,6 +1,6 @@
 //! Deletes quarantined hooks that are older than `quarantine.retention_days`.
 //!
-//! An hourly sweep starts at the oldest hook and deletes chunk after chunk until no expired hook is left. It skips
+//! A sweep, soon after the start and then hourly, begins at the oldest hook and deletes chunk after chunk until no expired hook is left. It skips
 //! the hooks that a running or paused replay job has yet to examine.
 //!
 //! * **Owns:** nothing. Killing it at any point loses nothing; the next sweep finds what is left.
@@ -16,10 +16,8 @@ use tracing::{info, warn};
 use crate::edge::{PenSize, QuarantineHandle};
 use crate::model::quarantine::HeldFilter;
 use crate::ports::{Clock, Event, Events, KvError, QuarantineDeletion};
+use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
-
-/// The delay before the first sweep. With a full interval, a node that restarts every hour would never sweep.
-const FIRST_AFTER: Duration = Duration::from_secs(60);
 
 /// The time from the end of one sweep to the next.
 const EVERY: Duration = Duration::from_secs(3_600);
@@ -71,7 +69,7 @@ impl Actor for QuarantineReaper {
         myself: ActorRef<QuarantineReaperMsg>,
         args: QuarantineReaperArgs,
     ) -> Result<QuarantineReaperState, ActorProcessingErr> {
-        myself.send_after(FIRST_AFTER, || QuarantineReaperMsg::Sweep);
+        myself.send_after(SOON, || QuarantineReaperMsg::Sweep);
         Ok(QuarantineReaperState { args })
     }
 

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::scrubber::ScrubberMsg;
 use crate::model::cf::Cf;
+use crate::store::Schedule;
 use crate::supervision::Slot;
 
 /// Corruption in one file.
@@ -47,12 +48,14 @@ pub struct ScrubSnapshot {
 pub struct ScrubHandle {
     slot: Slot<ScrubberMsg>,
     pub(super) snapshot: Arc<watch::Sender<ScrubSnapshot>>,
+    /// Set in the scrubber's handle.
+    pub(crate) schedule: Option<Schedule>,
 }
 
 impl Default for ScrubHandle {
     fn default() -> Self {
         let snapshot = Arc::new(watch::channel(ScrubSnapshot::default()).0);
-        Self { slot: Slot::default(), snapshot }
+        Self { slot: Slot::default(), snapshot, schedule: None }
     }
 }
 

@@ -7,8 +7,11 @@
 //! The node keeps running: corruption fails only the reads that encounter it. Data in the operating system's page cache is
 //! not read from the disk again.
 //!
-//! * **Owns:** the cursor of the round. Its progress is published through [`super::ScrubHandle`].
-//! * **Talks to:** the store (reads).
+//! The first round of a process is due one interval after the last that found nothing, and resumes an interrupted one. The
+//! stored cursor never passes a finding, so a restart reports it again.
+//!
+//! * **Owns:** `m:ran:scrub` and the cursor of the round. Its progress is published through [`super::ScrubHandle`].
+//! * **Talks to:** the store.
 //! * **Supervised by:** `services`, one_for_one. A crash ends the round, and the next is scheduled as at startup.
 
 use std::sync::Arc;
@@ -21,13 +24,17 @@ use tracing::{error, info};
 
 use super::scrub_handle::{Finding, LastScrub, ScrubHandle, ScrubSnapshot};
 use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::{META_NEXT_SEQ, read_u64};
 use crate::ports::{Event, Events, Verified};
 use crate::store::{StoreConfig, StoreHandle};
 use crate::supervision::{Crash, told_to_crash};
 
-/// The delay before the first round, unless the interval is shorter. With a full interval, a node that restarts every day
-/// would never be scrubbed.
+/// The delay before the first round in a store that has never had a hook, unless the interval is shorter.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
+
+/// The least time between two writes of the cursor.
+const SAVE_EVERY: Duration = Duration::from_millis(500);
 
 /// The most bytes read at a time. A reopen of the store waits for one such read.
 const PAGE_BYTES: u64 = 1 << 20;
@@ -41,6 +48,8 @@ const FINDINGS_MAX: usize = 100;
 pub enum ScrubberMsg {
     /// Start a round, unless one is in progress.
     Begin,
+    /// Like `Begin`, but continue the round that an earlier process did not finish.
+    Resume,
     /// Read the next page of the round with this number.
     Read(u64),
     /// Panic, for a drill.
@@ -65,6 +74,7 @@ pub struct ScrubberArgs {
 struct Round {
     number: u64,
     began: Instant,
+    saved: Instant,
     cf: Cf,
     from: Vec<u8>,
 }
@@ -93,8 +103,7 @@ impl Actor for Scrubber {
         args.handle.snapshot.send_modify(|snapshot| snapshot.reading = None);
         let mut state = ScrubberState { args, round: None, rounds: 0, timer: None };
         if state.args.config.scrub_bytes_per_s > 0 {
-            let wait = FIRST_AFTER.min(state.interval());
-            state.timer = Some(myself.send_after(wait, || ScrubberMsg::Begin));
+            state.timer = Some(myself.send_after(state.first_wait(), || ScrubberMsg::Resume));
         }
         Ok(state)
     }
@@ -106,7 +115,8 @@ impl Actor for Scrubber {
         state: &mut ScrubberState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            ScrubberMsg::Begin => state.begin(&myself).await,
+            ScrubberMsg::Begin => state.begin(None, &myself).await,
+            ScrubberMsg::Resume => state.begin(state.stored_cursor(), &myself).await,
             ScrubberMsg::Read(number) => state.read(number, &myself).await,
             ScrubberMsg::Crash => told_to_crash(),
         }
@@ -119,7 +129,39 @@ impl ScrubberState {
         Duration::from_millis(self.args.config.scrub_interval_ms)
     }
 
-    async fn begin(&mut self, myself: &ActorRef<ScrubberMsg>) {
+    fn first_wait(&self) -> Duration {
+        let next_seq = self.args.store.get(Cf::Default, META_NEXT_SEQ);
+        let is_new =
+            next_seq.is_ok_and(|row| row.as_deref().and_then(read_u64) <= Some(Seq::FIRST.0));
+        let schedule = self.args.handle.schedule.as_ref().filter(|_| !is_new);
+        schedule.map_or(FIRST_AFTER.min(self.interval()), |it| it.first_wait(self.interval()))
+    }
+
+    /// The cursor is the index of the column family in one byte, and then the key.
+    fn stored_cursor(&self) -> Option<(Cf, Vec<u8>)> {
+        let cursor = self.args.handle.schedule.as_ref()?.position()?;
+        let (cf, from) = cursor.split_first()?;
+        Some((*Cf::ALL.get(usize::from(*cf))?, from.to_vec()))
+    }
+
+    /// Stores the cursor, or after a round its success. The first finding stores the cursor before it, and ends that.
+    async fn save(&mut self, is_first_finding: bool) {
+        let ScrubHandle { schedule: Some(schedule), snapshot, .. } = &self.args.handle else {
+            return;
+        };
+        let is_clean = snapshot.borrow().findings.is_empty();
+        match &mut self.round {
+            Some(round) if is_first_finding || is_clean && round.saved.elapsed() >= SAVE_EVERY => {
+                round.saved = Instant::now();
+                let cf = u8::try_from(round.cf.index()).unwrap_or(0);
+                schedule.save_position(&[&[cf], round.from.as_slice()].concat()).await;
+            }
+            None if is_clean => schedule.succeeded().await,
+            Some(_) | None => {}
+        }
+    }
+
+    async fn begin(&mut self, cursor: Option<(Cf, Vec<u8>)>, myself: &ActorRef<ScrubberMsg>) {
         if self.round.is_some() || self.args.config.scrub_bytes_per_s == 0 {
             return;
         }
@@ -128,9 +170,9 @@ impl ScrubberState {
             timer.abort();
         }
         self.rounds += 1;
-        let [first, ..] = Cf::ALL;
-        let number = self.rounds;
-        self.round = Some(Round { number, began: Instant::now(), cf: first, from: Vec::new() });
+        let (number, now, [first, ..]) = (self.rounds, Instant::now(), Cf::ALL);
+        let (first, from) = cursor.unwrap_or((first, Vec::new()));
+        self.round = Some(Round { number, began: now, saved: now, cf: first, from });
         let disk_bytes = self.args.store.stats().await.map_or(0, |stats| stats.disk_bytes);
         self.args.handle.snapshot.send_modify(|snapshot| {
             let last = snapshot.last.take();
@@ -155,12 +197,15 @@ impl ScrubberState {
         };
         let bytes = read.bytes;
         self.args.events.emit(&Event::ScrubRead { bytes });
+        let is_clean = self.args.handle.snapshot.borrow().findings.is_empty();
+        self.save(is_clean && read.damage.is_some()).await;
         self.publish_progress(cf, read.clone());
         match (read.next, Cf::ALL.get(cf.index() + 1)) {
             (Some(next), _) => self.advance(cf, next),
             (None, Some(next)) => self.advance(*next, Vec::new()),
             (None, None) => {
                 self.end();
+                self.save(false).await;
                 self.timer = Some(myself.send_after(self.interval(), || ScrubberMsg::Begin));
                 return;
             }

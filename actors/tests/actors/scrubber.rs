@@ -142,3 +142,42 @@ async fn a_crash_ends_the_round_and_another_can_begin() {
     secs(60).await;
     assert_eq!(events(&bench, "ScrubFinished"), 1);
 }
+
+async fn restart(bench: &Bench, node: Node) -> Node {
+    node.stop(Duration::from_secs(60)).await;
+    bench.start().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_keeps_restarting_finishes_one_round_per_interval() {
+    let (bench, mut node) = scrubbed(40).await;
+    // A round takes more than ten seconds.
+    for _ in 0..30 {
+        node = restart(&bench, node).await;
+        secs(4).await;
+    }
+    assert_eq!(events(&bench, "ScrubFinished"), 1);
+    for _ in 0..6 {
+        node = restart(&bench, node).await;
+        secs(605).await;
+    }
+    assert_eq!(events(&bench, "ScrubFinished"), 2);
+
+    bench.clock.step_ms(-86_400_000);
+    let _node = restart(&bench, node).await;
+    secs(60).await;
+    assert_eq!(events(&bench, "ScrubFinished"), 3, "the last success is in the future");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_with_a_finding_is_repeated_after_a_restart() {
+    let (bench, node) = scrubbed(1).await;
+    node.handles().scrub.begin();
+    secs(60).await;
+    bench.disk.fail(Fault::refuse(SimOp::Read, FailureClass::Corruption).after(1));
+    node.handles().scrub.begin();
+    secs(60).await;
+    let _node = restart(&bench, node).await;
+    secs(60).await;
+    assert_eq!((events(&bench, "ScrubFound"), events(&bench, "ScrubFinished")), (1, 3));
+}
