@@ -60,7 +60,7 @@ impl Admin {
     /// # Errors
     /// The store or the tombstone cannot be read.
     pub fn erase_status(&self, tenant: &str) -> Result<Option<Value>, AdminError> {
-        if let Some(Erasing { progress, error }) = self.handles.erases.erasing(tenant)? {
+        if let Some(Erasing { progress, error, .. }) = self.handles.erases.erasing(tenant)? {
             return Ok(Some(json!({
                 "tenant": tenant,
                 "state": "erasing",

@@ -21,6 +21,7 @@ mod commit;
 mod config;
 mod diverged;
 mod download;
+mod erase_markers;
 mod error;
 mod handle;
 mod head;

@@ -29,7 +29,7 @@ use crate::model::quarantine::{HeldFilter, HeldKey, StoredSummary, Summary, size
 use crate::model::replay::{JobKind, ReplayJob};
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Direction, KvError, Scan};
-use crate::queue::{CommitAnswer, Inbox, Refusal, Waiting, erased_through, reply};
+use crate::queue::{CommitAnswer, Inbox, Refusal, Waiting, closed_through, reply};
 use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Slot};
 
@@ -286,7 +286,7 @@ impl QuarantineHandle {
     /// that an erase which has had a reply from it finds every hook that passed.
     pub(super) fn start(&self, hook: PendingHook) -> Option<PendingHook> {
         let tenant = hook.tenant_id.as_deref();
-        let refusal = match tenant.map_or(Ok(None), |tenant| erased_through(&self.store, tenant)) {
+        let refusal = match tenant.map_or(Ok(None), |tenant| closed_through(&self.store, tenant)) {
             Ok(Some(through_ms)) if hook.key.received_at_ms <= through_ms => Refusal::TenantErasing,
             Ok(_) => return hook.reply.start().then_some(hook),
             Err(_) => Refusal::StoreUnavailable,

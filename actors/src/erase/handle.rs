@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::{EraserMsg, unavailable};
 use crate::model::audit::Caller;
-use crate::model::erase::EraseProgress;
+use crate::model::erase::{EraseProgress, Stage};
 use crate::ports::KvError;
 use crate::supervision::Slot;
 
@@ -23,6 +23,19 @@ pub struct Erasing {
     pub progress: EraseProgress,
     /// The reason that the last attempt at the stage did not complete.
     pub error: Option<String>,
+    /// The time of the tombstone, if the erase has a finishing row.
+    pub(super) erased_at_ms: Option<u64>,
+}
+
+impl Erasing {
+    pub(super) const fn new(progress: EraseProgress, erased_at_ms: Option<u64>) -> Self {
+        Self { progress, error: None, erased_at_ms }
+    }
+
+    /// Whether the erased hooks are deleted, and only the backup and the markers are missing.
+    pub(super) fn awaits_backup(&self) -> bool {
+        self.erased_at_ms.is_some() && self.progress.stage == Stage::Commit
+    }
 }
 
 /// The Eraser's status. It survives restarts of the actor.

@@ -1,10 +1,11 @@
 //! Deletes a tenant's hooks, and the rows that refer to them.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::stage::{Incomplete, Pages, StageRun, wait_until};
 use crate::archive::compactor::discard;
-use crate::dispatch::{PurgeStep, Purgeable, purge_without_dispatch};
+use crate::dispatch::{PurgeCursor, PurgeStep, Purgeable, purge_without_dispatch};
 use crate::edge::PenSize;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -49,7 +50,7 @@ impl StageRun {
     }
 
     /// Lets the attempts in progress end, so that none reaches a sink after the erase.
-    async fn wait_for_attempts(&self, tenant: TenantOrd) -> Result<(), KvError> {
+    pub(super) async fn wait_for_attempts(&self, tenant: TenantOrd) -> Result<(), KvError> {
         if self.args.dispatch.is_none() {
             return Ok(());
         }
@@ -61,8 +62,15 @@ impl StageRun {
         wait_until(self.args.attempt_timeout.saturating_add(DRAIN_MARGIN), is_idle).await.map(drop)
     }
 
-    async fn purge(&mut self, tenant: TenantOrd) -> Result<(), Incomplete> {
-        let mut step = PurgeStep { tenant, states: Purgeable::ALL.into(), cursor: None };
+    /// Deletes the deliveries, or those of the hooks received up to `at_ms`. Returns their number.
+    pub(super) async fn purge_rows(
+        &mut self,
+        tenant: TenantOrd,
+        at_ms: Option<u64>,
+    ) -> Result<u64, Incomplete> {
+        let cursor = at_ms.map(|at_ms| PurgeCursor::received_through(tenant, at_ms));
+        let (mut step, mut purged) =
+            (PurgeStep { tenant, states: Purgeable::ALL.into(), cursor }, 0);
         loop {
             let chunk = match &self.args.dispatch {
                 Some(dispatch) => dispatch.purge(step.clone()).await?,
@@ -71,11 +79,16 @@ impl StageRun {
             for state in Purgeable::ALL {
                 self.progress.count(state.as_str(), chunk.purged.of(state));
             }
+            purged += chunk.purged.total();
             step.cursor = chunk.next;
             if step.cursor.is_none() {
-                break;
+                return Ok(purged);
             }
         }
+    }
+
+    async fn purge(&mut self, tenant: TenantOrd) -> Result<(), Incomplete> {
+        self.purge_rows(tenant, None).await?;
         // A replay can move a row past the purge. Once a snapshot has no row, none can appear.
         if self.args.store.read_snapshot(move |store| has_rows(store, tenant)).await? {
             return Err("deliveries remain: they were replayed, or their index is corrupt".into());
@@ -85,16 +98,30 @@ impl StageRun {
 
     pub(super) async fn archive(&mut self) -> Result<(), Incomplete> {
         let Some(tenant) = self.ordinal()? else { return Ok(()) };
-        let mut from = Some(Seq::FIRST);
-        while let Some(first) = from.filter(|first| *first <= self.through) {
+        self.discard(tenant, Seq::FIRST..=self.through).await?;
+        self.sweep().await
+    }
+
+    /// Drops the tenant's archive obligations in `seqs`.
+    pub(super) async fn discard(
+        &mut self,
+        tenant: TenantOrd,
+        seqs: RangeInclusive<Seq>,
+    ) -> Result<(), Incomplete> {
+        let (mut from, last) = (Some(*seqs.start()), self.through.min(*seqs.end()));
+        while let Some(first) = from.filter(|first| *first <= last) {
             let discarded = match &self.args.compactor {
-                Some(compactor) => compactor.discard(tenant, first..=self.through).await?,
-                None => discard(&mut self.writer, tenant, first..=self.through).await?,
+                Some(compactor) => compactor.discard(tenant, first..=last).await?,
+                None => discard(&mut self.writer, tenant, first..=last).await?,
             };
             self.progress.count("archive", discarded.seqs.len() as u64);
             from = discarded.next;
         }
-        // Deletes the hooks that lost their last two obligations concurrently, or around a crash.
+        Ok(())
+    }
+
+    /// Deletes the hooks that lost their last two obligations concurrently, or around a crash.
+    pub(super) async fn sweep(&mut self) -> Result<(), Incomplete> {
         let mut sweep = Sweep::default();
         sweep.begin();
         while sweep.is_under_way() {
@@ -106,7 +133,8 @@ impl StageRun {
     pub(super) async fn quarantine(&mut self) -> Result<(), Incomplete> {
         // The reply follows the write of every hook that the pen accepted before the tenant was closed.
         self.remove_held(Vec::new()).await?;
-        let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
+        let until_ms = self.erased_at_ms.unwrap_or(u64::MAX);
+        let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, until_ms);
         let mut pages = Pages::new(Cf::Quarantine, summaries);
         while let Some(rows) = pages.next(&self.args.store).await? {
             let mut own = Vec::new();
@@ -154,7 +182,9 @@ impl StageRun {
         loop {
             let (this_page, seen) = (pages.clone(), self.args.writer.look_at_keys());
             let Some(rows) = pages.next(&self.args.store).await? else { return Ok(()) };
-            let keys: Vec<ExpiredKey> = rows.into_iter().filter_map(as_expired).collect();
+            let is_later = |key: &ExpiredKey| matches!((key.held, self.erased_at_ms), (Held::By(by), Some(at_ms)) if by.original.at_ms() > at_ms);
+            let keys = rows.into_iter().filter_map(as_expired);
+            let keys: Vec<ExpiredKey> = keys.filter(|key| !is_later(key)).collect();
             if keys.is_empty() {
                 continue;
             }

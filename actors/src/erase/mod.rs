@@ -4,6 +4,9 @@
 //! claims none of its rows. Each stage has the owner of some rows delete them, or deletes them itself if this node does not
 //! run that owner. One stage runs at a time, in a task, so that the actor still responds to requests.
 //!
+//! With backups, a *finishing row* then keeps the tenant closed to new hooks until a backup contains the tombstone and every
+//! backup target has its [marker](markers). A store that is older than a marker gets a finishing row too.
+//!
 //! Invariants:
 //!
 //! 1. A stage starts only after every hook that the Writer accepted before it closed the tenant is synced or fenced.
@@ -11,14 +14,18 @@
 //!    can lose unsynced deletes. Otherwise it is repeated, which is always safe.
 //! 3. The tombstone replaces the progress row in one batch. The Writer reopens the tenant only once that is durable.
 //! 4. A hook whose receive time is at or before the tombstone is never committed or quarantined, however late it arrives.
+//! 5. Once the tombstone is written, no hook with a later receive time is deleted, or skipped by a recovery.
 //!
-//! * **Owns:** the progress rows (`m:erase:`) and the tombstones (`m:erased:`).
-//! * **Talks to:** the store, Audit, the Writer, and every actor that owns rows of a tenant.
+//! * **Owns:** the progress rows (`m:erase:`), the tombstones (`m:erased:`), the finishing rows (`m:erasing:`) and the
+//!   erase markers.
+//! * **Talks to:** the store, Audit, the Writer, Backup, the backup targets, and every actor that owns rows of a tenant.
 //! * **Supervised by:** `services`, one_for_one. A successor repeats the stage that was in progress.
 
 mod claims;
+mod finishing;
 mod handle;
 mod hooks;
+mod markers;
 mod named;
 mod stage;
 mod state;
@@ -28,12 +35,15 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::watch;
+use tracing::warn;
 
 pub use handle::{EraseHandle, Erasing};
+pub(crate) use markers::adopt_erases;
 pub use state::EraserState;
 
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
+use crate::backup::BackupHandle;
 use crate::claim_check::CheckIn;
 use crate::claim_check::sweeper::SweeperHandle;
 use crate::direct::DirectHandle;
@@ -42,6 +52,7 @@ use crate::edge::{
     IngestConfig, LimitsHandle, QuarantineHandle, RouteStoreHandle, SourceStoreHandle,
 };
 use crate::model::audit::Caller;
+use crate::model::erase::{EraseProgress, Erased};
 use crate::model::failure::FailureClass;
 use crate::ports::{Clock, Events, KvError};
 use crate::queue::{SyncedMark, WriterHandle};
@@ -56,6 +67,8 @@ pub enum EraserMsg {
     Advance,
     /// The task of a stage has ended.
     StageEnded,
+    /// The erase markers of the backup targets.
+    Markers(Erased),
     /// Panic, for a drill.
     Crash,
 }
@@ -79,6 +92,9 @@ pub struct EraserArgs {
     pub(crate) mark: SyncedMark,
     pub(crate) writer: WriterHandle,
     pub(crate) audit: AuditHandle,
+    pub(crate) backup: BackupHandle,
+    /// `ankusa drain` writes to no backup target.
+    pub(crate) is_draining: bool,
     pub(crate) sources: Option<SourceStoreHandle>,
     pub(crate) routes: Option<RouteStoreHandle>,
     pub(crate) limits: Option<LimitsHandle>,
@@ -121,6 +137,7 @@ impl Actor for Eraser {
             }
             EraserMsg::Advance => {}
             EraserMsg::StageEnded => state.stage_ended().await?,
+            EraserMsg::Markers(markers) => state.add_markers(&markers),
             EraserMsg::Crash => told_to_crash(),
         }
         state.advance().await;
@@ -130,4 +147,13 @@ impl Actor for Eraser {
 
 fn unavailable(why: &str) -> KvError {
     KvError { class: FailureClass::NotRunning, op: "erase", detail: why.to_owned() }
+}
+
+/// Decodes a progress or finishing row. An undecodable one starts over, as an erase that began at `fallback_ms`.
+fn decode_progress(tenant: &str, value: &[u8], fallback_ms: u64) -> EraseProgress {
+    let stored = EraseProgress::decode(value).ok().filter(|row| row.tenant == tenant);
+    stored.unwrap_or_else(|| {
+        warn!(tenant, "cannot decode the progress of an erase; repeating all its stages");
+        EraseProgress::new(tenant, Caller::system(), fallback_ms)
+    })
 }

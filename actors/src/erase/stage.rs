@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::EraserArgs;
+use super::{EraserArgs, Erasing};
 use crate::audit::AuditHandle;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -38,9 +38,10 @@ impl<E: Display> From<E> for Incomplete {
 pub(super) struct Ended {
     /// Its counts include the deletions of this attempt.
     pub(super) progress: EraseProgress,
+    pub(super) erased_at_ms: Option<u64>,
     /// The generation of the store in which the attempt started.
     pub(super) generation: u64,
-    /// The stage to run next; `None` if only the tombstone is left to write.
+    /// The stage to run next; `None` after the last.
     pub(super) next: Result<Option<Stage>, Incomplete>,
 }
 
@@ -50,15 +51,18 @@ pub(super) struct StageRun {
     pub(super) audit: AuditHandle,
     pub(super) writer: RowWriter,
     pub(super) progress: EraseProgress,
-    /// No hook of the tenant has a higher seq.
+    /// The time of the tombstone, once it is written.
+    pub(super) erased_at_ms: Option<u64>,
+    /// No erased hook of the tenant has a higher seq.
     pub(super) through: Seq,
 }
 
 impl StageRun {
-    pub(super) fn new(args: &EraserArgs, progress: EraseProgress, through: Seq) -> Self {
+    pub(super) fn new(args: &EraserArgs, erasing: &Erasing, through: Seq) -> Self {
+        let (progress, erased_at_ms) = (erasing.progress.clone(), erasing.erased_at_ms);
         let audit = args.audit.on_behalf_of(progress.caller.clone());
         let writer = RowWriter::new(args.store.clone());
-        Self { args: args.clone(), audit, writer, progress, through }
+        Self { args: args.clone(), audit, writer, progress, erased_at_ms, through }
     }
 
     pub(super) async fn run(mut self) -> Ended {
@@ -68,13 +72,16 @@ impl StageRun {
         while !self.writer.can_settle() {
             sleep(POLL * 10).await;
         }
-        Ended { progress: self.progress, generation, next }
+        Ended { progress: self.progress, erased_at_ms: self.erased_at_ms, generation, next }
     }
 
     async fn work(&mut self) -> Result<Option<Stage>, Incomplete> {
         self.writer.check_reopened()?;
         if !wait_until(PATIENCE, || Ok(self.args.mark.get() >= self.through)).await? {
             return Err("waiting for the fsync of the tenant's last hooks".into());
+        }
+        if let Some(at_ms) = self.erased_at_ms {
+            return self.finish(at_ms).await;
         }
         match self.progress.stage {
             Stage::Sources => self.sources().await?,

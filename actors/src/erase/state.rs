@@ -10,16 +10,17 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::stage::{Ended, Incomplete, Pages, StageRun, ordinal};
-use super::{EraserArgs, EraserMsg, Erasing, unavailable};
+use super::{EraserArgs, EraserMsg, Erasing, decode_progress, markers, unavailable};
 use crate::edge::LimitSource;
 use crate::model::audit::{Caller, Entry};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::erase::{EraseKey, EraseProgress};
+use crate::model::erase::{EraseKey, EraseProgress, Erased, FinishingKey};
 use crate::model::ids::Seq;
 use crate::model::keys::{CounterKey, SourceRevisionKey, read_u64, u64_value};
 use crate::model::ops::Ops;
 use crate::ports::{EraseEvent, Event, KvError, Lane};
+use crate::queue::erased_through;
 use crate::store::RowWriter;
 
 /// The delay before a stage that did not complete is repeated.
@@ -40,25 +41,59 @@ impl Drop for Notify {
 pub struct EraserState {
     args: EraserArgs,
     myself: ActorRef<EraserMsg>,
-    /// Settled while `erasing` has exactly the tenants whose progress rows are durable.
+    /// Settled while `erasing` has exactly the tenants whose progress or finishing rows are durable.
     writer: RowWriter,
     erasing: BTreeMap<String, Erasing>,
     /// The time of each tenant's next stage. The earliest runs first, so that no erase blocks another.
     due: BTreeMap<String, Instant>,
     running: JoinSet<Ended>,
     timer: Option<AbortHandle>,
+    /// The markers that have not been compared with the store yet.
+    markers: Erased,
+    /// The task that reads the markers. Dropping the set aborts it.
+    follower: JoinSet<()>,
 }
 
 impl EraserState {
     pub(super) async fn start(args: EraserArgs, myself: ActorRef<EraserMsg>) -> Self {
         let (erasing, due) = (BTreeMap::new(), BTreeMap::new());
         let (writer, running) = (RowWriter::new(args.store.clone()), JoinSet::new());
-        let mut state = Self { args, myself, writer, erasing, due, running, timer: None };
-        // At boot, close the tenants before Dispatch starts. The Writer has read the same rows.
-        if !state.has_worked() && state.load().await.is_ok() {
-            let _ = state.publish();
+        let (markers, follower) = Default::default();
+        let mut state =
+            Self { args, myself, writer, erasing, due, running, timer: None, markers, follower };
+        let mut read = Vec::new();
+        // At boot, close the tenants before Dispatch starts. The Writer has read the same rows, except adopted ones.
+        if !state.has_worked() {
+            read = markers::read_at_start(&state.args.store, &state.args.backup).await;
+            state.add_markers(&markers::merged(&read));
+            if state.load().await.is_ok() && state.adopt().await.is_ok() {
+                let _ = state.publish();
+            }
+        }
+        if !state.args.backup.targets().is_empty() {
+            state.follower.spawn(markers::follow(state.args.clone(), state.myself.clone(), read));
         }
         state
+    }
+
+    pub(super) fn add_markers(&mut self, markers: &Erased) {
+        markers.iter().for_each(|(tenant, at_ms)| self.markers.raise(tenant, at_ms));
+    }
+
+    /// Adopts the erases that the store lacks. No stage may be running.
+    async fn adopt(&mut self) -> Result<(), KvError> {
+        if self.markers.is_empty() {
+            return Ok(());
+        }
+        self.load().await?;
+        let batch = markers::adoption(&self.args.store, &self.markers)?;
+        if !batch.is_empty() {
+            self.set_has_worked();
+            self.writer.apply_synced(batch, Lane::Background).await?;
+            self.writer = RowWriter::new(self.args.store.clone());
+        }
+        self.markers = Erased::default();
+        self.load().await
     }
 
     fn has_worked(&self) -> bool {
@@ -69,7 +104,7 @@ impl EraserState {
         self.args.handle.published.send_modify(|published| published.has_worked = true);
     }
 
-    /// Reads the progress rows, unless they are known.
+    /// Reads the progress and finishing rows, unless they are known.
     async fn load(&mut self) -> Result<(), KvError> {
         if self.writer.is_settled() {
             return Ok(());
@@ -84,17 +119,25 @@ impl EraserState {
                 self.writer.apply_synced(barrier, lane).await?;
             }
         }
-        let rows = Pages::new(Cf::Default, EraseKey::all_progress()).all(&self.args.store).await?;
-        self.erasing.clear();
-        for (key, value) in rows {
-            let Some(tenant) = EraseKey::decode(&key).map(EraseKey::tenant) else { continue };
-            let stored = EraseProgress::decode(&value).ok().filter(|row| row.tenant == tenant);
-            let progress = stored.unwrap_or_else(|| {
-                warn!(tenant, "cannot decode the progress of an erase; repeating all its stages");
-                EraseProgress::new(tenant, Caller::system(), self.args.clock.now_ms())
-            });
-            self.erasing.insert(tenant.to_owned(), Erasing { progress, error: None });
+        let (store, now_ms) = (&self.args.store, self.args.clock.now_ms());
+        let mut erasing = BTreeMap::new();
+        for (key, value) in Pages::new(Cf::Default, FinishingKey::all()).all(store).await? {
+            let Some(FinishingKey(tenant)) = FinishingKey::decode(&key) else { continue };
+            // Without a valid tombstone, the erase runs to its end again and writes one.
+            let at_ms = erased_through(store, tenant)?.filter(|at_ms| *at_ms != Erased::EVERYTHING);
+            erasing.insert(
+                tenant.to_owned(),
+                Erasing::new(decode_progress(tenant, &value, now_ms), at_ms),
+            );
         }
+        for (key, value) in Pages::new(Cf::Default, EraseKey::all_progress()).all(store).await? {
+            let Some(tenant) = EraseKey::decode(&key).map(EraseKey::tenant) else { continue };
+            erasing.insert(
+                tenant.to_owned(),
+                Erasing::new(decode_progress(tenant, &value, now_ms), None),
+            );
+        }
+        self.erasing = erasing;
         if !self.erasing.is_empty() {
             self.set_has_worked();
         }
@@ -118,7 +161,8 @@ impl EraserState {
     fn publish(&self) -> Result<(), KvError> {
         let EraserArgs { store, dispatch, limits, events, handle, .. } = &self.args;
         if let Some(dispatch) = dispatch {
-            let ordinals = self.erasing.keys().filter_map(|id| ordinal(store, id).transpose());
+            let closed = self.erasing.iter().filter(|(_, erasing)| !erasing.awaits_backup());
+            let ordinals = closed.filter_map(|(id, _)| ordinal(store, id).transpose());
             dispatch.close_tenants(ordinals.collect::<Result<BTreeSet<_>, _>>()?);
         }
         let before = handle.published.borrow().erasing.clone().unwrap_or_default();
@@ -139,14 +183,19 @@ impl EraserState {
 
     pub(super) async fn begin(&mut self, tenant: &str, caller: Caller) -> Result<bool, KvError> {
         self.load().await?;
-        let is_new = !self.erasing.contains_key(tenant);
+        // An adopted erase deletes less than this one, which replaces it.
+        let is_new = self
+            .erasing
+            .get(tenant)
+            .is_none_or(|it| it.erased_at_ms.is_some() && !it.awaits_backup());
         if is_new {
             let audit = self.args.audit.on_behalf_of(caller.clone());
             let progress = EraseProgress::new(tenant, caller, self.args.clock.now_ms());
             self.set_has_worked();
             let entry = Entry::new("tenant.erase", tenant).tenant(tenant);
-            self.writer.commit(&audit, put(&progress), [entry]).await?;
-            self.erasing.insert(tenant.to_owned(), Erasing { progress, error: None });
+            let erasing = Erasing::new(progress, None);
+            self.writer.commit(&audit, put(Batch::default(), &erasing), [entry]).await?;
+            self.erasing.insert(tenant.to_owned(), erasing);
         }
         self.close_tenants().await.map(|_| is_new)
     }
@@ -157,17 +206,21 @@ impl EraserState {
         if !self.running.is_empty() || *self.args.stopping.borrow() {
             return;
         }
+        if self.adopt().await.is_err() {
+            return self.advance_in(RETRY_LOAD);
+        }
         let Ok(through) = self.close_tenants().await else { return self.advance_in(RETRY_LOAD) };
         let now = Instant::now();
         self.due.retain(|tenant, _| self.erasing.contains_key(tenant));
-        let due = self.erasing.iter().map(|(tenant, erasing)| {
-            (*self.due.entry(tenant.clone()).or_insert(now), &erasing.progress)
-        });
-        let Some((at, progress)) = due.min_by_key(|(at, _)| *at) else { return };
+        let due = self
+            .erasing
+            .iter()
+            .map(|(tenant, erasing)| (*self.due.entry(tenant.clone()).or_insert(now), erasing));
+        let Some((at, erasing)) = due.min_by_key(|(at, _)| *at) else { return };
         if at > now {
             return self.advance_in(at - now);
         }
-        let run = StageRun::new(&self.args, progress.clone(), through);
+        let run = StageRun::new(&self.args, erasing, through);
         let notify = Notify(self.myself.clone());
         self.running.spawn(async move {
             let _notify = notify;
@@ -203,21 +256,35 @@ impl EraserState {
 
     /// Durably records that a stage is complete.
     async fn record(&mut self, ended: Ended) -> Result<(), Incomplete> {
-        let Ended { progress, generation, next } = ended;
+        let Ended { progress, erased_at_ms, generation, next } = ended;
         let next = next?;
         self.load().await?;
         let lease = self.args.store.lease()?;
         if lease.generation() != generation {
             return Err("the store was reopened during the stage".into());
         }
-        let Some(stage) = next else { return Ok(self.write_tombstone(&progress).await?) };
-        let progress = EraseProgress { stage, ..progress };
-        self.writer.apply_synced(put(&progress), Lane::Background).await?;
-        self.erasing.insert(progress.tenant.clone(), Erasing { progress, error: None });
+        if self.erasing.get(&progress.tenant).is_none_or(|it| it.erased_at_ms != erased_at_ms) {
+            // Another erase has replaced this one.
+            return Ok(());
+        }
+        match (next, erased_at_ms) {
+            (Some(stage), _) => {
+                let erasing = Erasing::new(EraseProgress { stage, ..progress }, erased_at_ms);
+                self.write(Batch::default(), erasing).await?;
+            }
+            (None, None) => self.write_tombstone(progress).await?,
+            (None, Some(_)) => self.end(Batch::default(), &progress).await?,
+        }
         Ok(())
     }
 
-    async fn write_tombstone(&mut self, progress: &EraseProgress) -> Result<(), KvError> {
+    async fn write(&mut self, batch: Batch, erasing: Erasing) -> Result<(), KvError> {
+        self.writer.apply_synced(put(batch, &erasing), Lane::Background).await?;
+        self.erasing.insert(erasing.progress.tenant.clone(), erasing);
+        Ok(())
+    }
+
+    async fn write_tombstone(&mut self, progress: EraseProgress) -> Result<(), KvError> {
         let (store, tenant) = (&self.args.store, progress.tenant.as_str());
         let mut ops = Ops::default();
         if let Some(ord) = ordinal(store, tenant)? {
@@ -230,11 +297,21 @@ impl EraserState {
             batch.delete(Cf::Default, &key);
         }
         let tombstone = EraseKey::Tombstone(tenant).encode();
-        // The clock may have been set back across a restart.
+        // The clock may have been set back across a restart. Each erase needs a time of its own, which names its marker.
         let earlier_ms = store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64);
         let at_ms = self.args.clock.now_ms().max(progress.started_at_ms);
-        batch.put(Cf::Default, &tombstone, &u64_value(at_ms.max(earlier_ms.unwrap_or(0))));
+        let at_ms = at_ms.max(earlier_ms.map_or(0, |earlier_ms| earlier_ms.saturating_add(1)));
+        batch.put(Cf::Default, &tombstone, &u64_value(at_ms));
+        if self.args.backup.targets().is_empty() {
+            return self.end(batch, &progress).await;
+        }
+        self.write(batch, Erasing::new(progress, Some(at_ms))).await
+    }
+
+    async fn end(&mut self, mut batch: Batch, progress: &EraseProgress) -> Result<(), KvError> {
+        let tenant = progress.tenant.as_str();
         batch.delete(Cf::Default, &EraseKey::Progress(tenant).encode());
+        batch.delete(Cf::Default, &FinishingKey(tenant).encode());
         let entry = Entry::new("tenant.delete", tenant).tenant(tenant);
         let entry = entry.detail(json!(progress.counts)).entity(json!({"tenant": tenant}));
         let audit = self.args.audit.on_behalf_of(progress.caller.clone());
@@ -244,8 +321,15 @@ impl EraserState {
     }
 }
 
-fn put(progress: &EraseProgress) -> Batch {
-    let mut batch = Batch::default();
-    batch.put(Cf::Default, &EraseKey::Progress(&progress.tenant).encode(), &progress.encode());
+/// Adds the progress row or the finishing row of an erase, and deletes the other.
+fn put(mut batch: Batch, Erasing { progress, erased_at_ms, .. }: &Erasing) -> Batch {
+    let mut keys =
+        [EraseKey::Progress(&progress.tenant).encode(), FinishingKey(&progress.tenant).encode()];
+    if erased_at_ms.is_some() {
+        keys.reverse();
+    }
+    let [own, other] = keys;
+    batch.put(Cf::Default, &own, &progress.encode());
+    batch.delete(Cf::Default, &other);
     batch
 }

@@ -1,4 +1,5 @@
-//! The stored state of tenant erases: a progress row while one runs, and a tombstone after it.
+//! The stored state of tenant erases: a progress row while one runs, a tombstone after it, and a finishing row
+//! while an erase that has its tombstone is not finished.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -60,6 +61,28 @@ impl<'a> EraseKey<'a> {
     }
 }
 
+/// The key of a finishing row, in the `default` column family. The value is an [`EraseProgress`]. The row keeps its tenant
+/// closed to new hooks, but unlike a progress row it erases only the hooks that the tombstone covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FinishingKey<'a>(pub(crate) &'a str);
+
+impl<'a> FinishingKey<'a> {
+    const PREFIX: &'static [u8] = b"m:erasing:";
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        [Self::PREFIX, self.0.as_bytes()].concat()
+    }
+
+    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let tenant = std::str::from_utf8(bytes.strip_prefix(Self::PREFIX)?).ok()?;
+        is_name(tenant).then_some(Self(tenant))
+    }
+
+    pub(crate) fn all() -> Range<Vec<u8>> {
+        Self::PREFIX.to_vec()..b"m:erasing;".to_vec()
+    }
+}
+
 /// For each tenant that is or was erased, the receive time up to which its hooks are erased.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Erased(BTreeMap<String, u64>);
@@ -84,6 +107,10 @@ impl Erased {
 
     pub fn covers(&self, tenant: &str, received_at_ms: u64) -> bool {
         self.0.get(tenant).is_some_and(|through_ms| received_at_ms <= *through_ms)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().map(|(tenant, through_ms)| (tenant.as_str(), *through_ms))
     }
 
     /// The tenants whose hooks are all erased.

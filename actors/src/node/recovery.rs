@@ -6,6 +6,7 @@ use tokio::sync::watch;
 
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::audit::AuditArgs;
+use crate::erase::adopt_erases;
 use crate::intake::recovery::{
     Recovery, RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary,
 };
@@ -52,7 +53,13 @@ pub async fn recover(
     let recovered = tokio::select! {
         biased;
         () = stop => Err(RecoveryError::Stopped),
-        recovered = recovery.run() => recovered,
+        recovered = async {
+            // An erase must have its end time, or the tenant's later hooks would be skipped.
+            if !request.dry_run && handles.store.state().open {
+                adopt_erases(&handles.store, &handles.backup).await?;
+            }
+            recovery.run().await
+        } => recovered,
     };
     let limit = node.stop_limit();
     node.stop(limit).await;

@@ -16,6 +16,7 @@ use tracing::warn;
 use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveError, NodeFilter, ReconcileReport};
 use crate::backup::{RestoredFrom, descend_from};
+use crate::erase::adopt_erases;
 use crate::intake::read_meta;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
@@ -124,6 +125,10 @@ impl Preparation<'_> {
         mark.raise(Seq(self.next_seq()?.0.saturating_sub(1)));
         if let StoreOrigin::Restored { archive_node } = origin {
             self.begin(archive_node.as_deref()).await?;
+        }
+        if !adopt_erases(store, &self.handles.backup).await? {
+            let why = "the backup was taken during an erase, and no backup store returns the erase markers; start again";
+            return Err(PrepareError::Open(why.to_owned()));
         }
         let read = match (archive.archive().filter(|_| !CANARY_SEQ_REUSE), origin) {
             (Some(archive), StoreOrigin::Restored { .. }) => self.queue_archived(archive).await,

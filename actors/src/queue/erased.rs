@@ -1,9 +1,12 @@
 //! Reads which hooks are erased. An undecodable tombstone erases every hook of its tenant, until an erase replaces it.
 
+use std::collections::BTreeSet;
+
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
-use crate::model::erase::{EraseKey, Erased};
-use crate::model::ids::DEFAULT_TENANT;
+use crate::model::erase::{EraseKey, Erased, FinishingKey};
+use crate::model::ids::{DEFAULT_TENANT, Seq};
+use crate::model::keys::HookKey;
 use crate::ports::KvError;
 use crate::store::{StoreHandle, scan};
 
@@ -21,6 +24,31 @@ pub(crate) fn erased_through(store: &StoreHandle, tenant: &str) -> Result<Option
     Ok(None)
 }
 
+/// Returns the receive time up to which a tenant's new hooks are rejected: all of them until its erase is finished.
+pub(crate) fn closed_through(store: &StoreHandle, tenant: &str) -> Result<Option<u64>, KvError> {
+    let Some(through_ms) = erased_through(store, tenant)? else { return Ok(None) };
+    let is_finishing = store.get(Cf::Default, &FinishingKey(tenant).encode())?.is_some();
+    Ok(Some(if is_finishing { Erased::EVERYTHING } else { through_ms }))
+}
+
+/// Returns the seqs of the hooks that were received up to `through_ms`, without those that are missing or undecodable.
+pub(crate) async fn received_through(
+    store: &StoreHandle,
+    seqs: Vec<Seq>,
+    through_ms: u64,
+) -> Result<BTreeSet<Seq>, KvError> {
+    let read = store.read_live(move |store| {
+        let mut found = BTreeSet::new();
+        for seq in seqs {
+            let hook = store.get(Cf::Hooks, &HookKey(seq).encode())?;
+            let hook = hook.and_then(|hook| Envelope::decode(&hook).ok());
+            found.extend(hook.filter(|hook| hook.received_at_ms <= through_ms).map(|_| seq));
+        }
+        Ok(found)
+    });
+    read.await
+}
+
 pub(crate) fn is_erased(store: &StoreHandle, hook: &Envelope) -> Result<bool, KvError> {
     let through_ms = erased_through(store, hook.tenant())?;
     Ok(through_ms.is_some_and(|through_ms| hook.received_at_ms <= through_ms))
@@ -35,4 +63,10 @@ pub(super) async fn read_all(store: &StoreHandle) -> Result<Erased, KvError> {
         }
     }
     Ok(erased)
+}
+
+/// Reads the tenants that have a finishing row.
+pub(super) async fn read_finishing(store: &StoreHandle) -> Result<BTreeSet<String>, KvError> {
+    let rows = store.scan(scan(Cf::Default, FinishingKey::all(), usize::MAX)).await?.pairs;
+    Ok(rows.iter().filter_map(|(key, _)| Some(FinishingKey::decode(key)?.0.to_owned())).collect())
 }

@@ -141,7 +141,9 @@ impl GroupPlan {
 
 impl Making<'_> {
     fn take(&mut self, mut entry: CommitEntry, mut logged: Option<&mut LoggedGroup<'_>>) {
-        if self.known.tenants.is_erased(&entry.tenant, entry.received_at_ms) {
+        let tenants = &self.known.tenants;
+        let is_closed = entry.origin == Origin::Ingest && tenants.is_closed(&entry.tenant);
+        if is_closed || tenants.is_erased(&entry.tenant, entry.received_at_ms) {
             return entry.reply.send(CommitAnswer::Refused(Refusal::TenantErasing));
         }
         let held = match self.verdict(&entry) {

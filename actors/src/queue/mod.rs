@@ -32,7 +32,7 @@ pub use admission::Admission;
 pub use arrivals::Arrivals;
 pub use batcher::{BatcherHandle, NewHook};
 pub use config::{BatcherConfig, DedupeConfig, TenantsConfig};
-pub(crate) use erased::{erased_through, is_erased};
+pub(crate) use erased::{closed_through, erased_through, is_erased, received_through};
 pub(crate) use inbox::Inbox;
 pub use joined::{Joined, JoinedLanes};
 pub(crate) use ledger::Caller;

@@ -29,6 +29,8 @@ pub(crate) struct Tenants {
     by_id: BTreeMap<String, TenantOrd>,
     next: u32,
     erased: Erased,
+    /// The tenants whose erase is not finished.
+    closed: BTreeSet<String>,
 }
 
 impl Tenants {
@@ -36,6 +38,7 @@ impl Tenants {
     pub(crate) async fn load(store: &StoreHandle) -> Result<Self, KvError> {
         // Read first: if an erase ends during the load, its tenant stays closed until `close`, which checks its ordinal.
         let erased = erased::read_all(store).await?;
+        let closed = erased::read_finishing(store).await?;
         let marker = store.get(Cf::Default, META_NEXT_ORD)?;
         let marker =
             marker.as_deref().and_then(read_tolerant).and_then(|next| u32::try_from(next).ok());
@@ -59,7 +62,7 @@ impl Tenants {
                     range.start = last.clone();
                     range.start.push(0);
                 }
-                Some(_) | None => return Ok(Self { by_id, next, erased }),
+                Some(_) | None => return Ok(Self { by_id, next, erased, closed }),
             }
         }
     }
@@ -67,8 +70,8 @@ impl Tenants {
     /// Exactly these tenants.
     #[cfg(test)]
     pub(super) fn of<const N: usize>(ids: [&str; N]) -> Self {
-        let mut tenants =
-            Self { by_id: BTreeMap::new(), next: TenantOrd::FIRST.0, erased: Erased::default() };
+        let (erased, closed) = Default::default();
+        let mut tenants = Self { by_id: BTreeMap::new(), next: TenantOrd::FIRST.0, erased, closed };
         for id in ids {
             tenants.resolve(id, u32::MAX);
         }
@@ -94,23 +97,32 @@ impl Tenants {
         self.erased.covers(id, received_at_ms)
     }
 
-    /// Closes the tenants in `erasing`, and rereads the tombstone and the ordinal of every other closed tenant. After an
-    /// error, the former are closed and some of the latter still are.
+    /// Whether new hooks are rejected. Hooks that were acked earlier are subject only to [`Self::is_erased`].
+    pub(super) fn is_closed(&self, id: &str) -> bool {
+        self.closed.contains(id)
+    }
+
+    /// Closes exactly the tenants in `erasing`, and rereads the erases of every tenant that is or was closed. After an
+    /// error, the former are closed and some others still are.
     pub(super) fn close(
         &mut self,
         store: &StoreHandle,
         erasing: &BTreeSet<String>,
     ) -> Result<(), KvError> {
-        erasing.iter().for_each(|id| self.erased.raise(id, Erased::EVERYTHING));
-        let ended = self.erased.closed().filter(|id| !erasing.contains(*id));
-        for id in ended.cloned().collect::<Vec<_>>() {
-            let through_ms = erased_through(store, &id)?;
-            if store.get(Cf::Tenants, &TenantNameKey(&id).encode())?.is_none() {
-                self.by_id.remove(&id);
+        self.closed.extend(erasing.iter().chain(self.erased.closed()).cloned());
+        for id in &self.closed {
+            let through_ms = erased_through(store, id)?;
+            // The batch that writes the tombstone retires the ordinal.
+            if self.erased.covers(id, Erased::EVERYTHING)
+                && through_ms != Some(Erased::EVERYTHING)
+                && store.get(Cf::Tenants, &TenantNameKey(id).encode())?.is_none()
+            {
+                self.by_id.remove(id);
             }
-            self.erased.remove(&id);
-            through_ms.into_iter().for_each(|through_ms| self.erased.raise(&id, through_ms));
+            self.erased.remove(id);
+            through_ms.into_iter().for_each(|through_ms| self.erased.raise(id, through_ms));
         }
+        self.closed.clone_from(erasing);
         Ok(())
     }
 

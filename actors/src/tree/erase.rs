@@ -22,6 +22,8 @@ impl Tree {
             mark: handles.mark.clone(),
             writer: handles.writer.clone(),
             audit: handles.audit.clone(),
+            backup: handles.backup.clone(),
+            is_draining: self.options.is_draining,
             sources: self.sources.store.is_some().then(|| handles.sources.clone()),
             routes: (roles.edge && settings.routes.is_some()).then(|| handles.routes.clone()),
             limits: roles.edge.then(|| handles.limits.clone()),

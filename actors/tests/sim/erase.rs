@@ -1,5 +1,7 @@
 //! Tenant erase on the complete tree: what it deletes and keeps, the hooks that race with it, and crashes at any point.
 
+mod backups;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

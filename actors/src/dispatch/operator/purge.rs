@@ -38,6 +38,7 @@ use crate::model::keys::{
 };
 use crate::model::ops::{Claimed, Member, Ops};
 use crate::ports::KvError;
+use crate::queue::received_through;
 use crate::queue::reclaim::Owed;
 use crate::store::{RowWriter, StoreHandle, after, scan};
 
@@ -327,6 +328,23 @@ fn range_from(
 
 /// Returns up to a chunk of rows and the position to resume at, which is `None` at the end of the last state.
 async fn choose(
+    store: &StoreHandle,
+    step: &PurgeStep,
+    cursor: &PurgeCursor,
+) -> Result<(Chosen, Option<(Purgeable, Vec<u8>)>), KvError> {
+    let (mut chosen, left) = next_rows(store, step, cursor).await?;
+    if let Some(at_ms) = cursor.received_through_ms {
+        let seqs =
+            received_through(store, chosen.rows().map(|row| row.seq).collect(), at_ms).await?;
+        chosen.due.retain(|(key, _)| seqs.contains(&key.seq));
+        chosen.members.retain(|member| seqs.contains(&member.key.seq));
+        chosen.claimed.retain(|claimed| seqs.contains(&claimed.seq));
+        chosen.dead.retain(|key| seqs.contains(&key.seq));
+    }
+    Ok((chosen, left))
+}
+
+async fn next_rows(
     store: &StoreHandle,
     step: &PurgeStep,
     cursor: &PurgeCursor,

@@ -51,12 +51,21 @@ pub struct PurgeCursor {
     pub(super) state: Purgeable,
     /// The first index key that has not been examined.
     pub(super) from: Vec<u8>,
+    /// Rows of hooks received later are kept. Only an erase sets it, so it is not part of the string.
+    pub(super) received_through_ms: Option<u64>,
 }
 
 impl PurgeCursor {
     pub(super) fn begin(tenant: TenantOrd, first: Purgeable, through: Seq, began_ms: u64) -> Self {
-        let from = start(tenant, first);
-        Self { through, began_ms, is_later_round: false, removed: false, state: first, from }
+        let (state, from, received_through_ms) = (first, start(tenant, first), None);
+        let (is_later_round, removed) = (false, false);
+        Self { through, began_ms, is_later_round, removed, state, from, received_through_ms }
+    }
+
+    /// Starts a purge, in all states, of the hooks received up to `at_ms`.
+    pub(crate) fn received_through(tenant: TenantOrd, at_ms: u64) -> Self {
+        let all = Self::begin(tenant, Purgeable::Pending, Seq(u64::MAX), u64::MAX);
+        Self { received_through_ms: Some(at_ms), ..all }
     }
 
     pub(super) fn next_round(self, tenant: TenantOrd, first: Purgeable) -> Self {
@@ -108,7 +117,7 @@ fn start(tenant: TenantOrd, state: Purgeable) -> Vec<u8> {
 
 impl fmt::Display for PurgeCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { through, began_ms, is_later_round, removed, state, from } = self;
+        let Self { through, began_ms, is_later_round, removed, state, from, .. } = self;
         let (round, removed) = (u8::from(*is_later_round), u8::from(*removed));
         write!(f, "{}.{began_ms}.{round}.{removed}.{}.", through.0, state.as_str())?;
         f.write_str(&hex::encode(from))
@@ -136,7 +145,16 @@ fn read(text: &str) -> Option<PurgeCursor> {
     let removed = flag(parts.next()?)?;
     let state = Purgeable::parse(parts.next()?)?;
     let from = bytes(parts.next()?)?;
-    let cursor = PurgeCursor { through, began_ms, is_later_round, removed, state, from };
+    let received_through_ms = None;
+    let cursor = PurgeCursor {
+        through,
+        began_ms,
+        is_later_round,
+        removed,
+        state,
+        from,
+        received_through_ms,
+    };
     // Accept only the canonical form.
     (parts.next().is_none() && cursor.to_string() == text).then_some(cursor)
 }

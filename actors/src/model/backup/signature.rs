@@ -24,11 +24,11 @@ impl SigningKeys {
         self.0.is_empty()
     }
 
-    pub(super) fn sign(&self, text: &str) -> Option<String> {
+    pub(crate) fn sign(&self, text: &str) -> Option<String> {
         signature(self.0.first()?, text)
     }
 
-    pub(super) fn verifies(&self, text: &str, claimed: &str) -> bool {
+    pub(crate) fn verifies(&self, text: &str, claimed: &str) -> bool {
         let mut signatures = self.0.iter().filter_map(|key| signature(key, text));
         signatures.any(|own| own.as_bytes().ct_eq(claimed.as_bytes()).into())
     }

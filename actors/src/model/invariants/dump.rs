@@ -7,7 +7,7 @@ use crate::model::claim::{ClaimRow, LeaseValue};
 use crate::model::counters;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
-use crate::model::erase::{EraseKey, EraseProgress, Erased};
+use crate::model::erase::{EraseKey, EraseProgress, Erased, FinishingKey};
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::keys::*;
 use crate::model::pause::{Pause, PauseKey};
@@ -205,6 +205,10 @@ impl Dump {
             EraseProgress::decode(value).ok().filter(|progress| progress.tenant == tenant)?;
         } else if let Some(EraseKey::Tombstone(tenant)) = EraseKey::decode(key) {
             self.erased.raise(tenant, read_u64(value)?);
+        } else if let Some(FinishingKey(tenant)) = FinishingKey::decode(key) {
+            EraseProgress::decode(value).ok().filter(|progress| progress.tenant == tenant)?;
+            // This key follows the tombstone, whose hooks are still being deleted.
+            self.erased.remove(tenant);
         } else if key.starts_with(PauseKey::PREFIX) {
             PauseKey::decode(key).and(Pause::decode(value))?;
         } else if let Some(ReplayKey(id)) = ReplayKey::decode(key) {

@@ -18,7 +18,8 @@ pub(crate) async fn purge_without_dispatch(
 ) -> Result<PurgeChunk, KvError> {
     let Some(first) = step.states.first().copied() else { return Ok(PurgeChunk::default()) };
     let began = || PurgeCursor::begin(step.tenant, first, through, 0);
-    let (cursor, store) = (step.cursor.clone().unwrap_or_else(began), writer.store());
+    let (mut cursor, store) = (step.cursor.clone().unwrap_or_else(began), writer.store());
+    cursor.through = through;
     let (chosen, left) = choose(store, step, &cursor).await?;
     let seqs: BTreeSet<Seq> = chosen.rows().map(|row| row.seq).collect();
     let rows = Rows::read(store, &chosen).await?;

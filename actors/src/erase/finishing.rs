@@ -1,0 +1,87 @@
+//! The stages of an erase whose tombstone is written. The tenant may have later hooks, which stay.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use futures_util::future::join_all;
+
+use super::stage::{Incomplete, Pages, StageRun};
+use crate::model::cf::Cf;
+use crate::model::erase::Stage;
+use crate::model::ids::Seq;
+use crate::model::keys::{ArchiveKey, ArchiveValue};
+use crate::queue::received_through;
+
+impl StageRun {
+    /// Runs the stage, and returns the next one. An adopted erase ends after `dedupe`: the store that began it has deleted
+    /// the claim packs and written the markers.
+    pub(super) async fn finish(&mut self, at_ms: u64) -> Result<Option<Stage>, Incomplete> {
+        match self.progress.stage {
+            Stage::Sources => self.sources().await?,
+            Stage::Routes => self.routes().await?,
+            Stage::RateLimit => self.rate_limit().await?,
+            Stage::Queue => self.queue_through(at_ms).await?,
+            Stage::Archive => self.archive_through(at_ms).await?,
+            Stage::Quarantine => self.quarantine().await?,
+            Stage::Claims => {}
+            Stage::Dedupe | Stage::Entities => return self.dedupe().await.map(|()| None),
+            Stage::Commit => return self.back_up(at_ms).await.map(|()| None),
+        }
+        Ok(self.progress.stage.next())
+    }
+
+    async fn queue_through(&mut self, at_ms: u64) -> Result<(), Incomplete> {
+        let Some(tenant) = self.ordinal()? else { return Ok(()) };
+        self.wait_for_attempts(tenant).await?;
+        // A replay can move a row past a purge.
+        while self.purge_rows(tenant, Some(at_ms)).await? > 0 {}
+        Ok(())
+    }
+
+    async fn archive_through(&mut self, at_ms: u64) -> Result<(), Incomplete> {
+        let Some(tenant) = self.ordinal()? else { return Ok(()) };
+        let mut pages = Pages::new(Cf::Index, ArchiveKey::all());
+        while let Some(rows) = pages.next(&self.args.store).await? {
+            let own = |(key, value): &(Vec<u8>, Vec<u8>)| {
+                let value = ArchiveValue::decode(value)?;
+                ArchiveKey::decode(key).filter(|_| value.tenant == tenant).map(|key| key.0)
+            };
+            let seqs: Vec<Seq> = rows.iter().filter_map(own).collect();
+            let erased = received_through(&self.args.store, seqs.clone(), at_ms).await?;
+            for seqs in runs(&seqs, &erased) {
+                self.discard(tenant, seqs).await?;
+            }
+        }
+        self.sweep().await
+    }
+
+    /// Takes a backup that contains the tombstone, and then writes the marker to every target.
+    async fn back_up(&self, at_ms: u64) -> Result<(), Incomplete> {
+        let (backup, tenant) = (&self.args.backup, self.progress.tenant.as_str());
+        let targets = backup.targets();
+        let found = join_all(targets.iter().map(|it| it.has_erase_marker(tenant, at_ms))).await;
+        // A marker proves that the backup was taken, even if this store can no longer take one.
+        if !targets.is_empty() && !found.contains(&Ok(true)) {
+            let secured = backup.secure().await;
+            secured.map_err(|error| {
+                format!("waiting for a backup that contains the erase: {error}")
+            })?;
+        }
+        for (target, _) in targets.iter().zip(found).filter(|(_, found)| *found != Ok(true)) {
+            target.put_erase_marker(tenant, at_ms).await.map_err(|error| {
+                format!(
+                    "cannot write the erase marker to the {} backup store: {error}",
+                    target.name.as_str()
+                )
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// The longest spans of `seqs` that contain only `erased` ones.
+fn runs(seqs: &[Seq], erased: &BTreeSet<Seq>) -> Vec<RangeInclusive<Seq>> {
+    let spans = seqs.chunk_by(|a, b| erased.contains(a) == erased.contains(b));
+    let spans = spans.filter_map(|span| Some(*span.first()?..=*span.last()?));
+    spans.filter(|span| erased.contains(span.start())).collect()
+}

@@ -1,0 +1,183 @@
+//! Keeps the tombstones of the store and the erase markers of the backup targets in step.
+//!
+//! A store can be older than an erase: it was restored from an earlier backup, or its volume was rolled back or left behind.
+//! Such a store *adopts* the erase. It writes the marker's time as the tombstone, together with a finishing row from which
+//! the Eraser deletes the hooks received up to that time. Later hooks belong to a new tenant and stay.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ractor::ActorRef;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use super::stage::Pages;
+use super::{EraserArgs, EraserMsg};
+use crate::backup::{BackupHandle, Target};
+use crate::model::audit::Caller;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::erase::{EraseKey, EraseProgress, Erased, FinishingKey, Stage};
+use crate::model::input::format_instant;
+use crate::model::keys::{read_u64, u64_value};
+use crate::ports::{BlobError, KvError, Lane};
+use crate::store::StoreHandle;
+
+/// The longest time for which a start waits for the markers.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time limit of a read in the background, and the time between two.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The markers of one target.
+pub(super) struct Markers {
+    pub(super) found: Erased,
+    /// If set, `found` is incomplete.
+    error: Option<BlobError>,
+}
+
+async fn tombstones(store: &StoreHandle) -> Result<Erased, KvError> {
+    let mut erased = Erased::default();
+    for (key, value) in Pages::new(Cf::Default, EraseKey::all()).all(store).await? {
+        if let (Some(EraseKey::Tombstone(tenant)), Some(at_ms)) =
+            (EraseKey::decode(&key), read_u64(&value))
+        {
+            erased.raise(tenant, at_ms);
+        }
+    }
+    Ok(erased)
+}
+
+/// Reads the targets concurrently, so that one that hangs does not hide the other.
+async fn read(store: &StoreHandle, targets: &[Target], limit: Duration) -> Vec<Markers> {
+    if targets.is_empty() {
+        return Vec::new();
+    }
+    let known = &tombstones(store).await.unwrap_or_default();
+    join_all(targets.iter().map(|target| async move {
+        let mut found = Erased::default();
+        let read = timeout(limit, target.read_erase_markers(known, &mut found)).await;
+        Markers { found, error: read.unwrap_or(Err(BlobError::Deadline)).err() }
+    }))
+    .await
+}
+
+pub(super) async fn read_at_start(store: &StoreHandle, backup: &BackupHandle) -> Vec<Markers> {
+    let read = read(store, backup.targets(), START_TIMEOUT).await;
+    for (target, markers) in backup.targets().iter().zip(&read) {
+        if let Some(error) = &markers.error {
+            let target = target.name.as_str();
+            warn!(target, %error, "cannot read the erase markers; retrying in the background");
+        }
+    }
+    read
+}
+
+pub(super) fn merged(read: &[Markers]) -> Erased {
+    let mut all = Erased::default();
+    let markers = read.iter().flat_map(|markers| markers.found.iter());
+    markers.for_each(|(tenant, at_ms)| all.raise(tenant, at_ms));
+    all
+}
+
+/// Returns the rows that adopt the erases in `markers` which the store has not finished.
+pub(super) fn adoption(store: &StoreHandle, markers: &Erased) -> Result<Batch, KvError> {
+    let mut batch = Batch::default();
+    for (tenant, at_ms) in markers.iter() {
+        let progress_at = |key: &[u8]| {
+            let value = store.get(Cf::Default, key)?;
+            Ok::<_, KvError>(value.map(|value| super::decode_progress(tenant, &value, at_ms)))
+        };
+        let (running_key, finishing_key) =
+            (EraseKey::Progress(tenant).encode(), FinishingKey(tenant).encode());
+        let tombstone = EraseKey::Tombstone(tenant).encode();
+        if store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64) >= Some(at_ms) {
+            continue;
+        }
+        let erased_at = format_instant(at_ms);
+        warn!(
+            tenant,
+            erased_at,
+            "this store is older than an erase; deleting the tenant's hooks up to erased_at. To delete its \
+             sources and routes too, erase the tenant again"
+        );
+        batch.put(Cf::Default, &tombstone, &u64_value(at_ms));
+        let running = progress_at(&running_key)?;
+        // An erase that began later deletes those hooks too.
+        if running.as_ref().is_some_and(|running| running.started_at_ms > at_ms) {
+            continue;
+        }
+        let new = || EraseProgress {
+            stage: Stage::Queue,
+            ..EraseProgress::new(tenant, Caller::system(), at_ms)
+        };
+        let mut progress = running.or(progress_at(&finishing_key)?).unwrap_or_else(new);
+        progress.stage = progress.stage.min(Stage::Queue);
+        batch.put(Cf::Default, &finishing_key, &progress.encode());
+        batch.delete(Cf::Default, &running_key);
+    }
+    Ok(batch)
+}
+
+/// Adopts erases in a store whose Eraser does not run, before hooks are recovered into it. Returns false if no target could
+/// be read although an erase is in progress: it may have ended since, and a recovery would skip the tenant's later hooks.
+pub(crate) async fn adopt_erases(
+    store: &StoreHandle,
+    backup: &BackupHandle,
+) -> Result<bool, KvError> {
+    let read = read_at_start(store, backup).await;
+    let batch = adoption(store, &merged(&read))?;
+    if !batch.is_empty() {
+        store.apply_synced(batch, Lane::Background).await?;
+    }
+    Ok(read.is_empty()
+        || read.iter().any(|markers| markers.error.is_none())
+        || Pages::new(Cf::Default, EraseKey::all_progress()).all(store).await?.is_empty())
+}
+
+/// Sends the markers to the Eraser. Reads them again until every target has been read, and while another store publishes
+/// the backups, because that store can erase a tenant at any time.
+pub(super) async fn follow(args: EraserArgs, eraser: ActorRef<EraserMsg>, mut last: Vec<Markers>) {
+    let EraserArgs { store, backup, .. } = &args;
+    let (mut is_complete, mut was_superseded) = (false, false);
+    loop {
+        sleep(READ_INTERVAL).await;
+        let is_superseded = !backup.superseded_in().is_empty();
+        let is_unread = last.is_empty() || last.iter().any(|markers| markers.error.is_some());
+        if is_unread || is_superseded || was_superseded {
+            last = read(store, backup.targets(), READ_TIMEOUT).await;
+            let _ = eraser.cast(EraserMsg::Markers(merged(&last)));
+            is_complete = false;
+        }
+        was_superseded = is_superseded;
+        if !is_complete && !is_superseded && !args.is_draining {
+            let written = write_missing(&args, &last).await;
+            is_complete =
+                written.inspect_err(|error| debug!(error, "cannot write an erase marker")).is_ok();
+        }
+    }
+}
+
+/// Writes the markers of erases that ended before a target was configured, or under a release that wrote none.
+async fn write_missing(args: &EraserArgs, read: &[Markers]) -> Result<(), String> {
+    let erased = tombstones(&args.store).await.map_err(|error| error.to_string())?;
+    let mut is_current = false;
+    for (target, markers) in args.backup.targets().iter().zip(read) {
+        for (tenant, at_ms) in erased.iter() {
+            let is_erasing = args.handle.erasing(tenant).map_err(|error| error.to_string())?;
+            if markers.error.is_some()
+                || markers.found.covers(tenant, at_ms)
+                || is_erasing.is_some()
+            {
+                continue;
+            }
+            if !is_current {
+                args.backup.secure().await.map_err(|error| error.to_string())?;
+                is_current = true;
+            }
+            target.put_erase_marker(tenant, at_ms).await.map_err(|error| error.to_string())?;
+        }
+    }
+    Ok(())
+}
