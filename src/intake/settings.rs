@@ -2,7 +2,6 @@
 
 use std::str::FromStr;
 
-use ankusa_actors::intake::recovery::MIN_INSYNC_REPLICAS;
 use ankusa_actors::ports::TopicSettings;
 
 pub(super) struct Partition {
@@ -25,7 +24,7 @@ pub(super) fn topic_settings<'a>(
     let settings = TopicSettings {
         partitions: count(partitions.len()),
         replicas: partitions.iter().map(|partition| partition.replicas).min().unwrap_or(0),
-        min_insync_replicas: found.get("min.insync.replicas", MIN_INSYNC_REPLICAS),
+        min_insync_replicas: found.get("min.insync.replicas", 2),
         unclean_leader_election: found.get("unclean.leader.election.enable", false),
         // A negative limit is unlimited.
         retention_ms: u64::try_from(found.get("retention.ms", -1_i64)).ok(),

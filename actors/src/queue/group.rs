@@ -14,7 +14,7 @@ use super::reply::{CommitAnswer, Refusal};
 use super::requeue::MAX_TENANTS;
 use super::synced::Hints;
 use super::tenants::{Resolved, Tenants};
-use super::writer_handle::CommitEntry;
+use super::writer_handle::{CommitEntry, Origin};
 use crate::model::batch::Batch;
 use crate::model::delivery::PendingRow;
 use crate::model::ids::{Seq, TenantOrd};

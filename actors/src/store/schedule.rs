@@ -12,7 +12,7 @@ use crate::model::keys::{read_u64, u64_value};
 use crate::ports::{Clock, Lane};
 
 /// The delay, after a start, of a job that is due.
-pub(crate) const SOON: Duration = Duration::from_secs(1);
+pub(crate) const SOON: Duration = Duration::from_millis(750);
 
 /// Two rows: `m:ran:<job>` is the time of the last success in Unix milliseconds, and `m:ran:<job>:at` the position of an
 /// unfinished run. Writes are not synced and their errors are ignored, because a lost row only repeats work.

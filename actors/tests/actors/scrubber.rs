@@ -123,24 +123,22 @@ async fn a_store_that_cannot_be_read_right_now_is_read_on_later() {
     secs(60).await;
     assert_eq!(shown(&node).reading, Some(Cf::Default));
     bench.disk.heal();
+    let stored = size(&bench);
     secs(60).await;
     let done = shown(&node);
     assert_eq!((done.reading, done.findings.len()), (None, 0));
-    assert_eq!((done.rows, done.bytes), size(&bench));
+    assert_eq!((done.rows, done.bytes), stored);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_ends_the_round_and_another_can_begin() {
+async fn a_round_continues_after_a_crash() {
     let (bench, node) = scrubbed(40).await;
     node.handles().scrub.begin();
     secs(3).await;
     assert!(node.handles().board.crash("scrubber"));
     secs(30).await;
-    assert_eq!(shown(&node).reading, None);
-    assert_eq!(events(&bench, "ScrubFinished"), 0);
-    node.handles().scrub.begin();
-    secs(60).await;
-    assert_eq!(events(&bench, "ScrubFinished"), 1);
+    assert_eq!((shown(&node).reading, events(&bench, "ScrubFinished")), (None, 1));
+    assert!(shown(&node).bytes < size(&bench).1 - 1_000, "it did not start over");
 }
 
 async fn restart(bench: &Bench, node: Node) -> Node {

@@ -150,6 +150,7 @@ async fn a_store_from_the_middle_of_an_erase_takes_its_end_from_the_marker() {
 async fn with_a_signing_key_only_a_signed_marker_erases() {
     let (world, targets) = (World::start().await, [SimBlob::empty(), SimBlob::empty()]);
     let (key, signature) = GOLDEN.trim().split_once(' ').unwrap();
+    millis(5).await;
     targets[0].plant(key, signature.as_bytes().to_vec());
     targets[0].plant(&world.with_hooks_around_an_erase().await, signature.as_bytes().to_vec());
     let world = world.backing_up(&targets, &[SIGNING_KEY]).await;
