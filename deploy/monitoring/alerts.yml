@@ -109,7 +109,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} rejects hooks because the intake log is unreachable"
+          summary: "{{ $labels.instance }} rejects hooks because the intake log is unusable"
           runbook: docs/runbook.md#ankusaintakelogdown
       - alert: AnkusaIntakeStuck
         expr: >-
@@ -119,6 +119,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has hooks in only one of the store and the intake log"
           runbook: docs/runbook.md#ankusaintakestuck
+      - alert: AnkusaIntakeGap
+        expr: >-
+          time() - ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} < 3600
+          and ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found a gap in the intake log"
+          runbook: docs/runbook.md#ankusaintakegap
+      - alert: AnkusaIntakeRetention
+        expr: >-
+          ankusa_intake_retention_at_risk{job="ankusa"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} needs a backup before the intake log's retention passes the last one"
+          runbook: docs/runbook.md#ankusaintakeretention
+      - alert: AnkusaIntakeReadLag
+        expr: >-
+          ankusa_intake_read_lag_seconds{job="ankusa"} > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is behind in reading the intake log"
+          runbook: docs/runbook.md#ankusaintakereadlag
   - name: ankusa-delivery
     rules:
       - alert: AnkusaDeliveriesLate

@@ -176,7 +176,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: ankusa, instance: bad, severity: critical}
             exp_annotations:
-              summary: bad rejects hooks because the intake log is unreachable
+              summary: bad rejects hooks because the intake log is unusable
               runbook: docs/runbook.md#ankusaintakelogdown
   - interval: 1m
     input_series:
@@ -190,6 +190,42 @@ tests:
             exp_annotations:
               summary: bad has hooks in only one of the store and the intake log
               runbook: docs/runbook.md#ankusaintakestuck
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_intake_last_gap_timestamp_seconds{job="ankusa", instance="bad"}', values: 600x60}
+      - {series: 'ankusa_intake_last_gap_timestamp_seconds{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaIntakeGap
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad found a gap in the intake log
+              runbook: docs/runbook.md#ankusaintakegap
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_intake_retention_at_risk{job="ankusa", instance="bad"}', values: 1x60}
+      - {series: 'ankusa_intake_retention_at_risk{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaIntakeRetention
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: critical}
+            exp_annotations:
+              summary: bad needs a backup before the intake log's retention passes the last one
+              runbook: docs/runbook.md#ankusaintakeretention
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_intake_read_lag_seconds{job="ankusa", instance="bad"}', values: 900x60}
+      - {series: 'ankusa_intake_read_lag_seconds{job="ankusa", instance="good"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaIntakeReadLag
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad is behind in reading the intake log
+              runbook: docs/runbook.md#ankusaintakereadlag
   - interval: 1m
     input_series:
       - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="bad"}', values: 0+60x60}

@@ -3,7 +3,7 @@
 //! The input is the key, a line per header as `name=value`, an empty line, and the value.
 #![no_main]
 
-use ankusa_actors::model::intake::{FIRST_INCARNATION, IntakeMeta, LogRecord, Producer};
+use ankusa_actors::model::intake::{FIRST_INCARNATION, IntakeMeta, LogRecord, LogState, Producer};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -16,11 +16,15 @@ fuzz_target!(|bytes: &[u8]| {
         (part(), part())
     });
     let value = bytes.get(end + 2..).unwrap_or_default().to_vec().into();
-    if let Ok(record) = (LogRecord { key, headers: headers.collect(), value }).decode() {
+    let logged = LogRecord { key, headers: headers.collect(), value };
+    let _ = logged.decode_quarantined();
+    if let Ok(record) = logged.decode() {
         let again =
             Producer::new("node", FIRST_INCARNATION).record(record.seq, record.value.clone());
         assert_eq!(again.unwrap().decode(), Ok(record));
     }
     let mut rows = bytes.split(|byte| *byte == b'\n');
     let _ = IntakeMeta::decode(std::array::from_fn(|_| rows.next()));
+    let mut rows = bytes.split(|byte| *byte == b'\n');
+    let _ = LogState::decode(std::array::from_fn(|_| rows.next()));
 });

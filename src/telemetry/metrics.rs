@@ -367,6 +367,7 @@ impl Events for Metrics {
             Event::Blob(event) => self.blob.emit(event),
             Event::ClaimRead(event) => self.claim_reads.emit(event),
             Event::Intake(event) => self.intake.emit(event),
+            Event::IntakeRisks(risks) => self.intake.sample(risks),
             Event::Lifecycle(event) => self.lifecycle.emit(event),
             Event::ChildRestarted { child } => _ = self.restarts.of([("child", child)]).inc(),
             Event::SubtreeDown { domain } => _ = self.subtrees_down.of([("domain", domain)]).inc(),

@@ -3,20 +3,24 @@
 use serde_json::{Value, json};
 
 use super::Admin;
+use crate::intake::Hold;
 
 impl Admin {
-    /// The check fails only while the log is unreachable. If it is reachable, the gate may need a request as its probe, so
-    /// a load balancer must keep sending some.
+    /// The check fails while the log is unreachable or the acks are held. Otherwise the gate may need a request as its probe,
+    /// so a load balancer must keep sending some.
     pub(super) fn intake_check(&self) -> Option<(&'static str, Option<&'static str>)> {
-        Some(("intake", self.handles.ledger.intake()?.is_down().then_some("down")))
+        let intake = self.handles.ledger.intake()?;
+        Some(("intake", intake.is_down().then_some("down").or(intake.hold().map(Hold::as_str))))
     }
 
     /// Adds the member `intake` to `object`.
     pub(super) fn with_intake(&self, mut object: Value) -> Value {
         let Some(intake) = self.handles.ledger.intake() else { return object };
-        let status = intake.status();
+        let (status, log) = (intake.status(), intake.log_state());
         object["intake"] = json!({
             "node": intake.settings().node_id,
+            "cluster_id": log.identity.cluster,
+            "topic_id": log.identity.topic,
             "partition": status.partition,
             "offset": status.marks.offset,
             "watermark": status.marks.watermark.0,
@@ -28,6 +32,10 @@ impl Admin {
             },
             "state": if status.is_down { "down" } else { "up" },
             "gate": if status.is_gate_open { "open" } else { "closed" },
+            "hold": intake.hold().map(Hold::as_str),
+            "retention": intake.retention().as_str(),
+            "gaps": log.gaps,
+            "last_gap_at": log.last_gap_ms,
             "error": status.error.map(|error| error.to_string()),
         });
         object

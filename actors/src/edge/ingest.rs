@@ -18,6 +18,7 @@ use super::limits::LimitsHandle;
 use super::pen::{Promise, QuarantineHandle};
 use super::request_head::RequestHead;
 use crate::direct::DirectHandle;
+use crate::intake::IntakeHandle;
 use crate::model::dedupe::DedupeRule;
 use crate::model::envelope::Envelope;
 use crate::model::forward::DropReason;
@@ -36,17 +37,17 @@ pub(super) type Decided = (IngestOutcome, Answer);
 #[derive(Clone, Copy)]
 pub(crate) enum AckPath<'a> {
     Store,
-    StoreAndLog,
+    StoreAndLog(&'a IntakeHandle),
     Sinks(&'a DirectHandle),
 }
 
 impl AckPath<'_> {
-    /// Returns the value of `ankusa-durability`. The quarantine pen is in the local store in every mode.
+    /// Returns the value of `ankusa-durability`. In direct mode the quarantine pen is in the local store.
     fn durability(self, outcome: IngestOutcome) -> &'static str {
         match self {
-            _ if outcome == IngestOutcome::Quarantined => "fsync",
             Self::Store => "fsync",
-            Self::StoreAndLog => "fsync+log",
+            Self::StoreAndLog(_) => "fsync+log",
+            Self::Sinks(_) if outcome == IngestOutcome::Quarantined => "fsync",
             Self::Sinks(_) => "sinks",
         }
     }
@@ -160,7 +161,7 @@ impl Ingest {
         match (failure, place, path) {
             (Some(reason), Some(place), _) if is_for_the_pen => {
                 let decided = self
-                    .hold(&envelope, reason, place)
+                    .hold(path, &envelope, reason, place)
                     .instrument(spans::commit("quarantine"))
                     .await;
                 if decided.0 == IngestOutcome::Quarantined {
@@ -171,7 +172,7 @@ impl Ingest {
             (_, place, AckPath::Sinks(direct)) => {
                 Ok(self.publish(direct, source, envelope, place, failure).await)
             }
-            (_, place, AckPath::Store | AckPath::StoreAndLog) => {
+            (_, place, AckPath::Store | AckPath::StoreAndLog(_)) => {
                 let key_ttl_ms = rule.map(DedupeRule::ttl_ms);
                 let sinks = Arc::clone(&source.modules);
                 let hook = NewHook { envelope, sinks, lanes, key_ttl_ms };
@@ -209,7 +210,7 @@ impl Ingest {
         let batcher = self.batchers.get(turn % self.batchers.len().max(1));
         let share = self.limits.share_percent(hook.envelope.tenant());
         let span =
-            spans::commit(if matches!(path, AckPath::StoreAndLog) { "dual" } else { "disk" });
+            spans::commit(if matches!(path, AckPath::StoreAndLog(_)) { "dual" } else { "disk" });
         let queued = batcher
             .ok_or(Refusal::StoreUnavailable)
             .and_then(|batcher| batcher.submit_named(hook, source.sink_names(), share));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 use super::answer::Answer;
-use super::ingest::{Decided, Ingest};
+use super::ingest::{AckPath, Decided, Ingest};
 use super::limits::Sender;
 use super::pen::{PenRefusal, Promise};
 use super::request_head::RequestHead;
@@ -79,12 +79,25 @@ impl Ingest {
     }
 
     /// Puts a hook into the pen and waits until it is durable.
+    ///
+    /// In dual mode its record is published only after its fsync. The pen may reject a hook up to that point, and no 503
+    /// may follow a record.
     pub(super) async fn hold(
         &self,
+        path: AckPath<'_>,
         envelope: &Envelope,
         reason: Reason,
         place: Promise,
     ) -> Decided {
+        let logged = match path {
+            AckPath::StoreAndLog(intake) => Some((intake, self.quarantine.encode(envelope))),
+            AckPath::Store | AckPath::Sinks(_) => None,
+        };
+        if let Some((intake, value)) = &logged
+            && let Err(refusal) = intake.allowance().admit(value.len())
+        {
+            return self.refused(refusal);
+        }
         let answer = match self.quarantine.submit(envelope, reason.as_str(), place) {
             Ok((waiting, deadline)) => waiting.answer(deadline).await,
             Err(PenRefusal::Full) => {
@@ -95,6 +108,11 @@ impl Ingest {
         match answer {
             // The pen does not deduplicate, so `Duplicate` never occurs.
             CommitAnswer::Committed(_) | CommitAnswer::Duplicate(_) => {
+                if let Some((intake, value)) = logged
+                    && intake.publish_quarantined(reason.as_str(), value).await.is_err()
+                {
+                    return (IngestOutcome::Unknown, Answer::CloseUnanswered);
+                }
                 (IngestOutcome::Quarantined, Answer::quarantined(reason.as_term_text()))
             }
             CommitAnswer::Refused(refusal) => self.refused(refusal),

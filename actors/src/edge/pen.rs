@@ -24,6 +24,7 @@ use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::failure::FailureClass;
 use crate::model::gcra::retry_after_s;
+use crate::model::intake::QuarantinedRecord;
 use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::model::quarantine::{HeldFilter, HeldKey, StoredSummary, Summary, size_of};
 use crate::model::replay::{JobKind, ReplayJob};
@@ -144,14 +145,8 @@ impl QuarantineHandle {
         if !can_write {
             return Err(PenRefusal::Unavailable(Refusal::StoreUnavailable));
         }
-        let summary = Summary {
-            id: envelope.id.to_string(),
-            source_id: envelope.source_id.clone(),
-            tenant_id: envelope.tenant_id.clone(),
-            received_at_ms: envelope.received_at_ms,
-            reason,
-        };
-        let value = Bytes::from(envelope.encode(self.version));
+        let summary = Summary::of_hook(envelope, reason);
+        let value = self.encode(envelope);
         let (stored, bytes) = summary.encode(value.len());
         let room = self.set_aside(bytes)?;
         let (reply, waiting) = reply();
@@ -167,6 +162,11 @@ impl QuarantineHandle {
         });
         self.wakeup.ring();
         Ok((waiting, Instant::now() + self.start_deadline))
+    }
+
+    /// Returns a hook's stored form.
+    pub(super) fn encode(&self, envelope: &Envelope) -> Bytes {
+        envelope.encode(self.version).into()
     }
 
     fn set_aside(&self, bytes: u64) -> Result<SpaceReservation, PenRefusal> {
@@ -262,6 +262,15 @@ impl QuarantineHandle {
         matches!(actor.call(QuarantineMsg::Barrier, None).await, Ok(CallResult::Success(true)))
     }
 
+    /// Durably adds the hooks that another store of this node has quarantined, unless they are present or erased.
+    pub(crate) async fn adopt(&self, hooks: Vec<QuarantinedRecord>) -> Result<(), KvError> {
+        let pen = self.slot.get().ok_or_else(ended)?;
+        match pen.call(|reply| QuarantineMsg::Adopt(hooks, reply), None).await {
+            Ok(CallResult::Success(adopted)) => adopted,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => Err(ended()),
+        }
+    }
+
     /// Durably deletes these hooks, and returns the number and size of those that existed.
     pub(crate) async fn remove(&self, keys: Vec<HeldKey>) -> Result<PenSize, KvError> {
         self.remove_recorded(keys, None).await
@@ -323,6 +332,12 @@ impl QuarantineHandle {
     pub(super) fn set_size(&self, held: PenSize) {
         let mut room = self.shared.room();
         (room.held, room.is_counted) = (held, true);
+    }
+
+    pub(super) fn add_to_size(&self, added: PenSize) {
+        let mut room = self.shared.room();
+        room.held.entries += added.entries;
+        room.held.bytes = room.held.bytes.saturating_add(added.bytes);
     }
 
     pub(super) fn take_from_size(&self, gone: PenSize) {

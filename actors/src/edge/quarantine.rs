@@ -12,6 +12,7 @@
 //! * **Talks to:** the store and Audit.
 //! * **Supervised by:** `services`, one_for_one: hooks for the pen get 503 while it is down.
 
+mod adoption;
 mod counting;
 mod removal;
 
@@ -27,6 +28,7 @@ use super::pen::{PenSize, PendingHook, QuarantineHandle};
 use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::model::ids::Seq;
+use crate::model::intake::QuarantinedRecord;
 use crate::model::quarantine::HeldKey;
 use crate::ports::{KvError, Lane};
 use crate::queue::{CommitAnswer, Refusal};
@@ -59,6 +61,8 @@ pub enum QuarantineMsg {
     Remove { keys: Vec<HeldKey>, reply: RpcReplyPort<Result<PenSize, KvError>> },
     /// The same, with an audit row.
     AuditedRemove(Vec<HeldKey>, Box<Recorded>, RpcReplyPort<Result<PenSize, KvError>>),
+    /// Add hooks from the intake log.
+    Adopt(Vec<QuarantinedRecord>, RpcReplyPort<Result<(), KvError>>),
     /// Recount the pen now. Replies with the previous size and the counted one.
     Recount { reply: RpcReplyPort<Result<(PenSize, PenSize), KvError>> },
     /// Replies, after the batch being written, whether no fence is in progress.
@@ -150,6 +154,9 @@ impl Actor for Quarantine {
             }
             QuarantineMsg::AuditedRemove(keys, recorded, reply) => {
                 let _ = reply.send(state.remove(keys, Some(*recorded), &myself).await);
+            }
+            QuarantineMsg::Adopt(hooks, reply) => {
+                drop(reply.send(state.adopt(hooks, &myself).await))
             }
             QuarantineMsg::Recount { reply } => {
                 let _ = reply.send(state.recount(&myself).await);

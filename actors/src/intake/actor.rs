@@ -1,30 +1,44 @@
-//! Publishes groups to the intake log, repeats failed publishes, and stores the offset and the watermark.
+//! Publishes groups to the intake log, repeats failed publishes, applies the records of other processes, and stores the
+//! position.
 //!
 //! It stops before the backup actor, so the final backup has the marks of the last hook and its restore replays nothing.
 //!
 //! * **Owns:** the tasks that call the log. The groups are in the pending set, which survives it.
-//! * **Talks to:** the intake log, and the store (the marks).
+//! * **Talks to:** the intake log, the store (the position), the Writer and Quarantine (other processes' hooks), Backup
+//!   and Audit.
 //! * **Supervised by:** `services`, one_for_one. While it is down, the gate is open.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use ractor::rpc::CallResult;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tracing::error;
 
-use super::{IntakeHandle, publish};
+use super::gap::Gap;
+use super::{IntakeHandle, follow, publish, safeguard};
+use crate::audit::AuditHandle;
+use crate::backup::BackupHandle;
+use crate::edge::QuarantineHandle;
 use crate::model::batch::Batch;
-use crate::model::intake::IntakeMarks;
-use crate::ports::{IntakeEvent, Lane};
+use crate::model::intake::{IntakeMarks, IntakeMeta, LogState};
+use crate::model::value_version::ValueVersion;
+use crate::ports::{Clock, IntakeEvent, Lane};
+use crate::queue::{Ledger, ReplayCommitter, SyncedMark};
+use crate::restore::LogFacts;
+use crate::sources::SourceTable;
 use crate::store::StoreHandle;
 use crate::supervision::{Crash, told_to_crash};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) enum IntakeMsg {
-    /// Write the marks if they have changed.
+    /// Write the position if it has changed, and schedule the next flush.
     Flush,
+    /// Write it now. Replies with the position after the stored offset, unless the write failed.
+    Save(RpcReplyPort<Option<u64>>),
     /// Check the tasks, and update the metrics.
     Report,
     /// Panic, for a drill.
@@ -41,6 +55,44 @@ impl Crash for IntakeMsg {
 pub(crate) struct IntakeArgs {
     pub(crate) store: StoreHandle,
     pub(crate) handle: IntakeHandle,
+    pub(crate) ledger: Ledger,
+    pub(crate) mark: SyncedMark,
+    pub(crate) committer: ReplayCommitter,
+    pub(crate) sources: SourceTable,
+    pub(crate) pen: QuarantineHandle,
+    pub(crate) backup: BackupHandle,
+    pub(crate) audit: AuditHandle,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) version: ValueVersion,
+}
+
+/// The calls of the actor's tasks.
+impl IntakeArgs {
+    /// See [`IntakeMsg::Save`]. Only the actor writes these rows, so an older state never replaces a newer one.
+    pub(super) async fn save(&self) -> Option<u64> {
+        match self.handle.slot().get()?.call(IntakeMsg::Save, None).await {
+            Ok(CallResult::Success(next)) => next,
+            Ok(CallResult::Timeout | CallResult::SenderError) | Err(_) => None,
+        }
+    }
+
+    pub(super) async fn report(&self, gap: Gap) {
+        let (since_ms, now_ms) = (self.handle.log_state().read_at_ms, self.clock.now_ms());
+        self.handle.add_gap(now_ms);
+        self.update_report(|facts| facts.add_gap(since_ms, now_ms)).await;
+        self.audit.record(gap.report(&self.handle.settings().node_id, false)).await;
+        self.save().await;
+    }
+
+    /// Changes the log's part of the restore report. The store reports a failure itself.
+    pub(super) async fn update_report(&self, change: impl FnOnce(&mut LogFacts)) {
+        let (Ok(mut facts), mut batch) = (LogFacts::read(&self.store), Batch::default()) else {
+            return;
+        };
+        change(&mut facts);
+        facts.write(&mut batch);
+        let _ = self.store.apply(batch, Lane::Commit).await;
+    }
 }
 
 pub(crate) struct IntakeState {
@@ -48,8 +100,8 @@ pub(crate) struct IntakeState {
     /// The task that publishes new groups.
     publisher: JoinSet<()>,
     upkeep: JoinSet<()>,
-    /// The marks last written, and the store's generation then: a reopen may lose a write that was not synced.
-    flushed: Option<(IntakeMarks, u64)>,
+    /// The rows last written, and the store's generation then: a reopen may lose a write that was not synced.
+    flushed: Option<(IntakeMarks, LogState, u64)>,
     has_stuck: bool,
 }
 
@@ -70,6 +122,8 @@ impl Actor for Intake {
         publisher.spawn(publish::publish_new(groups));
         upkeep.spawn(publish::reconcile(args.handle.clone()));
         upkeep.spawn(publish::poll(args.handle.clone()));
+        upkeep.spawn(follow::follow(args.clone()));
+        upkeep.spawn(safeguard::safeguard(args.clone()));
         args.handle.set_publisher(Some(sender));
         myself.send_after(args.handle.settings().offset_flush, || IntakeMsg::Flush);
         myself.cast(IntakeMsg::Report)?;
@@ -84,9 +138,10 @@ impl Actor for Intake {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             IntakeMsg::Flush => {
-                state.flush().await;
+                state.flush(false).await;
                 myself.send_after(state.args.handle.settings().offset_flush, || IntakeMsg::Flush);
             }
+            IntakeMsg::Save(reply) => drop(reply.send(state.flush(true).await)),
             IntakeMsg::Report => {
                 // A task ends only if it panics.
                 state.publisher.try_join_next().or(state.upkeep.try_join_next()).transpose()?;
@@ -106,28 +161,40 @@ impl Actor for Intake {
     ) -> Result<(), ActorProcessingErr> {
         state.args.handle.set_publisher(None);
         state.publisher.join_next().await;
-        state.flush().await;
+        state.upkeep.shutdown().await;
+        state.flush(true).await;
         Ok(())
     }
 }
 
 impl IntakeState {
-    /// Writes the marks without an fsync. They cover only durable groups, so any state of the store may contain them.
-    async fn flush(&mut self) {
-        let IntakeArgs { store, handle } = &self.args;
-        if handle.target().is_none() {
-            return;
+    /// Writes the position without an fsync. It covers only durable groups, so any state of the store may contain it.
+    /// Returns the position after the stored offset.
+    ///
+    /// Unless `is_forced`, progress of backups and reads alone causes no write, so that an idle store stays unchanged.
+    async fn flush(&mut self, is_forced: bool) -> Option<u64> {
+        let IntakeArgs { store, handle, .. } = &self.args;
+        handle.producer()?;
+        let ((partition, marks, log), state) = (handle.rows(), store.state());
+        let flushed =
+            self.flushed.as_ref().filter(|(.., written_in)| *written_in == state.generation);
+        let is_stored = flushed.is_some_and(|(stored_marks, stored, _)| {
+            let LogState { backed_up, read_at_ms, .. } = *if is_forced { stored } else { &log };
+            *stored_marks == marks && LogState { backed_up, read_at_ms, ..stored.clone() } == log
+        });
+        if state.failing.is_some() {
+            return None;
         }
-        let (marks, state) = (handle.marks(), store.state());
-        if self.flushed == Some((marks, state.generation)) || state.failing.is_some() {
-            return;
+        if !is_stored {
+            let mut batch = Batch::default();
+            marks.write(&mut batch);
+            IntakeMeta::stamp(&handle.settings().node_id, partition, &mut batch);
+            log.write(&mut batch);
+            // The handle reports a failure to the Store, and the next flush repeats the write.
+            store.apply(batch, Lane::Commit).await.ok()?;
+            self.flushed = Some((marks, log, state.generation));
         }
-        let mut batch = Batch::default();
-        marks.write(&mut batch);
-        // The handle reports a failure to the Store, and the next flush repeats the write.
-        if store.apply(batch, Lane::Commit).await.is_ok() {
-            self.flushed = Some((marks, state.generation));
-        }
+        Some(marks.next())
     }
 
     fn report(&mut self) {
@@ -141,6 +208,7 @@ impl IntakeState {
             );
         }
         self.has_stuck = pending.stuck > 0;
+        self.args.handle.emit_risks();
         self.args.handle.emit(IntakeEvent::Sampled {
             is_ready: !status.is_gate_open,
             records: pending.records,

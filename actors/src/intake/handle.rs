@@ -1,26 +1,33 @@
 //! The state of dual mode that the Writer, the Syncer and the intake actor share. Like the ledger, of which it is a part,
 //! it is created with the supervision tree: a crash of any of them loses neither a group nor its callers.
 
+mod position;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
-use tracing::error;
 
+pub(crate) use self::position::Hold;
+use self::position::Position;
+pub(super) use self::position::{Destination, Unread};
 use super::actor::IntakeMsg;
 use super::allowance::Allowance;
 use super::gate::Gate;
 use super::pending::{Attached, Pending, PendingTotals, Waiter};
 use super::publish::Publish;
+use super::stored::read_log_state;
 use super::{IntakeSettings, IntakeSetup, read_meta, read_producer};
+use crate::model::backup::random_token;
+use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::model::ids::{HookId, Seq};
-use crate::model::intake::{IntakeMarks, Producer};
+use crate::model::intake::{IntakeMarks, Producer, write_writer};
 use crate::model::retry::{Next, RetryPolicy};
 use crate::ports::{
     Entropy, Event, Events, IntakeClass, IntakeError, IntakeEvent, IntakeHalf, IntakeRefusal,
-    KvError, LogPositions,
+    KvError,
 };
 use crate::queue::{Caller, CommitAnswer, LoggedHook, Refusal};
 use crate::store::StoreHandle;
@@ -33,17 +40,11 @@ const RETRY: RetryPolicy =
 /// The delay after a permanent error.
 const RETRY_PERMANENT: Duration = Duration::from_secs(60);
 
-/// The destination of this node's records.
-#[derive(Debug)]
-pub(super) struct Target {
-    pub(super) partition: u32,
-    pub(super) producer: Producer,
-}
-
 #[derive(Default)]
 struct State {
     pending: Pending,
     gate: Gate,
+    position: Position,
     /// The intake actor's queue of new groups. The pending set bounds its length.
     publisher: Option<UnboundedSender<Publish>>,
 }
@@ -63,8 +64,11 @@ struct Shared {
     events: Arc<dyn Events>,
     entropy: Arc<dyn Entropy>,
     slot: Slot<IntakeMsg>,
+    /// The token of this process in its records.
+    writer: String,
+    has_backups: bool,
     /// Set by the first Writer.
-    target: OnceLock<Target>,
+    producer: OnceLock<Producer>,
     state: Mutex<State>,
 }
 
@@ -96,13 +100,16 @@ impl IntakeHandle {
         setup: &IntakeSetup,
         events: &Arc<dyn Events>,
         entropy: &Arc<dyn Entropy>,
+        has_backups: bool,
     ) -> Self {
         Self(Arc::new(Shared {
             setup: setup.clone(),
             events: Arc::clone(events),
             entropy: Arc::clone(entropy),
             slot: Slot::default(),
-            target: OnceLock::new(),
+            writer: random_token(entropy.bits()),
+            has_backups,
+            producer: OnceLock::new(),
             state: Mutex::default(),
         }))
     }
@@ -119,10 +126,12 @@ impl IntakeHandle {
     pub fn status(&self) -> IntakeStatus {
         let state = self.state();
         IntakeStatus {
-            partition: self.target().map(|target| target.partition),
-            marks: state.pending.marks(),
+            partition: self.producer().map(|_| state.position.partition),
+            marks: state.marks(),
             pending: state.pending.totals(self.settings()),
-            is_gate_open: state.gate.is_open(self.settings()) || !state.is_running(),
+            is_gate_open: state.gate.is_open(self.settings())
+                || !state.is_running()
+                || state.hold().is_some(),
             is_down: state.is_down(),
             error: state.gate.error().cloned(),
         }
@@ -136,8 +145,13 @@ impl IntakeHandle {
         &self.0.setup
     }
 
-    pub(super) fn target(&self) -> Option<&Target> {
-        self.0.target.get()
+    /// `None` until the Writer has loaded the store's position.
+    pub(super) fn producer(&self) -> Option<&Producer> {
+        self.0.producer.get()
+    }
+
+    pub(super) fn writer(&self) -> &str {
+        &self.0.writer
     }
 
     pub(super) fn emit(&self, event: IntakeEvent) {
@@ -167,7 +181,7 @@ impl IntakeHandle {
     /// # Errors
     /// A read failed, or the store has not been recovered: new commits would move its marks past records that it lacks.
     pub(crate) fn load(&self, store: &StoreHandle, next_seq: Seq) -> Result<Seq, KvError> {
-        if self.target().is_none() {
+        if self.producer().is_none() {
             let invalid = |detail| KvError { class: FailureClass::Other, op: "load", detail };
             let (node, meta) = (&self.settings().node_id, read_meta(store)?);
             meta.check_node(node).map_err(|mismatch| invalid(mismatch.to_string()))?;
@@ -175,9 +189,12 @@ impl IntakeHandle {
             let partition = partition.ok_or_else(|| {
                 invalid("intake_not_recovered: run `ankusa recover` first".to_owned())
             })?;
-            let target = Target { partition, producer: read_producer(store, node)? };
-            self.state().pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));
-            let _ = self.0.target.set(target);
+            let producer = read_producer(store, node)?.with_writer(self.writer());
+            let position = Position::resume(partition, read_log_state(store)?, self.0.has_backups);
+            let mut state = self.state();
+            state.pending = Pending::resume(meta.marks, Seq(next_seq.0.saturating_sub(1)));
+            state.position = position;
+            let _ = self.0.producer.set(producer);
         }
         Ok(self.state().pending.assigned)
     }
@@ -187,7 +204,9 @@ impl IntakeHandle {
         Allowance {
             settings,
             events: &self.0.events,
-            passes_gate: state.is_running() && state.gate.admits(settings),
+            passes_gate: state.is_running()
+                && state.gate.admits(settings)
+                && state.hold().is_none(),
             records: state.pending.records,
             bytes: state.pending.bytes,
             is_full: false,
@@ -202,13 +221,17 @@ impl IntakeHandle {
         waiters: Vec<Waiter>,
     ) -> IntakeMarks {
         let mut state = self.state();
-        let marks = state.pending.marks();
+        let marks = state.marks();
         state.pending.assigned = last;
         if hooks.is_empty() {
             return marks;
         }
         let hooks: Arc<[LoggedHook]> = hooks.into();
         state.pending.enter(first, Arc::clone(&hooks), waiters);
+        if state.hold().is_some() {
+            // The log was replaced after the group had been admitted.
+            state.pending.abandon_providers();
+        }
         state.gate.started();
         let publisher = state.publisher.clone();
         // A publish that is dropped unsent records its failure, which takes the lock.
@@ -220,10 +243,21 @@ impl IntakeHandle {
         marks
     }
 
-    /// Makes the caller of a duplicate wait for the hook `original`, or rejects it if that hook is being carried.
+    /// Records in `batch` that the store has had every hook of this process up to `last`, and no later one.
+    pub(crate) fn note_written(&self, last: Seq, batch: &mut Batch) {
+        write_writer(self.writer(), last, batch);
+    }
+
+    /// Makes the caller of a duplicate wait for the hook `original`, or rejects it if that hook may lack its record.
     /// Returns the caller if the hook is not pending.
     pub(crate) fn join(&self, original: HookId, caller: Caller) -> Option<Caller> {
-        let attached = self.state().pending.attach(original, caller);
+        let attached = {
+            let mut state = self.state();
+            match state.hold() {
+                Some(_) => Attached::Carried(caller),
+                None => state.pending.attach(original, caller),
+            }
+        };
         match attached {
             Attached::Waiting => None,
             Attached::Carried(caller) => {
@@ -276,28 +310,35 @@ impl IntakeHandle {
         drop(previous);
     }
 
-    pub(super) fn marks(&self) -> IntakeMarks {
-        self.state().pending.marks()
-    }
-
     /// Records the result of a group's publish.
-    pub(super) fn published(&self, first: Seq, is_retry: bool, result: Result<u64, IntakeError>) {
+    pub(super) fn published(
+        &self,
+        first: Seq,
+        is_retry: bool,
+        result: Result<(Destination, u64), IntakeError>,
+    ) {
         let settings = self.settings();
-        self.settle(|State { pending, gate, .. }, acks| match result {
-            Ok(position) => {
-                gate.confirmed(settings);
-                pending.confirmed(first, position, acks);
-            }
-            Err(error) => {
-                let is_permanent = error.class == IntakeClass::Permanent;
-                gate.failed(settings, error, is_retry);
-                // While the gate is open, the retries are its probes.
-                let longest = if gate.is_open(settings) { settings.probe } else { Duration::MAX };
-                let delay = |failures| match RETRY.after(failures, self.0.entropy.unit()) {
-                    Next::RetryIn(ms) if !is_permanent => Duration::from_millis(ms).min(longest),
-                    Next::RetryIn(_) | Next::GiveUp => RETRY_PERMANENT,
-                };
-                pending.failed(first, is_permanent, delay, acks);
+        self.settle(|state, acks| {
+            match result.and_then(|(to, position)| state.verify(to, position)) {
+                Ok(position) => {
+                    state.gate.confirmed(settings);
+                    state.pending.confirmed(first, position, acks);
+                }
+                Err(error) => {
+                    let State { pending, gate, .. } = state;
+                    let is_permanent = error.class == IntakeClass::Permanent;
+                    gate.failed(settings, error, is_retry);
+                    // While the gate is open, the retries are its probes.
+                    let longest =
+                        if gate.is_open(settings) { settings.probe } else { Duration::MAX };
+                    let delay = |failures| match RETRY.after(failures, self.0.entropy.unit()) {
+                        Next::RetryIn(ms) if !is_permanent => {
+                            Duration::from_millis(ms).min(longest)
+                        }
+                        Next::RetryIn(_) | Next::GiveUp => RETRY_PERMANENT,
+                    };
+                    pending.failed(first, is_permanent, delay, acks);
+                }
             }
         });
     }
@@ -309,34 +350,5 @@ impl IntakeHandle {
             if state.gate.is_down() { Vec::new() } else { state.pending.take_due() }
         };
         due.into_iter().map(|(first, hooks)| Publish::new(self, first, hooks, true)).collect()
-    }
-
-    /// Awaits `positions`, which must not have started yet, and records the result.
-    ///
-    /// The offset follows the end of the partition. Otherwise the records of other nodes would leave it behind while this
-    /// node is idle, and a recovery would mistake their expiry for a gap.
-    pub(super) async fn poll(
-        &self,
-        positions: impl Future<Output = Result<LogPositions, IntakeError>>,
-    ) {
-        let (known_end, confirmations) = {
-            let state = self.state();
-            (state.pending.log_end, state.gate.confirmations())
-        };
-        let polled = positions.await;
-        let mut state = self.state();
-        match polled {
-            Ok(LogPositions { end, .. }) if end < known_end => {
-                error!(
-                    end,
-                    known_end,
-                    "the intake log has lost confirmed records; until the next backup they exist only on this host"
-                );
-                state.pending.restart_log_at(end);
-            }
-            Ok(LogPositions { end, .. }) => state.pending.log_end = state.pending.log_end.max(end),
-            Err(_) => {}
-        }
-        state.gate.polled(self.settings(), confirmations, polled.err());
     }
 }

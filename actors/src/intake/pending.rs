@@ -6,7 +6,8 @@
 //! 2. A provider gets its ack when both halves are complete. At the first failure it gets no response.
 //! 3. Groups become durable in seq order, and a fence loses a suffix of them. Two seqs therefore describe the local
 //!    halves of all groups.
-//! 4. The offset stays below every position that a group without its local half may have in the log.
+//! 4. The offset stays below every position that a group without its local half may have in the log, and
+//!    below the [cursor](Cursor).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::IntakeSettings;
+use super::cursor::Cursor;
 use crate::model::ids::{HookId, Seq};
 use crate::model::intake::IntakeMarks;
 use crate::queue::{Caller, CommitAnswer, LoggedHook};
@@ -103,12 +105,13 @@ pub(super) struct Pending {
     pub(super) lost_from: Option<Seq>,
     /// One past the highest position known to exist in the log. A new publish is stored at or above it.
     pub(super) log_end: u64,
+    pub(super) cursor: Cursor,
 }
 
 impl Pending {
     pub(super) fn resume(marks: IntakeMarks, assigned: Seq) -> Self {
-        let log_end = marks.offset.map_or(0, |offset| offset.saturating_add(1));
-        Self { assigned, log_end, ..Self::default() }
+        let log_end = marks.next();
+        Self { assigned, log_end, cursor: Cursor::at(log_end), ..Self::default() }
     }
 
     pub(super) fn marks(&self) -> IntakeMarks {
@@ -116,7 +119,7 @@ impl Pending {
         let end = self.oldest_not_durable().map_or(self.log_end, |entry| entry.floor);
         let oldest = self.groups.keys().next();
         IntakeMarks {
-            offset: end.min(self.log_end).checked_sub(1),
+            offset: end.min(self.cursor.next()).checked_sub(1),
             watermark: oldest.map_or(self.assigned, |first| Seq(first.0.saturating_sub(1))),
         }
     }
@@ -171,8 +174,8 @@ impl Pending {
 
     /// Records that the log holds all records of a group, up to `position`.
     pub(super) fn confirmed(&mut self, first: Seq, position: u64, acks: &mut Vec<Waiter>) {
-        self.log_end = self.log_end.max(position.saturating_add(1));
         if let Some(entry) = self.groups.get_mut(&first) {
+            self.cursor.confirmed(first, entry.hooks.len() as u64, position);
             (entry.log, entry.has_permanent_error) = (LogHalf::Confirmed, false);
         }
         self.settle(first, acks);
@@ -249,10 +252,23 @@ impl Pending {
         due
     }
 
-    /// Forgets all positions, because the log has been replaced by one that ends at `end`.
-    pub(super) fn restart_log_at(&mut self, end: u64) {
-        self.log_end = end;
-        self.groups.values_mut().for_each(|entry| entry.floor = 0);
+    /// Forgets all positions and confirmations, because the log has been replaced by one that begins at `earliest`.
+    pub(super) fn restart_log_at(&mut self, earliest: u64) {
+        (self.log_end, self.cursor) = (earliest, Cursor::at(earliest));
+        for entry in self.groups.values_mut() {
+            entry.floor = earliest;
+            if entry.log == LogHalf::Confirmed {
+                entry.log = LogHalf::RetryAt(Instant::now());
+            }
+        }
+        self.abandon_providers();
+    }
+
+    /// Leaves the callers that need both halves without a response.
+    pub(super) fn abandon_providers(&mut self) {
+        for entry in self.groups.values_mut() {
+            abandon(entry.waiters.extract_if(.., |waiter| !waiter.accepts_local_half));
+        }
     }
 
     /// Leaves every caller without a response.

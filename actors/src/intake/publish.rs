@@ -1,17 +1,20 @@
-//! The log half of a commit, and the three loops that the intake actor runs.
+//! The log half of a commit, and the loops that publish and that poll the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::IntakeHandle;
-use super::handle::Target;
+use super::handle::Destination;
+use crate::model::envelope::EnvelopeError;
 use crate::model::ids::Seq;
+use crate::model::intake::LogRecord;
 use crate::ports::{IntakeClass, IntakeError, IntakeEvent, IntakeHalf};
 use crate::queue::LoggedHook;
 
@@ -19,7 +22,7 @@ use crate::queue::LoggedHook;
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay between two checks that the log is reachable.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One attempt to publish a group. Dropping it records its result, so an attempt that a crash interrupts has failed.
 pub(super) struct Publish {
@@ -28,7 +31,7 @@ pub(super) struct Publish {
     hooks: Arc<[LoggedHook]>,
     is_retry: bool,
     started: Instant,
-    result: Option<Result<u64, IntakeError>>,
+    result: Option<Result<(Destination, u64), IntakeError>>,
 }
 
 impl Publish {
@@ -57,13 +60,10 @@ impl Publish {
         self.result = Some(result);
     }
 
-    async fn attempt(&self) -> Result<u64, IntakeError> {
-        let Target { partition, producer } = self.intake.target().ok_or_else(not_running)?;
+    async fn attempt(&self) -> Result<(Destination, u64), IntakeError> {
+        let producer = self.intake.producer().ok_or_else(not_running)?;
         let records = self.hooks.iter().map(|hook| producer.record(hook.seq, hook.value.clone()));
-        let records = records.collect::<Result<_, _>>();
-        let records =
-            records.map_err(|it| IntakeError::new(IntakeClass::Permanent, it.to_string()));
-        within_limit(&self.intake, self.intake.setup().log.publish(*partition, records?)).await
+        self.intake.send(records.collect::<Result<_, _>>().map_err(invalid)?).await
     }
 }
 
@@ -80,11 +80,43 @@ impl Drop for Publish {
     }
 }
 
+impl IntakeHandle {
+    /// Makes one attempt to publish. Returns the destination, and the highest position of the records.
+    pub(super) async fn send(
+        &self,
+        records: Vec<LogRecord>,
+    ) -> Result<(Destination, u64), IntakeError> {
+        let to = self.destination(records.len() as u64);
+        Ok((to, within_limit(self, self.setup().log.publish(to.partition, records)).await?))
+    }
+
+    /// Makes one attempt to publish a hook that is durable in the quarantine pen. After an error the hook must get no
+    /// response, so the publish need not be repeated.
+    pub(crate) async fn publish_quarantined(
+        &self,
+        reason: &str,
+        value: Bytes,
+    ) -> Result<(), IntakeError> {
+        let (started, next_seq) = (Instant::now(), self.assigned().plus(1));
+        let record = self.producer().ok_or_else(not_running)?.quarantined(next_seq, reason, value);
+        let sent = self.send(vec![record.map_err(invalid)?]).await;
+        let result =
+            sent.and_then(|(to, position)| self.confirm_quarantined(next_seq, to, position));
+        let failure = result.as_ref().err().map(|error| error.class);
+        self.emit(IntakeEvent::Published { failure, took: started.elapsed() });
+        result
+    }
+}
+
+fn invalid(error: EnvelopeError) -> IntakeError {
+    IntakeError::new(IntakeClass::Permanent, error.to_string())
+}
+
 fn not_running() -> IntakeError {
     IntakeError::new(IntakeClass::Unavailable, "the intake actor is not running")
 }
 
-async fn within_limit<T>(
+pub(super) async fn within_limit<T>(
     intake: &IntakeHandle,
     call: impl Future<Output = Result<T, IntakeError>>,
 ) -> Result<T, IntakeError> {
@@ -120,12 +152,19 @@ pub(super) async fn reconcile(intake: IntakeHandle) {
     }
 }
 
-/// Checks that the log is reachable, and follows the end of the partition.
+/// Checks that the log is reachable, and that it is still the same log.
 pub(super) async fn poll(intake: IntakeHandle) {
     loop {
-        if let Some(target) = intake.target() {
-            let positions = async { intake.setup().log.positions(target.partition).await };
-            intake.poll(within_limit(&intake, positions)).await;
+        if intake.producer().is_some() {
+            let (log, began) = (&intake.setup().log, intake.destination(0));
+            let positions = within_limit(&intake, log.positions(began.partition));
+            // Any broker may serve the identity, so its failure is no evidence against the partition's leader.
+            let (positions, identity) =
+                join(positions, within_limit(&intake, log.identity())).await;
+            let is_missing = positions.as_ref().is_err_and(|it| it.class == IntakeClass::NotFound);
+            let partitions =
+                if is_missing { within_limit(&intake, log.partitions()).await.ok() } else { None };
+            intake.polled(began, positions, identity.ok(), partitions);
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -1,10 +1,11 @@
 //! Recovery: makes the store and the intake log agree, before any hook is accepted or delivered.
 //!
 //! 1. Check the node id and the topic.
-//! 2. Check that the log still contains the position after the stored offset.
+//! 2. Check that this is the log of the stored offset, and that it still contains the position after it. Otherwise refuse
+//!    or report the gap. In another log, or without a stored partition, first replay the other partitions.
 //! 3. Replay this node's records from there. Each chunk is one synced batch, together with its offset.
 //! 4. Republish the stored hooks above the watermark that the replay did not find in the log.
-//! 5. Move the offset to the end of the log, and the watermark to the last seq.
+//! 5. Replay the records that arrived between those, and move the watermark to the last seq.
 //!
 //! Every step can be repeated, so an interrupted recovery is simply run again. Only the store and the source store run
 //! meanwhile, because recovery writes hooks below the highest seq, where dispatch and the Compactor would miss them.
@@ -24,26 +25,31 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use self::checks::Found;
 use self::replay::Replay;
 pub use self::report::{
     RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary, ReplayFrom,
 };
 pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
+use super::stored::{read_incarnation, read_log_state};
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
 use crate::audit::{AuditArgs, commit_without_actor};
+use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
-use crate::model::intake::{IntakeMarks, IntakeMeta};
+use crate::model::intake::{IntakeMarks, IntakeMeta, LogState, META_INTAKE_LOG};
 use crate::model::keys::{HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64};
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
 use crate::ports::{Direction, IntakeClass, IntakeError, KvError, Lane, LogPage, Scan};
+use crate::restore::LogFacts;
 use crate::sources::SourceTable;
 use crate::store::{StoreHandle, scan};
 
-/// Present until the first recovery of a restored or new store has finished. A gap in the log loses hooks only then.
+/// Present until the first recovery of a restored or new store has finished. Such a store lacks its own last hooks, so a
+/// gap in the log refuses its boot.
 const META_RECOVERING: &[u8] = b"m:intake_recovering";
 
 /// The records of one replayed batch.
@@ -69,6 +75,11 @@ pub(crate) struct Recovery<'a> {
 struct Position {
     partition: u32,
     marks: IntakeMarks,
+    log: LogState,
+    /// The log's part of the restore report, without the hooks of this recovery.
+    facts: LogFacts,
+    /// The token of this recovery in the records that it publishes.
+    writer: String,
     next_seq: Seq,
     /// The seqs above the watermark whose hooks were found in the log.
     confirmed: BTreeSet<Seq>,
@@ -79,28 +90,43 @@ impl Recovery<'_> {
         self.wait_for_store().await?;
         let meta = read_meta(self.store)?;
         meta.check_node(&self.intake.settings.node_id)?;
-        let (partition, extent) = self.wait_for_log(meta.partition).await?;
-        let is_restored = self.begin(&meta).await?;
+        let found = self.wait_for_log(meta.partition).await?;
+        let mut log = read_log_state(self.store)?;
+        let is_restored = self.begin(&meta, &mut log).await?;
         let (marked_seq, next_seq) = self.next_seq().await?;
         let watermark = meta.marks.watermark.min(Seq(next_seq.0.saturating_sub(1)));
-        let marks = IntakeMarks { watermark, ..meta.marks };
-        let mut at = Position { partition, marks, next_seq, confirmed: BTreeSet::new() };
-
-        let start = self.start_position(&meta, extent, is_restored, &mut at).await?;
+        let mut at = Position {
+            partition: found.partition,
+            marks: IntakeMarks { watermark, ..meta.marks },
+            log,
+            facts: LogFacts::read(self.store)?,
+            writer: random_token(self.audit.entropy.bits()),
+            next_seq,
+            confirmed: BTreeSet::new(),
+        };
         let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
         let only_counts = is_restored && is_manual;
-        self.replay(start..extent.end, self.request.dry_run || only_counts, &mut at).await?;
+        let mut replay = Replay::new(self, self.request.dry_run || only_counts).await?;
+        let start = self.start(&meta, &found, is_restored, &mut replay, &mut at).await?;
+        self.replay(&mut replay, found.partition, start..found.extent.end, &mut at).await?;
         let summary = self.progress.borrow().summary;
         if only_counts && summary.records > summary.present + summary.skipped {
             return Err(RecoveryError::NotReplayed(
                 summary.records - summary.present - summary.skipped,
             ));
         }
-        self.republish(&mut at).await?;
+        let end = self.republish(&mut at).await?;
+        // Otherwise the running node reads the records in between.
+        if !only_counts {
+            self.replay(&mut replay, found.partition, at.next()..end, &mut at).await?;
+        }
+        replay.warn_of_unroutable();
 
         at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
-        let is_unchanged =
-            !is_restored && at.marks == meta.marks && marked_seq == Some(at.next_seq);
+        at.facts.is_replayed = true;
+        let is_unchanged = !is_restored
+            && (at.marks, Some(at.next_seq)) == (meta.marks, marked_seq)
+            && self.store.get(Cf::Default, META_INTAKE_LOG)? == Some(at.log.encode());
         if !self.request.dry_run && !is_unchanged {
             let mut batch = self.finish(Ops::default(), &at);
             batch.delete(Cf::Default, META_RECOVERING);
@@ -109,13 +135,51 @@ impl Recovery<'_> {
         Ok(self.progress.borrow().summary)
     }
 
-    /// Returns whether the store may lack hooks that were acked. If so, records that fact, and then begins the restored
-    /// store's incarnation, which erases the other evidence.
-    async fn begin(&self, meta: &IntakeMeta) -> Result<bool, KvError> {
+    /// Relates `at` to the log that was found, and returns the first position to replay.
+    async fn start(
+        &self,
+        meta: &IntakeMeta,
+        found: &Found,
+        is_restored: bool,
+        replay: &mut Replay<'_>,
+        at: &mut Position,
+    ) -> Result<u64, RecoveryError> {
+        let is_new = meta.partition.is_none() || found.has_replaced(meta, &at.log);
+        let (start, gap) = self.find_gap(meta, found, is_new, is_restored)?;
+        if is_new {
+            // The node's last partition in this log is unknown.
+            for partition in (0..found.partitions).filter(|it| *it != found.partition) {
+                let extent = self.retry(|| self.intake.log.positions(partition)).await?;
+                self.replay(replay, partition, extent.earliest..extent.end, at).await?;
+            }
+            at.log.move_to(found.identity.clone());
+            (at.marks, at.confirmed) = Default::default();
+        }
+        at.log.identity.complete(found.identity.clone());
+        at.marks.offset = at.marks.offset.max(start.checked_sub(1));
+        if let Some(gap) = gap {
+            let since_ms = at.log.read_at_ms.filter(|_| !is_restored);
+            at.facts.add_gap(since_ms, self.audit.clock.now_ms());
+            self.pass_gap(gap, at).await?;
+        }
+        Ok(start)
+    }
+
+    /// Returns whether the store lacks the last hooks of the node that it continues. If so, records that fact, and then
+    /// begins the restored store's incarnation, which erases the other evidence.
+    async fn begin(&self, meta: &IntakeMeta, log: &mut LogState) -> Result<bool, KvError> {
         let is_pending = self.store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some();
         let is_marked = self.store.get(Cf::Default, META_RECOVERING)?.is_some();
-        let is_restored =
-            is_pending || is_marked || meta.node.is_none() || self.request.is_restored;
+        // A restore in another mode has begun its incarnation already.
+        let incarnation = read_incarnation(self.store)?;
+        let is_from_backup = log.incarnation.as_ref().is_some_and(|last| *last != incarnation);
+        log.incarnation = Some(incarnation);
+        log.needs_backup &= !is_from_backup;
+        let is_restored = is_pending
+            || is_marked
+            || is_from_backup
+            || meta.node.is_none()
+            || self.request.is_restored;
         if is_restored && !self.request.dry_run {
             if !is_marked {
                 let mut batch = Batch::default();
@@ -143,29 +207,34 @@ impl Recovery<'_> {
 
     async fn replay(
         &self,
-        positions: Range<u64>,
-        only_counts: bool,
+        replay: &mut Replay<'_>,
+        partition: u32,
+        Range { start: mut next, end }: Range<u64>,
         at: &mut Position,
     ) -> Result<(), RecoveryError> {
-        let (mut next, end, partition) = (positions.start, positions.end, at.partition);
-        self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         if next >= end {
             return Ok(());
         }
+        self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
-        let mut replay = Replay::new(self, only_counts).await?;
         while next < end {
             let page = self.retry(|| self.read(partition, next)).await?;
             next = page.next;
-            at.marks.offset = at.marks.offset.max(next.checked_sub(1));
-            let ops = replay.chunk(page.records, at).await?;
+            let mut ops = replay.chunk(page.records, at).await?;
             // A chunk without a hook is written with the next one.
-            if !only_counts && !ops.is_empty() {
-                self.write(self.finish(ops, at)).await?;
+            let is_written = !replay.only_counts && !ops.is_empty();
+            if partition == at.partition {
+                at.marks.offset = at.marks.offset.max(next.checked_sub(1));
+                if is_written {
+                    self.write(self.finish(ops, at)).await?;
+                }
+            } else if is_written {
+                // The stored position stays, so an interrupted recovery searches the partitions again.
+                ops.set_next_seq(at.next_seq);
+                self.write(ops.finish()).await?;
             }
             self.progress.send_modify(|progress| progress.position = next);
         }
-        replay.warn_of_unroutable();
         Ok(())
     }
 
@@ -205,6 +274,11 @@ impl Recovery<'_> {
         ops.set_next_seq(at.next_seq);
         IntakeMeta::stamp(&self.intake.settings.node_id, at.partition, ops.batch_mut());
         at.marks.write(ops.batch_mut());
+        at.log.write(ops.batch_mut());
+        let RecoverySummary { applied, collided, unroutable, .. } = self.progress.borrow().summary;
+        let mut facts = at.facts.clone();
+        facts.hooks += applied + collided + unroutable;
+        facts.write(ops.batch_mut());
         ops.finish()
     }
 
@@ -215,6 +289,10 @@ impl Recovery<'_> {
 }
 
 impl Position {
+    fn next(&self) -> u64 {
+        self.marks.next()
+    }
+
     /// Records that the log contains the hook with this seq.
     fn confirm(&mut self, seq: Seq) {
         if seq > self.marks.watermark {

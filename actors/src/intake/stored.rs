@@ -2,7 +2,7 @@
 
 use crate::model::cf::Cf;
 use crate::model::failure::FailureClass;
-use crate::model::intake::{FIRST_INCARNATION, IntakeMeta, Producer};
+use crate::model::intake::{BadIntakeRow, FIRST_INCARNATION, IntakeMeta, LogState, Producer};
 use crate::model::keys::{META_INCARNATION, META_INCARNATION_PENDING};
 use crate::model::lifecycle::Incarnations;
 use crate::ports::KvError;
@@ -14,11 +14,17 @@ pub fn read_meta(store: &StoreHandle) -> Result<IntakeMeta, KvError> {
     let [node, partition, offset, watermark] =
         IntakeMeta::KEYS.map(|key| store.get(Cf::Default, key));
     let values = [node?, partition?, offset?, watermark?];
-    IntakeMeta::decode(values.each_ref().map(Option::as_deref)).map_err(|error| KvError {
-        class: FailureClass::Corruption,
-        op: "get",
-        detail: error.to_string(),
-    })
+    IntakeMeta::decode(values.each_ref().map(Option::as_deref)).map_err(corrupt)
+}
+
+/// Returns the default for a store that no recovery of this release has seen.
+pub(super) fn read_log_state(store: &StoreHandle) -> Result<LogState, KvError> {
+    let [state, writer] = LogState::KEYS.map(|key| store.get(Cf::Default, key));
+    LogState::decode([state?.as_deref(), writer?.as_deref()]).map_err(corrupt)
+}
+
+fn corrupt(error: BadIntakeRow) -> KvError {
+    KvError { class: FailureClass::Corruption, op: "get", detail: error.to_string() }
 }
 
 /// Returns the identity of `node` in the store's current incarnation.
@@ -26,11 +32,15 @@ pub fn read_meta(store: &StoreHandle) -> Result<IntakeMeta, KvError> {
 /// # Errors
 /// A read failed.
 pub fn read_producer(store: &StoreHandle, node: &str) -> Result<Producer, KvError> {
+    Ok(Producer::new(node, &read_incarnation(store)?))
+}
+
+pub(super) fn read_incarnation(store: &StoreHandle) -> Result<String, KvError> {
     // One batch moves the pending id into the history, so reads in this order cannot miss both.
     if let Some(pending) = store.get(Cf::Default, META_INCARNATION_PENDING)? {
-        return Ok(Producer::new(node, &String::from_utf8_lossy(&pending)));
+        return Ok(String::from_utf8_lossy(&pending).into_owned());
     }
-    // The incarnation is informational, so a malformed history does not stop the node.
+    // A malformed history does not stop the node. At worst, the store counts as restored once more.
     let history = Incarnations::decode(store.get(Cf::Default, META_INCARNATION)?.as_deref());
-    Ok(Producer::new(node, history.unwrap_or_default().of(u64::MAX).unwrap_or(FIRST_INCARNATION)))
+    Ok(history.unwrap_or_default().of(u64::MAX).unwrap_or(FIRST_INCARNATION).to_owned())
 }

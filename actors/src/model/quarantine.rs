@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::audit::Entry;
 use super::batch::Batch;
 use super::cf::Cf;
+use super::envelope::Envelope;
 use super::etf::{EtfError, Reader, TermWriter};
 use super::keys::{QuarantineKey, QuarantinePart};
 
@@ -47,6 +48,10 @@ pub struct HeldKey {
 }
 
 impl HeldKey {
+    pub(crate) fn of_hook(hook: &Envelope) -> Self {
+        Self { received_at_ms: hook.received_at_ms, id: hook.id.as_str().as_bytes().to_vec() }
+    }
+
     pub fn of(&self, part: QuarantinePart) -> Vec<u8> {
         QuarantineKey { part, received_at_ms: self.received_at_ms, id: &self.id }.encode()
     }
@@ -65,6 +70,16 @@ impl HeldKey {
 }
 
 impl Summary {
+    pub(crate) fn of_hook(hook: &Envelope, reason: &'static str) -> Self {
+        Self {
+            id: hook.id.to_string(),
+            source_id: hook.source_id.clone(),
+            tenant_id: hook.tenant_id.clone(),
+            received_at_ms: hook.received_at_ms,
+            reason,
+        }
+    }
+
     pub fn key(&self) -> HeldKey {
         HeldKey { received_at_ms: self.received_at_ms, id: self.id.as_bytes().to_vec() }
     }
@@ -72,16 +87,21 @@ impl Summary {
     /// Returns the encoded summary and the hook's size in the pen: the summary without its size field, plus
     /// `envelope_bytes`.
     pub fn encode(&self, envelope_bytes: usize) -> (Vec<u8>, u64) {
-        let bare = self.write(None).len().saturating_add(envelope_bytes);
-        let size = u64::try_from(bare).unwrap_or(u64::MAX);
-        (self.write(Some(size)), size)
+        self.encode_with(self.reason, envelope_bytes)
     }
 
-    fn write(&self, size: Option<u64>) -> Vec<u8> {
+    /// Like [`Self::encode`], with a reason that another process recorded.
+    pub(crate) fn encode_with(&self, reason: &str, envelope_bytes: usize) -> (Vec<u8>, u64) {
+        let bare = self.write(reason, None).len().saturating_add(envelope_bytes);
+        let size = u64::try_from(bare).unwrap_or(u64::MAX);
+        (self.write(reason, Some(size)), size)
+    }
+
+    fn write(&self, reason: &str, size: Option<u64>) -> Vec<u8> {
         let mut out = Vec::with_capacity(192);
         TermWriter::versioned(&mut out).map(5 + usize::from(size.is_some()), |map| {
             map.key("id").text(&self.id);
-            map.key("reason").atom(self.reason);
+            map.key("reason").atom(reason);
             map.key("received_at").uint(self.received_at_ms);
             if let Some(size) = size {
                 map.key("size").uint(size);
@@ -198,7 +218,7 @@ mod tests {
         for tenant_id in [None, Some("acme".to_owned())] {
             let summary = Summary { tenant_id: tenant_id.clone(), ..summary() };
             let (stored, size) = summary.encode(1_000);
-            assert_eq!(size, 1_000 + summary.write(None).len() as u64);
+            assert_eq!(size, 1_000 + summary.write(summary.reason, None).len() as u64);
             let expected = StoredSummary {
                 id: summary.id.clone(),
                 source_id: "github".to_owned(),

@@ -42,7 +42,7 @@ pub use events::{
     QuarantineDeletion, RefusedReason, Rejection, ReopenResult, StoreEvent,
 };
 pub use events::{DirectEvent, DirectFailure};
-pub use events::{IntakeEvent, IntakeHalf, IntakeRefusal};
+pub use events::{IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 pub use events::{ReplayEvent, ReplayWait};
 pub use intake::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
 pub use kv::{

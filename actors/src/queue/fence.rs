@@ -6,6 +6,7 @@
 //! predecessor.
 
 use super::canary;
+use crate::intake::IntakeHandle;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
 use crate::model::envelope::Envelope;
@@ -32,12 +33,17 @@ pub(super) async fn delete(
     store: &StoreHandle,
     spans: &[(Seq, Seq)],
     synced_through: Seq,
+    intake: Option<&IntakeHandle>,
 ) -> Result<(), KvError> {
     if !spans.is_empty() {
         // A barrier. Batches land in submission order, so a batch that a killed predecessor left in flight has landed
         // once this one has, and cannot appear after the fence.
         let mut barrier = Ops::default();
         barrier.set_synced_through(synced_through);
+        if let Some(intake) = intake {
+            // Otherwise a recovery would take the deleted hooks for delivered ones.
+            intake.note_written(synced_through, barrier.batch_mut());
+        }
         store.apply(barrier.finish(), Lane::Commit).await?;
     }
     for &(first, last) in spans {

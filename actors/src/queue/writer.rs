@@ -298,7 +298,8 @@ impl WriterState {
         // RocksDB latches an error until it is reopened, and only a reopened store shows what is on the disk.
         self.rows.check_reopened()?;
         if !canary::NO_FENCE {
-            fence::delete(&self.args.store, &spans, self.args.mark.get()).await?;
+            let WriterArgs { store, mark, ledger, .. } = &self.args;
+            fence::delete(store, &spans, mark.get(), ledger.intake()).await?;
         }
         // Reload the state, which may include ordinals and seqs of a lost group.
         self.read_back().await

@@ -93,7 +93,9 @@ impl Handles {
     ) -> Self {
         let store = StoreHandle::sharing_volume(ports.engine.shared_volume());
         let audit = AuditHandle::new(&store, options.lifecycle.is_some());
-        let intake = |setup| IntakeHandle::new(setup, &ports.events, &ports.entropy);
+        let intake = |setup| {
+            IntakeHandle::new(setup, &ports.events, &ports.entropy, options.backup.is_some())
+        };
         let ledger = Ledger::with_intake(options.intake.as_ref().map(intake));
         let direct = direct(&options.mode);
         let commits = settings.roles.edge && direct.is_none();
@@ -160,8 +162,7 @@ impl Handles {
     pub async fn receive(&self, admitted: Admitted, head: RequestHead, body: Bytes) -> Outgoing {
         let path = match &self.direct {
             Some(direct) => AckPath::Sinks(direct),
-            None if self.mode == Mode::Dual => AckPath::StoreAndLog,
-            None => AckPath::Store,
+            None => self.ledger.intake().map_or(AckPath::Store, AckPath::StoreAndLog),
         };
         self.ingest.finish_on(path, admitted, head, body).await
     }

@@ -1,5 +1,6 @@
 //! The child that publishes to the intake log in dual mode.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Tree;
@@ -11,8 +12,21 @@ const STOP_MARGIN: Duration = Duration::from_secs(2);
 
 impl Tree {
     pub(super) fn intake(&self) -> Option<ChildSpec> {
-        let handle = self.handles.ledger.intake()?;
-        let args = IntakeArgs { store: self.handles.store.clone(), handle: handle.clone() };
+        let handles = &self.handles;
+        let handle = handles.ledger.intake()?;
+        let args = IntakeArgs {
+            store: handles.store.clone(),
+            handle: handle.clone(),
+            ledger: handles.ledger.clone(),
+            mark: handles.mark.clone(),
+            committer: handles.replay_committer(&self.settings),
+            sources: handles.sources.table().clone(),
+            pen: handles.quarantine.clone(),
+            backup: handles.backup.clone(),
+            audit: handles.audit.clone(),
+            clock: Arc::clone(&self.ports.clock),
+            version: self.settings.value_version,
+        };
         let stop = Shutdown::Stop(handle.settings().publish_timeout + STOP_MARGIN);
         Some(ChildSpec::new("intake", stop, handle.slot(), move || (Intake, args.clone())))
     }

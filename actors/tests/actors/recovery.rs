@@ -269,7 +269,7 @@ async fn a_truncated_log_refuses_every_boot_of_a_restored_store_until_the_gap_is
     );
     assert_eq!(rig.hooks(), ["3:hook"]);
 
-    // On an ordinary restart the store has every acked hook.
+    // An ordinary restart reports the gap and continues.
     (0..2).for_each(|_| _ = rig.log.append(0, LogRecord::default()));
     rig.log.truncate(0, 5);
     assert_eq!((counts(rig.boot().await), rig.marks()), (String::new(), (Some(4), 3)));
@@ -430,4 +430,24 @@ async fn archived_hooks_are_delivered_again_but_not_archived_again() {
     let report = watch::Sender::default();
     node.handles().archive.flush(&report).await.unwrap();
     assert_eq!(report.borrow().hooks, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_records_of_release_be13d78f_are_recovered() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/intake-be13d78f.json");
+    let records: Vec<serde_json::Value> =
+        serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    let (rig, mut expected) = (Rig::new(), Vec::new());
+    for (seq, record) in (1..).zip(records) {
+        let text = |field: &str| record[field].as_str().unwrap().to_owned();
+        let headers: Vec<(String, String)> =
+            serde_json::from_value(record["headers"].clone()).unwrap();
+        let headers =
+            headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let value = hex::decode(text("value")).unwrap().into();
+        rig.log.append(0, LogRecord { key: text("key").into(), headers, value });
+        expected.push(format!("{seq}:{}", text("body")));
+    }
+    assert_eq!(counts(rig.boot().await), "records=3 applied=3");
+    assert_eq!(rig.hooks(), expected);
 }

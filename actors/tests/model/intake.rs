@@ -3,7 +3,7 @@
 use ankusa_actors::model::batch::{Batch, Change};
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::intake::{
-    BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogRecord, Producer,
+    BadIntakeRow, BadRecord, IntakeMarks, IntakeMeta, LogRecord, LogState, Producer, write_writer,
 };
 use bytes::Bytes;
 use serde_json::{Value, from_value};
@@ -91,5 +91,37 @@ fn meta_rows_are_the_golden_bytes() {
             corrupt[at] = Some(b"\xff\xff\xff");
             assert_eq!(IntakeMeta::decode(corrupt), Err(BadIntakeRow(key)));
         }
+    }
+}
+
+#[test]
+fn records_with_a_writer_are_the_golden_bytes() {
+    let vectors = golden("records_with_writer");
+    let (hook, quarantined) = (record(&vectors[0]), record(&vectors[1]));
+    let producer = Producer::new("node-a", "0").with_writer("b2c3d4e5f6g7h2j3");
+    assert_eq!(producer.record(Seq(1), hook.value.clone()).as_ref(), Ok(&hook));
+    let built = producer.quarantined(Seq(1), "no_match", hook.value.clone());
+    assert_eq!(built.as_ref(), Ok(&quarantined));
+    assert_eq!(quarantined.decode_quarantined().unwrap().reason, "no_match");
+    assert_eq!(quarantined.decode(), Err(BadRecord::Unknown), "it is never delivered as a hook");
+    let long = producer.quarantined(Seq(1), &"x".repeat(65), hook.value).unwrap();
+    assert_eq!(long.decode_quarantined(), Err(BadRecord::Header("ankusa_intake_reason")));
+}
+
+#[test]
+fn log_state_rows_are_the_golden_bytes() {
+    for vector in golden("log_state") {
+        let [state, writer, row] =
+            ["state", "writer", "writer_row"].map(|it| vector[it].as_str().unwrap());
+        let (state, row) = (state.as_bytes(), hex::decode(row).unwrap());
+        assert_eq!(LogState::decode([Some(state), None]).unwrap().encode(), state);
+        let (mut batch, through) = (Batch::default(), vector["through"].as_u64().unwrap());
+        write_writer(writer, Seq(through), &mut batch);
+        assert!(matches!(batch.changes().next(), Some(Change::Put { value, .. }) if value == row));
+        let both = LogState::decode([Some(state), Some(&row)]).unwrap();
+        assert_eq!(both.writers.last(), Some(&(writer.to_owned(), through)));
+        let [state_key, writer_key] = LogState::KEYS;
+        assert_eq!(LogState::decode([Some(&state[1..]), None]), Err(BadIntakeRow(state_key)));
+        assert_eq!(LogState::decode([None, Some(&row[..7])]), Err(BadIntakeRow(writer_key)));
     }
 }

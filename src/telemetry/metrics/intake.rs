@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal};
+use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
@@ -22,6 +22,9 @@ pub(super) struct IntakeSeries {
     stuck: Sampled,
     oldest_carried: SampledAge,
     offset_lag: SampledAge,
+    read_lag: SampledAge,
+    retention_at_risk: Sampled,
+    last_gap: Sampled,
 }
 
 impl IntakeSeries {
@@ -38,6 +41,9 @@ impl IntakeSeries {
             stuck: to.add("ankusa_intake_reconcile_stuck", "Pending hooks that are past the reconcile deadline or have a permanent error", Sampled::default()),
             oldest_carried: to.add("ankusa_intake_reconcile_oldest_age_seconds", "Age of the oldest pending hook with a failed half", SampledAge::default()),
             offset_lag: to.add("ankusa_intake_offset_lag_seconds", "Age of the oldest pending hook that is not durable in the store, which holds the offset back", SampledAge::default()),
+            read_lag: to.add("ankusa_intake_read_lag_seconds", "Time for which the node has been behind in reading the records that it did not publish", SampledAge::default()),
+            retention_at_risk: to.add("ankusa_intake_retention_at_risk", "1 while retention has deleted, or will soon delete, records that the latest backup needs", Sampled::default()),
+            last_gap: to.add("ankusa_intake_last_gap_timestamp_seconds", "Unix time of the store's latest gap in the intake log, or 0", Sampled::default()),
         };
         // An alert on an increase needs the series before its first failure.
         if config.wal.kind == WalType::Dual {
@@ -52,6 +58,12 @@ impl IntakeSeries {
             }
         }
         series
+    }
+
+    pub(super) fn sample(&self, risks: IntakeRisks) {
+        self.read_lag.set_ms(u64::try_from(risks.read_lag.as_millis()).unwrap_or(u64::MAX));
+        self.retention_at_risk.set(u64::from(risks.is_retention_at_risk));
+        self.last_gap.set(risks.last_gap_ms.unwrap_or(0) / 1_000);
     }
 
     pub(super) fn emit(&self, event: IntakeEvent) {

@@ -13,7 +13,7 @@ use ankusa_actors::ports::{
     DispatchEvent, DlqEviction, IngestOutcome, LifecycleEvent, QuarantineDeletion, RefusedReason,
     ReopenResult, StoreEvent, StoreStats,
 };
-use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal};
+use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 
 use super::*;
 use crate::config::Environment;
@@ -240,6 +240,7 @@ fn every_series_comes_out_as_documented() {
     ] {
         metrics.emit(&Event::Intake(event));
     }
+    metrics.emit(&Event::IntakeRisks(IntakeRisks::default()));
     metrics.claim_reads.active().inc();
     metrics.claim_reads.responded("200", "ok", ms(3));
     metrics.backup.set_age(Duration::from_secs(39));

@@ -2,27 +2,40 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::time::{Instant, sleep};
-use tracing::{error, warn};
+use tracing::error;
 
 use super::{Position, Recovery, RecoveryError, ReplayFrom, topic_problems};
 use crate::audit::commit_without_actor;
-use crate::intake::IntakeSetup;
-use crate::model::audit::{Caller, Entry};
-use crate::model::ids::Seq;
-use crate::model::intake::IntakeMeta;
+use crate::intake::gap::Gap;
+use crate::intake::{IGNORE_LOG_IDENTITY, IntakeSetup, choose_partition};
+use crate::model::audit::Caller;
+use crate::model::intake::{IntakeMeta, LogIdentity, LogState};
 use crate::model::ops::Ops;
-use crate::model::phash2;
 use crate::ports::{IntakeClass, IntakeError, KvError, LogPositions};
-
-const ALLOW_GAP_ACTION: &str = "intake.recover.allow_gap";
 
 /// The attempts that `ankusa recover` makes to reach the log. A boot has no limit.
 const OFFLINE_ATTEMPTS: u32 = 3;
 
 /// A boot that waits for the log repeats its message this often.
 const LOG_EVERY: Duration = Duration::from_secs(30);
+
+/// The log, and this node's partition in it.
+pub(super) struct Found {
+    pub(super) identity: LogIdentity,
+    pub(super) partitions: u32,
+    pub(super) partition: u32,
+    pub(super) extent: LogPositions,
+}
+
+impl Found {
+    /// Whether the position of a stamped store is of another log.
+    pub(super) fn has_replaced(&self, meta: &IntakeMeta, log: &LogState) -> bool {
+        meta.partition != Some(self.partition)
+            || meta.marks.next() > self.extent.end
+            || (log.identity.contradicts(&self.identity) && !IGNORE_LOG_IDENTITY)
+    }
+}
 
 impl Recovery<'_> {
     /// A full disk delays the open of the store, and with it the stored sources.
@@ -38,11 +51,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Returns the partition and its extent.
-    pub(super) async fn wait_for_log(
-        &self,
-        stamped: Option<u32>,
-    ) -> Result<(u32, LogPositions), RecoveryError> {
+    pub(super) async fn wait_for_log(&self, stamped: Option<u32>) -> Result<Found, RecoveryError> {
         let (mut attempts, mut logged_at) = (0, None::<Instant>);
         loop {
             let problem = match self.check_log(stamped).await {
@@ -68,7 +77,7 @@ impl Recovery<'_> {
         }
     }
 
-    async fn check_log(&self, stamped: Option<u32>) -> Result<(u32, LogPositions), IntakeError> {
+    async fn check_log(&self, stamped: Option<u32>) -> Result<Found, IntakeError> {
         let IntakeSetup { log, settings } = self.intake;
         if settings.verify_topic {
             let problems = topic_problems(&log.topic().await?, settings);
@@ -76,86 +85,54 @@ impl Recovery<'_> {
                 return Err(IntakeError::new(IntakeClass::Permanent, problems.join("; ")));
             }
         }
-        let partition = match stamped {
-            Some(partition) => partition,
-            None => phash2::partition(settings.node_id.as_bytes(), log.partitions().await?),
-        };
-        Ok((partition, log.positions(partition).await?))
+        let (identity, partitions) = (log.identity().await?, log.partitions().await?);
+        let partition = choose_partition(&settings.node_id, stamped, partitions);
+        log.check_access(partition).await?;
+        Ok(Found { identity, partitions, partition, extent: log.positions(partition).await? })
     }
 
-    /// Returns the first position to replay.
-    pub(super) async fn start_position(
+    /// Returns the first position to replay, and the gap before it. `is_new` means that the store has no offset in this log.
+    ///
+    /// # Errors
+    /// A restored store has a gap that no operator has accepted.
+    pub(super) fn find_gap(
         &self,
         meta: &IntakeMeta,
-        LogPositions { earliest, end }: LogPositions,
+        found: &Found,
+        is_new: bool,
         is_restored: bool,
-        at: &mut Position,
-    ) -> Result<u64, RecoveryError> {
-        // A stamped store has no offset if its partition had never had a record.
-        let wanted = meta.marks.offset.map(|offset| offset.saturating_add(1));
-        let wanted = wanted.or(meta.node.as_ref().map(|_| 0));
-        let is_recreated = wanted.is_some_and(|wanted| wanted > end);
+    ) -> Result<(u64, Option<Gap>), RecoveryError> {
+        let (LogPositions { earliest, end }, wanted) = (found.extent, meta.marks.next());
         let start = match self.request.from {
-            ReplayFrom::Stored => wanted.filter(|_| !is_recreated).unwrap_or(0).max(earliest),
-            ReplayFrom::Earliest => earliest,
+            ReplayFrom::Stored if !is_new => wanted.max(earliest),
+            ReplayFrom::Stored | ReplayFrom::Earliest => earliest,
             ReplayFrom::Position(from) if (earliest..=end).contains(&from) => from,
             ReplayFrom::Position(from) => {
                 return Err(RecoveryError::OutOfRange { from, earliest, end });
             }
         };
-        let Some(wanted) = wanted.filter(|wanted| is_recreated || start > *wanted) else {
-            at.marks.offset = at.marks.offset.max(start.checked_sub(1));
-            return Ok(start);
-        };
-        at.marks.offset = start.checked_sub(1);
-        let gap = if is_recreated {
-            // The log has lost the records of the stored hooks too.
-            at.marks.watermark = Seq(0);
-            RecoveryError::Recreated { wanted, end }
-        } else {
-            RecoveryError::Truncated { wanted, earliest: start }
-        };
-        match &self.request.allow_gap {
-            Some(caller) => self.accept_gap(caller, wanted, start, at).await?,
-            None if is_restored => return Err(gap),
-            None => warn!(
-                wanted,
-                earliest,
-                end,
-                "the intake log has a gap; the local store has every hook that was in it"
-            ),
+        if meta.partition.is_none() || (!is_new && start <= wanted) {
+            return Ok((start, None));
         }
-        Ok(start)
+        match (is_restored && self.request.allow_gap.is_none(), is_new) {
+            (true, true) => Err(RecoveryError::Recreated { wanted, end }),
+            (true, false) => Err(RecoveryError::Truncated { wanted, earliest: start }),
+            (false, is_replaced) => Ok((start, Some(Gap { wanted, earliest: start, is_replaced }))),
+        }
     }
 
-    /// Moves the offset past a gap, in one batch with the audit row.
-    async fn accept_gap(
-        &self,
-        caller: &Caller,
-        wanted: u64,
-        earliest: u64,
-        at: &Position,
-    ) -> Result<(), KvError> {
-        // The size of the gap is unknown if the topic was created again.
-        let lost_positions = earliest.checked_sub(wanted);
-        warn!(
-            wanted,
-            earliest,
-            lost_positions,
-            "accepting a gap in the intake log; hooks that were only there are lost"
-        );
-        self.progress
-            .send_modify(|progress| progress.summary.lost_positions = lost_positions.unwrap_or(0));
+    /// Stores the position after a gap, in one batch with the audit row.
+    pub(super) async fn pass_gap(&self, gap: Gap, at: &mut Position) -> Result<(), KvError> {
+        let operator = self.request.allow_gap.clone();
+        let entry = gap.report(&self.intake.settings.node_id, operator.is_some());
+        let lost_positions = gap.lost_positions().unwrap_or(0);
+        self.progress.send_modify(|progress| progress.summary.lost_positions = lost_positions);
+        at.log.add_gap(self.audit.clock.now_ms());
         if self.request.dry_run {
             return Ok(());
         }
-        let node = &self.intake.settings.node_id;
-        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node});
-        let entry = Entry::new(ALLOW_GAP_ACTION, node).detail(detail);
-        commit_without_actor(
-            self.audit.clone(),
-            Some((self.finish(Ops::default(), at), caller, entry)),
-        )
-        .await
+        let (batch, caller) =
+            (self.finish(Ops::default(), at), operator.unwrap_or_else(Caller::system));
+        commit_without_actor(self.audit.clone(), Some((batch, &caller, entry))).await
     }
 }

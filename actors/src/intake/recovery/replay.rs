@@ -2,12 +2,13 @@
 //!
 //! | The row at the record's seq | Effect |
 //! | --- | --- |
-//! | None | The hook is written under that seq |
 //! | The same hook id | Nothing |
+//! | Any, if the store has had the record | Nothing: the hook was delivered or deleted |
+//! | None | The hook is written under that seq |
 //! | Another hook | The hook is written under a new seq, unless the store has it already |
 //!
-//! A repeated or reordered record therefore changes nothing. A hook that was delivered and deleted has no row, so it is
-//! delivered again, with the same id.
+//! A repeated or reordered record therefore changes nothing. A hook that was delivered after the backup is delivered again,
+//! with the same id. A quarantined hook returns to the pen, and leaves it with the record of its release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,15 @@ use bytes::Bytes;
 use tracing::{error, warn};
 
 use super::archived::Archived;
-use super::republish::StoredHooks;
-use super::{Position, Recovery, RecoverySummary};
+use super::{Position, Recovery, RecoverySummary, ReplayFrom};
+use crate::intake::republish::StoredHooks;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
-use crate::model::intake::{BadRecord, LogRecord, Record};
-use crate::model::keys::HookKey;
+use crate::model::intake::{BadRecord, Content, LogRecord, Record};
+use crate::model::keys::{HookKey, QuarantinePart};
 use crate::model::ops::Ops;
+use crate::model::quarantine::HeldKey;
 use crate::ports::KvError;
 use crate::queue::{Requeued, Requeuer, Survivor};
 
@@ -31,10 +33,12 @@ const NAMED_SOURCES: usize = 20;
 
 pub(super) struct Replay<'a> {
     recovery: &'a Recovery<'a>,
-    only_counts: bool,
+    pub(super) only_counts: bool,
     requeuer: Requeuer,
     /// The hooks that are not visible in the store yet: those of this chunk, or all of a dry run.
     written: BTreeMap<Seq, HookId>,
+    /// The hooks of this chunk, or of a dry run, that are in the pen.
+    quarantined: BTreeSet<HeldKey>,
     /// The id of every stored hook. The store has no index by id, so this is read at the first collision.
     stored_ids: Option<BTreeSet<HookId>>,
     unroutable: BTreeSet<String>,
@@ -52,9 +56,10 @@ impl<'a> Replay<'a> {
             only_counts,
             requeuer: Requeuer::load(recovery.store, sources, recovery.version, archives).await?,
             written: BTreeMap::new(),
+            quarantined: BTreeSet::new(),
             stored_ids: None,
             unroutable: BTreeSet::new(),
-            summary: recovery.progress.borrow().summary,
+            summary: RecoverySummary::default(),
         })
     }
 
@@ -67,8 +72,12 @@ impl<'a> Replay<'a> {
         self.requeuer.applied();
         if !self.only_counts {
             self.written.clear();
+            self.quarantined.clear();
         }
-        let (store, records) = (self.recovery.store, self.decode(page));
+        self.summary = self.recovery.progress.borrow().summary;
+        let (store, mut ops) = (self.recovery.store, Ops::default());
+        let contents = self.decode(page, at);
+        let (records, was_had) = self.quarantine(contents, &mut ops).await?;
         let keys = records.iter().map(|record| HookKey(record.seq).encode().to_vec()).collect();
         let rows = store.multi_get(Cf::Hooks, keys).await?;
         let archived = match self.recovery.archive {
@@ -77,14 +86,17 @@ impl<'a> Replay<'a> {
         };
         // New seqs start above this chunk, so that one collision does not displace every later record.
         at.next_seq = records.iter().map(|record| record.seq.plus(1)).fold(at.next_seq, Seq::max);
-        let mut ops = Ops::default();
-        for (record, row) in records.into_iter().zip(rows) {
+        for ((record, row), was_had) in records.into_iter().zip(rows).zip(was_had) {
             let is_displaced = archived.displaced.contains(&record.envelope.id);
-            let Some(seq) = self.place(&record, row, is_displaced, at).await? else {
+            let Some(seq) = self.place(&record, row, (was_had, is_displaced), at).await? else {
                 self.summary.present += 1;
                 continue;
             };
             let is_archived = archived.hooks.contains(&record.envelope.id);
+            let key = HeldKey::of_hook(&record.envelope);
+            if self.quarantined.remove(&key) {
+                key.delete(ops.batch_mut());
+            }
             self.write(seq, record, is_archived, &mut ops)?;
             at.confirm(seq);
         }
@@ -92,14 +104,19 @@ impl<'a> Replay<'a> {
         Ok(ops)
     }
 
-    /// Returns this node's hooks, except the erased ones.
-    fn decode(&mut self, page: Vec<(u64, LogRecord)>) -> Vec<Record> {
-        let (node, mut records) = (&self.recovery.intake.settings.node_id, Vec::new());
+    /// Returns this node's hooks, except the erased ones, and whether the store has had each.
+    fn decode(&mut self, page: Vec<(u64, LogRecord)>, at: &Position) -> Vec<(Content, bool)> {
+        let (node, mut contents) = (&self.recovery.intake.settings.node_id, Vec::new());
+        // An operator who names a position wants its hooks again.
+        let skips_had = self.recovery.request.from == ReplayFrom::Stored;
         for (position, record) in page.into_iter().filter(|(_, record)| record.is_of(node)) {
+            if record.origin().is_some_and(|(writer, _)| writer == at.writer) {
+                continue;
+            }
             self.summary.records += 1;
-            match record.decode() {
-                Ok(record) if !self.requeuer.is_erased(&record.envelope) => {
-                    records.push(record);
+            match record.content() {
+                Ok(content) if !self.requeuer.is_erased(content.envelope()) => {
+                    contents.push((content, skips_had && at.log.has_had(&record)));
                     continue;
                 }
                 Ok(_) | Err(BadRecord::Unknown) => {}
@@ -109,7 +126,32 @@ impl<'a> Replay<'a> {
             }
             self.summary.skipped += 1;
         }
-        records
+        contents
+    }
+
+    /// Writes the quarantined hooks, whatever the pen's limits, and returns the others.
+    async fn quarantine(
+        &mut self,
+        contents: Vec<(Content, bool)>,
+        ops: &mut Ops,
+    ) -> Result<(Vec<Record>, Vec<bool>), KvError> {
+        let keys: Vec<_> = contents.iter().map(|(it, _)| HeldKey::of_hook(it.envelope())).collect();
+        let summaries = keys.iter().map(|key| key.of(QuarantinePart::Summary)).collect();
+        let found = self.recovery.store.multi_get(Cf::Quarantine, summaries).await?;
+        self.quarantined
+            .extend(keys.into_iter().zip(found).filter_map(|(key, row)| row.and(Some(key))));
+        let mut hooks = Vec::new();
+        for (content, was_had) in contents {
+            match content {
+                Content::Hook(record) => hooks.push((record, was_had)),
+                Content::Quarantined(hook) if !was_had && self.quarantined.insert(hook.key()) => {
+                    hook.key().put(&hook.summary().0, hook.value.clone(), ops.batch_mut());
+                    self.summary.applied += 1;
+                }
+                Content::Quarantined(_) => self.summary.present += 1,
+            }
+        }
+        Ok(hooks.into_iter().unzip())
     }
 
     /// Returns the seq to write the record under, or `None` if the store has its hook.
@@ -117,7 +159,7 @@ impl<'a> Replay<'a> {
         &mut self,
         record: &Record,
         row: Option<Vec<u8>>,
-        is_displaced: bool,
+        (was_had, is_displaced): (bool, bool),
         at: &mut Position,
     ) -> Result<Option<Seq>, KvError> {
         let (seq, id) = (record.seq, record.envelope.id);
@@ -129,6 +171,9 @@ impl<'a> Replay<'a> {
             .or_else(|| row.map(|row| id_of(&row.into())));
         if holder == Some(Some(id)) {
             at.confirm(seq);
+            return Ok(None);
+        }
+        if was_had {
             return Ok(None);
         }
         let collides = holder.is_some() || is_displaced;

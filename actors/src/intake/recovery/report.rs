@@ -54,7 +54,7 @@ pub struct RecoverySummary {
     pub skipped: u64,
     /// Stored hooks that were published to the log.
     pub republished: u64,
-    /// The size of an accepted gap.
+    /// The size of a gap.
     pub lost_positions: u64,
 }
 
@@ -101,8 +101,8 @@ pub enum RecoveryError {
     )]
     Truncated { wanted: u64, earliest: u64 },
     #[error(
-        "intake_truncated: the restored store needs the log from position {wanted}, but it ends at {end}, so this is \
-         another topic or it was created again. Check intake.topic and intake.kafka.brokers. {ACCEPT_LOSS}"
+        "intake_truncated: the restored store needs the log from position {wanted}, but this is another topic, or \
+         it was created again; it ends at {end}. Check intake.topic and intake.kafka.brokers. {ACCEPT_LOSS}"
     )]
     Recreated { wanted: u64, end: u64 },
     #[error("position {from} is outside the log, which starts at {earliest} and ends at {end}")]

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The ids that the brokers assigned. A broker may not report either of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LogIdentity {
     pub cluster: Option<String>,
@@ -14,6 +16,18 @@ pub struct LogIdentity {
 impl LogIdentity {
     pub const fn new(cluster: Option<String>, topic: Option<String>) -> Self {
         Self { cluster, topic }
+    }
+
+    /// Whether `other` is certainly another log. An id that either side lacks proves nothing.
+    pub(crate) fn contradicts(&self, other: &Self) -> bool {
+        let differs = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
+        differs(&self.cluster, &other.cluster) || differs(&self.topic, &other.topic)
+    }
+
+    /// Takes from `found`, which is the same log, the ids that were unknown.
+    pub(crate) fn complete(&mut self, found: Self) {
+        self.cluster = self.cluster.take().or(found.cluster);
+        self.topic = self.topic.take().or(found.topic);
     }
 }
 

@@ -11,7 +11,7 @@ pub const META_INTAKE_OFFSET: &[u8] = b"m:intake_offset";
 pub const META_INTAKE_SEQ: &[u8] = b"m:intake_seq";
 /// Text: the `intake.node_id` that the store belongs to.
 pub const META_INTAKE_NODE: &[u8] = b"m:intake_node";
-/// u32: the partition that this node writes. It is chosen once, so adding partitions never moves a node.
+/// u32: the partition that this node writes. It changes only with the log, so adding partitions never moves a node.
 pub const META_INTAKE_PARTITION: &[u8] = b"m:intake_partition";
 
 /// The points up to which the store and the log are known to agree. A lower value is always safe.
@@ -25,6 +25,11 @@ pub struct IntakeMarks {
 }
 
 impl IntakeMarks {
+    /// The first position that a recovery replays.
+    pub(crate) fn next(self) -> u64 {
+        self.offset.map_or(0, |offset| offset.saturating_add(1))
+    }
+
     pub fn write(self, batch: &mut Batch) {
         match self.offset {
             Some(offset) => batch.put(Cf::Default, META_INTAKE_OFFSET, &u64_value(offset)),

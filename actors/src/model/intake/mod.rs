@@ -1,14 +1,18 @@
-//! The stored formats of the intake log (`wal.type: dual`): its records, and the store's four meta rows.
+//! The stored formats of the intake log (`wal.type: dual`): its records, and the store's meta rows.
 
 mod identity;
 mod meta;
 mod record;
+mod state;
 
 pub use identity::LogIdentity;
 pub use meta::{
     BadIntakeRow, IntakeMarks, IntakeMeta, META_INTAKE_NODE, META_INTAKE_OFFSET,
     META_INTAKE_PARTITION, META_INTAKE_SEQ, NodeMismatch,
 };
+pub(crate) use record::Content;
 pub use record::{
-    BadRecord, FIRST_INCARNATION, LogRecord, Producer, RECORD_OVERHEAD_BYTES, Record,
+    BadRecord, FIRST_INCARNATION, LogRecord, Producer, QuarantinedRecord, RECORD_OVERHEAD_BYTES,
+    Record,
 };
+pub use state::{LogState, META_INTAKE_LOG, META_INTAKE_WRITER, write_writer};

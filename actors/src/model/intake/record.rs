@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::model::envelope::{Envelope, EnvelopeError};
 use crate::model::ids::Seq;
+use crate::model::quarantine::{HeldKey, Summary};
 
 const VERSION: &str = "ankusa_intake_v";
 const KIND: &str = "ankusa_intake_kind";
@@ -13,9 +14,15 @@ const ID: &str = "ankusa_intake_id";
 const INCARNATION: &str = "ankusa_intake_incarnation";
 const TENANT: &str = "ankusa_intake_tenant";
 const SOURCE: &str = "ankusa_intake_source";
+const WRITER: &str = "ankusa_intake_writer";
+const REASON: &str = "ankusa_intake_reason";
 
 const VERSION_1: &[u8] = b"1";
 const KIND_HOOK: &[u8] = b"hook";
+const KIND_QUARANTINED: &[u8] = b"quarantined";
+
+/// The longest reason of a quarantined hook, which is stored as an atom.
+const MAX_REASON_BYTES: usize = 64;
 
 /// The incarnation of a store that was never restored.
 pub const FIRST_INCARNATION: &str = "0";
@@ -40,11 +47,20 @@ pub struct LogRecord {
 pub struct Producer {
     node: Bytes,
     incarnation: Bytes,
+    writer: Option<Bytes>,
 }
 
 impl Producer {
     pub fn new(node: &str, incarnation: &str) -> Self {
-        Self { node: node.to_owned().into(), incarnation: incarnation.to_owned().into() }
+        let (node, incarnation) = (node.to_owned().into(), incarnation.to_owned().into());
+        Self { node, incarnation, writer: None }
+    }
+
+    /// Adds the token of the publishing process to every record. The incarnation cannot identify a process, because a copy
+    /// of a volume shares it with the original.
+    #[must_use]
+    pub fn with_writer(self, writer: &str) -> Self {
+        Self { writer: Some(writer.to_owned().into()), ..self }
     }
 
     /// Builds the record of the stored hook `value`.
@@ -52,10 +68,35 @@ impl Producer {
     /// # Errors
     /// `value` is not a valid envelope.
     pub fn record(&self, seq: Seq, value: Bytes) -> Result<LogRecord, EnvelopeError> {
+        self.build(KIND_HOOK, seq, value)
+    }
+
+    /// Builds the record of a hook that is durable in the quarantine pen. It has no seq of its own: `next_seq` is the
+    /// lowest one that its process has not assigned, so a store that has had that seq has had this hook too.
+    ///
+    /// # Errors
+    /// `value` is not a valid envelope.
+    pub fn quarantined(
+        &self,
+        next_seq: Seq,
+        reason: &str,
+        value: Bytes,
+    ) -> Result<LogRecord, EnvelopeError> {
+        let mut record = self.build(KIND_QUARANTINED, next_seq, value)?;
+        record.headers.push((Bytes::from_static(REASON.as_bytes()), reason.to_owned().into()));
+        Ok(record)
+    }
+
+    fn build(
+        &self,
+        kind: &'static [u8],
+        seq: Seq,
+        value: Bytes,
+    ) -> Result<LogRecord, EnvelopeError> {
         let envelope = Envelope::decode_shared(&value)?;
         let headers = [
             (VERSION, Bytes::from_static(VERSION_1)),
-            (KIND, Bytes::from_static(KIND_HOOK)),
+            (KIND, Bytes::from_static(kind)),
             (NODE, self.node.clone()),
             (SEQ, seq.to_string().into()),
             (ID, envelope.id.as_str().to_owned().into()),
@@ -63,8 +104,9 @@ impl Producer {
             (TENANT, envelope.tenant().to_owned().into()),
             (SOURCE, envelope.source_id.into()),
         ];
+        let headers = headers.into_iter().chain(self.writer.clone().map(|writer| (WRITER, writer)));
         let headers = headers.map(|(name, value)| (Bytes::from_static(name.as_bytes()), value));
-        Ok(LogRecord { key: self.node.clone(), headers: headers.into(), value })
+        Ok(LogRecord { key: self.node.clone(), headers: headers.collect(), value })
     }
 }
 
@@ -75,6 +117,50 @@ pub struct Record {
     pub envelope: Envelope,
     /// The encoded `envelope`, exactly as it was stored.
     pub value: Bytes,
+}
+
+/// A decoded record of a hook that failed verification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuarantinedRecord {
+    pub envelope: Envelope,
+    /// The encoded `envelope`, exactly as it was stored.
+    pub value: Bytes,
+    pub reason: String,
+}
+
+impl QuarantinedRecord {
+    pub(crate) fn key(&self) -> HeldKey {
+        HeldKey::of_hook(&self.envelope)
+    }
+
+    /// Returns the summary row of the pen, and the hook's size there.
+    pub(crate) fn summary(&self) -> (Vec<u8>, u64) {
+        Summary::of_hook(&self.envelope, "").encode_with(&self.reason, self.value.len())
+    }
+}
+
+/// A decoded record of any known kind.
+#[derive(Clone, Debug)]
+pub(crate) enum Content {
+    Hook(Record),
+    Quarantined(QuarantinedRecord),
+}
+
+impl Content {
+    pub(crate) const fn envelope(&self) -> &Envelope {
+        match self {
+            Self::Hook(Record { envelope, .. })
+            | Self::Quarantined(QuarantinedRecord { envelope, .. }) => envelope,
+        }
+    }
+
+    pub(crate) const fn value(&self) -> &Bytes {
+        match self {
+            Self::Hook(Record { value, .. })
+            | Self::Quarantined(QuarantinedRecord { value, .. }) => value,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -97,19 +183,51 @@ impl LogRecord {
     /// # Errors
     /// The record is not a hook of version 1, or is malformed.
     pub fn decode(&self) -> Result<Record, BadRecord> {
-        if self.header(VERSION) != Some(VERSION_1) || self.header(KIND) != Some(KIND_HOOK) {
+        self.decode_kind(KIND_HOOK)
+    }
+
+    /// # Errors
+    /// The record is not a quarantined hook of version 1, or is malformed.
+    pub fn decode_quarantined(&self) -> Result<QuarantinedRecord, BadRecord> {
+        let Record { envelope, value, .. } = self.decode_kind(KIND_QUARANTINED)?;
+        let reason = self.header(REASON).filter(|reason| {
+            (1..=MAX_REASON_BYTES).contains(&reason.len())
+                && reason.iter().all(u8::is_ascii_graphic)
+        });
+        let reason = String::from_utf8_lossy(reason.ok_or(BadRecord::Header(REASON))?).into_owned();
+        Ok(QuarantinedRecord { envelope, value, reason })
+    }
+
+    pub(crate) fn content(&self) -> Result<Content, BadRecord> {
+        if self.header(KIND) == Some(KIND_QUARANTINED) {
+            return self.decode_quarantined().map(Content::Quarantined);
+        }
+        self.decode().map(Content::Hook)
+    }
+
+    /// Returns the token of the process that published the record, and the record's seq. Earlier releases wrote no token.
+    pub(crate) fn origin(&self) -> Option<(&str, Seq)> {
+        Some((std::str::from_utf8(self.header(WRITER)?).ok()?, self.seq()?))
+    }
+
+    fn seq(&self) -> Option<Seq> {
+        let digits = self.header(SEQ).filter(|seq| seq.iter().all(u8::is_ascii_digit))?;
+        let seq = std::str::from_utf8(digits).ok()?.parse().ok()?;
+        (1..=MAX_SEQ).contains(&seq).then_some(Seq(seq))
+    }
+
+    fn decode_kind(&self, kind: &[u8]) -> Result<Record, BadRecord> {
+        if self.header(VERSION) != Some(VERSION_1) || self.header(KIND) != Some(kind) {
             return Err(BadRecord::Unknown);
         }
-        let digits = self.header(SEQ).filter(|seq| seq.iter().all(u8::is_ascii_digit));
-        let seq = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-        let seq = seq.filter(|seq| (1..=MAX_SEQ).contains(seq)).ok_or(BadRecord::Header(SEQ))?;
+        let seq = self.seq().ok_or(BadRecord::Header(SEQ))?;
         let envelope = Envelope::decode_shared(&self.value)?;
         for (name, expected) in [(NODE, &*self.key), (ID, envelope.id.as_str().as_bytes())] {
             if self.header(name) != Some(expected) {
                 return Err(BadRecord::Header(name));
             }
         }
-        Ok(Record { seq: Seq(seq), envelope, value: self.value.clone() })
+        Ok(Record { seq, envelope, value: self.value.clone() })
     }
 
     /// Returns the value of a header that occurs exactly once.

@@ -23,6 +23,18 @@ pub enum IntakeEvent {
     },
 }
 
+/// The risks to a recovery from the intake log, every second.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct IntakeRisks {
+    /// The Unix time in milliseconds of the store's latest gap in the log.
+    pub last_gap_ms: Option<u64>,
+    /// Retention has deleted, or will soon delete, records that the latest backup needs.
+    pub is_retention_at_risk: bool,
+    /// The time since the node had last accounted for every record of its partition.
+    pub read_lag: Duration,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IntakeHalf {
     Local,

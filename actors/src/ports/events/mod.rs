@@ -34,7 +34,7 @@ pub use dispatch::{BrokerEvent, DeliveryResult, DispatchEvent, DlqEviction};
 pub use erase::EraseEvent;
 pub use hook::{HookEvent, HookStep};
 pub use ingest::{IngestOutcome, QuarantineDeletion, RefusedReason, Rejection};
-pub use intake::{IntakeEvent, IntakeHalf, IntakeRefusal};
+pub use intake::{IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 pub use lifecycle::LifecycleEvent;
 pub use replay::{ReplayEvent, ReplayWait};
 pub use shared_sources::SharedSourcesEvent;
@@ -164,6 +164,7 @@ pub enum Event<'a> {
     Audit(AuditEvent),
     Backup(BackupEvent),
     Intake(IntakeEvent),
+    IntakeRisks(IntakeRisks),
     Blob(BlobEvent<'a>),
     ClaimRead(ClaimReadEvent<'a>),
     Lifecycle(LifecycleEvent<'a>),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::sleep;
 
-use crate::model::intake::LogRecord;
+use crate::model::intake::{LogIdentity, LogRecord};
 use crate::ports::{IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
 
 /// The fate of one publish.
@@ -42,12 +42,15 @@ impl Partition {
 #[derive(Debug)]
 struct State {
     topic: TopicSettings,
+    /// `None` if the broker reports no ids.
+    topic_id: Option<u32>,
     partitions: BTreeMap<u32, Partition>,
     latency: Duration,
     is_down: bool,
     next_faults: VecDeque<LogFault>,
     lasting_fault: Option<LogFault>,
     late: Vec<(u32, LogRecord)>,
+    reads: u64,
 }
 
 #[derive(Debug)]
@@ -70,12 +73,14 @@ impl Default for SimLog {
         };
         let state = State {
             topic,
+            topic_id: Some(1),
             partitions: BTreeMap::new(),
             latency: Duration::ZERO,
             is_down: false,
             next_faults: VecDeque::new(),
             lasting_fault: None,
             late: Vec::new(),
+            reads: 0,
         };
         Self { state: Mutex::new(state) }
     }
@@ -126,9 +131,16 @@ impl SimLog {
         }
     }
 
-    /// Deletes the topic and creates it again, so positions restart at 0.
+    /// Deletes the topic and creates it again, so it has another id and positions restart at 0.
     pub fn recreate(&self) {
-        self.state().partitions.clear();
+        let mut state = self.state();
+        state.partitions.clear();
+        state.topic_id = state.topic_id.map(|id| id + 1);
+    }
+
+    /// Makes the log report neither a cluster id nor a topic id.
+    pub fn hide_identity(&self) {
+        self.state().topic_id = None;
     }
 
     /// Returns the retained records of a partition, with their positions.
@@ -136,6 +148,11 @@ impl SimLog {
         let mut state = self.state();
         let partition = state.partitions.entry(partition).or_default();
         (partition.earliest..).zip(partition.records.iter().cloned()).collect()
+    }
+
+    /// Returns the number of calls of `read` so far.
+    pub fn reads(&self) -> u64 {
+        self.state().reads
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -214,6 +231,7 @@ impl IntakeLog for SimLog {
         max_records: usize,
     ) -> Result<LogPage, IntakeError> {
         let mut state = self.state();
+        state.reads += 1;
         let partition = state.reach(partition)?;
         if !(partition.earliest..=partition.end()).contains(&from) {
             return Err(IntakeError::new(IntakeClass::Permanent, "position out of range"));
@@ -228,5 +246,12 @@ impl IntakeLog for SimLog {
         let mut state = self.state();
         state.reach(0)?;
         Ok(state.topic.clone())
+    }
+
+    async fn identity(&self) -> Result<LogIdentity, IntakeError> {
+        let mut state = self.state();
+        state.reach(0)?;
+        let topic = state.topic_id.map(|id| id.to_string());
+        Ok(LogIdentity::new(topic.as_ref().map(|_| "sim".to_owned()), topic))
     }
 }

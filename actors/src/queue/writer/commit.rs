@@ -83,6 +83,9 @@ impl WriterState {
         mut batch: Batch,
         myself: &ActorRef<WriterMsg>,
     ) -> bool {
+        if let Some(intake) = self.args.ledger.intake() {
+            intake.note_written(last, &mut batch);
+        }
         if canary::SPLIT_BATCH {
             let [hooks, obligations] = batch.split_off_hooks();
             let _ = self.rows.apply_on(hooks, Lane::Commit).await;

@@ -8,7 +8,8 @@ use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::ports::sim::{SimDisk, SimEngine};
 use ankusa_actors::ports::{
-    DiskRoom, Engine, Kv, KvError, Lane, Look, OpenError, Page, Scan, StoreStats, Verified,
+    Checkpoint, DiskRoom, Engine, Kv, KvError, Lane, Look, OpenError, Page, Scan, StoreStats,
+    Verified,
 };
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
@@ -122,6 +123,10 @@ impl Kv for LateKv {
 
     async fn stats(&self) -> Result<StoreStats, KvError> {
         self.kv.stats().await
+    }
+
+    async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
+        self.kv.checkpoint().await
     }
 
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {

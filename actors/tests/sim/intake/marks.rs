@@ -73,21 +73,14 @@ async fn a_restart_after_a_stop_or_after_the_flush_delivers_nothing_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_offset_of_an_idle_node_follows_the_end_of_its_partition() {
+async fn the_offset_of_an_idle_node_passes_the_records_of_other_nodes() {
     let world = World::new().await;
     world.accept("a").await;
     for _ in 0..5 {
         world.log.append(0, LogRecord { key: "node-b".into(), ..LogRecord::default() });
     }
-    secs(3).await;
+    secs(4).await;
     assert_eq!(world.stored_marks(), marks(Some(5), 1));
-    // An offset beyond the end would skip the records of the new topic.
-    world.log.recreate();
-    secs(3).await;
-    assert_eq!(world.stored_marks(), marks(None, 1));
-    world.accept("b").await;
-    secs(2).await;
-    assert_eq!(world.stored_marks(), marks(Some(0), 2));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,8 @@ mod gate;
 mod halves;
 mod marks;
 mod others;
+mod pen;
+mod position;
 mod seeded;
 
 use std::collections::BTreeSet;
@@ -165,11 +167,10 @@ impl World {
         Cf::ALL.into_iter().map(|cf| (cf, self.bench.disk.rows(cf))).collect()
     }
 
-    /// Ends the process, discards its disk, and restores `backup` on a new one. The node is not started.
-    async fn lose_host(&mut self, backup: Option<&Backup>) {
+    /// Ends the process, and gives the next one a disk with the rows of `backup`.
+    async fn replace_disk(&mut self, backup: Option<&Backup>) {
         self.end(SimDisk::cut_power).await;
         self.bench.disk = SimDisk::empty();
-        let mut origin = StoreOrigin::New;
         if let Some(backup) = backup {
             let (engine, mut batch) = (SimEngine::on(&self.bench.disk), Batch::default());
             for (cf, rows) in backup {
@@ -179,8 +180,14 @@ impl World {
             kv.apply(batch, Lane::Background).await.unwrap();
             kv.sync().await.unwrap();
             engine.close(kv).await;
-            origin = StoreOrigin::Restored { archive_node: None };
         }
+    }
+
+    /// Ends the process, discards its disk, and restores `backup` on a new one. The node is not started.
+    async fn lose_host(&mut self, backup: Option<&Backup>) {
+        self.replace_disk(backup).await;
+        let origin =
+            backup.map_or(StoreOrigin::New, |_| StoreOrigin::Restored { archive_node: None });
         prepare_store(self.process(), &origin, &watch::Sender::default(), pending()).await.unwrap();
     }
 

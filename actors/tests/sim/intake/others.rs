@@ -1,65 +1,23 @@
-//! The other users of the Writer in dual mode: releases, replays and erases.
+//! The other users of the Writer in dual mode: replays and erases.
 
 use std::sync::Arc;
 
 use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
-use ankusa_actors::edge::RequestHead;
-use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::Seq;
-use ankusa_actors::model::source::OnVerifyFailure;
-use ankusa_actors::model::verify::VerifySpec;
 use ankusa_actors::ports::sim::SimBlob;
 use ankusa_actors::queue::{CommitAnswer, NewHook};
-use ankusa_actors::sources::Source;
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{World, numbered};
-use crate::common::{EPOCH_MS, HTTP, open_source, secs};
+use crate::common::{EPOCH_MS, secs};
 
 impl World {
-    async fn replay(&self, request: Value) -> Value {
+    pub(super) async fn replay(&self, request: Value) -> Value {
         let (job, _) = self.admin().create_replay(&request).await.unwrap();
         secs(10).await;
         self.admin().replay_job(job["id"].as_str().unwrap()).unwrap()
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_pen_publishes_nothing_and_a_release_succeeds_while_the_log_is_down() {
-    let mut world = World::new().await;
-    world.stop().await;
-    let verify: VerifySpec = from_value(json!({"type": "github", "secret": "s"})).unwrap();
-    let strict = Source {
-        verifier: verify.build().unwrap(),
-        on_verify_failure: OnVerifyFailure::Quarantine,
-        sinks: vec![world.sink.clone()],
-        ..open_source("strict", "default", &[HTTP])
-    };
-    world.bench.sources = Arc::new([strict].into_iter().collect());
-    world.boot().await;
-    world.log.stop();
-    secs(2).await;
-    let head = RequestHead {
-        method: "POST".to_owned(),
-        path: "/webhooks/strict".to_owned(),
-        headers: Vec::new(),
-        content_length: None,
-        remote: None,
-        peer: None,
-        query: None,
-    };
-    let ingest = &world.node().handles().ingest;
-    let answer = ingest.accept(ingest.admit(&head).unwrap(), head, "held".into()).await;
-    assert_eq!((answer.status(), world.status().pending.records), (Some(202), 0));
-    secs(1).await;
-
-    let job =
-        world.replay(json!({"kind": "quarantine", "source_id": "strict", "force": true})).await;
-    assert_eq!((&job["state"], &job["moved"]), (&json!("done"), &json!(1)));
-    assert_eq!((world.delivered(), world.bench.rows(Cf::Quarantine)), (vec!["held".to_owned()], 0));
-    world.heal().await;
-    assert_eq!(world.logged(), numbered(&["held"]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,45 @@
+//! Adds the hooks that another store of this node has quarantined. They got 202, so the pen's limits do not apply.
+
+use std::collections::BTreeMap;
+
+use ractor::ActorRef;
+use tracing::warn;
+
+use super::{QuarantineMsg, QuarantineState};
+use crate::edge::pen::PenSize;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::intake::QuarantinedRecord;
+use crate::model::keys::QuarantinePart;
+use crate::ports::{KvError, Lane};
+use crate::queue::is_erased;
+
+impl QuarantineState {
+    pub(super) async fn adopt(
+        &mut self,
+        hooks: Vec<QuarantinedRecord>,
+        myself: &ActorRef<QuarantineMsg>,
+    ) -> Result<(), KvError> {
+        self.settle(myself).await?;
+        let hooks: BTreeMap<_, _> = hooks.into_iter().map(|hook| (hook.key(), hook)).collect();
+        let summaries = hooks.keys().map(|key| key.of(QuarantinePart::Summary)).collect();
+        let found = self.args.store.multi_get(Cf::Quarantine, summaries).await?;
+        let (mut batch, mut added) = (Batch::default(), PenSize::default());
+        for ((key, hook), found) in hooks.into_iter().zip(found) {
+            if found.is_none() && !is_erased(&self.args.store, &hook.envelope)? {
+                let (summary, bytes) = hook.summary();
+                key.put(&summary, hook.value, &mut batch);
+                added.entries += 1;
+                added.bytes = added.bytes.saturating_add(bytes);
+            }
+        }
+        if let Err(error) = self.writer.apply_synced(batch, Lane::Commit).await {
+            warn!(%error, "cannot add hooks to the quarantine; recounting after the store reopens");
+            self.args.handle.forget_size();
+            self.begin_fence(Vec::new(), Vec::new(), true, myself);
+            return Err(error);
+        }
+        self.args.handle.add_to_size(added);
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! Reads the records that this process did not publish, and applies those of its node id.
+//!
+//! A node that was replaced, but still reaches the log, keeps acking hooks after its replacement's recovery has ended. They
+//! get new seqs here and no new record, so two running stores never pass a hook back and forth.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tracing::{error, warn};
+
+use super::Hold;
+use super::actor::IntakeArgs;
+use super::gap::Gap;
+use super::handle::Unread;
+use super::publish::POLL_INTERVAL;
+use crate::model::ids::Seq;
+use crate::model::intake::{BadRecord, Content, LogRecord, Record};
+use crate::model::quarantine::HeldKey;
+use crate::ports::LogPage;
+use crate::queue::Survivor;
+
+/// The records of one read, and its time limit.
+const PAGE_RECORDS: usize = 500;
+const READ_LIMIT: Duration = Duration::from_secs(20);
+
+/// The size of one commit of hooks; a single hook may be larger.
+const COMMIT_BYTES: usize = 2 << 20;
+
+/// The reason that the cursor cannot advance now.
+type Blocked = String;
+
+pub(super) async fn follow(args: IntakeArgs) {
+    let (mut previous, mut is_failing) = (None::<(Unread, u64)>, false);
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if args.handle.hold() == Some(Hold::LogReplaced) {
+            args.refill().await;
+        }
+        // By now, most of this process's publishes below the previous end are confirmed and need no read.
+        let current = args.handle.unread().map(|unread| (unread, args.clock.now_ms()));
+        let Some((due, due_ms)) = std::mem::replace(&mut previous, current) else { continue };
+        let result = args.catch_up(due.epoch, due.extent.end).await;
+        if let Err(reason) = &result
+            && !is_failing
+        {
+            warn!(
+                reason,
+                "cannot apply the records of other processes from the intake log; retrying"
+            );
+        }
+        is_failing = result.is_err();
+        if !is_failing {
+            args.handle.caught_up(due.epoch, due_ms);
+        }
+    }
+}
+
+impl IntakeArgs {
+    /// Moves the cursor to `end`, unless the log is replaced.
+    async fn catch_up(&self, epoch: u64, end: u64) -> Result<(), Blocked> {
+        let due =
+            || self.handle.unread().filter(|unread| unread.epoch == epoch && unread.next < end);
+        while let Some(Unread { partition, next, extent, .. }) = due() {
+            self.handle.fell_behind();
+            if self.backup.is_superseded() {
+                return Err("this store is not the current one, which delivers them".to_owned());
+            }
+            if extent.earliest > next {
+                self.report(Gap { wanted: next, earliest: extent.earliest, is_replaced: false })
+                    .await;
+                self.handle.pass(epoch, extent.earliest, self.handle.assigned().plus(1));
+                continue;
+            }
+            let read = self.handle.setup().log.read(partition, next, PAGE_RECORDS);
+            let page = timeout(READ_LIMIT, read).await.map_err(|_| "the read timed out")?;
+            let mut page = page.map_err(|error| error.to_string())?;
+            if page.next <= next {
+                return Err(format!("the log returned nothing at position {next}"));
+            }
+            page.records.retain(|(position, _)| *position < end);
+            page.next = page.next.min(end);
+            self.apply(epoch, page).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies a page in order, and moves the cursor over the part that is durable.
+    async fn apply(&self, epoch: u64, page: LogPage) -> Result<(), Blocked> {
+        let (foreign, own_seq) = self.select(page.records);
+        let mut foreign = foreign.into_iter().peekable();
+        let has_foreign = foreign.peek().is_some();
+        while let Some((position, _)) = foreign.peek() {
+            self.handle.pass(epoch, *position, own_seq);
+            let (mut hooks, mut quarantined, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while bytes < COMMIT_BYTES
+                && let Some((position, content)) = foreign.next()
+            {
+                bytes += content.value().len();
+                match content {
+                    Content::Hook(record) => hooks.push((position, record)),
+                    Content::Quarantined(record) => quarantined.push(record),
+                }
+            }
+            if !quarantined.is_empty() {
+                self.pen.adopt(quarantined).await.map_err(|error| error.to_string())?;
+            }
+            if let Some(position) = self.requeue(hooks).await? {
+                self.handle.pass(epoch, position, own_seq);
+                return Err("the store does not accept hooks".to_owned());
+            }
+        }
+        self.handle.pass(epoch, page.next, own_seq);
+        if has_foreign {
+            // A crash before the offset is stored would apply them again.
+            self.save().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the records that this store has never had, and the highest seq of this process among the others.
+    fn select(&self, records: Vec<(u64, LogRecord)>) -> (Vec<(u64, Content)>, Seq) {
+        let (node, state) = (&self.handle.settings().node_id, self.handle.log_state());
+        let (mut foreign, mut own_seq) = (Vec::new(), Seq(0));
+        for (position, record) in records.into_iter().filter(|(_, record)| record.is_of(node)) {
+            if let Some((_, seq)) = record.origin().filter(|it| it.0 == self.handle.writer()) {
+                own_seq = own_seq.max(seq);
+            } else if !state.has_had(&record) {
+                match record.content() {
+                    Ok(content) => foreign.push((position, content)),
+                    Err(BadRecord::Unknown) => {}
+                    Err(error) => {
+                        error!(position, %error, "skipping a malformed record of the intake log");
+                    }
+                }
+            }
+        }
+        (foreign, own_seq)
+    }
+
+    /// Commits hooks. Returns the position of the first one whose commit is not confirmed.
+    async fn requeue(&self, hooks: Vec<(u64, Record)>) -> Result<Option<u64>, Blocked> {
+        if hooks.is_empty() {
+            return Ok(None);
+        }
+        let sources = self.sources.now();
+        if sources.is_loading {
+            return Err("the sources are loading".to_owned());
+        }
+        let (positions, records): (Vec<u64>, Vec<Record>) = hooks.into_iter().unzip();
+        // The other process may have released a hook from its pen. The record protects it until the commit.
+        let keys = records.iter().map(|record| HeldKey::of_hook(&record.envelope)).collect();
+        self.pen.remove(keys).await.map_err(|error| error.to_string())?;
+        let survivor =
+            |Record { envelope, value, .. }| Survivor { envelope, value, is_archived: false };
+        let (survivors, now_ms) =
+            (records.into_iter().map(survivor).collect(), self.clock.now_ms());
+        let done = self.committer.requeue(&sources, self.version, now_ms, survivors).await;
+        let hooks = done.iter().filter(|outcome| outcome.is_stored()).count() as u64;
+        if hooks > 0 {
+            warn!(
+                hooks,
+                "queued hooks that another process with this intake.node_id has accepted; stop that process"
+            );
+            self.update_report(|facts| facts.hooks += hooks).await;
+        }
+        Ok(positions.get(done.len()).copied())
+    }
+}

@@ -1,0 +1,46 @@
+//! A gap: a part of the log that the store can no longer read.
+//!
+//! The store has every hook that it acked itself. It cannot tell whether another store of its node id, such as a replaced
+//! node or the original of a volume snapshot, acked hooks in the gap, so every gap is reported.
+
+use serde_json::json;
+use tracing::error;
+
+use crate::model::audit::Entry;
+
+const GAP_ACTION: &str = "intake.gap";
+const ALLOW_GAP_ACTION: &str = "intake.recover.allow_gap";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap {
+    /// The first position that was not read.
+    pub(super) wanted: u64,
+    /// The position at which reading continues.
+    pub(super) earliest: u64,
+    /// The positions are of two different logs.
+    pub(super) is_replaced: bool,
+}
+
+impl Gap {
+    /// The size of the gap is unknown if the log was replaced.
+    pub(super) fn lost_positions(self) -> Option<u64> {
+        self.earliest.checked_sub(self.wanted).filter(|_| !self.is_replaced)
+    }
+
+    /// Logs the gap, and returns its audit entry. `is_allowed` means that an operator has accepted it.
+    pub(super) fn report(self, node: &str, is_allowed: bool) -> Entry {
+        let (Self { wanted, earliest, is_replaced }, lost_positions) =
+            (self, self.lost_positions());
+        let cause = if is_replaced { "the topic was replaced" } else { "records expired unread" };
+        error!(
+            wanted,
+            earliest,
+            lost_positions,
+            cause,
+            "intake_truncated: the intake log has a gap. If another volume of this node accepted hooks in it, only that \
+             volume has them: run `ankusa drain` on it, or have the providers resend"
+        );
+        let detail = json!({"wanted": wanted, "earliest": earliest, "lost_positions": lost_positions, "node": node});
+        Entry::new(if is_allowed { ALLOW_GAP_ACTION } else { GAP_ACTION }, node).detail(detail)
+    }
+}

@@ -1,0 +1,323 @@
+//! The running node's position in the intake log, and its move to another log.
+//!
+//! When the log turns out to be replaced, the node holds its acks and passes through three phases:
+//!
+//! | Phase | It ends when | The stored marks meanwhile |
+//! | --- | --- | --- |
+//! | `Lost` | The new log's identity and partition are known | The lowest, which are true of any log |
+//! | `Refilling` | Both are stored, and the stored hooks are in the new log | The same |
+//! | `Steady`, with `needs_backup` | A backup contains the new position | Those of the new log |
+//!
+//! The *epoch* counts the moves. The result of a call that began in another epoch may be of another log, and is discarded.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::error;
+
+use super::{IntakeHandle, State};
+use crate::intake::safeguard::Retention;
+use crate::intake::{IGNORE_LOG_IDENTITY, OFFSET_FOLLOWS_END};
+use crate::model::ids::Seq;
+use crate::model::intake::{IntakeMarks, LogIdentity, LogState};
+use crate::ports::{Event, IntakeClass, IntakeError, IntakeRisks, LogPositions};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Steady,
+    Lost,
+    Refilling,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Position {
+    pub(super) partition: u32,
+    log: LogState,
+    phase: Phase,
+    epoch: u64,
+    /// The cursor in the log that was replaced.
+    lost_at: u64,
+    /// The result of the last poll.
+    extent: Option<LogPositions>,
+    /// The time from which a record of the partition has been unaccounted for.
+    behind_since: Option<Instant>,
+    retention: Retention,
+}
+
+impl Position {
+    pub(super) fn resume(partition: u32, mut log: LogState, has_backups: bool) -> Self {
+        log.needs_backup &= has_backups;
+        Self { partition, log, ..Self::default() }
+    }
+}
+
+/// The reason that the node acks no hook although the log may be reachable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hold {
+    LogReplaced,
+    AwaitingBackup,
+}
+
+impl Hold {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::LogReplaced => "log_replaced",
+            Self::AwaitingBackup => "awaiting_backup",
+        }
+    }
+}
+
+/// The state of the position at the start of a call of the log.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::intake) struct Destination {
+    pub(in crate::intake) partition: u32,
+    pub(in crate::intake) epoch: u64,
+    /// A lower bound of the partition's end after the call.
+    min_end: u64,
+    confirmations: u64,
+}
+
+/// The part of the partition that is not accounted for.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::intake) struct Unread {
+    pub(in crate::intake) partition: u32,
+    pub(in crate::intake) epoch: u64,
+    pub(in crate::intake) next: u64,
+    pub(in crate::intake) extent: LogPositions,
+}
+
+impl State {
+    pub(super) fn hold(&self) -> Option<Hold> {
+        match self.position.phase {
+            Phase::Lost | Phase::Refilling => Some(Hold::LogReplaced),
+            Phase::Steady => self.position.log.needs_backup.then_some(Hold::AwaitingBackup),
+        }
+    }
+
+    pub(super) fn marks(&self) -> IntakeMarks {
+        match self.position.phase {
+            Phase::Lost | Phase::Refilling => IntakeMarks::default(),
+            Phase::Steady => self.pending.marks(),
+        }
+    }
+
+    /// Returns `position`, the highest of a publish, if it is in the current log.
+    pub(super) fn verify(&mut self, to: Destination, position: u64) -> Result<u64, IntakeError> {
+        self.saw_end(to, position.saturating_add(1));
+        if to.epoch == self.position.epoch {
+            return Ok(position);
+        }
+        Err(replaced())
+    }
+
+    fn saw_end(&mut self, began: Destination, end: u64) {
+        if began.epoch != self.position.epoch {
+            return;
+        }
+        if end < began.min_end && !IGNORE_LOG_IDENTITY {
+            return self.lose_log("it has lost confirmed records");
+        }
+        self.pending.log_end = self.pending.log_end.max(end);
+        if OFFSET_FOLLOWS_END {
+            self.pending.cursor.pass(end, Seq(0));
+        }
+    }
+
+    fn lose_log(&mut self, evidence: &str) {
+        if self.position.phase == Phase::Steady {
+            self.position.lost_at = self.pending.cursor.next();
+            self.position.log.needs_backup = true;
+            error!(
+                evidence,
+                "the intake log was replaced; rejecting hooks until the stored ones are in the new log and in a backup"
+            );
+        }
+        self.restart(Phase::Lost, 0);
+    }
+
+    fn restart(&mut self, phase: Phase, earliest: u64) {
+        let position = &mut self.position;
+        (position.phase, position.epoch, position.extent) = (phase, position.epoch + 1, None);
+        self.pending.restart_log_at(earliest);
+    }
+}
+
+fn replaced() -> IntakeError {
+    IntakeError::new(IntakeClass::Unavailable, "the log was replaced during the call")
+}
+
+impl IntakeHandle {
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        self.state().hold()
+    }
+
+    /// The number of gaps in the log that this store has reported.
+    pub fn gaps(&self) -> u64 {
+        self.state().position.log.gaps
+    }
+
+    pub(crate) fn log_state(&self) -> LogState {
+        self.state().position.log.clone()
+    }
+
+    pub(crate) fn retention(&self) -> Retention {
+        self.state().position.retention
+    }
+
+    pub(crate) fn read_lag(&self) -> Duration {
+        self.state().position.behind_since.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
+    pub(in crate::intake) fn emit_risks(&self) {
+        self.0.events.emit(&Event::IntakeRisks(IntakeRisks {
+            last_gap_ms: self.log_state().last_gap_ms,
+            is_retention_at_risk: self.retention() != Retention::Ok,
+            read_lag: self.read_lag(),
+        }));
+    }
+
+    /// Returns the rows that describe the position, as of one moment.
+    pub(in crate::intake) fn rows(&self) -> (u32, IntakeMarks, LogState) {
+        let state = self.state();
+        (state.position.partition, state.marks(), state.position.log.clone())
+    }
+
+    pub(in crate::intake) fn assigned(&self) -> Seq {
+        self.state().pending.assigned
+    }
+
+    /// Begins a call of the log that appends this many records.
+    pub(in crate::intake) fn destination(&self, records: u64) -> Destination {
+        let state = self.state();
+        Destination {
+            partition: state.position.partition,
+            epoch: state.position.epoch,
+            min_end: state.pending.log_end.saturating_add(records),
+            confirmations: state.gate.confirmations(),
+        }
+    }
+
+    /// Checks that a publish outside the pending set reached the current log.
+    pub(in crate::intake) fn verify(
+        &self,
+        to: Destination,
+        position: u64,
+    ) -> Result<u64, IntakeError> {
+        self.state().verify(to, position)
+    }
+
+    /// Returns an error unless the quarantined hook at `position` may be acked.
+    pub(in crate::intake) fn confirm_quarantined(
+        &self,
+        seq: Seq,
+        to: Destination,
+        position: u64,
+    ) -> Result<(), IntakeError> {
+        let mut state = self.state();
+        state.verify(to, position)?;
+        state.pending.cursor.confirmed(seq, 1, position);
+        state.hold().map_or(Ok(()), |_| Err(replaced()))
+    }
+
+    /// Records a poll. `partitions` is the topic's number of partitions, if it was queried.
+    pub(in crate::intake) fn polled(
+        &self,
+        began: Destination,
+        positions: Result<LogPositions, IntakeError>,
+        identity: Option<LogIdentity>,
+        partitions: Option<u32>,
+    ) {
+        let mut state = self.state();
+        if began.epoch == state.position.epoch && state.position.phase != Phase::Lost {
+            let known = &state.position.log.identity;
+            if let Some(found) = identity.filter(|it| it.contradicts(known) && !IGNORE_LOG_IDENTITY)
+            {
+                let evidence = format!("it was {known}, and is {found}");
+                state.lose_log(&evidence);
+            } else if partitions.is_some_and(|partitions| partitions <= began.partition) {
+                state.lose_log("it lacks this node's partition");
+            } else if let Ok(extent) = positions {
+                state.position.extent = Some(extent);
+                state.saw_end(began, extent.end);
+            }
+        }
+        state.gate.polled(self.settings(), began.confirmations, positions.err());
+    }
+
+    /// Returns `None` until a poll has found the current log.
+    pub(in crate::intake) fn unread(&self) -> Option<Unread> {
+        let State { position, pending, .. } = &*self.state();
+        let Position { partition, epoch, extent, .. } = *position;
+        let extent = extent.filter(|_| position.phase == Phase::Steady)?;
+        Some(Unread { partition, epoch, next: pending.cursor.next(), extent })
+    }
+
+    /// Moves the cursor to `next`. `passed` is the highest seq of this process that may be below it.
+    pub(in crate::intake) fn pass(&self, epoch: u64, next: u64, passed: Seq) {
+        let mut state = self.state();
+        if epoch == state.position.epoch {
+            state.pending.cursor.pass(next, passed);
+        }
+    }
+
+    pub(in crate::intake) fn fell_behind(&self) {
+        self.state().position.behind_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Records that the cursor has reached the end that a recent poll of `epoch` found.
+    pub(in crate::intake) fn caught_up(&self, epoch: u64, now_ms: u64) {
+        let State { position, gate, .. } = &mut *self.state();
+        position.behind_since = None;
+        if epoch == position.epoch && !gate.is_down() {
+            position.log.read_at_ms = Some(now_ms);
+        }
+    }
+
+    pub(in crate::intake) fn add_gap(&self, now_ms: u64) {
+        self.state().position.log.add_gap(now_ms);
+    }
+
+    /// Begins to refill the log `identity`. Returns the new epoch, and the cursor in the log that was replaced.
+    pub(in crate::intake) fn move_to(
+        &self,
+        identity: LogIdentity,
+        partition: u32,
+        earliest: u64,
+    ) -> (u64, u64) {
+        let mut state = self.state();
+        state.restart(Phase::Refilling, earliest);
+        let position = &mut state.position;
+        (position.partition, position.retention) = (partition, Retention::Ok);
+        position.log.move_to(identity);
+        position.log.needs_backup = self.0.has_backups;
+        (position.epoch, position.lost_at)
+    }
+
+    /// Records that the store has had every hook up to `through`, which this process is about to publish again.
+    pub(in crate::intake) fn will_republish(&self, through: Seq) {
+        self.state().position.log.add_writer(self.writer(), through);
+    }
+
+    /// Ends the refill of `epoch`, unless the log has been replaced again.
+    pub(in crate::intake) fn refilled(&self, epoch: u64) {
+        let position = &mut self.state().position;
+        if epoch == position.epoch {
+            position.phase = Phase::Steady;
+        }
+    }
+
+    /// Records that a backup contains the position of `epoch`, and that its restore would read from `next` or later.
+    pub(in crate::intake) fn backed_up(&self, epoch: u64, next: u64) {
+        let position = &mut self.state().position;
+        if epoch == position.epoch && position.phase == Phase::Steady {
+            position.log.needs_backup = false;
+            position.log.backed_up = position.log.backed_up.max(Some(next));
+        }
+    }
+
+    /// Returns the previous value.
+    pub(in crate::intake) fn set_retention(&self, retention: Retention) -> Retention {
+        std::mem::replace(&mut self.state().position.retention, retention)
+    }
+}

@@ -1,0 +1,81 @@
+//! Moves a running node to a log that has replaced its own, and publishes the stored hooks there.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::actor::IntakeArgs;
+use super::gap::Gap;
+use super::publish::within_limit;
+use super::republish::{StoredHooks, records};
+use super::{IntakeHandle, choose_partition};
+use crate::model::ids::Seq;
+use crate::model::intake::LogIdentity;
+use crate::ports::IntakeError;
+
+/// The delay between two checks of the ledger.
+const LEDGER_POLL: Duration = Duration::from_millis(20);
+
+impl IntakeArgs {
+    /// Returns once the log is refilled, or is unreachable, or has been replaced again.
+    pub(super) async fn refill(&self) {
+        // The gate reports a log that is unreachable.
+        let Ok((identity, partition, earliest)) = locate(&self.handle).await else { return };
+        // These groups may contain marks of the old log, which must not be stored after the new identity.
+        let entered = self.ledger.totals().entered;
+        while self.ledger.totals().resolved < entered {
+            sleep(LEDGER_POLL).await;
+        }
+        info!(%identity, partition, "starting a new position in the intake log");
+        let (epoch, wanted) = self.handle.move_to(identity, partition, earliest);
+        self.report(Gap { wanted, earliest, is_replaced: true }).await;
+        // Later hooks are in the pending set, which publishes them.
+        let (mut done, through, mut is_failing) = (Seq(0), self.mark.get(), false);
+        self.handle.will_republish(through);
+        while self.handle.destination(0).epoch == epoch {
+            match self.publish_stored(&mut done, through).await {
+                Ok(()) => return self.handle.refilled(epoch),
+                Err(reason) if !std::mem::replace(&mut is_failing, true) => {
+                    warn!(
+                        reason,
+                        "cannot publish the stored hooks to the new intake log; retrying"
+                    );
+                }
+                Err(_logged) => {}
+            }
+            sleep(self.handle.settings().probe).await;
+        }
+    }
+
+    /// Stores the new position, and publishes the hooks above `done`, which follows the progress.
+    async fn publish_stored(&self, done: &mut Seq, through: Seq) -> Result<(), String> {
+        let (intake, store) = (&self.handle, &self.store);
+        let producer = intake.producer().ok_or("the store is not loaded")?;
+        self.save().await.ok_or("the store does not accept writes")?;
+        let mut hooks = StoredHooks::above(store, *done);
+        while let Some(mut page) = hooks.next().await.map_err(|error| error.to_string())? {
+            page.retain(|(seq, _)| *seq <= through);
+            let Some(&(last, _)) = page.last() else { break };
+            let records = records(store, intake.settings(), producer, page).await;
+            let records = records.map_err(|error| error.to_string())?;
+            if !records.is_empty() {
+                let sent = intake.send(records).await;
+                let sent = sent.and_then(|(to, position)| intake.verify(to, position));
+                sent.map_err(|error| error.to_string())?;
+            }
+            *done = last;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the log's identity, this node's partition, and its earliest position.
+async fn locate(intake: &IntakeHandle) -> Result<(LogIdentity, u32, u64), IntakeError> {
+    let log = &intake.setup().log;
+    let identity = within_limit(intake, log.identity()).await?;
+    let partitions = within_limit(intake, log.partitions()).await?;
+    let last = Some(intake.destination(0).partition);
+    let partition = choose_partition(&intake.settings().node_id, last, partitions);
+    Ok((identity, partition, within_limit(intake, log.positions(partition)).await?.earliest))
+}

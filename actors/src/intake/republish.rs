@@ -1,0 +1,73 @@
+//! Reads the stored hooks, and builds the records that publish them again.
+
+use bytes::Bytes;
+use tracing::warn;
+
+use super::IntakeSettings;
+use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
+use crate::model::ids::Seq;
+use crate::model::intake::{LogRecord, Producer, RECORD_OVERHEAD_BYTES};
+use crate::model::keys::{DeliveryKey, HookKey, is_sentinel};
+use crate::ports::{KvError, Scan};
+use crate::store::{StoreHandle, scan};
+
+/// The limits of one page of hooks, and so of one publish.
+const PAGE_HOOKS: usize = 256;
+const PAGE_BYTES: usize = 2 << 20;
+
+/// Reads the stored hooks in seq order.
+pub(super) struct StoredHooks<'a> {
+    store: &'a StoreHandle,
+    /// `None` after the last page.
+    after: Option<Seq>,
+}
+
+impl<'a> StoredHooks<'a> {
+    pub(super) const fn above(store: &'a StoreHandle, seq: Seq) -> Self {
+        Self { store, after: Some(seq) }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<(Seq, Bytes)>>, KvError> {
+        let Some(after) = self.after else { return Ok(None) };
+        let rows = scan(Cf::Hooks, HookKey::after(after), PAGE_HOOKS);
+        let page = self.store.scan(Scan { max_bytes: PAGE_BYTES, ..rows }).await?;
+        let hooks =
+            page.pairs.into_iter().filter(|(key, value)| !is_sentinel(Cf::Hooks, key, value));
+        let hooks: Vec<_> = hooks
+            .filter_map(|(key, value)| Some((HookKey::decode(&key)?.0, value.into())))
+            .collect();
+        self.after = hooks.last().filter(|_| page.more).map(|(seq, _)| *seq);
+        Ok(Some(hooks))
+    }
+}
+
+/// Returns the records of those `hooks` that can have one.
+pub(super) async fn records(
+    store: &StoreHandle,
+    settings: &IntakeSettings,
+    producer: &Producer,
+    hooks: Vec<(Seq, Bytes)>,
+) -> Result<Vec<LogRecord>, KvError> {
+    let mut records = Vec::new();
+    for (seq, value) in hooks {
+        // A copy from the archive is not a new hook. Replaying it from the log would deliver it to every sink.
+        let rows = store.scan(scan(Cf::Deliveries, DeliveryKey::of_hook(seq), 1)).await?.pairs;
+        if rows.iter().any(|(_, row)| DeliveryRow::decode(row).is_ok_and(|row| row.is_of_copy())) {
+            continue;
+        }
+        let record = if value.len() + RECORD_OVERHEAD_BYTES > settings.max_record_bytes {
+            Err("it exceeds intake.max_record_bytes".to_owned())
+        } else {
+            producer.record(seq, value).map_err(|error| error.to_string())
+        };
+        match record {
+            Ok(record) => records.push(record),
+            Err(reason) => warn!(
+                seq = seq.0,
+                reason, "cannot publish a stored hook to the intake log; only backups protect it"
+            ),
+        }
+    }
+    Ok(records)
+}

@@ -1,0 +1,109 @@
+//! The rows that name the log of a store's offset, and the processes whose records the store has had.
+
+use serde::{Deserialize, Serialize};
+
+use super::{BadIntakeRow, LogIdentity, LogRecord};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+
+/// JSON: a [`LogState`].
+pub const META_INTAKE_LOG: &[u8] = b"m:intake_log";
+/// A big-endian u64 and a token: the store has had every hook of that process up to this seq. It is part of every group.
+pub const META_INTAKE_WRITER: &[u8] = b"m:intake_writer";
+
+/// The records of an older process are far below the offset. If one is read anyway, its hook is delivered again.
+const MAX_WRITERS: usize = 64;
+
+/// The limits of the two rows.
+const MAX_STATE_BYTES: usize = 64 << 10;
+const MAX_TOKEN_BYTES: usize = 64;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogState {
+    /// The log to which the store's partition and offset refer.
+    pub identity: LogIdentity,
+    /// The store's incarnation at its last recovery. Another one means that it was restored since, in any mode.
+    pub incarnation: Option<String>,
+    /// No backup is known to contain this identity and partition.
+    pub needs_backup: bool,
+    /// A lower bound of the first position that a restore of the latest backup reads.
+    pub backed_up: Option<u64>,
+    /// A Unix time in milliseconds at which the store had read all but the last seconds of the log.
+    pub read_at_ms: Option<u64>,
+    /// The number of gaps that were reported, and the Unix time in milliseconds of the last.
+    pub gaps: u64,
+    pub last_gap_ms: Option<u64>,
+    /// Tokens of processes, oldest first. The store has had every record of each up to the seq.
+    pub writers: Vec<(String, u64)>,
+}
+
+impl LogState {
+    /// The keys, in the order that [`Self::decode`] expects their values.
+    pub const KEYS: [&'static [u8]; 2] = [META_INTAKE_LOG, META_INTAKE_WRITER];
+
+    /// Returns the state, with the process of the second row among its writers.
+    ///
+    /// # Errors
+    /// A row is malformed. It is never treated as absent.
+    pub fn decode([state, writer]: [Option<&[u8]>; 2]) -> Result<Self, BadIntakeRow> {
+        let parse = |row: &[u8]| {
+            let parsed = (row.len() <= MAX_STATE_BYTES).then(|| serde_json::from_slice(row).ok());
+            parsed.flatten().ok_or(BadIntakeRow(META_INTAKE_LOG))
+        };
+        let mut state: Self = state.map(parse).transpose()?.unwrap_or_default();
+        if let Some(row) = writer {
+            let (token, seq) = read_writer(row).ok_or(BadIntakeRow(META_INTAKE_WRITER))?;
+            state.add_writer(token, seq);
+        }
+        Ok(state)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        // Cannot fail: the state consists of strings and numbers.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    pub(crate) fn write(&self, batch: &mut Batch) {
+        batch.put(Cf::Default, META_INTAKE_LOG, &self.encode());
+    }
+
+    /// Records that the store has had every record of the process `token` up to `seq`.
+    pub(crate) fn add_writer(&mut self, token: &str, seq: Seq) {
+        match self.writers.iter_mut().find(|(known, _)| known == token) {
+            Some((_, through)) => *through = seq.0.max(*through),
+            None => self.writers.push((token.to_owned(), seq.0)),
+        }
+        self.writers.drain(..self.writers.len().saturating_sub(MAX_WRITERS));
+    }
+
+    /// Whether the record's hook was in the store. If it is not there now, it was delivered or deleted.
+    pub(crate) fn has_had(&self, record: &LogRecord) -> bool {
+        record.origin().is_some_and(|(token, seq)| {
+            self.writers.iter().any(|(known, through)| known == token && seq.0 <= *through)
+        })
+    }
+
+    /// Begins a position in another log, or the first one.
+    pub(crate) fn move_to(&mut self, identity: LogIdentity) {
+        (self.identity, self.needs_backup, self.backed_up) = (identity, true, None);
+    }
+
+    pub(crate) fn add_gap(&mut self, now_ms: u64) {
+        (self.gaps, self.last_gap_ms) = (self.gaps.saturating_add(1), Some(now_ms));
+    }
+}
+
+/// Writes [`META_INTAKE_WRITER`].
+pub fn write_writer(token: &str, through: Seq, batch: &mut Batch) {
+    let row = [&through.0.to_be_bytes(), token.as_bytes()].concat();
+    batch.put(Cf::Default, META_INTAKE_WRITER, &row);
+}
+
+fn read_writer(row: &[u8]) -> Option<(&str, Seq)> {
+    let (seq, token) = row.split_first_chunk()?;
+    let token = std::str::from_utf8(token).ok().filter(|it| it.len() <= MAX_TOKEN_BYTES)?;
+    Some((token, Seq(u64::from_be_bytes(*seq))))
+}
