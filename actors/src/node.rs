@@ -3,6 +3,7 @@
 #[cfg(feature = "sim")]
 mod builder;
 mod recovery;
+mod rehearsal;
 mod restored;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub use crate::tree::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 #[cfg(feature = "sim")]
 pub use builder::NodeBuilder;
 pub use recovery::recover;
+pub use rehearsal::rehearse_start;
 pub use restored::{PrepareError, StoreOrigin, prepare_store, prepare_store_with_sources};
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.

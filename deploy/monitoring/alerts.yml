@@ -227,6 +227,21 @@ groups:
           runbook: docs/runbook.md#ankusalifecyclebehind
   - name: ankusa-copies
     rules:
+      - alert: AnkusaRestoreNeedsResend
+        expr: >-
+          ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} > 0 and time() - ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} may have lost acknowledged hooks in a restore"
+          runbook: docs/runbook.md#ankusarestoreneedsresend
+      - alert: AnkusaRestoreIncomplete
+        expr: >-
+          ankusa_restore_archive_pending{job="ankusa"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read hooks that were archived after its backup"
+          runbook: docs/runbook.md#ankusarestoreincomplete
       - alert: AnkusaArchiveBehind
         expr: >-
           ankusa_archive_oldest_unarchived_age_seconds{job="ankusa"} > on (job, instance) ankusa_limit{job="ankusa", name="storage.roll_ms"} / 1000 + 900

@@ -368,6 +368,27 @@ tests:
               runbook: docs/runbook.md#ankusaarchivebehind
   - interval: 1m
     input_series:
+      - {series: 'ankusa_restore_resend_until_timestamp_seconds{job="ankusa", instance="bad"}', values: 600x60}
+      - {series: 'ankusa_restore_resend_until_timestamp_seconds{job="ankusa", instance="good"}', values: 0x60}
+      - {series: 'ankusa_restore_archive_pending{job="ankusa", instance="bad"}', values: 1x60}
+      - {series: 'ankusa_restore_archive_pending{job="ankusa", instance="good"}', values: 1x10 0x49}
+    alert_rule_test:
+      - alertname: AnkusaRestoreNeedsResend
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad may have lost acknowledged hooks in a restore
+              runbook: docs/runbook.md#ankusarestoreneedsresend
+      - alertname: AnkusaRestoreIncomplete
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad cannot read hooks that were archived after its backup
+              runbook: docs/runbook.md#ankusarestoreincomplete
+  - interval: 1m
+    input_series:
       - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="bad"}', values: 2000x60}
       - {series: 'ankusa_backup_age_seconds{job="ankusa", instance="good"}', values: 2000x60}
       - {series: 'ankusa_limit{job="ankusa", instance="bad", name="backup.interval_ms"}', values: 60000x60}

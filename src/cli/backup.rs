@@ -20,7 +20,7 @@ use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_com
 use crate::config::{Config, LogLevel};
 use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
 use crate::node::restore::{self, RestoreError, Restored};
-use crate::node::{rocks_options, stores};
+use crate::node::{rehearsal, rocks_options, stores};
 use crate::rocks::{Contents, RestoreDirectory, RocksEngine};
 use crate::telemetry;
 
@@ -47,7 +47,7 @@ enum BackupCommand {
     List,
     /// Read the latest backup of each target and check its signature and every checksum. Exits 1 if a check fails
     Verify,
-    /// Restore the latest backup into a scratch directory, open and recount it, report the recovery time, and delete it
+    /// Restore the latest backup into a scratch directory, check that a node would start on it, recount it, and delete it. Writes to no object store or log
     Rehearse {
         /// Create the scratch directory here. It needs space for the whole backup. Default: node.data_dir
         #[arg(long, value_name = "DIR")]
@@ -95,7 +95,7 @@ pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
         let store = session.config.instance_dir().join("store");
         let path = args.to.as_deref().unwrap_or(&store);
         let _handover = Handover::to_owner_of(&store).with_store(path);
-        let mut report = session.restore(path, args.backup, 0).await?;
+        let mut report = session.restore(path, args.backup, 0, &stop_signal()?).await?;
         report["path"] = json!(path.to_string_lossy());
         Ok(show(&report, args.common.json))
     })
@@ -135,7 +135,7 @@ pub(super) async fn restore_into(config: &Config, path: &Path, id: BackupId) -> 
     config.backup.enabled = true;
     // A node may be running on the same disk.
     let spare_bytes = config.store.resume_free_bytes;
-    Session::open(config)?.restore(path, Some(id), spare_bytes).await.map(drop)
+    Session::open(config)?.restore(path, Some(id), spare_bytes, &stop_signal()?).await.map(drop)
 }
 
 impl Session {
@@ -160,12 +160,13 @@ impl Session {
         }
     }
 
-    /// Restores into `path`, and describes the backup. SIGINT and SIGTERM interrupt it with an error.
+    /// Restores into `path`, and describes the backup.
     async fn restore(
         &self,
         path: &Path,
         wanted: Option<BackupId>,
         spare_bytes: u64,
+        stopped: &watch::Receiver<bool>,
     ) -> Result<Value, String> {
         let failed =
             |error: RestoreError| format!("cannot restore into {}: {error}", path.display());
@@ -182,12 +183,6 @@ impl Session {
                 ));
             }
         }
-        let (stop, stopped) = watch::channel(false);
-        for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-            let (mut signal, stop) =
-                (signal(kind).map_err(|error| error.to_string())?, stop.clone());
-            tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
-        }
         let (engine, started) =
             (RocksEngine::new(path, rocks_options(&self.config)), Instant::now());
         let download = restore::download(
@@ -195,7 +190,7 @@ impl Session {
             wanted,
             (&directory, &engine),
             &self.progress,
-            &stopped,
+            stopped,
         );
         let restored = self.with_bar("restoring", download).await.map_err(failed)?;
         let no_backup = || {
@@ -224,7 +219,16 @@ impl Session {
             Handover::to_owner_of(&self.config.instance_dir().join("store")).with_store(&path);
         let rehearsed = async {
             // A node may be running on the same disk.
-            let report = self.restore(&path, None, self.config.store.resume_free_bytes).await?;
+            let (spare_bytes, stop, began) =
+                (self.config.store.resume_free_bytes, stop_signal()?, Instant::now());
+            let mut report = self.restore(&path, None, spare_bytes, &stop).await?;
+            let booted = rehearsal::boot(&self.config, &path, &stop).await;
+            if let Some(summary) =
+                booted.map_err(|why| format!("a replacement would not start: {why}"))?
+            {
+                report["intake"] = json!(summary);
+            }
+            report["recovery_ms"] = json!(began.elapsed().as_millis());
             let engine = RocksEngine::new(&path, rocks_options(&self.config));
             let recount =
                 recount_offline(&engine, false).await.map_err(|error| error.to_string())?;
@@ -242,6 +246,16 @@ impl Session {
         let printed = show(&report, json);
         Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
     }
+}
+
+/// Becomes true at SIGINT or SIGTERM.
+pub(super) fn stop_signal() -> Result<watch::Receiver<bool>, String> {
+    let (stop, stopped) = watch::channel(false);
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let (mut signal, stop) = (signal(kind).map_err(|error| error.to_string())?, stop.clone());
+        tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
+    }
+    Ok(stopped)
 }
 
 fn age_ms(manifest: &Manifest) -> u64 {

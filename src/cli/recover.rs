@@ -14,7 +14,6 @@ use ankusa_actors::ports::Entropy;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::handover::Handover;
@@ -115,11 +114,7 @@ async fn with_progress(
     store: &Path,
     request: RecoveryRequest,
 ) -> Result<RecoverySummary, String> {
-    let (stop, stopped) = watch::channel(false);
-    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
-        let (mut signal, stop) = (signal(kind).map_err(|error| error.to_string())?, stop.clone());
-        tokio::spawn(async move { stop.send_replace(signal.recv().await.is_some()) });
-    }
+    let stopped = super::backup::stop_signal()?;
     let (bar, progress) =
         (ProgressBar::no_length().with_finish(ProgressFinish::AndClear), watch::Sender::default());
     let mut work = pin!(recovery::offline(config, store, request, &progress, &stopped));

@@ -13,6 +13,7 @@ pub(crate) mod parts;
 mod presence;
 mod probing;
 pub(crate) mod recovery;
+pub(crate) mod rehearsal;
 mod reloader;
 pub(crate) mod restore;
 mod runtimes;

@@ -179,7 +179,10 @@ pub(super) async fn at_boot(
 
 /// Refuses the first use of a prefix if the node of a sibling prefix has the same name in the same intake log. The recovery
 /// would deliver that node's hooks again, whether it is running or not. Records that cannot be read are skipped.
-async fn check_name_in_log(config: &Config, store: &Arc<dyn Blob>) -> Result<(), String> {
+pub(super) async fn check_name_in_log(
+    config: &Config,
+    store: &Arc<dyn Blob>,
+) -> Result<(), String> {
     let Some(node) = &config.intake.node_id else { return Ok(()) };
     let (own, prefix) = (Record::of_this_process(config, node), &config.storage.key_prefix);
     let record_of = |prefix: String| async move {

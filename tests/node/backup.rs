@@ -111,7 +111,10 @@ async fn a_lost_host_is_replaced_by_booting_on_an_empty_disk() {
 
     node.configure(json!({"intake": {"node_id": "new-host"}}));
     node.boot().await;
-    assert_eq!((node.hooks().await.len(), node.counter("archive_pending").await), (1, 0));
+    assert_eq!((node.hooks().await.len(), node.counter("archive_pending").await), (2, 0));
+    assert_eq!(send(&node, "only archived").await["id"], archived["id"]);
+    assert_eq!(node.status().await["restore"]["hooks_from_archive"], 1);
+    assert!(node.log().contains("Have the providers resend their hooks from 2"));
     assert_eq!(send(&node, "backed up").await["id"], backed_up["id"], "the dedupe key is back");
     let fetched = node.ctl(&["--json", "hook", archived["id"].as_str().unwrap()]).await.value();
     assert_eq!((&fetched["seq"], &node.status().await["next_seq"]), (&json!(2), &json!(3)));
@@ -128,7 +131,7 @@ async fn a_lost_host_is_replaced_by_booting_on_an_empty_disk() {
     node.drained().await;
     let mut bodies: Vec<_> = worker.seen().into_iter().map(|seen| seen.body).collect();
     bodies.sort();
-    assert_eq!(bodies, [&b"backed up"[..], b"before the stop"]);
+    assert_eq!(bodies, [&b"backed up"[..], b"before the stop", b"only archived"]);
 }
 
 #[tokio::test]
@@ -170,10 +173,8 @@ async fn an_unusable_backup_refuses_the_boot_and_never_becomes_an_empty_store() 
     rewrite(|_| {});
     fs::remove_dir_all(node.path("archive")).unwrap();
     fs::write(node.path("archive"), "not a directory").unwrap();
-    refuses(&mut node, "archive_reconcile_failed").await;
-    fs::remove_file(node.path("archive")).unwrap();
     node.boot().await;
-    assert!(node.log().contains("reconciling now"));
+    assert_eq!(node.admin("/v1/backup").await.value()["restore"]["archive"], "pending");
     assert_eq!(node.hooks().await.len(), 1);
 }
 

@@ -185,3 +185,25 @@ async fn a_failing_provider_fails_the_start_without_showing_its_output() {
         assert!(!node.path("data").exists());
     }
 }
+
+#[tokio::test]
+async fn a_rehearsal_fails_without_the_key_that_a_replacement_needs() {
+    let (worker, mut node) = (Worker::start(Answer::status(200)).await, node(json!({"kek": K1})));
+    node.configure(json!({"backup": {"enabled": true}}));
+    node.boot().await;
+    create(&node, &worker, "a").await;
+    assert_eq!(node.stop().await, Some(0));
+    let objects = || files_with(&node.path("data/default/segments"), "a");
+    let before = objects();
+    let rehearse = async |kek: &str| {
+        let mut command = node.command();
+        command
+            .args(["backup", "rehearse", "--config"])
+            .arg(node.config_file())
+            .env("ANKUSA_KEK", kek);
+        run(command).await
+    };
+    let failed = rehearse(K2).await;
+    assert!(failed.code == Some(1) && failed.err.contains("would not start"), "{failed:?}");
+    assert_eq!((rehearse(K1).await.code, objects()), (Some(0), before));
+}

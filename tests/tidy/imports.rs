@@ -22,6 +22,7 @@ const ROOMS: &[&str] = &[
     "lifecycle",
     "upkeep",
     "replay",
+    "restore",
     "migrate",
 ];
 /// What every room may use: data, traits and machinery, and no process.

@@ -45,6 +45,7 @@ impl Admin {
             "last": status.last.as_ref().map(describe_run),
             "failures": status.failures,
             "last_error": status.last_error,
+            "restore": self.restore_report(),
             "verified": Value::Object(verified.collect()),
         })
     }

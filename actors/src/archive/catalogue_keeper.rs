@@ -22,7 +22,7 @@ use crate::supervision::{Crash, told_to_crash};
 
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// The wait after a failed reconcile.
+/// The wait after a reconcile that ended early. One that only skipped a segment is repeated after [`RETENTION_INTERVAL`].
 const RECONCILE_RETRY: Duration = Duration::from_secs(60);
 
 pub enum CatalogueKeeperMsg {
@@ -90,9 +90,13 @@ impl CatalogueKeeperState {
         let CatalogueKeeperArgs { archive, events, .. } = &self.args;
         match message {
             CatalogueKeeperMsg::Reconcile => {
-                if let Err(error) = self.reconcile().await {
-                    warn!(%error, "cannot catalogue this node's earlier segments; retrying in a minute");
-                    myself.send_after(RECONCILE_RETRY, || CatalogueKeeperMsg::Reconcile);
+                let report = watch::Sender::default();
+                if let Err(error) = self.reconcile(&report).await {
+                    let ReconcileReport { days, days_done, .. } = *report.borrow();
+                    let has_ended = days > 0 && days_done == days;
+                    let wait = if has_ended { RETENTION_INTERVAL } else { RECONCILE_RETRY };
+                    warn!(%error, retry_in_s = wait.as_secs(), "cannot catalogue this node's earlier segments");
+                    myself.send_after(wait, || CatalogueKeeperMsg::Reconcile);
                 }
             }
             CatalogueKeeperMsg::ApplyRetention => {
@@ -106,13 +110,12 @@ impl CatalogueKeeperState {
         }
     }
 
-    async fn reconcile(&self) -> Result<(), ArchiveError> {
+    async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
         if archive.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_none() {
             return Ok(());
         }
-        let report = watch::Sender::default();
-        archive.reconcile(compactor, &NodeFilter::Own, &report).await?;
+        archive.reconcile(compactor, &NodeFilter::Own, report).await?;
         let mut batch = Batch::default();
         batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
         archive.store.apply(batch, Lane::Background).await?;

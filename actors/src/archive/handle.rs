@@ -17,7 +17,7 @@ use crate::model::archive::SegmentRow;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::ports::Cpu;
 use crate::queue::SyncedMark;
-use crate::restore::watcher::WatcherMsg;
+use crate::restore::WatcherHandle;
 use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Slot};
 
@@ -53,7 +53,7 @@ pub struct ArchiveHandle {
     pub(super) wake: Doorbell<CompactorMsg>,
     pub(super) status: Arc<watch::Sender<CompactorStatus>>,
     /// The actor that searches the archive after a restore.
-    pub(crate) search: Slot<WatcherMsg>,
+    pub(crate) watcher: WatcherHandle,
     slot: Slot<CompactorMsg>,
 }
 
@@ -72,7 +72,7 @@ impl ArchiveHandle {
             cpu: Arc::clone(cpu),
             wake: Doorbell::new(&slot, || CompactorMsg::Synced),
             status: Arc::default(),
-            search: Slot::default(),
+            watcher: WatcherHandle::default(),
             slot,
         }
     }

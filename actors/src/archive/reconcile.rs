@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::bucket::Listed;
@@ -17,7 +17,6 @@ use crate::model::ids::{HookId, Seq};
 use crate::model::keys::HookKey;
 use crate::model::restore::{ArchiveSearch, RestoreRecord};
 use crate::ports::KvError;
-use crate::restore::watcher::WatcherMsg;
 
 pub(super) const MAX_PLAUSIBLE_SEQ: u64 = u64::MAX / 2;
 
@@ -97,11 +96,8 @@ impl Archive {
         filter: &NodeFilter,
         report: &watch::Sender<ReconcileReport>,
     ) -> Result<(), ArchiveError> {
-        let search = self.active_search()?;
-        if search.is_some() {
-            let (reply, searched) = oneshot::channel();
-            compactor.search.cast(WatcherMsg::Search(reply));
-            let _ = searched.await;
+        if self.active_search()?.is_some() {
+            compactor.watcher.search().await;
         }
         let (lineage, days) = (self.lineage().await?, self.bucket.days().await?);
         report.send_modify(|report| report.days = days.len());

@@ -231,3 +231,53 @@ impl RestoreRecord {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn restored(backup_h: u64, now_h: u64, was_logged: bool) -> RestoreRecord {
+        let (earlier, log) = (RestoreRecord::default(), LogFacts::default());
+        RestoreRecord {
+            was_logged,
+            ..earlier.succeed(&log, Some(backup_h * HOUR_MS), now_h * HOUR_MS)
+        }
+    }
+
+    /// The whole hours inside the window.
+    fn hours(record: &RestoreRecord, log: &LogFacts) -> Option<(u64, u64)> {
+        record.resend(log).map(|it| (it.from_ms.div_ceil(HOUR_MS), it.to_ms / HOUR_MS))
+    }
+
+    #[test]
+    fn only_a_replayed_log_without_a_gap_closes_the_window() {
+        let (dual, mut log) = (restored(100, 102, true), LogFacts::default());
+        assert_eq!(hours(&dual, &log), Some((100, 102)));
+        log.is_replayed = true;
+        assert_eq!(hours(&dual, &log), None);
+        assert_eq!(hours(&restored(100, 102, false), &log), Some((100, 102)));
+        log.add_gap(Some(104 * HOUR_MS), 105 * HOUR_MS);
+        assert_eq!(hours(&dual, &log), Some((104, 105)));
+        log.add_gap(None, 106 * HOUR_MS);
+        assert_eq!(hours(&dual, &log), Some((100, 106)));
+        assert_eq!(hours(&RestoreRecord::default(), &log), Some((0, 106)));
+    }
+
+    #[test]
+    fn a_backup_from_the_future_widens_the_window_by_a_day() {
+        assert_eq!(hours(&restored(102, 100, false), &LogFacts::default()), Some((76, 126)));
+    }
+
+    #[test]
+    fn the_rows_keep_their_format() {
+        let golden: Value =
+            serde_json::from_str(include_str!("../../../tests/golden/restore.json")).unwrap();
+        let record = RestoreRecord::decode(golden["m:restore"].to_string().as_bytes()).unwrap();
+        let log: LogFacts = serde_json::from_value(golden["m:restore_log"].clone()).unwrap();
+        let again =
+            json!({"m:restore": record, "m:restore_log": log, "report": record.report(&log)});
+        assert_eq!(again, golden);
+    }
+}

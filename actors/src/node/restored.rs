@@ -93,7 +93,9 @@ pub async fn prepare_store_with_sources(
     let (from, is_dual, version) =
         (options.restored_from, options.intake.is_some(), settings.value_version);
     let front = Arc::new(|_: &Handles| Front { before: Vec::new(), after: Vec::new() });
-    let node = Node::spawn(ports, settings, options, sources.into(), front, Tree::preparation);
+    let mut sources = sources.into();
+    sources.store.take_if(|_| *origin == StoreOrigin::New);
+    let node = Node::spawn(ports, settings, options, sources, front, Tree::preparation);
     let node = node.await.map_err(|error| PrepareError::Open(error.to_string()))?;
     let handles = node.handles();
     let preparation =

@@ -27,6 +27,7 @@ use crate::model::restore::{ArchiveSearch, META_RESTORE, META_RESTORE_LOG, Resto
 use crate::ports::KvError;
 use crate::store::StoreHandle;
 
+pub(crate) use self::watcher::WatcherHandle;
 pub(crate) use crate::model::restore::LogFacts;
 
 impl RestoreRecord {

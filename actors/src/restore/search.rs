@@ -91,7 +91,12 @@ impl Pass<'_> {
     ) -> Result<(), ArchiveError> {
         let (mut unread, mut can_retry) = (Vec::new(), false);
         for segment in segments {
-            let result = self.read(segment, state).await;
+            let result = match self.read(segment, state).await {
+                Err(error @ (ArchiveError::Bucket { .. } | ArchiveError::Corrupt { .. })) => {
+                    Err(error)
+                }
+                result => Ok(result?),
+            };
             let result = self.patiently(state, self.archive.isolate(result)).await?;
             let Err(error) = result else {
                 state.progressed_at = Instant::now();
@@ -126,6 +131,7 @@ impl Pass<'_> {
                 Some(known) => known,
                 None => archive.known_hooks(&state.search).await?,
             };
+            state.progressed_at = Instant::now();
             self.patiently(state, archive.remove_known(&known, &mut hooks)).await?;
             state.known = Some(known);
         }

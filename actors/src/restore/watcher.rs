@@ -20,6 +20,7 @@ use super::LogFacts;
 use super::search::{Pass, Queue};
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
+use crate::backup::BackupHandle;
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::digest::hex;
@@ -28,7 +29,7 @@ use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError};
 use crate::queue::ReplayCommitter;
 use crate::sources::SourceTable;
-use crate::supervision::{Crash, told_to_crash};
+use crate::supervision::{Crash, Slot, told_to_crash};
 
 const REPORT_ACTION: &str = "store.restore_report";
 
@@ -53,6 +54,23 @@ impl Crash for WatcherMsg {
     }
 }
 
+/// Cheap to clone; survives restarts of the actor.
+#[derive(Clone, Default)]
+pub(crate) struct WatcherHandle(Slot<WatcherMsg>);
+
+impl WatcherHandle {
+    pub(crate) const fn slot(&self) -> &Slot<WatcherMsg> {
+        &self.0
+    }
+
+    /// Runs a pass of the search and waits for its end. Returns immediately if the actor is not running.
+    pub(crate) async fn search(&self) {
+        let (reply, searched) = oneshot::channel();
+        self.0.cast(WatcherMsg::Search(reply));
+        let _ = searched.await;
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct WatcherArgs {
     pub(crate) instance: String,
@@ -63,6 +81,7 @@ pub(crate) struct WatcherArgs {
     /// `None` without the role `storage`.
     pub(crate) compactor: Option<ArchiveHandle>,
     pub(crate) audit: AuditHandle,
+    pub(crate) backup: BackupHandle,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
@@ -128,8 +147,11 @@ impl WatcherState {
     }
 
     async fn search(&mut self) -> Result<(), KvError> {
-        let WatcherArgs { version, clock, committer, sources, compactor, .. } = &self.args;
-        let Some(compactor) = compactor.as_ref() else { return Ok(()) };
+        let WatcherArgs { version, clock, committer, sources, compactor, backup, .. } = &self.args;
+        // The later segments of a replaced store's lineage are its successor's, which delivers them.
+        let Some(compactor) = compactor.as_ref().filter(|_| !backup.is_superseded()) else {
+            return Ok(());
+        };
         let Some(archive) = compactor.archive() else { return Ok(()) };
         let (store, report) = (&committer.store, &watch::Sender::default());
         let before = RestoreRecord::read(store)?.hooks_from_archive;

@@ -31,6 +31,7 @@ mod queue_fence;
 mod queue_writer;
 mod recount;
 mod recovery;
+mod restore;
 mod route_store;
 mod scrubber;
 mod secrets;

@@ -399,14 +399,14 @@ async fn replayed_hooks_keep_their_dedupe_keys_and_erased_hooks_stay_erased() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_without_a_source_becomes_a_dead_letter_if_there_is_no_archive() {
+async fn a_hook_without_a_source_is_kept_with_one_row() {
     let rig = Rig::new();
     rig.append(1, &Envelope { source_id: "acme.new".to_owned(), ..rig.envelope("a") });
     assert_eq!(counts(rig.boot().await), "records=1 unroutable=1");
     let rows = rig.bench.disk.durable_rows(Cf::Deliveries);
     let states: Vec<_> =
         rows.iter().filter_map(|(_, row)| Some(DeliveryRow::decode(row).ok()?.state)).collect();
-    assert_eq!((rig.hooks(), states), (vec!["1:a".to_owned()], vec![RowState::Dead]));
+    assert_eq!((rig.hooks(), states), (vec!["1:a".to_owned()], vec![RowState::Pending]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -425,7 +425,7 @@ async fn archived_hooks_are_delivered_again_but_not_archived_again() {
 
     assert_eq!(counts(rig.boot().await), "records=3 applied=1 collided=1 unroutable=1");
     assert_eq!(rig.hooks(), ["1:archived", "3:unroutable", "4:displaced"]);
-    assert_eq!(rig.bench.rows(Cf::Deliveries), 2);
+    assert_eq!(rig.bench.rows(Cf::Deliveries), 3);
     let node = rig.bench.start().await;
     let report = watch::Sender::default();
     node.handles().archive.flush(&report).await.unwrap();

@@ -1,4 +1,4 @@
-//! The series of the archive.
+//! The series of the archive, and of the restore report.
 
 use std::sync::atomic::AtomicU64;
 
@@ -17,6 +17,8 @@ pub struct ArchiveSeries {
     skipped: Counter,
     pruned: Counter,
     oldest_age: Gauge<f64, AtomicU64>,
+    restore_pending: Gauge,
+    resend_until: Gauge,
 }
 
 impl ArchiveSeries {
@@ -43,11 +45,26 @@ impl ArchiveSeries {
                 "Age of the oldest hook that waits to be archived; 0 if there is none",
                 Gauge::default(),
             ),
+            restore_pending: to.add(
+                "ankusa_restore_archive_pending",
+                "1 while a restored store has not read every segment that was archived after its backup",
+                Gauge::default(),
+            ),
+            resend_until: to.add(
+                "ankusa_restore_resend_until_timestamp_seconds",
+                "End of the window for which providers must resend after a restore; 0 if there is none",
+                Gauge::default(),
+            ),
         }
     }
 
     pub fn set_oldest_age_ms(&self, age_ms: u64) {
         self.oldest_age.set(age_ms as f64 / 1_000.0);
+    }
+
+    pub(crate) fn set_restore(&self, report: &serde_json::Value) {
+        self.restore_pending.set((report["archive"] == "pending").into());
+        self.resend_until.set(report["resend"]["to_ms"].as_i64().unwrap_or(0) / 1_000);
     }
 
     pub(super) fn emit(&self, event: ArchiveEvent) {

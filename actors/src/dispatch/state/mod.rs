@@ -44,7 +44,6 @@ use super::shares::Percents;
 use super::{DispatchArgs, DispatchMsg};
 use crate::audit::AuditHandle;
 use crate::model::ids::TenantOrd;
-use crate::model::retry::RetryPolicy;
 use crate::ports::{Clock, KvError, Outcome};
 use crate::queue::reclaim::Sweep;
 use crate::store::RowWriter;
@@ -157,8 +156,7 @@ impl DispatchState {
             owner: myself.clone(),
         });
         let claims = Claims::new(config, args.url_tenants);
-        let retry = RetryPolicy::from(config.retry);
-        let attempt_timeout_ms = config.attempt_timeout_ms;
+        let (retry, attempt_timeout_ms) = (config.retry.into(), config.attempt_timeout_ms);
         Self {
             check_ins: args.check_in.clone().map(|it| CheckIns::new(it, config, myself.clone())),
             myself,

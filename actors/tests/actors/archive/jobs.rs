@@ -7,8 +7,8 @@ use ankusa_actors::model::archive::{Day, Index, Layout, Location, SegmentName, S
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::ids::{HookId, Seq};
 use ankusa_actors::model::value_version::ValueVersion;
-use ankusa_actors::ports::BlobVerb;
 use ankusa_actors::ports::sim::BlobFault;
+use ankusa_actors::ports::{BlobError, BlobVerb};
 use tokio::sync::watch;
 
 use super::{DAY_MS, Rig, TODAY, config, down};
@@ -45,12 +45,12 @@ async fn another_nodes_segments_are_catalogued_on_request_and_settle_no_local_ho
     a.blob.lose(&a.names()[2].index_key());
 
     assert_eq!(b.reconcile(NodeFilter::Own).await, [0, 1, 0, 0]);
-    assert_eq!(b.reconcile(NodeFilter::Named("a".to_owned())).await, [1, 0, 1, 1]);
-    assert_eq!(b.reconcile(NodeFilter::All).await, [0, 2, 1, 1]);
+    assert_eq!(b.reconcile(NodeFilter::Named("a".to_owned())).await, [2, 0, 0, 1]);
+    assert_eq!(b.reconcile(NodeFilter::All).await, [0, 3, 0, 1]);
     assert_eq!(b.bench.stored().len(), 2, "seq 3 of node a is not seq 3 of node b");
     b.blob.take_journal();
     assert_eq!((b.body(three).await.unwrap(), b.blob.journal().len()), ("3".to_owned(), 2));
-    assert_eq!(b.body(one).await.unwrap(), "1", "the day scan finds a conflict");
+    assert_eq!(b.body(one).await.unwrap(), "1", "both nodes have a segment at seq 1");
 
     let hooks = [(Seq(1), own.to_string()), (Seq(3), unarchived[1].to_string())];
     assert_eq!(b.node.handles().archive.archived(&hooks).await, BTreeSet::from([Seq(1)]));
@@ -164,4 +164,17 @@ async fn an_unfinished_upload_is_not_a_defect_and_a_broken_listing_is_an_error()
     assert_eq!(rig.reconcile(NodeFilter::Own).await, [0, 1, 0, 0]);
     rig.blob.fail(BlobFault::listing_breaks_off());
     rig.archive().verify(None, &watch::Sender::default()).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_in_cold_storage_ends_neither_a_reconcile_nor_a_verification() {
+    let a = Rig::start(config()).await;
+    for body in ["1", "2", "3"] {
+        a.segment([body]).await;
+    }
+    let cold = a.names()[1].index_key();
+    let fault = BlobFault::refuse(BlobVerb::Get, BlobError::Forbidden("cold".to_owned()));
+    a.blob.fail(fault.below(&cold).until_healed());
+    assert_eq!(a.beside("b").await.reconcile(NodeFilter::All).await, [2, 0, 0, 1]);
+    assert_eq!((bad(&a).await, verify(&a, None).await.hooks), (vec![(cold, "unreadable")], 2));
 }

@@ -33,7 +33,7 @@ async fn archive_retention_deletes_this_nodes_objects_unless_a_delivery_is_left(
     rig.segment(["expired too"]).await;
     rig.commit(rig.bench.hook("acme", "undelivered")).await;
     rig.flush().await.unwrap();
-    assert_eq!(rig.reconcile(NodeFilter::All).await, [1, 3, 1, 0]);
+    assert_eq!(rig.reconcile(NodeFilter::All).await, [2, 3, 0, 0]);
     rig.bench.clock.step_ms(3 * DAY_MS);
 
     rig.blob.fail(down(BlobVerb::Delete).after(1));
@@ -46,8 +46,28 @@ async fn archive_retention_deletes_this_nodes_objects_unless_a_delivery_is_left(
     assert!(rig.blob.keys().contains(&manifest), "a failed listing is not an empty directory");
     rig.blob.heal();
     secs(HOUR_S).await;
-    assert_eq!((rig.catalogue_rows(), rig.ranges()), (1, vec![(1, 9), (10, 10), (3, 3)]));
+    assert_eq!((rig.catalogue_rows(), rig.ranges()), (2, vec![(1, 9), (10, 10), (3, 3)]));
     let own: Vec<_> = rig.blob.keys().into_iter().filter(|key| key.contains("/a/")).collect();
     assert!(own.len() == 3 && own.iter().all(|key| key.contains("dt=2023-11-15")), "{own:?}");
     assert_eq!(rig.body(expired).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undeletable_segment_is_skipped_and_tried_ever_less_often() {
+    let rig = Rig::start(ArchiveConfig { retention_days: Some(1), ..config() }).await;
+    rig.segment(["locked"]).await;
+    rig.segment(["expired"]).await;
+    rig.blob.fail(down(BlobVerb::Delete).below(&rig.names()[0].key()));
+    rig.bench.clock.step_ms(2 * DAY_MS);
+    rig.blob.take_journal();
+    secs(5 * HOUR_S + 60).await;
+    let locked =
+        |line: &&String| line.starts_with("delete") && line.contains(&rig.names()[0].key());
+    let attempts = rig.blob.journal().iter().filter(locked).count();
+    assert!((2..5).contains(&attempts), "{attempts} attempts");
+    assert_eq!((rig.ranges(), rig.catalogue_rows()), (vec![(1, 1)], 1));
+    rig.blob.heal();
+    rig.bench.clock.step_ms(DAY_MS);
+    secs(HOUR_S).await;
+    assert_eq!((rig.ranges(), rig.catalogue_rows()), (vec![], 0));
 }

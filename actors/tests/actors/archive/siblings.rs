@@ -55,7 +55,7 @@ async fn retention_keeps_the_segments_of_other_nodes() {
     sibling.segment(["kept"]).await;
     neighbour.segment(["first"]).await;
     neighbour.segment(["catalogued by the other node"]).await;
-    assert_eq!(a.reconcile(super::NodeFilter::All).await[0], 1);
+    assert_eq!(a.reconcile(super::NodeFilter::All).await[0], 2);
     let mut others = a.blob.keys();
     others.retain(|key| !(key.starts_with("a/") && key.contains("/a/")));
     for rig in [&a, &sibling, &neighbour] {

@@ -153,7 +153,9 @@ pub fn manifest(object: &[u8]) -> Result<Manifest, Refusal> {
 /// # Errors
 /// The key or the value is malformed.
 pub fn catalogued(key: &[u8], value: &[u8]) -> Result<Catalogued, Refusal> {
-    let first_seq = rows::whole_u64(key.strip_prefix(b"S").ok_or("has an unknown tag")?)?;
+    let slot = rows::whole_u64(key.strip_prefix(b"S").ok_or("has an unknown tag")?)?;
+    // Above 2^63, each first seq has 4,096 keys for the segments of other stores.
+    let first_seq = slot.checked_sub(1 << 63).map_or(slot, |shared| shared / 4_096);
     let row = term::read(value).map_err(|error| error.to_string())?;
     let missing = |name: &str| format!("has no usable {name}");
     let text = |name| {

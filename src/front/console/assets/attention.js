@@ -8,6 +8,8 @@ import { route } from './widgets.js';
 const LOW_DISK_SHARE = 0.1;
 /** A restart needs attention for this long. */
 const RECENT_RESTART_MS = 3_600_000;
+/** A window of possible loss needs attention for this long after its end. */
+const RECENT_LOSS_MS = 86_400_000;
 
 /**
  * A member is null if it could not be read.
@@ -35,6 +37,9 @@ function* findings({ ready, sinks, archive, backup, tree, jobs }) {
   else if (backup?.fresh === false) yield ['bad', 'The last backup is too old', 'It is older than backup.max_age_ms.', 'backups'];
   if (backup?.diverged) yield ['warn', count(backup.diverged, 'diverged backup'), 'They may hold hooks that this store never had.', 'backups'];
   for (const [target, { error }] of Object.entries(backup?.verified ?? {})) if (error) yield ['bad', `The ${target} backup failed verification`, error, 'backups'];
+  const restore = backup?.restore;
+  if (restore?.resend && Date.now() - restore.resend.to_ms < RECENT_LOSS_MS) yield ['warn', 'A restore may have lost hooks', restore.advice, 'backups'];
+  else if (restore?.archive === 'pending') yield ['warn', 'A restore has not read the archive yet', restore.advice, 'backups'];
   const { disk_free_bytes: free = 0, disk_total_bytes: total = 0, quarantine_entries: quarantined } = samples.scrape?.gauges ?? {};
   if (free < total * LOW_DISK_SHARE) yield ['warn', 'Disk space is low', `${bytes(free)} of ${bytes(total)} is free.`];
   const dead = samples.queue?.queue.dead;

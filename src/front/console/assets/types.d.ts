@@ -23,6 +23,12 @@ interface Backup {
   enabled: boolean; targets: string[]; age_ms: number | null; fresh: boolean | null; running: boolean; failures: number;
   last_error: string | null; last: { id: string; bytes: number; uploaded_bytes: number; took_ms: number } | null;
   verified: Record<string, { ago_ms: number; error: string | null }>; advice: string | null; diverged: number;
+  restore: Restore | null;
+}
+interface ResendWindow { from: string; to: string; from_ms: number; to_ms: number }
+interface Restore {
+  backup_id: string | null; backup_at: string | null; restored_at: string | null; hooks_from_archive: number; hooks_from_log: number;
+  archive: string; unread_segments: number; log: string; resend: ResendWindow | null; earlier: ResendWindow[]; advice: string;
 }
 interface BackupList {
   backups: {

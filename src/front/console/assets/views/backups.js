@@ -23,6 +23,18 @@ function summary({ last, age_ms, fresh, running, failures, last_error, targets, 
   ];
 }
 
+/** @param {Restore} report */
+function restored({ backup_id, backup_at, restored_at, hooks_from_archive, hooks_from_log, archive, unread_segments, log, resend, earlier, advice }) {
+  return [
+    h(`div.notice.${resend || archive === 'pending' ? 'warn' : 'good'}`, {}, h('div', {},
+      h('strong', {}, backup_id ? `Restored at ${restored_at} from the backup of ${backup_at}` : 'Restore report'), h('p', {}, advice),
+      earlier.map(({ from, to }) => h('p', {}, `Window of an earlier restore: ${from} to ${to}`)))),
+    h('div.grid', {},
+      stat('Hooks from the archive', number(hooks_from_archive), unread_segments ? count(unread_segments, 'unread segment') : `Archive: ${archive}`),
+      stat('Hooks from the intake log', number(hooks_from_log), `Log: ${log}`)),
+  ];
+}
+
 /** @param {BackupList} listed */
 function stored({ backups: rows, errors }) {
   return [errors.map(({ target, message }) => error(`Cannot list the ${target} store`, message)),
@@ -43,7 +55,7 @@ export function backups(page) {
     const status = await get('v1/backup');
     if (!status.enabled) return card(null, empty('Backups are off', 'Set backup.enabled: true, so that a new host can restore this store from the object store.'));
     if (!cached || cached.after !== status.last?.id) cached = { after: status.last?.id, list: await get('v1/backup/list') };
-    return [summary(status), stored(cached.list)];
+    return [summary(status), status.restore && restored(status.restore), stored(cached.list)];
   }, 2000);
   return [heading('Backups', 'Checkpoints of the local store. A node without a store restores the latest at boot.'), view.element];
 }

@@ -1,0 +1,264 @@
+//! The hooks that were archived after the backup, and the report.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::archive::NodeFilter;
+use ankusa_actors::intake::recovery::RecoveryRequest;
+use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::node::recover;
+use ankusa_actors::ports::sim::{SimBlob, SimLog};
+use ankusa_actors::ports::{BlobError, BlobVerb, Clock};
+use ankusa_actors::queue::CommitAnswer;
+use serde_json::json;
+use tokio::sync::watch;
+
+use super::{Host, fault};
+use crate::common::{millis, secs};
+
+/// More than the longest interval between two passes.
+const LONGEST_WAIT_S: u64 = 660;
+const DAY_MS: i64 = 86_400_000;
+
+#[tokio::test(start_paused = true)]
+async fn they_are_queued_with_their_keys_before_newer_hooks_and_reported() {
+    let a = Host::first().await;
+    a.archive("1").await;
+    a.accept("2").await;
+    let (backup, backup_ms) = (a.backup().await, a.bench.clock.now_ms());
+    a.archive("3 4").await;
+    let unindexed = a.archive("5").await;
+    a.blob.lose(&unindexed.replace(".seg", ".idx"));
+    a.accept("lost").await;
+
+    let b = a.next("a").delivering();
+    b.download(&backup).await;
+    assert!(b.prepare(Some(&backup), pending()).await);
+    secs(LONGEST_WAIT_S).await;
+    let (started_ms, b) = (b.bench.clock.now_ms(), b.started().await);
+    b.accept("6").await;
+    assert!(matches!(b.send("4").await, CommitAnswer::Duplicate(_)));
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!(b.delivered().await, "1 2 3 4 5 6");
+
+    let report = b.report();
+    assert_eq!((&report["hooks_from_archive"], &report["archive"]), (&json!(3), &json!("read")));
+    let (from_ms, to_ms) =
+        (report["resend"]["from_ms"].as_u64(), report["resend"]["to_ms"].as_u64());
+    assert!(from_ms <= Some(backup_ms) && to_ms >= Some(started_ms), "{report}");
+    let b = b.started().await;
+    let is_report = |row: &&(Vec<u8>, Vec<u8>)| {
+        String::from_utf8_lossy(&row.1).contains("store.restore_report")
+    };
+    assert_eq!(
+        (b.report(), b.bench.disk.rows(Cf::Audit).iter().filter(is_report).count()),
+        (report, 1)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chain_of_renamed_hosts_that_reused_seqs_is_delivered_in_order() {
+    let a = Host::first().await;
+    let backup = a.backup().await;
+    a.archive("a1").await;
+    a.archive("a2 a3").await;
+    a.blob.fail(fault(BlobVerb::Get, BlobError::Transport));
+    a.blob.fail(fault(BlobVerb::List, BlobError::Transport));
+    let mut b = a.next("0-sorts-first").restored(&backup).await;
+    a.blob.heal();
+    assert_eq!(b.report()["archive"], "pending");
+    b.archive("b1 b2").await;
+    b.stop().await;
+    let stranger = a.next("stranger").started().await;
+    stranger.archive("s1 s2 s3 s4 s5").await;
+
+    let c = a.next("c").delivering().restored(&backup).await;
+    assert_eq!(c.delivered().await, "a1 a2 a3 b1 b2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_stepped_back_after_the_backup_hides_no_hook() {
+    let a = Host::first().await;
+    a.bench.clock.step_ms(5 * DAY_MS);
+    let backup = a.backup().await;
+    a.bench.clock.step_ms(-4 * DAY_MS);
+    let accepted_ms = a.bench.clock.now_ms();
+    a.archive("1").await;
+    a.bench.clock.step_ms(5 * DAY_MS);
+    let b = a.next("a").delivering().restored(&backup).await;
+    assert_eq!(b.delivered().await, "1");
+    assert!(b.report()["resend"]["from_ms"].as_u64() <= Some(accepted_ms));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_preparation_queues_each_hook_once() {
+    let mut a = Host::first().await;
+    let backup = a.backup().await;
+    for bodies in ["1 2", "3", "4 5"] {
+        a.archive(bodies).await;
+    }
+    a.stop().await;
+    a.blob.slow(Duration::from_millis(10));
+    let (b, mut patience_ms) = (a.next("a").delivering(), 5);
+    b.download(&backup).await;
+    while !b.prepare(Some(&backup), millis(patience_ms)).await {
+        b.bench.disk.cut_power();
+        patience_ms += 10;
+    }
+    let b = b.started().await;
+    assert_eq!(b.delivered().await, "1 2 3 4 5");
+    assert_eq!(
+        (&b.report()["hooks_from_archive"], &b.report()["earlier"]),
+        (&json!(5), &json!([]))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_segment_is_reported_and_read_after_a_restart_and_another_restore() {
+    let a = Host::first().await;
+    let backup = a.backup().await;
+    let cold = a.archive("1").await;
+    a.archive("2").await;
+    a.blob.fail(fault(BlobVerb::GetRange, BlobError::Forbidden).below(&cold));
+    let mut b = a.next("a").restored(&backup).await.started().await;
+    assert_eq!(
+        (&b.report()["archive"], &b.report()["unread_keys"]),
+        (&json!("pending"), &json!([cold]))
+    );
+    b.archive("3").await;
+    b.bench.clock.step_ms(30 * DAY_MS);
+    let (backup, window) = (b.backup().await, b.report()["resend"].clone());
+    b.stop().await;
+
+    let c = b.next("a").delivering().restored(&backup).await;
+    assert_eq!(c.delivered().await, "2 3");
+    c.blob.heal();
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!((c.delivered().await.as_str(), &c.report()["archive"]), ("2 3 1", &json!("read")));
+    assert_eq!(c.report()["earlier"][0], window);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_host_that_still_archives_is_followed_and_widens_the_window() {
+    let a = Host::first().await;
+    a.accept("both").await;
+    let backup = a.backup().await;
+    let b = a.next("a").delivering().restored(&backup).await;
+    b.archive("b1 retried").await;
+    secs(LONGEST_WAIT_S).await;
+    let accepted_ms = a.bench.clock.now_ms();
+    a.archive("a1 retried").await;
+    let (compactor, report) = (&b.node().handles().archive, watch::Sender::default());
+    compactor.archive().unwrap().reconcile(compactor, &NodeFilter::Own, &report).await.unwrap();
+    assert_eq!(b.delivered().await, "both b1 retried a1 retried");
+    assert!(matches!(b.send("a1").await, CommitAnswer::Duplicate(_)));
+    assert!(b.report()["resend"]["to_ms"].as_u64() >= Some(accepted_ms));
+
+    a.archive("a2").await;
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!(b.delivered().await, "both b1 retried a1 retried a2");
+    b.bench.clock.step_ms(8 * DAY_MS);
+    b.blob.take_journal();
+    secs(LONGEST_WAIT_S).await;
+    assert_eq!(b.blob.journal(), [""; 0], "the search has ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_stores_archive_is_not_delivered_again() {
+    let mut old = Host::first().await;
+    old.archive("1 2").await;
+    old.archive("3").await;
+    old.stop().await;
+    secs(LONGEST_WAIT_S).await;
+    old.blob.fail(fault(BlobVerb::List, BlobError::Transport));
+    let new = old.next("a");
+    assert!(new.prepare(None, pending()).await);
+    let mut new = new.started().await;
+    let backup = new.backup().await;
+    assert_eq!(new.admin().restore_report(), None);
+    new.blob.heal();
+    new.archive("new").await;
+    new.stop().await;
+    let restored = new.next("a").delivering().restored(&backup).await;
+    assert_eq!(restored.delivered().await, "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_intake_log_neither_doubles_nor_reorders_them() {
+    let dual = |mut host: Host, log: &Arc<SimLog>| {
+        host.bench.options.intake =
+            Some(IntakeSetup { log: log.clone(), settings: IntakeSettings::new("a") });
+        host
+    };
+    let boot = async |host: Host| {
+        let (request, progress) = (RecoveryRequest::at_boot(), watch::Sender::default());
+        recover(host.inputs(), host.bench.sources.clone(), &request, &progress, pending())
+            .await
+            .unwrap();
+        host.started().await
+    };
+    for is_archive_down in [false, true] {
+        let log = Arc::default();
+        let mut a = boot(dual(Host::new(&SimBlob::empty(), "a"), &log)).await;
+        let backup = a.backup().await;
+        let cold = a.archive("1 2").await;
+        a.archive("3").await;
+        a.accept("4").await;
+        a.stop().await;
+        let verb = if is_archive_down {
+            (BlobVerb::List, "")
+        } else {
+            (BlobVerb::GetRange, cold.as_str())
+        };
+        a.blob.fail(fault(verb.0, BlobError::Forbidden).below(verb.1));
+        let b = dual(a.next("a").delivering(), &log);
+        b.download(&backup).await;
+        assert!(b.prepare(Some(&backup), pending()).await);
+        let b = boot(b).await;
+        b.delivered().await;
+        b.blob.heal();
+        secs(LONGEST_WAIT_S).await;
+        assert_eq!(
+            (b.delivered().await.as_str(), &b.report()["archive"]),
+            ("1 2 3 4", &json!("read"))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_deletes_the_segments_of_a_predecessor_with_another_name() {
+    let mut a = Host::first().await;
+    let backup = a.backup().await;
+    a.archive("1").await;
+    a.stop().await;
+    let mut b = a.next("b").delivering();
+    b.bench.options.archive.as_mut().unwrap().config.retention_days = Some(1);
+    let b = b.restored(&backup).await;
+    b.bench.clock.step_ms(2 * DAY_MS);
+    secs(3_660).await;
+    assert!(
+        b.blob.keys().iter().all(|key| key.starts_with("archive/stores/")),
+        "{:?}",
+        b.blob.keys()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_sends_the_hooks_of_another_node_with_the_same_seqs() {
+    let a = Host::first().await;
+    let from = a.bench.clock.now_ms();
+    a.archive("a1").await;
+    let cold = a.archive("a2").await;
+    a.archive("a3").await;
+    let b = a.next("b").delivering().started().await;
+    b.archive("b1").await;
+    let (compactor, report) = (&b.node().handles().archive, watch::Sender::default());
+    compactor.archive().unwrap().reconcile(compactor, &NodeFilter::All, &report).await.unwrap();
+    b.archive("b2 b3").await;
+    b.blob.fail(fault(BlobVerb::GetRange, BlobError::Forbidden).below(&cold));
+    secs(60).await;
+    b.admin().create_replay(&json!({"kind": "archive", "from": from, "to": "40s"})).await.unwrap();
+    assert_eq!(b.delivered().await, "b1 b2 b3 b1 b2 b3 a1 a3");
+}

@@ -1,0 +1,70 @@
+//! Boots a restored copy of the store for `ankusa backup rehearse`, without writing to an object store or the intake log.
+//!
+//! The probe of conditional writes and the presence check are left out, because they write. So is the archive, which cannot
+//! fail a boot.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest, RecoverySummary};
+use ankusa_actors::node::{NodeOptions, recover, rehearse_start};
+use ankusa_actors::ports::Clock;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use super::listeners::Certificates;
+use super::restore::{self, Booted, stopped};
+use super::{assembly, keys, parts, presence, stores};
+use crate::config::Config;
+use crate::front::starting::Phase;
+use crate::host::{self, HostClock, HostCpu};
+use crate::sources::SourceRules;
+use crate::telemetry::metrics::Metrics;
+
+/// `store` is a directory into which a backup was downloaded. Returns the result of the dry-run recovery in dual mode.
+///
+/// # Errors
+/// The error with which a replacement would fail to start.
+pub(crate) async fn boot(
+    config: &Config,
+    store: &Path,
+    stop: &watch::Receiver<bool>,
+) -> Result<Option<RecoverySummary>, String> {
+    let secrets = keys::load(&config.secrets).await?;
+    let (clock, metrics): (Arc<dyn Clock>, _) =
+        (Arc::new(HostClock), Arc::new(Metrics::new(config)));
+    let rules = Arc::new(SourceRules::new(config, &clock).map_err(|error| error.to_string())?);
+    let sources = parts::sources(config, &rules)?;
+    Certificates::open(config, &metrics).map_err(|error| error.to_string())?;
+    let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
+    presence::check_name_in_log(config, &objects.stores.backup).await?;
+    let options =
+        NodeOptions { archive: None, ..parts::options(config, &objects, secrets, &rules)? };
+
+    // An upgrade imports and renames the files of a 0.3 node in the data directory, which must not be the real one.
+    let mut scratch = config.clone();
+    scratch.node.data_dir = store.to_owned();
+    let engine = assembly::engine(config, store, false).await?;
+    let cpu = HostCpu { main: Handle::current(), dispatch: None };
+    let node = (assembly::ports(&scratch, engine, cpu, &metrics), parts::settings(config), options);
+
+    let phase = watch::Sender::new(Phase::Preparing);
+    if restore::at_boot(store, node.clone(), &sources, &phase, stop).await? == Booted::Interrupted {
+        return Err(RecoveryError::Stopped.to_string());
+    }
+    let mut summary = None;
+    if let Some(intake) = &node.2.intake {
+        let request = RecoveryRequest { dry_run: true, ..RecoveryRequest::default() };
+        let (progress, stop) = (watch::Sender::default(), stopped(stop.clone()));
+        let recovered = recover(node.clone(), sources.clone(), &request, &progress, stop).await;
+        let recovered =
+            recovered.and_then(|found| match found.applied + found.collided + found.unroutable {
+                missing @ 1.. if !intake.settings.recover_on_boot => {
+                    Err(RecoveryError::NotReplayed(missing))
+                }
+                _replayed => Ok(found),
+            });
+        summary = Some(recovered.map_err(|error| format!("intake_recovery_failed: {error}"))?);
+    }
+    rehearse_start(node, sources).await.map(|()| summary)
+}
