@@ -2,8 +2,7 @@
 
 use ankusa_actors::ports::BlobError;
 
-/// The start of the `misconfigured` message of a store that rejects `If-None-Match`.
-pub(crate) const NO_CONDITIONAL_WRITES: &str = "the store has no conditional writes";
+pub(crate) const NO_CONDITIONAL_WRITES: &str = BlobError::NO_CONDITIONAL_WRITES;
 
 pub(crate) const fn lacks_conditional_writes(error: &BlobError) -> bool {
     let BlobError::Misconfigured(message) = error else { return false };

@@ -263,7 +263,7 @@ groups:
           ankusa_backup_current{job="ankusa"} == 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no {{ $labels.target }} backup, because another copy of its store has taken over"
+          summary: "{{ $labels.instance }} takes no {{ $labels.target }} backup, because its store is not the current one"
           runbook: docs/runbook.md#ankusastorenotcurrent
       - alert: AnkusaBackupsDiverged
         expr: >-

@@ -411,7 +411,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: ankusa, instance: bad, severity: critical, target: primary}
             exp_annotations:
-              summary: bad takes no primary backup, because another copy of its store has taken over
+              summary: bad takes no primary backup, because its store is not the current one
               runbook: docs/runbook.md#ankusastorenotcurrent
   - interval: 1m
     input_series:

@@ -29,14 +29,19 @@ impl Admin {
     /// # Errors
     /// The store cannot be read.
     pub fn unfinished(&self) -> Result<i64, AdminError> {
-        Ok(self.counters_of([Field::Pending, Field::Scheduled, Field::Inflight])?.iter().sum())
+        Ok(self
+            .counters_together([Field::Pending, Field::Scheduled, Field::Inflight])?
+            .iter()
+            .sum())
     }
 
     /// # Errors
     /// The store cannot be read.
     pub async fn remaining(&self) -> Result<Remaining, AdminError> {
-        let deliveries = self.unfinished()?;
-        let [dead, unarchived] = self.counters_of([Field::Dead, Field::ArchivePending])?;
+        let fields =
+            [Field::Pending, Field::Scheduled, Field::Inflight, Field::Dead, Field::ArchivePending];
+        let [pending, scheduled, inflight, dead, unarchived] = self.counters_together(fields)?;
+        let deliveries = pending + scheduled + inflight;
         let summaries = QuarantineKey::between(QuarantinePart::Summary, 0, u64::MAX);
         let page =
             self.handles.store.scan(scan(Cf::Quarantine, summaries, MAX_QUARANTINED)).await?;
@@ -73,11 +78,5 @@ impl Admin {
             }
         }
         Ok(())
-    }
-}
-
-impl Admin {
-    fn counters_of<const N: usize>(&self, f: [Field; N]) -> Result<[i64; N], AdminError> {
-        Ok(f.map(|f| self.counter(f).unwrap_or(1)))
     }
 }

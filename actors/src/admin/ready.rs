@@ -3,11 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::Admin;
+use crate::backup::NOT_CURRENT;
 use crate::model::failure::FailureClass;
-
-/// It names no bucket or backup, because `/ready` is public.
-const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
-    `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
 
 impl Admin {
     /// Liveness: `ok` while the process can respond, regardless of the store's state.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, error, info};
 
 use super::run::{Purpose, Uploader};
+use super::standing::read_lineage;
 use super::{BackupError, BackupHandle, BackupSettings, CheckpointSource, RunReport, TargetName};
 use crate::model::retry::{Next, RetryPolicy};
 use crate::ports::{BackupEvent, Clock, Entropy, Event, Events};
@@ -125,6 +126,7 @@ impl Actor for Backup {
             status.is_running = false;
             status.started = since.unwrap_or(status.started);
         });
+        args.handle.resume(&read_lineage(&args.source.store).unwrap_or_default());
         myself.cast(BackupMsg::Tick { timer: 0 })?;
         let (mut forwarder, mut changes) = (JoinSet::new(), args.handle.changes.clone());
         forwarder.spawn(async move {

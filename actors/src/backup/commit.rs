@@ -6,7 +6,7 @@ use super::head::Head;
 use super::run::Uploader;
 use super::standing::{Identity, behind};
 use super::target::backup_ids;
-use super::{BackupError, Target};
+use super::{BackupError, Target, TargetName};
 use crate::model::backup::{BackupId, Manifest};
 
 /// The attempts to create a record. One can lose to a late write of a cancelled run of this process.
@@ -38,16 +38,48 @@ impl Uploader {
         if let Some(record) = head.record.as_ref().filter(|it| ancestors.contains(it.token)) {
             ancestors.extend(Vec::from(record.ancestors.clone()));
         }
-        if head.pointer.is_some_and(|id| ancestors.contains(id)) {
+        // A store that was restored from a backup without lineage knows only that one.
+        if ancestors.writers() == 1
+            && head.unrecorded() == ancestors.newest()
+            && identity.is_taking_over(target)
+        {
             self.adopt(identity, target, &head).await?;
         }
-        if is_refused || (unproven.is_none() && identity.is_taking_over(target)) {
+        if is_refused && target.name == identity.home() {
+            let newest = identity.lineage.ancestors.newest();
+            identity.lineage.rolled_back_to = newest.or(identity.lineage.rolled_back_to);
+        }
+        let takes_over = is_refused || (unproven.is_none() && identity.is_taking_over(target));
+        let rejects_records = self.destinations.entry(target.name).or_default().rejects_records;
+        if takes_over || (rejects_records && unproven.is_none()) {
             let token = self.next_id(identity, &head);
             head = self.commit(identity, target, head, (token, false), is_forced).await?;
+        }
+        if takes_over {
             let (target, latest) = (target.name.as_str(), head.latest().map(|id| id.to_string()));
             info!(target, latest, "took over the backups; no other store can publish here");
         }
         Ok(Admitted { head, unproven })
+    }
+
+    /// Records the error of a target, and returns it as the error of the run. A store that is behind stays so across a
+    /// restart, even if the target is down by then.
+    pub(super) async fn failed_in(
+        &self,
+        identity: &mut Identity,
+        target: &Target,
+        error: BackupError,
+    ) -> BackupError {
+        if matches!(error, BackupError::PrefixShared { .. }) {
+            identity.lineage.behind_in.insert(target.name.as_str().to_owned());
+            // The store reports its own failures.
+            let _ = identity.save(&self.args.source.store).await;
+        }
+        self.args.handle.failed_in(target.name, &error);
+        match target.name {
+            TargetName::Primary => error,
+            TargetName::Secondary => BackupError::Secondary(error.into()),
+        }
     }
 
     pub(super) async fn head(&mut self, target: &Target) -> Result<Head, BackupError> {
@@ -63,19 +95,18 @@ impl Uploader {
         *self.last_id.insert(BackupId::after(known, self.args.clock.now_ms(), self.writer_bits))
     }
 
-    /// In a target without records, makes this store's backups up to the latest its ancestors. The store must descend from
-    /// the latest.
+    /// Makes this store's backups that no record covers its ancestors. The store must descend from the latest of them.
     pub(super) async fn adopt(
         &self,
         identity: &mut Identity,
         target: &Target,
         head: &Head,
     ) -> Result<(), BackupError> {
-        if head.number > 0 {
-            return Ok(());
-        }
+        let recorded = head.record.as_ref().map(|record| record.newest);
         let objects = target.objects().await?;
-        let earlier = backup_ids(&objects).rev().filter(|id| Some(*id) <= head.pointer);
+        let earlier = backup_ids(&objects)
+            .rev()
+            .filter(|id| recorded < Some(*id) && Some(*id) <= head.pointer);
         for id in earlier.take(MAX_ADOPTED).collect::<Vec<_>>() {
             match target.manifest(id).await.map(|parsed| parsed.manifest.store_id) {
                 Ok(Some(store_id)) if store_id != identity.store_id => {}
@@ -102,9 +133,10 @@ impl Uploader {
         identity.lineage.ancestors.extend([token]);
         identity.save(store).await?;
         for _ in 0..MAX_ATTEMPTS {
+            let appended = target.append(&head, &identity.record(&head, token, is_backup)).await;
+            self.destinations.entry(target.name).or_default().rejects_records = appended.is_err();
             let is_highest;
-            (head, is_highest) =
-                target.append(&head, &identity.record(&head, token, is_backup)).await?;
+            (head, is_highest) = appended?;
             if is_highest {
                 self.destinations.entry(target.name).or_default().number = head.number;
                 self.args.handle.became_current_in(target.name);

@@ -14,9 +14,14 @@ use tracing::{error, info, warn};
 use super::actor::BackupMsg;
 use super::{BackupError, BackupSettings, BackupSetup, Progress, Target, TargetName, Verification};
 use crate::model::backup::BackupId;
+use crate::model::backup::lineage::Lineage;
 use crate::ports::{BackupEvent, Cpu, Event, Events};
 use crate::store::Schedule;
 use crate::supervision::Slot;
+
+/// The advice for a store that is not current. It names no bucket or backup, because `/ready` is public.
+pub(crate) const NOT_CURRENT: &str = "Another copy of this store has taken over its backups. To continue with this store, run \
+    `ankusa ctl backup take-over`. To continue with the other, stop this node and run `ankusa drain`";
 
 /// A successful run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +65,9 @@ impl BackupStatus {
 #[derive(Clone, Debug)]
 pub(super) struct Standing {
     /// The target that a restore of this store reads.
-    pub(super) home: TargetName,
+    home: TargetName,
+    /// Whether the store may publish to each target, once a run has found that out.
+    is_current: BTreeMap<TargetName, bool>,
     /// The targets in which another copy of the store is current, and the advice.
     superseded: BTreeMap<TargetName, String>,
     diverged: BTreeMap<TargetName, usize>,
@@ -106,6 +113,7 @@ impl BackupHandle {
             progress: watch::Sender::default(),
             standing: watch::Sender::new(Standing {
                 home: TargetName::Primary,
+                is_current: BTreeMap::new(),
                 superseded: BTreeMap::new(),
                 diverged: BTreeMap::new(),
                 runs: 0,
@@ -198,6 +206,18 @@ impl BackupHandle {
         standing.superseded.contains_key(&standing.home)
     }
 
+    /// Whether the store may publish to a target; `None` until this process has created a record there or was refused.
+    pub fn is_current_in(&self, target: TargetName) -> Option<bool> {
+        self.standing.borrow().is_current.get(&target).copied()
+    }
+
+    /// False if a target refuses the store; otherwise as [`Self::is_current_in`] for the target that a restore reads.
+    pub(crate) fn is_current(&self) -> Option<bool> {
+        let standing = self.standing.borrow();
+        let is_refused = standing.is_current.values().any(|is_current| !is_current);
+        if is_refused { Some(false) } else { standing.is_current.get(&standing.home).copied() }
+    }
+
     /// The number of diverged backups in a target, as of this process's last backup there.
     pub fn diverged_in(&self, target: TargetName) -> usize {
         self.standing.borrow().diverged.get(&target).copied().unwrap_or(0)
@@ -215,20 +235,34 @@ impl BackupHandle {
         self.standing.send_modify(|standing| standing.secured = run);
     }
 
-    pub(super) fn became_current_in(&self, target: TargetName) {
-        self.standing.send_modify(|standing| drop(standing.superseded.remove(&target)));
+    /// Continues from what the store remembers.
+    pub(super) fn resume(&self, lineage: &Lineage) {
+        self.standing.send_modify(|standing| {
+            standing.home = lineage.home();
+            let names = self.targets().iter().map(|target| target.name);
+            for name in names.filter(|name| lineage.behind_in.contains(name.as_str())) {
+                standing.is_current.insert(name, false);
+                standing.superseded.entry(name).or_insert_with(|| NOT_CURRENT.to_owned());
+            }
+        });
     }
 
-    /// Records the error of a target, and returns it as the error of the run.
-    pub(super) fn failed_in(&self, target: &Target, error: BackupError) -> BackupError {
-        if matches!(error, BackupError::PrefixShared { .. }) {
-            let advice = (target.name, error.to_string());
-            self.standing.send_modify(|standing| standing.superseded.extend([advice]));
-        }
-        match target.name {
-            TargetName::Primary => error,
-            TargetName::Secondary => BackupError::Secondary(error.into()),
-        }
+    pub(super) fn became_current_in(&self, target: TargetName) {
+        self.standing.send_modify(|standing| {
+            standing.is_current.insert(target, true);
+            standing.superseded.remove(&target);
+        });
+    }
+
+    pub(super) fn failed_in(&self, target: TargetName, error: &BackupError) {
+        self.standing.send_modify(|standing| {
+            if matches!(error, BackupError::PrefixShared { .. }) {
+                standing.superseded.insert(target, error.to_string());
+            } else if !matches!(error, BackupError::Foreign { .. } | BackupError::OwnerUnknown(_)) {
+                return;
+            }
+            standing.is_current.insert(target, false);
+        });
     }
 
     pub(super) fn found_diverged(&self, target: TargetName, backups: usize) {

@@ -19,8 +19,9 @@ const KEPT_RECORDS: u64 = 3;
 pub(super) struct Head {
     /// 0 if there is no record.
     pub(super) number: u64,
-    /// `None` if there is no record, or it cannot be decoded.
+    /// `None` if there is no record, or it cannot be used.
     pub(super) record: Option<LineageRecord>,
+    pub(super) is_undecodable: bool,
     /// The id in `LATEST`.
     pub(super) pointer: Option<BackupId>,
     /// The error, if `LATEST` contains no id.
@@ -52,16 +53,26 @@ impl Target {
     /// # Errors
     /// `backup_unreachable`, or `manifest_invalid` if `LATEST` does not contain an id.
     pub async fn latest(&self) -> Result<Option<BackupId>, BackupError> {
-        let head = self.head(0).await?;
+        let head = self.read_head(0, true).await?;
         head.bad_pointer.clone().map_or(Ok(head.latest()), Err)
     }
 
     /// `known` is a number that has existed, or 0. It keeps the listing short in a bucket that forbids deletes.
     pub(super) async fn head(&self, known: u64) -> Result<Head, BackupError> {
+        self.read_head(known, false).await
+    }
+
+    /// A reader can do without the records: a store that it restores from an outdated `LATEST` does not become current.
+    async fn read_head(&self, known: u64, is_reader: bool) -> Result<Head, BackupError> {
         let mut head = Head::default();
         // First, because it is written last: it then names no backup that the record does not know.
         let pointer = self.read(LATEST_KEY, LATEST_MAX_BYTES).await?;
-        self.read_record(known, &mut head).await?;
+        match self.read_record(known, &mut head).await {
+            Err(error) if is_reader && is_forbidden(&error) => {
+                warn!(%error, "cannot list the records; using LATEST");
+            }
+            read => read?,
+        }
         if let Some(object) = pointer {
             // An operator may have written it with an editor that adds a byte order mark.
             let text = String::from_utf8_lossy(&object);
@@ -95,15 +106,27 @@ impl Target {
             if head.number == 0 && after.is_none() {
                 return Ok(());
             }
-            if head.number > 0
-                && let Some(object) = records.read(&key, LINEAGE_MAX_BYTES + 1).await?
-            {
-                head.record = LineageRecord::decode(&object);
-                if head.record.is_none() {
-                    warn!(key = records.full_key(&key), "cannot decode the record; using LATEST");
-                }
-                return Ok(());
+            if head.number == 0 {
+                continue;
             }
+            (head.record, head.is_undecodable) = (None, false);
+            match records.read(&key, LINEAGE_MAX_BYTES + 1).await {
+                Ok(None) => continue,
+                Ok(Some(object)) => {
+                    head.record = LineageRecord::decode(&object);
+                    head.is_undecodable = head.record.is_none();
+                }
+                // The record of an idle store can be moved to cold storage.
+                Err(error) if is_forbidden(&error) => {}
+                Err(error) => return Err(error),
+            }
+            if head.record.is_none() {
+                warn!(
+                    key = records.full_key(&key),
+                    "the record is forbidden or invalid; using LATEST"
+                );
+            }
+            return Ok(());
         }
         Err(records.unreachable(&LineageRecord::key(head.number), BlobError::NotFound))
     }
@@ -118,7 +141,13 @@ impl Target {
         let key = LineageRecord::key(number);
         let create = async {
             let key = records.blob_key(&key)?;
-            self.blob.put_if_absent(&key, record.encode().into(), self.deadline()).await
+            match self.blob.put_if_absent(&key, record.encode().into(), self.deadline()).await {
+                Err(error) if error.lacks_conditional_writes() => {
+                    warn!(%error, "two copies of this store that back up at the same moment can both succeed");
+                    self.blob.put(&key, record.encode().into(), self.deadline()).await
+                }
+                created => created,
+            }
         };
         let is_created = match create.await {
             Ok(()) => true,
@@ -149,4 +178,8 @@ impl Target {
     fn records(&self) -> Self {
         self.sibling(LINEAGE_DIRECTORY)
     }
+}
+
+const fn is_forbidden(error: &BackupError) -> bool {
+    matches!(error, BackupError::Unreachable { error: BlobError::Forbidden(_), .. })
 }

@@ -26,7 +26,7 @@ pub async fn restore_order(targets: &[Target]) -> Vec<Target> {
             timeout(COMPARE_TIMEOUT, try_join(primary.head(0), secondary.head(0))).await
         && let Some(record) = &second.record
         && first.record.as_ref().is_none_or(|it| it.store_id == record.store_id)
-        && first.newest().is_some_and(|newest| second.latest() > Some(newest))
+        && first.latest().is_some_and(|latest| second.latest() > Some(latest))
     {
         order.reverse();
     }
@@ -44,6 +44,7 @@ pub(crate) fn descend_from(
     lineage.ancestors.extend(from.map(|from| from.backup));
     let targets = [TargetName::Primary, TargetName::Secondary];
     lineage.taking_over = targets.map(|target| target.as_str().to_owned()).into();
+    (lineage.behind_in, lineage.rolled_back_to) = Default::default();
     lineage.is_chosen = from.is_none_or(|from| from.is_chosen);
     lineage.follows_secondary = from.is_some_and(|from| from.target == TargetName::Secondary);
     batch.put(Cf::Default, META_LINEAGE, &lineage.encode());

@@ -12,18 +12,15 @@
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::actor::BackupArgs;
-use super::commit::Admitted;
 use super::sha256::{CHUNK_BYTES, Sha256};
-use super::standing::{Identity, behind, could_have_written};
-use super::target::{Objects, backup_ids, manifest_key};
-use super::upload::{Destination, put};
+use super::standing::Identity;
+use super::upload::Destination;
 use super::{BackupError, Progress, RunReport, Target, TargetName};
-use crate::model::backup::{BackupFile, BackupId, FileKind, LATEST_KEY, Manifest};
+use crate::model::backup::{BackupFile, BackupId, FileKind, Manifest};
 use crate::model::ops::STORE_FORMAT;
-use crate::ports::{BackupEvent, BlobSource, Checkpoint, Event};
+use crate::ports::{BlobSource, Checkpoint};
 use crate::spans;
 use crate::store::Changes;
 
@@ -48,7 +45,7 @@ pub(super) struct Uploader {
     /// The SHA-256 of shared files by name and size. RocksDB does not reuse a live file's name while the node runs.
     digests: BTreeMap<(String, u64), String>,
     /// The store's next seq before the first run.
-    first_seq: Option<u64>,
+    pub(super) first_seq: Option<u64>,
     complete: Option<Complete>,
 }
 
@@ -94,10 +91,10 @@ impl Uploader {
         let mut identity = Identity::read(&source.store, source.store_id(&*entropy).await?)?;
         let mut targets: Vec<_> = handle.targets().iter().collect();
         targets.sort_by_key(|target| target.name != identity.home());
-        let Some(home) = targets.first().copied() else {
+        if targets.is_empty() {
             return Err(BackupError::Interrupted("backups are disabled"));
-        };
-        handle.standing.send_modify(|standing| standing.home = home.name);
+        }
+        handle.resume(&identity.lineage);
         let (began, began_ms) = (Instant::now(), clock.now_ms());
         let idle = if purpose == Purpose::Scheduled { self.idle_since().await } else { None };
         let report = match idle {
@@ -143,11 +140,13 @@ impl Uploader {
         purpose: Purpose,
         run: u64,
     ) -> Result<RunReport, BackupError> {
-        let BackupArgs { source, clock, handle, archive_node, writer, .. } = self.args.clone();
+        let BackupArgs { source, clock, archive_node, writer, .. } = self.args.clone();
         let (home, is_forced) = (targets[0], purpose == Purpose::TakeOver);
         let earlier = self.complete.take();
-        let admitted = self.admit(identity, home, is_forced).await;
-        let admitted = admitted.map_err(|error| handle.failed_in(home, error))?;
+        let admitted = match self.admit(identity, home, is_forced).await {
+            Ok(admitted) => admitted,
+            Err(error) => return Err(self.failed_in(identity, home, error).await),
+        };
         let (taken_at, created_at_ms) = (Instant::now(), clock.now_ms());
         let (changes, intake_offset) = (source.store.changes(), source.intake_offset()?);
         let (checkpoint, next_seq) = source.take().await?;
@@ -176,7 +175,10 @@ impl Uploader {
                     self.prove(identity, target, &admitted, &manifest, is_forced).await?;
                     self.publish(identity, target, admitted, (&manifest, &checkpoint), run).await
                 };
-                bytes += published.await.map_err(|error| handle.failed_in(target, error))?;
+                match published.await {
+                    Ok(uploaded) => bytes += uploaded,
+                    Err(error) => return Err(self.failed_in(identity, target, error).await),
+                }
             }
             Ok(bytes)
         };
@@ -221,99 +223,6 @@ impl Uploader {
         }
         files.sort_by_key(|file| file.kind);
         Ok(files)
-    }
-
-    /// Compares the checkpoint with a latest backup that no record covers. A negative result is stored, because the seqs
-    /// and file numbers of a stale store keep rising.
-    async fn prove(
-        &mut self,
-        identity: &mut Identity,
-        target: &Target,
-        Admitted { head, unproven }: &Admitted,
-        ours: &Manifest,
-        is_forced: bool,
-    ) -> Result<(), BackupError> {
-        let Some(theirs) = unproven else { return Ok(()) };
-        if could_have_written(
-            theirs,
-            ours,
-            *self.first_seq.get_or_insert(ours.next_seq.unwrap_or(1)),
-        ) {
-            return self.adopt(identity, target, head).await;
-        }
-        if is_forced {
-            return Ok(());
-        }
-        identity.lineage.behind_in.insert(target.name.as_str().to_owned());
-        identity.save(&self.args.source.store).await?;
-        Err(behind(target, theirs.id))
-    }
-
-    /// Step 4 for one target. Returns the bytes uploaded.
-    async fn publish(
-        &mut self,
-        identity: &mut Identity,
-        target: &Target,
-        Admitted { head: before, .. }: Admitted,
-        (manifest, checkpoint): (&Manifest, &Checkpoint),
-        run: u64,
-    ) -> Result<u64, BackupError> {
-        let (args, mut manifest, id) = (&self.args.clone(), manifest.clone(), manifest.id);
-        // A failed listing prevents the purge, but not the backup.
-        let objects = target.objects().await;
-        let destination = self.destinations.entry(target.name).or_default();
-        if let Some(latest) = before.latest()
-            && destination.previous.as_ref().is_none_or(|previous| previous.id != latest)
-        {
-            destination.previous = target.manifest(latest).await.ok().map(|it| it.manifest);
-        }
-        let (object, bytes) = destination
-            .upload((args, target), objects.as_ref().ok(), &mut manifest, checkpoint)
-            .await?;
-
-        // The upload may have taken long. Without this check, a store that has lost would leave a manifest behind.
-        let head = self.head(target).await?;
-        identity.check_record(target, &head)?;
-        if let Some(other) = head.unrecorded().filter(|id| Some(*id) != before.pointer) {
-            return Err(behind(target, other));
-        }
-        // Before the manifest, which would count as diverged after a crash.
-        identity.lineage.ancestors.extend([id]);
-        identity.save(&args.source.store).await?;
-        put(args, target, &manifest_key(id), object.into()).await?;
-        self.commit(identity, target, head, (id, true), false).await?;
-        self.destinations.entry(target.name).or_default().published(&manifest);
-        if target.name == TargetName::Primary {
-            identity.lineage.follows_secondary = false;
-            identity.save(&args.source.store).await?;
-        }
-        target.put(LATEST_KEY, id.to_string().into_bytes().into()).await?;
-        args.handle.published_in(target.name, run);
-        self.purge(identity, target, objects, &manifest).await;
-        Ok(bytes)
-    }
-
-    async fn purge(
-        &mut self,
-        identity: &Identity,
-        target: &Target,
-        objects: Result<Objects, BackupError>,
-        published: &Manifest,
-    ) {
-        let (ancestors, args) = (&identity.lineage.ancestors, &self.args);
-        let Destination { backups, purger, .. } = self.destinations.entry(target.name).or_default();
-        let purged = async {
-            let objects = objects?;
-            *backups = backup_ids(&objects).chain([published.id]).collect();
-            let diverged = backups.iter().filter(|id| !ancestors.contains(**id)).count();
-            args.handle.found_diverged(target.name, diverged);
-            purger.purge(target, &objects, (published, ancestors), args.settings.keep).await
-        };
-        if let Err(error) = purged.await {
-            let target = target.name.as_str();
-            warn!(%error, target, "cannot purge every old backup; the next backup tries again");
-            args.events.emit(&Event::Backup(BackupEvent::PurgeFailed { target }));
-        }
     }
 }
 

@@ -35,6 +35,11 @@ pub(super) fn read_lineage(store: &StoreHandle) -> Result<Lineage, KvError> {
     }))
 }
 
+/// Returns the last backup of a store that was behind when the operator made it current, as after a rollback of its volume.
+pub(crate) fn rolled_back_to(store: &StoreHandle) -> Result<Option<BackupId>, KvError> {
+    Ok(read_lineage(store)?.rolled_back_to)
+}
+
 impl Identity {
     pub(super) fn read(store: &StoreHandle, store_id: String) -> Result<Self, KvError> {
         let lineage = read_lineage(store)?;
@@ -52,9 +57,8 @@ impl Identity {
         Ok(())
     }
 
-    /// The target that decides whether the store is current, and that is written first.
     pub(super) const fn home(&self) -> TargetName {
-        if self.lineage.follows_secondary { TargetName::Secondary } else { TargetName::Primary }
+        self.lineage.home()
     }
 
     pub(super) fn is_taking_over(&self, target: &Target) -> bool {
@@ -72,6 +76,10 @@ impl Identity {
             return Ok(());
         }
         self.check_store_id(target, Some(&record.store_id))?;
+        // A release without records has published since, so its backup decides.
+        if head.unrecorded().is_some() {
+            return Ok(());
+        }
         let may_take_over = self.is_taking_over(target)
             && (*is_chosen || record.backup.is_none_or(|id| ancestors.contains(id)));
         if may_take_over || CANARY_STALE_PUBLISHES { Ok(()) } else { Err(behind(target, latest)) }
@@ -96,7 +104,7 @@ impl Identity {
         }
         self.check_record(target, head)?;
         // A record that cannot be decoded may be another store's takeover.
-        if let Some(latest) = head.latest().filter(|_| head.number > 0 && head.record.is_none()) {
+        if let Some(latest) = head.latest().filter(|_| head.is_undecodable) {
             return Err(behind(target, latest));
         }
         let Some(id) = head.unrecorded().filter(|id| !self.lineage.ancestors.contains(*id)) else {

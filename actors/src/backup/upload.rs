@@ -18,6 +18,8 @@ use crate::ports::{BackupEvent, BlobBody, Checkpoint, Event};
 pub(super) struct Destination {
     /// The highest record that has been seen.
     pub(super) number: u64,
+    /// The last attempt to create a record failed. Only a record allows a purge, so no upload precedes the next attempt.
+    pub(super) rejects_records: bool,
     /// The latest manifest, whose files the next backup can reuse.
     pub(super) previous: Option<Manifest>,
     /// The shared keys written since then, so that a failed run is resumed.

@@ -278,6 +278,13 @@ pub enum BlobAdvice {
 }
 
 impl BlobError {
+    /// The start of the `misconfigured` message of a store that rejects the condition of a create.
+    pub const NO_CONDITIONAL_WRITES: &str = "the store has no conditional writes";
+
+    pub(crate) fn lacks_conditional_writes(&self) -> bool {
+        matches!(self, Self::Misconfigured(why) if why.starts_with(Self::NO_CONDITIONAL_WRITES))
+    }
+
     /// The error for a single read of more than [`GET_MAX_BYTES`].
     pub fn too_much() -> Self {
         Self::Misconfigured(format!("a single read is limited to {GET_MAX_BYTES} bytes"))

@@ -16,17 +16,20 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::LogFacts;
 use super::search::{Pass, Queue};
+use super::{Backup, LogFacts, begin};
 use crate::archive::ArchiveHandle;
 use crate::audit::AuditHandle;
-use crate::backup::BackupHandle;
+use crate::backup::{BackupHandle, RestoredFrom, rolled_back_to};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
+use crate::model::cf::Cf;
 use crate::model::digest::hex;
+use crate::model::ids::Seq;
+use crate::model::keys::{META_NEXT_SEQ, read_u64};
 use crate::model::restore::RestoreRecord;
 use crate::model::value_version::ValueVersion;
-use crate::ports::{Clock, KvError};
+use crate::ports::{Clock, KvError, Lane};
 use crate::queue::ReplayCommitter;
 use crate::sources::SourceTable;
 use crate::supervision::{Crash, Slot, told_to_crash};
@@ -82,6 +85,7 @@ pub(crate) struct WatcherArgs {
     pub(crate) compactor: Option<ArchiveHandle>,
     pub(crate) audit: AuditHandle,
     pub(crate) backup: BackupHandle,
+    pub(crate) is_dual: bool,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
@@ -129,6 +133,7 @@ impl Actor for Watcher {
 impl WatcherState {
     /// The store reports its own failures, and the next tick repeats the work.
     async fn receive(&mut self, message: WatcherMsg, myself: &ActorRef<WatcherMsg>) {
+        let _ = self.follow_rollback().await;
         match message {
             WatcherMsg::Tick => {
                 if Instant::now() >= self.next_pass {
@@ -144,6 +149,29 @@ impl WatcherState {
             }
             WatcherMsg::Crash => told_to_crash(),
         }
+    }
+
+    /// Treats a store that the operator has made current like one that was restored from its last backup.
+    async fn follow_rollback(&mut self) -> Result<(), KvError> {
+        let WatcherArgs { clock, committer, compactor, is_dual, .. } = &self.args;
+        let store = &committer.store;
+        let Some(id) = rolled_back_to(store)? else { return Ok(()) };
+        if RestoreRecord::read(store)?.backup_id == Some(id.to_string()) {
+            return Ok(());
+        }
+        let next_seq = store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64);
+        let (from, next_seq) = (Some(RestoredFrom::new(id)), next_seq.map_or(Seq::FIRST, Seq));
+        let backup = Backup { from, next_seq, was_logged: *is_dual };
+        let (archive, mut batch) =
+            (compactor.as_ref().and_then(|it| it.archive()), Batch::default());
+        begin((store, archive), backup, clock.now_ms(), &mut batch).await?;
+        // In dual mode the running node reads the other store's records, and adds any gap.
+        let mut log = LogFacts::read(store)?;
+        log.is_replayed = *is_dual;
+        log.write(&mut batch);
+        store.apply_synced(batch, Lane::Background).await?;
+        (self.next_pass, self.wait) = (Instant::now(), TICK);
+        Ok(())
     }
 
     async fn search(&mut self) -> Result<(), KvError> {

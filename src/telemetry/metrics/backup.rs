@@ -41,7 +41,7 @@ impl BackupSeries {
                 "Age of the data in the last successful backup, also across restarts; 0 if backups are disabled",
                 Gauge::default(),
             ),
-            current: to.add("ankusa_backup_current", "1 if this store may publish to the target; 0 if another copy of it has taken over", to.family(Gauge::default)),
+            current: to.add("ankusa_backup_current", "0 if the backups in the target belong to another store, or to another copy of this one; otherwise 1", to.family(Gauge::default)),
             diverged: to.add("ankusa_backup_diverged", "Backups in the target that this store does not descend from", to.family(Gauge::default)),
             duration: to.add("ankusa_backup_duration_seconds", "Duration of the last successful backup", Gauge::default()),
             size: to.add("ankusa_backup_size_bytes", "Size of the last successful backup", Gauge::default()),
@@ -66,11 +66,10 @@ impl BackupSeries {
     }
 
     pub(crate) fn sample(&self, backup: &BackupHandle) {
-        let superseded = backup.superseded_in();
         for name in backup.targets().iter().map(|target| target.name) {
             let labels = [("target", name.as_str())];
             self.set_age(backup.status().age());
-            self.current.of(labels).set((!superseded.contains_key(&name)).into());
+            self.current.of(labels).set((backup.is_current_in(name) != Some(false)).into());
             self.diverged.of(labels).set(backup.diverged_in(name).try_into().unwrap_or(i64::MAX));
         }
     }

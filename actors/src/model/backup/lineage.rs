@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::BackupId;
+use super::{BackupId, TargetName};
 
 pub(crate) const META_LINEAGE: &[u8] = b"m:backup_lineage";
 
@@ -42,6 +42,10 @@ pub(crate) struct Ancestors(BTreeMap<u64, BackupId>);
 impl Ancestors {
     pub(crate) fn contains(&self, id: BackupId) -> bool {
         self.0.get(&id.writer_bits()).is_some_and(|newest| id <= *newest)
+    }
+
+    pub(crate) fn writers(&self) -> usize {
+        self.0.len()
     }
 
     pub(crate) fn newest(&self) -> Option<BackupId> {
@@ -95,8 +99,10 @@ pub struct Lineage {
     pub(crate) is_chosen: bool,
     /// The store was restored from the secondary, and has published nothing to the primary since.
     pub(crate) follows_secondary: bool,
-    /// The targets in which a release without records has published a backup that this store did not write.
+    /// The targets in which the store was found not to be current.
     pub(crate) behind_in: BTreeSet<String>,
+    /// The store's newest ancestor when the operator last made it current. Later hooks may be in the archive.
+    pub(crate) rolled_back_to: Option<BackupId>,
 }
 
 /// One publication or takeover.
@@ -114,6 +120,11 @@ pub struct LineageRecord {
 }
 
 impl Lineage {
+    /// The target that decides whether the store is current, and that is written first.
+    pub(crate) const fn home(&self) -> TargetName {
+        if self.follows_secondary { TargetName::Secondary } else { TargetName::Primary }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         encode(json!(self))
     }

@@ -75,11 +75,15 @@ async fn diverged(rig: &Rig) -> Vec<BackupId> {
     rows.map(|row| row["id"].as_str().unwrap().parse().unwrap()).collect()
 }
 
-/// Leaves the target and the volume as a release without lineage does.
-async fn forget_lineage(blob: &SimBlob, bench: &Bench) {
+fn lose_records(blob: &SimBlob) {
     for key in blob.keys().iter().filter(|key| key.starts_with("lineage/")) {
         blob.lose(key);
     }
+}
+
+/// Leaves the target and the volume as a release without lineage does.
+async fn forget_lineage(blob: &SimBlob, bench: &Bench) {
+    lose_records(blob);
     let mut batch = Batch::default();
     batch.delete(Cf::Default, LINEAGE);
     write(bench, batch).await;
@@ -111,11 +115,22 @@ async fn a_rolled_back_volume_publishes_only_after_a_takeover_and_purges_no_newe
     let copy = boot(bench, &original).await;
     assert_eq!(copy.run().await, "prefix_shared");
     assert_eq!(code(&copy.backup().discard(&[]).await), "prefix_shared");
+    original.primary.fail(down(BlobVerb::GetRange));
+    assert!(!readiness(&boot(snapshot(&copy, 2).await, &original).await).await.0);
+    original.primary.heal();
 
     assert_eq!(code(&copy.backup().take_over().await), "ok");
     assert!(readiness(&copy).await.0);
     assert_eq!(original.run().await, "prefix_shared");
     for _ in 0..5 {
+        assert_eq!(copy.run().await, "ok");
+    }
+    secs(10).await;
+    let admin = Admin::new(copy.node.handles().clone(), copy.bench.settings.clone(), "0");
+    assert!(admin.status()["restore"]["resend"].is_object(), "the window is reported");
+    // Without its records, the target looks like one of an earlier release.
+    lose_records(&copy.primary);
+    for _ in 0..4 {
         assert_eq!(copy.run().await, "ok");
     }
     assert_eq!(diverged(&copy).await, [newer]);
@@ -208,7 +223,11 @@ async fn a_store_from_a_stale_secondary_leaves_the_primary_alone_and_keeps_backi
     let first = async || restore_order(new.backup().targets()).await[0].name;
     assert_eq!(first().await, TargetName::Secondary);
 
-    assert_eq!(code(&new.backup().take_over().await), "ok");
+    primary.fail(down(BlobVerb::Put));
+    assert_eq!(code(&new.backup().take_over().await), "upload_failed");
+    assert_eq!(first().await, TargetName::Secondary, "a takeover is not a backup");
+    primary.heal();
+    assert_eq!(new.run().await, "ok");
     assert_eq!((first().await, diverged(&new).await.len()), (TargetName::Primary, 1));
 }
 
@@ -240,6 +259,7 @@ async fn another_store_needs_a_takeover_unless_the_backups_were_deleted() {
     let (first, neighbour) = (rig.backup().status().last.unwrap().id, rig.neighbour().await);
     assert_eq!(neighbour.run().await, "foreign_backup");
     assert!(readiness(&neighbour).await.0);
+    assert_eq!(neighbour.backup().is_current_in(TargetName::Primary), Some(false));
     assert_eq!(code(&neighbour.backup().take_over().await), "ok");
     assert_eq!(diverged(&neighbour).await, [first]);
 
@@ -249,4 +269,46 @@ async fn another_store_needs_a_takeover_unless_the_backups_were_deleted() {
     assert_eq!(rig.backup().targets()[0].latest().await.unwrap(), None);
     secs(1).await;
     assert_eq!(rig.run().await, "ok");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_continues_after_a_release_without_records_has_restored_and_backed_it_up() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    let (bench, _) = download(&rig, 1).await;
+    let mut manifest = latest(&rig.primary);
+    let (recorded, unrecorded) = (manifest.id, BackupId::after(Some(manifest.id), 0, 99));
+    manifest.id = unrecorded;
+    for file in &mut manifest.files {
+        file.key = file.key.replace(&recorded.to_string(), &unrecorded.to_string());
+    }
+    let key = format!("backup/{unrecorded}/manifest.json");
+    rig.primary.plant(&key, manifest.encode(&Default::default()));
+    rig.primary.plant(LATEST, unrecorded.to_string());
+    let upgraded = boot(bench, &rig).await;
+    assert_eq!(upgraded.run().await, "ok");
+    assert!(!diverged(&upgraded).await.contains(&unrecorded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_restricts_records_still_restores_and_does_not_fill_up() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    let (blob, target) = (&rig.primary, &rig.backup().targets()[0]);
+    let refuse = |verb, error| {
+        blob.heal();
+        blob.fail(BlobFault::refuse(verb, error).below("lineage/").until_healed());
+    };
+    let forbidden = || BlobError::Forbidden("denied".to_owned());
+    let unconditional = BlobError::Misconfigured(BlobError::NO_CONDITIONAL_WRITES.to_owned());
+    for (verb, error) in [(BlobVerb::PutIfAbsent, unconditional), (BlobVerb::GetRange, forbidden())]
+    {
+        refuse(verb, error);
+        assert_eq!(rig.run().await, "ok");
+    }
+    refuse(BlobVerb::List, forbidden());
+    assert_eq!(target.latest().await.unwrap(), Some(latest(blob).id));
+
+    refuse(BlobVerb::PutIfAbsent, forbidden());
+    assert_eq!(rig.run().await, "upload_failed");
+    let before = blob.keys();
+    assert_eq!((rig.run().await, blob.keys()), ("upload_failed".to_owned(), before));
 }
