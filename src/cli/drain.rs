@@ -25,7 +25,7 @@ pub(super) struct DrainArgs {
     /// Deliver the backlog of this backup instead. It is restored into <data_dir>/drain-ID, so the node can keep running
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     backup: Option<BackupId>,
-    /// Also resume paused sinks, and replay the dead letters
+    /// Also resume paused sinks, replay the dead letters, and release the quarantined hooks that now verify
     #[arg(long)]
     all: bool,
     /// Print JSON instead of a table
@@ -52,7 +52,7 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
         }
     };
     let printed = show(&json!(remaining), args.json);
-    if let Some(advice) = advice(remaining) {
+    if let Some(advice) = advice(remaining, args.all) {
         print_error(format_args!("{} still has {advice}", store.display()));
         return ExitCode::FAILURE;
     }
@@ -81,12 +81,16 @@ async fn drain(config: Config, store: &Path, args: &DrainArgs) -> Result<Remaini
     drain::run(config, store, args.all, &stopped).await
 }
 
-fn advice(left: Remaining) -> Option<&'static str> {
+/// After `--all`, a hook is still quarantined only if no secret verifies it. One forged request must not fail every drain.
+fn advice(left: Remaining, is_all: bool) -> Option<&'static str> {
     let kinds = [
         (left.deliveries > 0, "unfinished deliveries; run the command again to continue"),
         (left.dead > 0, "dead letters; run the command with --all to send them again"),
         (left.unarchived > 0, "hooks to archive; run the command again with a working archive"),
-        (left.quarantined > 0, "quarantined hooks, which only a running node can release"),
+        (
+            left.quarantined > 0 && !is_all,
+            "quarantined hooks; run the command with --all to release those that verify",
+        ),
     ];
     kinds.into_iter().find_map(|(is_left, advice)| is_left.then_some(advice))
 }

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::admin::{Admin, Remaining, SinkError};
+use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
 use ankusa_actors::node::{Node, NodeOptions};
 use ankusa_actors::ports::Clock;
 use ankusa_actors::tree::Front;
+use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -24,7 +25,7 @@ const POLL: Duration = Duration::from_millis(100);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// Delivers the backlog of the store in the directory `store`, until it is empty or `stop` is raised. Returns what is left.
-/// `is_all` includes paused sinks and dead letters.
+/// `is_all` includes paused sinks, dead letters and quarantined hooks.
 pub(crate) async fn run(
     mut config: Config,
     store: &Path,
@@ -32,7 +33,8 @@ pub(crate) async fn run(
     stop: &watch::Receiver<bool>,
 ) -> Result<Remaining, String> {
     config.node.roles.retain(|role| *role == Role::Storage);
-    config.node.roles.insert(Role::Dispatch);
+    // Without a listener, the edge role only runs the quarantine pen.
+    config.node.roles.extend([Role::Edge, Role::Dispatch]);
     config.wal.kind = WalType::Disk;
     // The current store publishes the lifecycle events.
     config.lifecycle = None;
@@ -74,6 +76,9 @@ async fn deliver(admin: &Admin, is_all: bool) -> Result<(), String> {
             error.to_string()
         }
     })?;
+    if is_all {
+        release_quarantine(admin).await.map_err(|error| error.to_string())?;
+    }
     let mut log_at = Instant::now();
     // After an error the store is reopened.
     while let deliveries @ (Ok(1..) | Err(_)) = admin.unfinished() {
@@ -88,6 +93,16 @@ async fn deliver(admin: &Admin, is_all: bool) -> Result<(), String> {
         && let Err(error) = admin.handles.archive.flush(&watch::Sender::default()).await
     {
         warn!(%error, "cannot archive the remaining hooks");
+    }
+    Ok(())
+}
+
+/// Queues the quarantined hooks that the present secrets verify.
+async fn release_quarantine(admin: &Admin) -> Result<(), ReplayRequestError> {
+    let (mut job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await?;
+    while job["state"] == "running" {
+        sleep(POLL).await;
+        job = admin.replay_job(job["id"].as_str().unwrap_or_default())?;
     }
     Ok(())
 }

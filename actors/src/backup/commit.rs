@@ -49,6 +49,10 @@ impl Uploader {
             let newest = identity.lineage.ancestors.newest();
             identity.lineage.rolled_back_to = newest.or(identity.lineage.rolled_back_to);
         }
+        if is_refused {
+            // A machine that was reverted with its memory has the bits of the backups that it is about to abandon.
+            self.writer_bits = self.args.entropy.bits() ^ u128::from(self.args.clock.now_ms());
+        }
         let takes_over = is_refused || (unproven.is_none() && identity.is_taking_over(target));
         let rejects_records = self.destinations.entry(target.name).or_default().rejects_records;
         if takes_over || (rejects_records && unproven.is_none()) {

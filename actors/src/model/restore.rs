@@ -206,6 +206,12 @@ impl RestoreRecord {
                 format!("Have the providers resend their hooks from {from} to {to}.")
             },
         );
+        let is_recent =
+            |window: &&Window| Some(window.to_ms.saturating_add(SEARCH_MS)) >= self.backup_at_ms;
+        for Window { from_ms, to_ms } in self.earlier.iter().filter(is_recent) {
+            let (from, to) = (rfc3339_of_ms(*from_ms), rfc3339_of_ms(*to_ms));
+            advice.push_str(&format!(" An earlier restore needed a resend from {from} to {to}."));
+        }
         if log_state == "pending" {
             advice.push_str(" The intake log is not replayed: start the node with wal.type dual.");
         }

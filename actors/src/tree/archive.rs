@@ -27,7 +27,9 @@ impl Tree {
     }
 
     pub(super) fn archive_children(&self) -> Vec<ChildSpec> {
-        self.compactor().into_iter().chain(self.catalogue_keeper()).collect()
+        // A drained store does not know which segments the current one still needs.
+        let keeper = self.catalogue_keeper().filter(|_| !self.options.is_draining);
+        self.compactor().into_iter().chain(keeper).collect()
     }
 
     pub(super) fn compactor(&self) -> Option<ChildSpec> {

@@ -16,7 +16,8 @@ impl Tree {
     pub(super) fn swept_stores(&self) -> Option<&ClaimStores> {
         let stores = self.handles.check_in.as_ref()?.stores();
         let is_swept = self.settings.roles.dispatch || stores.settings().retention_days.is_some();
-        is_swept.then_some(stores)
+        // A drained store does not know the leases of the current one.
+        (is_swept && !self.options.is_draining).then_some(stores)
     }
 
     pub(super) fn claim_sweeper(&self) -> Option<ChildSpec> {
