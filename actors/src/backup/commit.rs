@@ -33,7 +33,15 @@ impl Uploader {
         let mut head = self.head(target).await?;
         let checked = identity.check(target, &head).await;
         let is_refused = !matches!(checked, Ok(_) | Err(BackupError::Unreachable { .. }));
-        let unproven = if is_refused && is_forced { None } else { checked? };
+        let mut unproven = if is_refused && is_forced { None } else { checked? };
+        // A backup that has appeared since this process's last record is not from this store.
+        let has_recorded = head.record.as_ref().is_some_and(|it| {
+            Some(it.token) <= self.last_id
+                && Some(it.token.writer_bits()) == self.last_id.map(BackupId::writer_bits)
+        });
+        if let Some(other) = unproven.take_if(|_| has_recorded) {
+            warn!(id = %other.id, "another copy of this store has taken a backup with an earlier release, which cannot be fenced; stop that node");
+        }
         let ancestors = &mut identity.lineage.ancestors;
         if let Some(record) = head.record.as_ref().filter(|it| ancestors.contains(it.token)) {
             ancestors.extend(Vec::from(record.ancestors.clone()));

@@ -57,8 +57,8 @@ impl Uploader {
         // The upload may have taken long. Without this check, a store that has lost would leave a manifest behind.
         let head = self.head(target).await?;
         identity.check_record(target, &head)?;
-        if let Some(other) = head.unrecorded().filter(|id| Some(*id) != before.pointer) {
-            return Err(behind(target, other));
+        if head.unrecorded().is_some_and(|id| Some(id) != before.pointer) {
+            return Err(BackupError::Interrupted("another node has published during the upload"));
         }
         // Before the manifest, which would count as diverged after a crash.
         identity.lineage.ancestors.extend([id]);

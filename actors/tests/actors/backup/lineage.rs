@@ -75,6 +75,20 @@ async fn diverged(rig: &Rig) -> Vec<BackupId> {
     rows.map(|row| row["id"].as_str().unwrap().parse().unwrap()).collect()
 }
 
+/// Publishes a copy of the latest backup as a release without records does.
+fn publish_without_record(rig: &Rig) -> BackupId {
+    let mut manifest = latest(&rig.primary);
+    let (recorded, unrecorded) = (manifest.id, BackupId::after(Some(manifest.id), 0, 99));
+    manifest.id = unrecorded;
+    for file in &mut manifest.files {
+        file.key = file.key.replace(&recorded.to_string(), &unrecorded.to_string());
+    }
+    let key = format!("backup/{unrecorded}/manifest.json");
+    rig.primary.plant(&key, manifest.encode(&Default::default()));
+    rig.primary.plant(LATEST, unrecorded.to_string());
+    unrecorded
+}
+
 fn lose_records(blob: &SimBlob) {
     for key in blob.keys().iter().filter(|key| key.starts_with("lineage/")) {
         blob.lose(key);
@@ -275,15 +289,7 @@ async fn another_store_needs_a_takeover_unless_the_backups_were_deleted() {
 async fn a_store_continues_after_a_release_without_records_has_restored_and_backed_it_up() {
     let rig = Rig::start(BackupSettings::default()).await;
     let (bench, _) = download(&rig, 1).await;
-    let mut manifest = latest(&rig.primary);
-    let (recorded, unrecorded) = (manifest.id, BackupId::after(Some(manifest.id), 0, 99));
-    manifest.id = unrecorded;
-    for file in &mut manifest.files {
-        file.key = file.key.replace(&recorded.to_string(), &unrecorded.to_string());
-    }
-    let key = format!("backup/{unrecorded}/manifest.json");
-    rig.primary.plant(&key, manifest.encode(&Default::default()));
-    rig.primary.plant(LATEST, unrecorded.to_string());
+    let unrecorded = publish_without_record(&rig);
     let upgraded = boot(bench, &rig).await;
     assert_eq!(upgraded.run().await, "ok");
     assert!(!diverged(&upgraded).await.contains(&unrecorded));
@@ -311,4 +317,13 @@ async fn a_target_that_restricts_records_still_restores_and_does_not_fill_up() {
     assert_eq!(rig.run().await, "upload_failed");
     let before = blob.keys();
     assert_eq!((rig.run().await, blob.keys()), ("upload_failed".to_owned(), before));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_store_is_not_displaced_by_a_release_without_records() {
+    let rig = Rig::start(BackupSettings::default()).await;
+    rig.accept("one").await;
+    rig.run().await;
+    let unrecorded = publish_without_record(&rig);
+    assert_eq!((rig.run().await, diverged(&rig).await), ("ok".to_owned(), vec![unrecorded]));
 }
