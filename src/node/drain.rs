@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::{Admin, Remaining, ReplayRequestError, SinkError};
+use ankusa_actors::backup::{BackupError, Target};
 use ankusa_actors::node::{Node, NodeOptions};
 use ankusa_actors::ports::Clock;
 use ankusa_actors::tree::Front;
@@ -48,6 +49,9 @@ pub(crate) async fn run(
     let cpu = HostCpu { main: Handle::current(), dispatch: None };
     let (ports, settings) =
         (assembly::ports(&config, engine, cpu, &metrics), parts::settings(&config));
+    if let Some(backup) = &options.backup {
+        check_reachable(&backup.targets(&ports.cpu)).await?;
+    }
     let front = Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() });
     let sources = parts::sources(&config, &rules)?;
     let node = Node::start_with(ports, settings.clone(), options, sources, front).await;
@@ -63,6 +67,23 @@ pub(crate) async fn run(
     let limit = node.stop_limit();
     node.stop(limit).await;
     delivered.and(remaining)
+}
+
+/// The targets record the erases that this store has missed. Unlike a node, a drain can wait for them.
+async fn check_reachable(targets: &[Target]) -> Result<(), String> {
+    let mut first = None;
+    for target in targets {
+        match target.latest().await {
+            Err(error @ BackupError::Unreachable { .. }) => first = first.or(Some(error)),
+            Ok(_) | Err(_) => return Ok(()),
+        }
+    }
+    first.map_or(Ok(()), |error| {
+        Err(format!(
+            "{error}. Without a backup store, this store cannot learn of later erases. To drain it anyway, set \
+             ANKUSA_BACKUP_ENABLED=false and ANKUSA_WAL_TYPE=disk"
+        ))
+    })
 }
 
 async fn deliver(admin: &Admin, is_all: bool) -> Result<(), String> {

@@ -167,3 +167,32 @@ async fn hooks_are_archived_then_delivered_and_deleted() {
     released.deliver_everything(&["edge", "dispatch"]).await;
     released.assert_archived_and_deleted().await;
 }
+
+#[tokio::test]
+async fn a_released_store_and_its_restored_backup_are_current_without_any_action() {
+    let tiers = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tiers-be13d78f.tar.gz");
+    for members in [&["bucket", "data"][..], &["bucket"]] {
+        let mut node = TestNode::new(json!({"node": {"roles": ["edge"]}}));
+        node.configure(json!({
+            "storage": {"type": "local", "local": {"root": node.path("bucket")}, "key_prefix": "fixture/"},
+            "backup": {"enabled": true, "keep": 1, "signing_key": "fixture-backup-signing-key-0123456789"},
+        }));
+        let mut tar = Command::new("tar");
+        assert!(
+            tar.args(["xzf", tiers, "-C"])
+                .arg(node.path(""))
+                .args(members)
+                .status()
+                .unwrap()
+                .success()
+        );
+        node.boot().await;
+        assert!(!node.hooks().await.is_empty());
+        let taken = node.ctl(&["--json", "backup", "now"]).await.value();
+        let listed = node.ctl(&["--json", "backup", "list"]).await.value();
+        let ids: Vec<_> =
+            listed["backups"].as_array().unwrap().iter().map(|it| &it["id"]).collect();
+        assert_eq!(ids, [&taken["id"]], "the release's backups are ancestors");
+        assert_eq!(node.ctl(&["backup", "verify"]).await.code, Some(0));
+    }
+}

@@ -115,6 +115,8 @@ impl DispatchHandle {
     pub(crate) fn close_tenants(&self, tenants: BTreeSet<TenantOrd>) {
         if *self.closed.borrow() != tenants {
             self.closed.send_replace(tenants);
+            // A tenant that reopens may have rows that are due.
+            self.wake();
         }
     }
 
