@@ -93,10 +93,7 @@ impl Handles {
     ) -> Self {
         let store = StoreHandle::sharing_volume(ports.engine.shared_volume());
         let audit = AuditHandle::new(&store, options.lifecycle.is_some());
-        let intake = |setup| {
-            IntakeHandle::new(setup, &ports.events, &ports.entropy, options.backup.is_some())
-        };
-        let ledger = Ledger::with_intake(options.intake.as_ref().map(intake));
+        let ledger = Ledger::with_intake(intake(ports, options));
         let direct = direct(&options.mode);
         let commits = settings.roles.edge && direct.is_none();
         let partitions = if commits { settings.batcher.partitions } else { 0 };
@@ -198,6 +195,11 @@ impl Handles {
             archive: self.archive.clone(),
         }
     }
+}
+
+fn intake(ports: &Ports, options: &NodeOptions) -> Option<IntakeHandle> {
+    let (setup, has_backups) = (options.intake.as_ref()?, options.backup.is_some());
+    Some(IntakeHandle::new(setup, &ports.events, &ports.entropy, has_backups))
 }
 
 fn direct(mode: &Mode) -> Option<DirectHandle> {
