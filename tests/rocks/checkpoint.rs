@@ -75,3 +75,75 @@ async fn many_checkpoints_keep_the_manifest_short_and_sealed() {
     drop(kv);
     assert!(engine(&store).open().await.is_ok());
 }
+
+/// Makes `link` fail with `errno` in this thread, and in those that it starts.
+#[allow(unsafe_code, reason = "installs a seccomp filter")]
+fn deny_links(errno: i32) {
+    #[cfg(target_arch = "x86_64")]
+    let link = libc::SYS_link;
+    #[cfg(not(target_arch = "x86_64"))]
+    let link = libc::SYS_linkat;
+    let (load_call, skip_if_equal, result) = (0x20, 0x15, 0x06);
+    let step = |code, jt, k| libc::sock_filter { code, jt, jf: 0, k };
+    let mut filter = [
+        step(load_call, 0, 0),
+        step(skip_if_equal, 2, link.try_into().unwrap()),
+        step(skip_if_equal, 1, libc::SYS_linkat.try_into().unwrap()),
+        step(result, 0, libc::SECCOMP_RET_ALLOW),
+        step(result, 0, libc::SECCOMP_RET_ERRNO | errno.cast_unsigned()),
+    ];
+    let program = libc::sock_fprog { len: 5, filter: filter.as_mut_ptr() };
+    // SAFETY: the program is valid for the duration of the call.
+    unsafe {
+        assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64), 0);
+        assert_eq!(
+            libc::prctl(
+                libc::PR_SET_SECCOMP,
+                u64::from(libc::SECCOMP_MODE_FILTER),
+                &raw const program
+            ),
+            0
+        );
+    }
+}
+
+async fn checkpoint_without_links() {
+    let (dir, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = dir.path().join("store");
+    let kv = engine(&store).open().await.unwrap();
+    put(&*kv, b"before").await;
+    let checkpoint = kv.checkpoint().await.unwrap();
+    let tables: Vec<_> = checkpoint.keys().filter(|name| name.ends_with(".sst")).cloned().collect();
+    assert!(!store.join("store.checkpoint").join(&tables[0]).exists(), "tables are not copied");
+    put(&*kv, b"after").await;
+    copy(&checkpoint, copied.path()).await;
+    let restored = engine(copied.path()).open().await.unwrap();
+    let has = |key: &[u8]| restored.get(Cf::Audit, key).unwrap().is_some();
+    assert_eq!((has(b"before"), has(b"after")), (true, false));
+
+    drop(checkpoint);
+    put(&*kv, b"before").await;
+    for _ in 0..500 {
+        // The checkpoint is released in the background.
+        if kv.rewrite_files(Cf::Audit).await.is_ok() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    assert!(
+        tables.iter().any(|name| !store.join(name).exists()),
+        "obsolete files are deleted again"
+    );
+}
+
+#[test]
+fn a_volume_without_hard_links_has_checkpoints_too() {
+    for errno in [libc::ENOTSUP, libc::EPERM, libc::ENOSYS] {
+        let test = std::thread::spawn(move || {
+            deny_links(errno);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.unwrap().block_on(checkpoint_without_links());
+        });
+        test.join().unwrap();
+    }
+}

@@ -3,6 +3,7 @@
 
 mod checkpoint;
 mod contract;
+mod counters;
 mod guard;
 mod model_based;
 mod reclaim;

@@ -58,6 +58,9 @@ impl StageRun {
     /// Takes a backup that contains the tombstone, and then writes the marker to every target.
     async fn back_up(&self, at_ms: u64) -> Result<(), Incomplete> {
         let (backup, tenant) = (&self.args.backup, self.progress.tenant.as_str());
+        if self.args.is_draining {
+            return Err("ankusa drain takes no backup".into());
+        }
         let targets = backup.targets();
         let found = join_all(targets.iter().map(|it| it.has_erase_marker(tenant, at_ms))).await;
         // A marker proves that the backup was taken, even if this store can no longer take one.

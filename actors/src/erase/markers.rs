@@ -11,7 +11,7 @@ use ractor::ActorRef;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::stage::Pages;
+use super::stage::{Incomplete, Pages};
 use super::{EraserArgs, EraserMsg};
 use crate::backup::{BackupHandle, Target};
 use crate::model::audit::Caller;
@@ -37,11 +37,13 @@ pub(super) struct Markers {
     error: Option<BlobError>,
 }
 
+/// The tombstones of the erases that are finished.
 async fn tombstones(store: &StoreHandle) -> Result<Erased, KvError> {
     let mut erased = Erased::default();
     for (key, value) in Pages::new(Cf::Default, EraseKey::all()).all(store).await? {
         if let (Some(EraseKey::Tombstone(tenant)), Some(at_ms)) =
             (EraseKey::decode(&key), read_u64(&value))
+            && store.get(Cf::Default, &FinishingKey(tenant).encode())?.is_none()
         {
             erased.raise(tenant, at_ms);
         }
@@ -92,7 +94,15 @@ pub(super) fn adoption(store: &StoreHandle, markers: &Erased) -> Result<Batch, K
         let (running_key, finishing_key) =
             (EraseKey::Progress(tenant).encode(), FinishingKey(tenant).encode());
         let tombstone = EraseKey::Tombstone(tenant).encode();
-        if store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64) >= Some(at_ms) {
+        let own_ms = store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64);
+        let finishing = progress_at(&finishing_key)?;
+        // Another copy of the store may have finished this erase earlier, and accepted hooks since. Its time then counts.
+        // A time that is only 1 ms earlier is that of the previous erase, on a clock that was set back.
+        let ended_earlier = own_ms > Some(at_ms + 1)
+            && finishing
+                .as_ref()
+                .is_some_and(|it| it.stage == Stage::Commit && it.started_at_ms <= at_ms);
+        if own_ms >= Some(at_ms) && !ended_earlier {
             continue;
         }
         let erased_at = format_instant(at_ms);
@@ -112,7 +122,7 @@ pub(super) fn adoption(store: &StoreHandle, markers: &Erased) -> Result<Batch, K
             stage: Stage::Queue,
             ..EraseProgress::new(tenant, Caller::system(), at_ms)
         };
-        let mut progress = running.or(progress_at(&finishing_key)?).unwrap_or_else(new);
+        let mut progress = running.or(finishing).unwrap_or_else(new);
         progress.stage = progress.stage.min(Stage::Queue);
         batch.put(Cf::Default, &finishing_key, &progress.encode());
         batch.delete(Cf::Default, &running_key);
@@ -153,30 +163,31 @@ pub(super) async fn follow(args: EraserArgs, eraser: ActorRef<EraserMsg>, mut la
         was_superseded = is_superseded;
         if !is_complete && !is_superseded && !args.is_draining {
             let written = write_missing(&args, &last).await;
-            is_complete =
-                written.inspect_err(|error| debug!(error, "cannot write an erase marker")).is_ok();
+            is_complete = written
+                .inspect_err(|Incomplete(error)| {
+                    debug!(error, "cannot write the missing erase markers")
+                })
+                .is_ok();
         }
     }
 }
 
 /// Writes the markers of erases that ended before a target was configured, or under a release that wrote none.
-async fn write_missing(args: &EraserArgs, read: &[Markers]) -> Result<(), String> {
-    let erased = tombstones(&args.store).await.map_err(|error| error.to_string())?;
-    let mut is_current = false;
-    for (target, markers) in args.backup.targets().iter().zip(read) {
-        for (tenant, at_ms) in erased.iter() {
-            let is_erasing = args.handle.erasing(tenant).map_err(|error| error.to_string())?;
-            if markers.error.is_some()
-                || markers.found.covers(tenant, at_ms)
-                || is_erasing.is_some()
-            {
-                continue;
-            }
+async fn write_missing(args: &EraserArgs, read: &[Markers]) -> Result<(), Incomplete> {
+    if !Pages::new(Cf::Default, FinishingKey::all()).all(&args.store).await?.is_empty() {
+        return Err("an erase is finishing".into());
+    }
+    let (erased, mut is_current) = (tombstones(&args.store).await?, false);
+    for (target, markers) in
+        args.backup.targets().iter().zip(read).filter(|(_, it)| it.error.is_none())
+    {
+        for (tenant, at_ms) in erased.iter().filter(|(id, at_ms)| !markers.found.covers(id, *at_ms))
+        {
             if !is_current {
-                args.backup.secure().await.map_err(|error| error.to_string())?;
+                args.backup.secure().await?;
                 is_current = true;
             }
-            target.put_erase_marker(tenant, at_ms).await.map_err(|error| error.to_string())?;
+            target.put_erase_marker(tenant, at_ms).await?;
         }
     }
     Ok(())

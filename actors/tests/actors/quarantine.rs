@@ -491,7 +491,7 @@ async fn held_hooks_are_deleted_for_their_age_every_hour_and_no_sooner() {
         send(&node, "pen", body).await;
         bench.clock.step_ms(DAY_MS);
     }
-    secs(61).await;
+    secs(1).await;
     assert_eq!(in_the_pen(&bench), ["two"], "the first is two days old");
     bench.clock.step_ms(DAY_MS);
     secs(3_500).await;

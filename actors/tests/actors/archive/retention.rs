@@ -20,6 +20,11 @@ async fn catalogue_retention_deletes_rows_and_keeps_the_objects() {
     secs(HOUR_S).await;
     assert_eq!((rig.catalogue_rows(), rig.ranges().len()), (1, 2));
     assert_eq!(rig.body(old).await.unwrap(), "old");
+
+    rig.bench.clock.step_ms(2 * DAY_MS);
+    let rig = rig.power_cycle().await;
+    secs(1).await;
+    assert_eq!(rig.catalogue_rows(), 0, "a start does not postpone the pass");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ mod checkpoint;
 mod lifecycle;
 mod lineage;
 mod targets;
+mod verifier;
 
 use std::sync::Arc;
 

@@ -47,7 +47,7 @@ async fn the_oldest_rows_are_pruned_for_the_caps_and_by_age() {
 
     world.bench.options.audit.max_bytes = world.node().handles().audit.status().bytes - 1;
     world.cut_power(0).await;
-    secs(61).await;
+    secs(1).await;
     assert_eq!(world.seqs(), [2_499, 2_500]);
 
     world.bench.options.audit.max_bytes = 1 << 20;

@@ -2,6 +2,7 @@
 
 use ankusa_actors::backup::{BackupSettings, BackupSetup};
 use ankusa_actors::model::backup::SigningKeys;
+use ankusa_actors::model::input::format_instant;
 
 use super::*;
 
@@ -159,4 +160,20 @@ async fn with_a_signing_key_only_a_signed_marker_erases() {
     assert!(world.stored_of_gone().contains(&"acme:519".to_owned()));
     secs(60).await;
     assert_eq!(targets[1].objects()[key], signature, "a target that lacks a marker gets it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erase_that_another_copy_finished_earlier_takes_that_time() {
+    let targets = [SimBlob::empty(), SimBlob::empty()];
+    let world = World::start().await.backing_up(&targets, &[]).await;
+    world.fill(4).await;
+    targets.iter().for_each(|target| target.fail(down(BlobVerb::Put)));
+    let at_ms = world.bench.clock.now_ms() + 10;
+    assert_eq!(world.admin().erase_tenant(GONE).await, Ok(true));
+    world.bench.clock.step_ms(60_000);
+    world.until_error("waiting for a backup").await;
+    targets[0].plant(&format!("erased/{GONE}.{at_ms}"), Vec::new());
+    let world = world.reboot(0, |_| ()).await;
+    world.until("state", "erased").await;
+    assert_eq!(world.status()["erased_at"], format_instant(at_ms));
 }

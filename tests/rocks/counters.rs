@@ -1,0 +1,45 @@
+//! The node's counters on a real database, while another thread changes them.
+
+use std::sync::Arc;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::model::batch::Batch;
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::counters::{self, Field};
+use ankusa_actors::model::ids::TenantOrd;
+use ankusa_actors::model::keys::CounterKey;
+use ankusa_actors::node::NodeBuilder;
+use ankusa_actors::ports::Lane;
+use ankusa_actors::sources::Sources;
+use ankusa_node::rocks::{RocksEngine, RocksOptions};
+
+fn change(deltas: &[(Field, i64)]) -> Batch {
+    let mut batch = Batch::default();
+    for &(field, delta) in deltas {
+        let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();
+        batch.merge(Cf::Counters, &key, &counters::operand(delta));
+    }
+    batch
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_counts_a_delivery_once_while_it_moves_between_states() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::new(&dir.path().join("store"), RocksOptions::default());
+    let node = NodeBuilder::on(Arc::new(engine)).start(Arc::new(Sources::default())).await.unwrap();
+    let admin = Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "0");
+    let store = node.handles().store.clone();
+    store.apply(change(&[(Field::Scheduled, 1)]), Lane::Commit).await.unwrap();
+    let moves = tokio::spawn(async move {
+        for delta in [1, -1].into_iter().cycle().take(2_000) {
+            let moved = change(&[(Field::Scheduled, -delta), (Field::Inflight, delta)]);
+            store.apply(moved, Lane::Commit).await.unwrap();
+        }
+    });
+    while !moves.is_finished() {
+        let queue = admin.status()["queue"].take();
+        assert_eq!(queue["scheduled"].as_i64().unwrap() + queue["inflight"].as_i64().unwrap(), 1);
+    }
+    moves.await.unwrap();
+    assert!(node.stop(std::time::Duration::from_secs(60)).await);
+}
