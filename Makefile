@@ -24,6 +24,10 @@ target = $${CARGO_TARGET_DIR:-target}
 # resolve other features and compile the dependencies again.
 build_debug = cargo build --lib --bins --test tidy
 
+# The 1000 simulation seeds that SEED selects, and the first 300 of them.
+long_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000))
+canary_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 300))
+
 build_release = cargo build --release --locked -p ankusa-node --features brokers
 
 .PHONY: help run install package test check fmt tidy lint features shellcheck drills deep drills-long three-brokers fuzz-smoke canaries bench bench-peers smoke
@@ -88,7 +92,7 @@ deep: drills-long three-brokers smoke fuzz-smoke canaries ## run everything too 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
 drills-long: ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
 	@scripts/setup.sh --servers
-	@$(with_rocksdb) ANKUSA_SEEDS=$$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 1000)) cargo test --test sim seeds::
+	@$(with_rocksdb) ANKUSA_SEEDS=$(long_seeds) cargo test --test sim -- seeds:: replacement::
 	@$(with_rocksdb) $(build_debug)
 	@drills="$(target)/debug/ankusa-drills"; \
 	names=$$("$$drills" list | sed -n 's/^run \([^:]*\):.*/\1/p'); \
@@ -122,6 +126,11 @@ canaries: ## build with one rule broken at a time, and check that a drill detect
 	test -s "$(target)/canaries" || { echo "there are no canaries to catch" >&2; exit 1; }; \
 	while read -r canary drill form; do \
 		echo "$$canary: $$drill $$form, seed $(SEED)"; \
+		if [ "$$drill" = simulation ]; then \
+			{ ANKUSA_SEEDS=$(canary_seeds) ANKUSA_NO_SHRINK=1 cargo test --features "ankusa-drills/$$canary" \
+				--test sim replacement::no_ </dev/null || true; } | grep 'the seeds that failed'; \
+			continue; \
+		fi; \
 		$(build_debug) --features "ankusa-drills/$$canary" </dev/null; \
 		"$$drills" run "$$drill" $$form --seed $(SEED) --expect-violation </dev/null; \
 	done <"$(target)/canaries"; \

@@ -1,6 +1,6 @@
 //! The canaries: Cargo features that each break one rule deliberately.
 
-/// Each canary's feature, and whether it is enabled in this build.
+/// The feature of each canary that a drill detects, and whether it is enabled in this build.
 pub const ALL: [(&str, bool); 24] = [
     ("canary-ack-before-apply", cfg!(feature = "canary-ack-before-apply")),
     ("canary-ack-before-log", cfg!(feature = "canary-ack-before-log")),
@@ -28,8 +28,15 @@ pub const ALL: [(&str, bool); 24] = [
     ("canary-trust-manifest", cfg!(feature = "canary-trust-manifest")),
 ];
 
+/// The canaries that the simulated host replacements detect, like [`ALL`].
+pub const SIMULATED: [(&str, bool); 3] = [
+    ("canary-log-identity", cfg!(feature = "canary-log-identity")),
+    ("canary-offset-follows-end", cfg!(feature = "canary-offset-follows-end")),
+    ("canary-stale-publishes", cfg!(feature = "canary-stale-publishes")),
+];
+
 /// Returns the canaries enabled in this build. A normal build has none.
 #[must_use]
 pub fn carried() -> Vec<&'static str> {
-    ALL.into_iter().filter(|(_, carried)| *carried).map(|(name, _)| name).collect()
+    ALL.into_iter().chain(SIMULATED).filter(|(_, carried)| *carried).map(|(name, _)| name).collect()
 }

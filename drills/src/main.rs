@@ -44,7 +44,8 @@ enum Command {
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// List the canary builds, one per line: the feature, the drill that must detect it, and the drill's arguments.
+    /// List the canary builds, one per line: the feature, the drill that must detect it or `simulation`, and the drill's
+    /// arguments.
     Canaries,
     /// Run a drill.
     Run {
@@ -212,6 +213,7 @@ fn canaries() -> ExitCode {
         .filter(|drill| drill.needs.missing().is_none())
         .flat_map(|drill| drill.canaries.iter().map(move |canary| (canary, drill)))
         .map(|(canary, drill)| format!("{canary} {} {}", drill.name, drill.canary_form))
+        .chain(canary::SIMULATED.map(|(canary, _)| format!("{canary} simulation")))
         .collect();
     // Group by canary, so that each is built only once.
     lines.sort();

@@ -2,7 +2,7 @@
 
 use crate::harness::drill::{Ci, Drill, Form, Needs};
 use crate::scenarios::at_rest::{flip_objects, flip_store};
-use crate::scenarios::brokers::{broker_faults, fleet, lose_host};
+use crate::scenarios::brokers::{broker_faults, fleet, lose_host, takeover};
 use crate::scenarios::live::{
     clock, crash_tree, cut_ext4, cut_fuse, dead_disk, drain, full_disk, hostile, kill9,
     kill9_direct, kill9_replay, noisy_neighbour, pause, sink_down, slow_disk, soak, starve,
@@ -294,6 +294,7 @@ pub const DRILLS: &[Drill] = &[
     broker_faults::DRILL,
     lose_host::DRILL,
     fleet::DRILL,
+    takeover::DRILL,
     Drill {
         name: "clock",
         what: "the wall clock jumps back one hour, forward two hours and forward 30 days under load: no hook is stranded or lost",

@@ -34,8 +34,14 @@ const ADAPTERS: [&str; 6] = ["rocks", "sinks", "intake", "redis_sources", "host"
 /// The client that both `sinks` and `intake` use.
 const SHARED_CLIENT: &str = "kafka";
 /// The parts of the drills that judge the node.
-const INDEPENDENT: [&str; 5] =
-    ["drills/check", "drills/shim", "drills/replay", "drills/fs", "drills/proxy"];
+const INDEPENDENT: [&str; 6] = [
+    "drills/check",
+    "drills/shim",
+    "drills/replay",
+    "drills/fs",
+    "drills/proxy",
+    "drills/replacement",
+];
 /// The parts of the drills that use pieces of the node: they measure what those cost, and judge nothing they promise.
 const MEASURING: [&str; 3] =
     ["drills/src/bench/blob/", "drills/src/bench/dedupe/", "drills/src/bench/queue/"];

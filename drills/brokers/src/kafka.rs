@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 pub use self::client::KafkaRecord;
 use self::server::Server;
-use crate::{Broker, Message, Result};
+use crate::{Broker, Message, Relay, Result, free_port};
 
 /// The shape of a cluster.
 #[derive(Clone, Debug)]
@@ -80,8 +80,28 @@ impl Kafka {
     /// # Errors
     /// A broker did not start.
     pub async fn start_with(options: &KafkaOptions) -> Result<Self> {
+        Self::start_cluster(options, &[]).await
+    }
+
+    /// Starts one broker with a listener behind each of `count` relays. A client of one relay uses no other address, so
+    /// that relay can cut it off.
+    ///
+    /// # Errors
+    /// The broker or a relay did not start.
+    pub async fn start_behind_relays(count: usize) -> Result<(Self, Vec<Relay>)> {
+        let (mut relays, mut relayed) = (Vec::new(), Vec::new());
+        for port in (0..count).map(|_| free_port()) {
+            let relay = Relay::start(port, None).await?;
+            relayed.push((port, relay.port()));
+            relays.push(relay);
+        }
+        Ok((Self::start_cluster(&KafkaOptions::default(), &relayed).await?, relays))
+    }
+
+    async fn start_cluster(options: &KafkaOptions, relayed: &[(u16, u16)]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("ankusa-kafka-").tempdir()?;
-        let (controller, mut brokers) = server::start_cluster(directory.path(), options).await?;
+        let (controller, mut brokers) =
+            server::start_cluster(directory.path(), options, relayed).await?;
         for broker in &mut brokers {
             broker.process.wait_for_port(broker.ports.plain).await?;
         }

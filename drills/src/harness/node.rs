@@ -3,12 +3,12 @@
 mod adjusting;
 pub mod asking;
 mod configuration;
+mod launching;
 
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use ankusa_drills_check::Dump;
@@ -17,8 +17,8 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 use tokio::time::sleep;
 
+use self::configuration::configuration;
 pub use self::configuration::limits;
-use self::configuration::{configuration, is_configuration};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::{Answer, Connection, NoAnswer};
 use crate::harness::ports;
@@ -143,25 +143,7 @@ impl NodeSetup {
     /// # Errors
     /// The process cannot be spawned.
     pub fn spawn(&self) -> Result<Node, NotReady> {
-        let cannot = |error: std::io::Error| NotReady::CannotStart(error.to_string());
-        let log = File::options().create(true).append(true).open(&self.log).map_err(cannot)?;
-        let errors = log.try_clone().map_err(cannot)?;
-        let this = std::env::current_exe().map_err(cannot)?;
-        let mut words = self.wrapper.iter().cloned().chain([this.into_os_string()]);
-        let mut command = Command::new(words.next().unwrap_or_default());
-        command
-            .args(words)
-            .arg(COMMAND)
-            .args(["start", "--config"])
-            .arg(&self.config)
-            .envs(self.environment.iter().cloned());
-        // Keep the drill's own environment from overriding the node's configuration.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| is_configuration(name)) {
-            command.env_remove(name);
-        }
-        let child =
-            command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn().map_err(cannot)?;
-        Ok(Node { setup: self.clone(), child, ready_after: Duration::ZERO })
+        self.spawn_verb(&["start"])
     }
 
     /// Returns the output of every node that was started with this setup.

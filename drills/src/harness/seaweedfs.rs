@@ -16,7 +16,7 @@ use crate::harness::ports;
 pub const ACCESS_KEY_ID: &str = "AKIDEXAMPLE";
 pub const SECRET_ACCESS_KEY: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
 pub const REGION: &str = "us-east-1";
-/// The server's only bucket.
+/// The bucket that every server has.
 pub const BUCKET: &str = "drills";
 
 /// Startup timeout.
@@ -105,7 +105,7 @@ impl SeaweedFs {
             }
             sleep(LOOK_AGAIN).await;
         }
-        server.make_bucket(directory).await?;
+        server.make_bucket(directory, BUCKET).await?;
         Ok(server)
     }
 
@@ -148,7 +148,11 @@ impl SeaweedFs {
     }
 
     /// Creates the bucket through the SeaweedFS shell, since object store clients do not create buckets.
-    async fn make_bucket(&self, directory: &Path) -> Result<(), CannotInject> {
+    pub(crate) async fn make_bucket(
+        &self,
+        directory: &Path,
+        name: &str,
+    ) -> Result<(), CannotInject> {
         let master = self.master(directory)?;
         let began = Instant::now();
         loop {
@@ -162,7 +166,7 @@ impl SeaweedFs {
             let mut child = shell.spawn().or_cannot("start the server's shell")?;
             if let Some(mut input) = child.stdin.take() {
                 use tokio::io::AsyncWriteExt as _;
-                let line = format!("s3.bucket.create -name {BUCKET}\nexit\n");
+                let line = format!("s3.bucket.create -name {name}\nexit\n");
                 let _ = input.write_all(line.as_bytes()).await;
             }
             let ended = tokio::time::timeout(Duration::from_secs(10), child.wait()).await;

@@ -11,6 +11,7 @@ use ankusa_drills_replay::Rng;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode};
@@ -81,6 +82,13 @@ impl Worker {
     pub async fn scripted(
         respond: impl Fn(&HeaderMap, &[u8]) -> StatusCode + Clone + Send + Sync + 'static,
     ) -> Result<Self, CannotInject> {
+        Self::with_head(move |head, body| respond(&head.headers, body)).await
+    }
+
+    /// Like [`Self::scripted`], with the complete head of each request.
+    pub(crate) async fn with_head(
+        respond: impl Fn(&Parts, &[u8]) -> StatusCode + Clone + Send + Sync + 'static,
+    ) -> Result<Self, CannotInject> {
         let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await;
         let listener = listener.or_cannot("listen as the sink")?;
         let port = listener.local_addr().or_cannot("listen as the sink")?.port();
@@ -90,7 +98,7 @@ impl Worker {
                 let (head, body) = request.into_parts();
                 let body = body.collect().await?.to_bytes();
                 let mut response = Response::new(Empty::<Bytes>::new());
-                *response.status_mut() = respond(&head.headers, &body);
+                *response.status_mut() = respond(&head, &body);
                 Ok::<_, hyper::Error>(response)
             }
         });

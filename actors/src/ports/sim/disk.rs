@@ -16,6 +16,8 @@ use crate::model::counters;
 use crate::model::failure::FailureClass;
 use crate::ports::{DiskRoom, KvError, Lane, Pair};
 
+mod copies;
+
 pub(super) type Family = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The rows of every column family.

@@ -1,5 +1,6 @@
 //! The database on a simulated disk.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use super::disk::{Family, Image, SimDisk};
 use crate::model::backup::CURRENT;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::digest::hex;
 use crate::model::failure::FailureClass;
 use crate::ports::{
     BlobError, BlobSource, Checkpoint, Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane,
@@ -144,18 +144,13 @@ impl Kv for SimKv {
     async fn checkpoint(&self) -> Result<Checkpoint, KvError> {
         let image = self.disk.read(self.open, "checkpoint", Image::clone)?;
         self.disk.pass_read().await;
-        let mut files = vec![(CURRENT.to_owned(), "MANIFEST-000001\n".to_owned())];
+        let mut files = vec![(CURRENT.to_owned(), b"MANIFEST-000001\n".to_vec())];
         for cf in Cf::ALL.into_iter().filter(|cf| !image.family(*cf).is_empty()) {
-            let text = String::from_utf8_lossy;
-            let rows = image.family(cf).iter();
-            let rows: String =
-                rows.map(|(key, value)| format!("{} {}\n", hex(key), text(value))).collect();
-            let number = rows
-                .bytes()
-                .fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-            files.push((format!("{number}.sst"), rows));
+            let (file, mut hasher) = (image.file(cf), DefaultHasher::new());
+            hasher.write(&file);
+            files.push((format!("{}.sst", hasher.finish()), file));
         }
-        let source = |content: String| Arc::new(SimFile(content.into())) as Arc<dyn BlobSource>;
+        let source = |content: Vec<u8>| Arc::new(SimFile(content.into())) as Arc<dyn BlobSource>;
         Ok(files.into_iter().map(|(name, content)| (name, source(content))).collect())
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Header, Headers, OwnedHeaders};
@@ -72,6 +72,32 @@ impl Kafka {
         })
         .await?;
         self.wait_until_in_sync(topic).await
+    }
+
+    /// Deletes a topic, and waits until the broker no longer knows it.
+    ///
+    /// # Errors
+    /// The cluster did not respond.
+    pub async fn delete_topic(&self, topic: &str) -> Result<()> {
+        self.admin()?.delete_topics(&[topic], &admin_options()).await?;
+        self.query("the deletion of a Kafka topic", topic, |client, topic| {
+            let metadata = client.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
+            let is_gone = metadata.topics().iter().all(|it| it.partitions().is_empty());
+            Ok(is_gone.then_some(()).ok_or("the topic still exists")?)
+        })
+        .await
+    }
+
+    /// Increases the number of a topic's partitions to `partitions`.
+    ///
+    /// # Errors
+    /// The cluster rejected the change or did not respond.
+    pub async fn add_partitions(&self, topic: &str, partitions: i32) -> Result<()> {
+        let new = NewPartitions::new(topic, usize::try_from(partitions)?);
+        for result in self.admin()?.create_partitions([&new], &admin_options()).await? {
+            result.map_err(|(_, code)| code)?;
+        }
+        self.all_bounds(topic, 0..partitions).await.map(drop)
     }
 
     /// Waits until every partition has a leader that serves requests, and all its replicas are in sync.

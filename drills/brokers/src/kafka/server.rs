@@ -34,7 +34,6 @@ const JVM_FLAGS: [&str; 7] = [
 /// Few threads and small buffers. The short session lets a killed broker lose its leadership and register again soon.
 const COMMON_SETTINGS: &str = "\
 controller.listener.names=CONTROLLER
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,REDIRECT:PLAINTEXT,SASL:SASL_SSL,MUTUAL:SSL
 auto.create.topics.enable=false
 broker.heartbeat.interval.ms=300
 broker.session.timeout.ms=4000
@@ -49,6 +48,10 @@ offsets.topic.num.partitions=1
 offsets.topic.replication.factor=1
 ";
 
+/// The protocol of each listener.
+const PROTOCOLS: &str =
+    "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,REDIRECT:PLAINTEXT,SASL:SASL_SSL,MUTUAL:SSL";
+
 pub(super) struct Server {
     pub(super) process: Process,
     pub(super) ports: Ports,
@@ -62,14 +65,19 @@ pub(super) struct Ports {
     pub(super) redirecting: u16,
 }
 
-/// Returns the separate controller, if there is one, and the brokers. Does not wait for them.
+/// Returns the separate controller, if there is one, and the brokers. Does not wait for them. `relayed` has the port and the
+/// advertised port of each additional listener of a single broker.
 pub(super) async fn start_cluster(
     directory: &Path,
     options: &KafkaOptions,
+    relayed: &[(u16, u16)],
 ) -> Result<(Option<Server>, Vec<Server>)> {
     let (quorum, is_combined) = (address(free_port()), options.brokers == 1);
     let voter = if is_combined { 0 } else { CONTROLLER_ID };
     let mut common = format!("{COMMON_SETTINGS}controller.quorum.voters={voter}@{quorum}\n");
+    let relays: String =
+        relayed.iter().map(|(port, _)| format!(",RELAY{port}:PLAINTEXT")).collect();
+    common += &format!("listener.security.protocol.map={PROTOCOLS}{relays}\n");
     if options.secure {
         common += &security_settings(directory)?;
     }
@@ -94,6 +102,10 @@ pub(super) async fn start_cluster(
             ports.redirecting = free_port();
             listeners += &format!(",REDIRECT://{}", address(ports.redirecting));
             advertised += &format!(",REDIRECT://{target}");
+        }
+        for &(port, relay) in relayed {
+            listeners += &format!(",RELAY{port}://{}", address(port));
+            advertised += &format!(",RELAY{port}://{}", address(relay));
         }
         if is_combined {
             listeners += &format!(",CONTROLLER://{quorum}");

@@ -4,3 +4,4 @@ pub mod broker_faults;
 mod dual;
 pub mod fleet;
 pub mod lose_host;
+pub mod takeover;

@@ -1,0 +1,41 @@
+//! Copies of a simulated disk: a snapshot of its volume, and the files of a checkpoint.
+
+use std::sync::Arc;
+
+use super::{Image, SimDisk, State};
+use crate::model::cf::Cf;
+
+impl Image {
+    /// Encodes a column family: its index, and then each key and value after its length.
+    pub(in crate::ports::sim) fn file(&self, cf: Cf) -> Vec<u8> {
+        let mut file = cf.index().to_le_bytes().to_vec();
+        for bytes in self.family(cf).iter().flat_map(|(key, value)| [key, value]) {
+            file.extend_from_slice(&bytes.len().to_le_bytes());
+            file.extend_from_slice(bytes);
+        }
+        file
+    }
+}
+
+impl SimDisk {
+    /// Returns a closed disk with every batch that has been applied to this one.
+    pub fn copy(&self) -> Arc<Self> {
+        let seen = self.state().seen.clone();
+        Arc::new(Self { state: State { durable: seen.clone(), seen, ..State::default() }.into() })
+    }
+
+    /// Adds the rows of one `.sst` file of a checkpoint to a closed disk.
+    pub fn restore(&self, file: &[u8]) {
+        let Some((index, mut rest)) = file.split_first_chunk() else { return };
+        let mut next = || {
+            let (length, bytes) = rest.split_first_chunk()?;
+            let (bytes, after) = bytes.split_at_checked(usize::from_le_bytes(*length))?;
+            rest = after;
+            Some(bytes.to_vec())
+        };
+        let mut state = self.state();
+        if let Some(family) = state.durable.families.get_mut(usize::from_le_bytes(*index)) {
+            family.extend(std::iter::from_fn(|| next().zip(next())));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The programs of a host, with the steps in the order of the binary's boot: restore, prepare, recover, start.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::backup::{RestoredFrom, restore_order};
+use ankusa_actors::intake::recovery::{RecoveryError, RecoveryRequest};
+use ankusa_actors::model::audit::Caller;
+use ankusa_actors::model::backup::{BackupId, Manifest};
+use ankusa_actors::node::{
+    Mode, Node, NodeOptions, NodeSettings, Ports, PrepareError, StoreOrigin,
+    prepare_store_with_sources, recover,
+};
+use ankusa_actors::ports::sim::{SimDisk, SimEngine};
+use ankusa_actors::ports::{KvError, RestoreDir, RestoreFile};
+use ankusa_actors::sources::SourceSetup;
+use ankusa_actors::tree::{Front, MakeFront};
+use ankusa_drills_replacement::Program;
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::watch;
+use tracing::info;
+
+use crate::common::millis;
+
+/// The state of the store's directory.
+#[derive(Clone, Default)]
+pub enum Contents {
+    #[default]
+    Empty,
+    /// Downloaded or new, and not prepared yet.
+    Marked(StoreOrigin, Option<RestoredFrom>),
+    Database,
+}
+
+#[derive(Default)]
+pub struct Volume {
+    pub disk: Arc<SimDisk>,
+    contents: Mutex<Contents>,
+}
+
+impl Volume {
+    pub fn copy(&self) -> Self {
+        Self { disk: self.disk.copy(), contents: self.contents().into() }
+    }
+
+    fn contents(&self) -> Contents {
+        self.contents.lock().unwrap().clone()
+    }
+
+    fn set(&self, contents: Contents) {
+        *self.contents.lock().unwrap() = contents;
+    }
+}
+
+/// The inputs of one process.
+pub struct Boot {
+    pub ports: Ports,
+    pub settings: NodeSettings,
+    pub options: NodeOptions,
+    pub sources: SourceSetup,
+    pub volume: Arc<Volume>,
+    pub stop: watch::Receiver<bool>,
+    /// Set once the node serves.
+    pub admin: Arc<OnceLock<Admin>>,
+}
+
+impl Boot {
+    pub async fn run(self, program: Program) -> Result<(), String> {
+        let mut request = RecoveryRequest::at_boot();
+        match &program {
+            Program::Restore(id) => return self.download(Some(id.parse().unwrap())).await,
+            Program::AcceptGap => {
+                request = RecoveryRequest {
+                    allow_gap: Some(Caller::system()),
+                    ..RecoveryRequest::default()
+                };
+            }
+            Program::Drain(backup) => return self.drain(backup.as_deref()).await,
+            Program::Node => {}
+        }
+        if !self.restore().await? || !self.recover(&request).await? || program == Program::AcceptGap
+        {
+            return Ok(());
+        }
+        let (mut node, admin) = self.start().await?;
+        self.admin.get_or_init(|| admin);
+        tokio::select! {
+            biased;
+            () = self.stopped() => stop(node).await,
+            () = node.gave_up() => panic!("the supervision tree failed"),
+        }
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<(Node, Admin), String> {
+        let front: MakeFront = Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() });
+        let (ports, settings, options) = self.node();
+        let started = Node::start_with(ports, settings, options, self.sources.clone(), front).await;
+        let node = started.map_err(|error| error.to_string())?;
+        let admin = Admin::new(node.handles().clone(), self.settings.clone(), "sim");
+        Ok((node, admin))
+    }
+
+    async fn drain(mut self, backup: Option<&str>) -> Result<(), String> {
+        if let Some(id) = backup {
+            self.volume = Arc::default();
+            self.ports.engine = Arc::new(SimEngine::on(&self.volume.disk));
+            self.download(Some(id.parse().unwrap())).await?;
+        }
+        self.options =
+            NodeOptions { mode: Mode::Disk, intake: None, is_draining: true, ..self.options };
+        let (node, admin) = self.start().await?;
+        while admin.sources().is_err() {
+            millis(10).await;
+        }
+        admin.release_backlog(false).await.unwrap();
+        while admin.unfinished().unwrap() > 0 {
+            millis(100).await;
+        }
+        if self.settings.roles.storage {
+            admin.handles.archive.flush(&watch::Sender::default()).await.unwrap();
+        }
+        let left = admin.remaining().await.unwrap();
+        stop(node).await;
+        let kinds = [(left.dead > 0, "dead letters"), (left.quarantined > 0, "quarantined hooks")];
+        kinds
+            .iter()
+            .find(|(is_left, _)| *is_left)
+            .map_or(Ok(()), |(_, kind)| Err(format!("the store still has {kind}")))
+    }
+
+    fn node(&self) -> (Ports, NodeSettings, NodeOptions) {
+        (self.ports.clone(), self.settings.clone(), self.options.clone())
+    }
+
+    async fn stopped(&self) {
+        self.stop.clone().wait_for(|stop| *stop).await.unwrap();
+    }
+
+    /// Restores the backup `wanted`, or the latest, from the first target where that succeeds.
+    async fn download(&self, wanted: Option<BackupId>) -> Result<(), String> {
+        let targets = self.options.backup.as_ref().unwrap().targets(&self.ports.cpu);
+        let mut first_error = None;
+        for target in restore_order(&targets).await {
+            let (directory, progress) = (Directory::default(), watch::Sender::default());
+            match target.download(wanted, Some(&directory), &progress).await {
+                Ok(None) => {}
+                Ok(Some(Manifest { id, created_at_ms, archive_node, .. })) => {
+                    let files = directory.0.lock().unwrap();
+                    files
+                        .iter()
+                        .for_each(|(_, file)| self.volume.disk.restore(&file.0.lock().unwrap()));
+                    let mut from = RestoredFrom::new(id);
+                    (from.created_at_ms, from.target) = (Some(created_at_ms), target.name);
+                    from.is_chosen = wanted.is_some();
+                    self.volume
+                        .set(Contents::Marked(StoreOrigin::Restored { archive_node }, Some(from)));
+                    info!(%id, target = target.name.as_str(), "restored from the backup");
+                    return Ok(());
+                }
+                Err(error) => drop(first_error.get_or_insert(error.to_string())),
+            }
+        }
+        first_error.map_or(Ok(()), Err)
+    }
+
+    /// Returns false if a stop interrupted it.
+    async fn restore(&self) -> Result<bool, String> {
+        if matches!(self.volume.contents(), Contents::Empty) {
+            self.download(None).await?;
+        }
+        let (origin, restored_from) = match self.volume.contents() {
+            Contents::Database => return Ok(true),
+            Contents::Empty => (StoreOrigin::New, None),
+            Contents::Marked(origin, from) => (origin, from),
+        };
+        self.volume.set(Contents::Marked(origin.clone(), restored_from));
+        let (ports, settings, options) = self.node();
+        let node = (ports, settings, NodeOptions { restored_from, ..options });
+        let (sources, report) = (self.sources.clone(), watch::Sender::default());
+        match prepare_store_with_sources(node, sources, &origin, &report, self.stopped()).await {
+            Ok(_) => self.volume.set(Contents::Database),
+            Err(PrepareError::Stopped) => return Ok(false),
+            Err(error) => return Err(error.to_string()),
+        }
+        Ok(true)
+    }
+
+    /// Returns false if a stop interrupted it.
+    async fn recover(&self, request: &RecoveryRequest) -> Result<bool, String> {
+        if self.options.intake.is_none() {
+            return Ok(true);
+        }
+        let progress = watch::Sender::default();
+        match recover(self.node(), self.sources.clone(), request, &progress, self.stopped()).await {
+            Ok(summary) => info!("recovered from the intake log: {summary}"),
+            Err(RecoveryError::Stopped) => return Ok(false),
+            Err(error) => return Err(error.to_string()),
+        }
+        Ok(true)
+    }
+}
+
+async fn stop(node: Node) {
+    let limit = node.stop_limit();
+    assert!(node.stop(limit).await, "the stop timed out");
+}
+
+/// The downloaded files, by name.
+#[derive(Default)]
+struct Directory(Mutex<Vec<(String, File)>>);
+
+#[derive(Clone, Default)]
+struct File(Arc<Mutex<Vec<u8>>>);
+
+#[async_trait]
+impl RestoreDir for Directory {
+    async fn begin(&self, _: &Manifest, keep: &BTreeSet<String>) -> Result<(), KvError> {
+        self.0.lock().unwrap().retain(|(name, _)| keep.contains(name));
+        Ok(())
+    }
+
+    async fn create(&self, name: &str) -> Result<Box<dyn RestoreFile>, KvError> {
+        let file = File::default();
+        if name.ends_with(".sst") {
+            self.0.lock().unwrap().push((name.to_owned(), file.clone()));
+        }
+        Ok(Box::new(file))
+    }
+}
+
+#[async_trait]
+impl RestoreFile for File {
+    async fn append(&mut self, chunk: Bytes) -> Result<(), KvError> {
+        self.0.lock().unwrap().extend_from_slice(&chunk);
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), KvError> {
+        Ok(())
+    }
+}

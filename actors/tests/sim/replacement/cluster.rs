@@ -1,0 +1,339 @@
+//! Simulated hosts. Each process has a runtime of its own with a paused clock, and the processes take turns in short
+//! slices of time. A kill drops the runtime, and a pause skips its turns, so both can fall on any await.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
+use ankusa_actors::backup::{BackupSettings, BackupSetup, list_backups};
+use ankusa_actors::edge::Routing;
+use ankusa_actors::intake::{IntakeSettings, IntakeSetup};
+use ankusa_actors::node::{Mode, NodeBuilder, NodeOptions, NodeSettings, Ports, Roles};
+use ankusa_actors::ports::sim::{SimBlob, SimClock, SimCpu, SimEngine, SimEntropy, SimLog};
+use ankusa_actors::ports::{Cpu, Event, Events};
+use ankusa_drills_replacement::{
+    Cluster, Ctl, Host, Link, Program, Request, Rng, Sequence, Setup, SharedLedger, Signal, State,
+    TopicChange, VolumeChange, dispatch_config,
+};
+use serde_json::Value;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::boot::{Boot, Volume};
+use super::links::Connection;
+use super::{control, logging, sources};
+use crate::common::{EPOCH_MS, assert_sound, millis};
+
+const NODE: &str = "node-a";
+const PREFIX: &str = "node-a/";
+
+/// The lengths of a turn while several processes run, in milliseconds. A single process always gets the longest.
+const SLICES_MS: [u64; 5] = [3, 10, 40, 100, 100];
+
+struct Process {
+    runtime: Runtime,
+    main: JoinHandle<Result<(), String>>,
+    admin: Arc<OnceLock<Admin>>,
+    stop: watch::Sender<bool>,
+    clock: Arc<SimClock>,
+    paused_at_ms: Option<u64>,
+}
+
+struct SimHost {
+    volume: Arc<Volume>,
+    snapshot: Option<Volume>,
+    clock_offset_ms: i64,
+    buckets: [Arc<Connection<SimBlob>>; 2],
+    log: Arc<Connection<SimLog>>,
+    process: Option<Process>,
+    error: Option<String>,
+}
+
+pub struct SimCluster {
+    setup: Setup,
+    hosts: Vec<SimHost>,
+    buckets: [Arc<SimBlob>; 2],
+    log: Arc<SimLog>,
+    entropy: Arc<SimEntropy>,
+    rng: Rng,
+    now_ms: Arc<AtomicU64>,
+    ledger: SharedLedger,
+}
+
+struct NoEvents;
+
+impl Events for NoEvents {
+    fn emit(&self, _: &Event<'_>) {}
+}
+
+fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
+}
+
+fn connect<T>(
+    server: &Arc<T>,
+    host: Host,
+    link: Link,
+    ledger: &SharedLedger,
+) -> Arc<Connection<T>> {
+    Arc::new(Connection {
+        server: Arc::clone(server),
+        host,
+        link,
+        is_cut: false.into(),
+        ledger: ledger.clone(),
+    })
+}
+
+impl SimCluster {
+    pub fn new(&Sequence { seed, setup, .. }: &Sequence) -> Self {
+        let (now_ms, log) = (Arc::new(AtomicU64::new(EPOCH_MS)), Arc::<SimLog>::default());
+        let (clock, buckets) = (Arc::clone(&now_ms), [SimBlob::empty(), SimBlob::empty()]);
+        let ledger = SharedLedger::new(move || clock.load(Ordering::Relaxed));
+        log.change_topic(|topic| topic.partitions = setup.partitions);
+        let host = |host| SimHost {
+            volume: Arc::default(),
+            snapshot: None,
+            clock_offset_ms: 0,
+            buckets: [0, 1].map(|index| connect(&buckets[index], host, Link::ALL[index], &ledger)),
+            log: connect(&log, host, Link::Log, &ledger),
+            process: None,
+            error: None,
+        };
+        let (hosts, entropy) =
+            ((0..setup.hosts).map(host).collect(), SimEntropy::seeded(seed).into());
+        Self { setup, hosts, buckets, log, entropy, rng: Rng(!seed), now_ms, ledger }
+    }
+
+    pub fn ledger(&self) -> SharedLedger {
+        self.ledger.clone()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms.load(Ordering::Relaxed)
+    }
+
+    fn settings(&self) -> NodeSettings {
+        let mut settings = NodeBuilder::default_settings();
+        settings.roles = Roles { edge: true, dispatch: true, storage: self.setup.has_archive };
+        settings.ingest.routing = Routing::TenantPath;
+        settings.dispatch = serde_json::from_value(dispatch_config()).unwrap();
+        settings
+    }
+
+    fn options(&self, host: &SimHost) -> NodeOptions {
+        let [primary, secondary] = host.buckets.clone();
+        let (key_prefix, node) = (PREFIX.to_owned(), NODE.to_owned());
+        let config = ArchiveConfig {
+            key_prefix,
+            node,
+            roll_ms: 500,
+            interval_ms: 500,
+            ..ArchiveConfig::default()
+        };
+        let archive = ArchiveSetup { blob: primary.clone(), config };
+        let intake = IntakeSetup { log: host.log.clone(), settings: IntakeSettings::new(NODE) };
+        let settings = BackupSettings {
+            key_prefix: PREFIX.to_owned(),
+            interval: Duration::from_millis(self.setup.backup_interval_ms),
+            keep: 2,
+            ..BackupSettings::default()
+        };
+        NodeOptions {
+            mode: if self.setup.is_dual { Mode::Dual } else { Mode::Disk },
+            archive: self.setup.has_archive.then_some(archive),
+            intake: self.setup.is_dual.then_some(intake),
+            backup: Some(BackupSetup { primary, secondary: Some(secondary), settings }),
+            ..NodeOptions::default()
+        }
+    }
+
+    /// Runs a host's process until `work` is done, unless it is paused.
+    fn turn<F: Future>(&mut self, host: Host, work: impl FnOnce() -> F) -> Option<F::Output> {
+        let process = self.hosts[host].process.as_mut().filter(|it| it.paused_at_ms.is_none())?;
+        let output = logging::as_host(host, &self.ledger, || {
+            process.runtime.block_on(async { work().await })
+        });
+        if process.main.is_finished() {
+            let error = process.runtime.block_on(&mut process.main).unwrap().err();
+            error.iter().for_each(|error| self.ledger.enter().logged(host, error));
+            self.end(host, error);
+        }
+        Some(output)
+    }
+
+    fn end(&mut self, host: Host, error: Option<String>) {
+        let host = &mut self.hosts[host];
+        if host.process.is_some() {
+            host.volume.disk.kill();
+            (host.process, host.error) = (None, error);
+        }
+    }
+
+    fn serving(&self, host: Host) -> Option<(&Runtime, Admin)> {
+        let process = self.hosts[host].process.as_ref().filter(|it| !*it.stop.borrow())?;
+        Some((&process.runtime, process.admin.get()?.clone()))
+    }
+}
+
+impl Drop for SimCluster {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.hosts.iter().for_each(|host| assert_sound(&host.volume.disk));
+        }
+    }
+}
+
+impl Cluster for SimCluster {
+    const LOAD: u64 = 1;
+    const PATIENCE_MS: u64 = 90_000;
+    const BOOT_MS: u64 = 0;
+
+    fn pass(&mut self, mut ms: u64) {
+        while ms > 0 {
+            let is_alone = self.hosts.iter().filter(|host| host.process.is_some()).count() < 2;
+            let slice = ms.min(if is_alone { SLICES_MS[4] } else { self.rng.pick(&SLICES_MS) });
+            for host in 0..self.hosts.len() {
+                self.turn(host, || millis(slice));
+            }
+            self.now_ms.fetch_add(slice, Ordering::Relaxed);
+            ms -= slice;
+        }
+    }
+
+    fn launch(&mut self, index: Host, program: Program) -> Result<(), String> {
+        let (runtime, host) = (runtime(), &self.hosts[index]);
+        let entered = runtime.enter();
+        let clock =
+            Arc::new(SimClock::at(self.now_ms().saturating_add_signed(host.clock_offset_ms)));
+        let ports = Ports {
+            engine: Arc::new(SimEngine::on(&host.volume.disk)),
+            clock: clock.clone(),
+            cpu: Arc::new(SimCpu::busy_percent(0)),
+            entropy: self.entropy.clone(),
+            events: Arc::new(NoEvents),
+        };
+        let (stop, admin) = (watch::Sender::new(false), Arc::default());
+        let boot = Boot {
+            ports,
+            settings: self.settings(),
+            options: self.options(host),
+            sources: sources::of_host(index, &self.ledger),
+            volume: Arc::clone(&host.volume),
+            stop: stop.subscribe(),
+            admin: Arc::clone(&admin),
+        };
+        let main = runtime.spawn(boot.run(program));
+        drop(entered);
+        self.hosts[index].process =
+            Some(Process { runtime, main, admin, stop, clock, paused_at_ms: None });
+        Ok(())
+    }
+
+    fn state(&mut self, host: Host) -> State {
+        match &self.hosts[host].process {
+            Some(process) if process.admin.get().is_some() && !*process.stop.borrow() => {
+                State::Serving
+            }
+            Some(_) => State::Busy,
+            None => State::Ended(self.hosts[host].error.clone()),
+        }
+    }
+
+    fn signal(&mut self, host: Host, signal: Signal) -> Result<(), String> {
+        let now_ms = self.now_ms();
+        let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
+        match signal {
+            Signal::Kill => self.end(host, None),
+            Signal::Stop => drop(process.stop.send_replace(true)),
+            Signal::Pause => drop(process.paused_at_ms.get_or_insert(now_ms)),
+            Signal::Resume => {
+                let paused_ms = now_ms - process.paused_at_ms.take().unwrap_or(now_ms);
+                self.turn(host, || tokio::time::advance(Duration::from_millis(paused_ms)));
+            }
+        }
+        Ok(())
+    }
+
+    fn change_volume(&mut self, host: Host, change: VolumeChange) -> Result<(), String> {
+        let host = &mut self.hosts[host];
+        match change {
+            VolumeChange::Snapshot => host.snapshot = Some(host.volume.copy()),
+            VolumeChange::Delete => (host.volume, host.error) = Default::default(),
+            VolumeChange::RollBack => host.volume = host.snapshot.as_ref().unwrap().copy().into(),
+        }
+        Ok(())
+    }
+
+    fn set_clock(&mut self, host: Host, offset_ms: i64) -> Result<(), String> {
+        let host = &mut self.hosts[host];
+        let step_ms = offset_ms - std::mem::replace(&mut host.clock_offset_ms, offset_ms);
+        host.process.iter().for_each(|process| process.clock.step_ms(step_ms));
+        Ok(())
+    }
+
+    fn set_link(&mut self, host: Host, link: Link, is_up: bool) -> Result<(), String> {
+        let SimHost { buckets: [primary, secondary], log, .. } = &self.hosts[host];
+        [&primary.is_cut, &secondary.is_cut, &log.is_cut][link as usize]
+            .store(!is_up, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn change_topic(&mut self, change: TopicChange) -> Result<(), String> {
+        match change {
+            TopicChange::Recreate { partitions } => {
+                self.log.recreate();
+                self.log.change_topic(|topic| topic.partitions = partitions);
+            }
+            TopicChange::AddPartition => self.log.change_topic(|topic| topic.partitions += 1),
+            TopicChange::Expire => {
+                let mut partitions = 0;
+                self.log.change_topic(|topic| partitions = topic.partitions);
+                (0..partitions).for_each(|partition| self.log.truncate(partition, u64::MAX));
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, host: Host, request: Request) {
+        let (runtime, admin) = self.serving(host).unwrap();
+        runtime.spawn(control::send(admin, request, self.ledger()));
+    }
+
+    fn ctl(&mut self, host: Host, request: Ctl, limit_ms: u64) -> Result<Value, String> {
+        let (runtime, admin) = self.serving(host).ok_or("the node does not serve")?;
+        let (task, until_ms) =
+            (runtime.spawn(control::ctl(admin, request)), self.now_ms() + limit_ms);
+        self.turn(host, tokio::task::yield_now);
+        let mut delay_ms = 2;
+        while !task.is_finished() && self.now_ms() < until_ms {
+            self.pass(delay_ms);
+            delay_ms = SLICES_MS[4].min(delay_ms * 2);
+        }
+        let response = futures_util::FutureExt::now_or_never(task).ok_or("no response")?;
+        response.unwrap().map_err(|error| error.to_string())
+    }
+
+    fn backups(&mut self) -> Result<Vec<Value>, String> {
+        let [primary, secondary] = self.buckets.clone();
+        let settings =
+            BackupSettings { key_prefix: PREFIX.to_owned(), ..BackupSettings::default() };
+        let listed = runtime().block_on(async {
+            let cpu: Arc<dyn Cpu> = Arc::new(SimCpu::busy_percent(0));
+            list_backups(
+                &BackupSetup { primary, secondary: Some(secondary), settings }.targets(&cpu),
+            )
+            .await
+        });
+        Ok(listed["backups"].as_array().unwrap().clone())
+    }
+
+    fn archive(&mut self) -> Result<Vec<u8>, String> {
+        let objects =
+            self.buckets[0].objects().into_iter().filter(|(key, _)| key.contains("/archive/"));
+        Ok(objects.map(|(_, bytes)| bytes).collect::<Vec<_>>().concat())
+    }
+}

@@ -1,0 +1,66 @@
+//! The requests of a provider and of the operator, as the listeners pass them to the actors.
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::NodeFilter;
+use ankusa_actors::edge::{Answer, RequestHead, SourceChange};
+use ankusa_actors::model::stored_source::SourceName;
+use ankusa_drills_replacement::{API_TENANT, Ctl, Request, SharedLedger, api_source};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::sources::RECEIVER;
+
+pub async fn send(admin: Admin, request: Request, ledger: SharedLedger) {
+    let head = RequestHead {
+        method: "POST".to_owned(),
+        path: request.path,
+        query: None,
+        headers: request
+            .header
+            .into_iter()
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+        content_length: None,
+        remote: None,
+        peer: None,
+    };
+    let answer = match admin.handles.ingest.admit(&head) {
+        Ok(admitted) => admin.handles.receive(admitted, head, request.body.into()).await.answer,
+        Err(answer) => answer,
+    };
+    if let Answer::Send { status, body, .. } = answer {
+        ledger.enter().responded(request.number, status, body.as_bytes());
+    }
+}
+
+pub async fn ctl(
+    admin: Admin,
+    request: Ctl,
+) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+    match request {
+        Ctl::Status => return Ok(admin.status()),
+        Ctl::EraseStatus(tenant) => return Ok(admin.erase_status(tenant)?.into()),
+        Ctl::Replays => return Ok(admin.replays()?),
+        Ctl::BackUp => drop(admin.handles.backup.run_now().await?),
+        Ctl::TakeOver => drop(admin.handles.backup.take_over().await?),
+        Ctl::Erase(tenant) => drop(admin.erase_tenant(tenant).await?),
+        Ctl::StartReplay(job) => drop(admin.create_replay(&job).await?),
+        Ctl::Reconcile => {
+            let (compactor, report) = (&admin.handles.archive, watch::Sender::default());
+            admin.writable_archive()?.reconcile(compactor, &NodeFilter::Own, &report).await?;
+        }
+        Ctl::PutSource(name) => {
+            let mut spec = api_source(&format!("{RECEIVER}/api"));
+            spec["tenant"] = json!(API_TENANT);
+            let (name, spec) =
+                (SourceName::new(API_TENANT, name).unwrap(), serde_json::from_value(spec)?);
+            let change = if admin.sources()?.stored.contains_key(&name) {
+                SourceChange::Replace { name, spec, expected: None }
+            } else {
+                SourceChange::Create { name, spec }
+            };
+            admin.change_source(change).await?;
+        }
+    }
+    Ok(Value::Null)
+}

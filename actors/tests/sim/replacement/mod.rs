@@ -1,0 +1,106 @@
+//! Generated sequences of failures on two or three hosts that share two buckets and a log. The package
+//! `ankusa-drills-replacement` draws and checks them, as it does for the drill `takeover`.
+//!
+//! * `ANKUSA_SEED=7` runs one seed and prints its journal. With `ANKUSA_STEPS=0,4,9`, it runs only those steps.
+//! * `ANKUSA_SEEDS=0..5000` runs a range of seeds, and continues after a failure. `ANKUSA_NO_SHRINK=1` only lists them.
+#![allow(clippy::print_stdout)]
+
+mod boot;
+mod cluster;
+mod control;
+mod links;
+mod logging;
+mod sources;
+
+use std::collections::BTreeMap;
+
+use ankusa_drills_replacement::{Coverage, Sequence, SharedLedger, Verdict};
+
+use self::cluster::SimCluster;
+
+const SEEDS: &str = "0..48";
+
+/// The situations that a range of seeds must reach.
+const COVERED: [&str; 18] = [
+    "acked",
+    "backups_purged",
+    "diverged_backups",
+    "drains",
+    "duplicates",
+    "erases_finished",
+    "fenced_stores",
+    "gaps_accepted",
+    "lanes_in_order",
+    "lost_in_reported_window",
+    "older_restores",
+    "rejected",
+    "replays",
+    "restores",
+    "rollbacks",
+    "sources_changed",
+    "take_overs",
+    "unanswered",
+];
+
+fn run(sequence: &Sequence) -> (Verdict, SharedLedger) {
+    let mut cluster = SimCluster::new(sequence);
+    let ledger = cluster.ledger();
+    (ankusa_drills_replacement::run(sequence, &mut cluster, &ledger).unwrap(), ledger)
+}
+
+/// Shrinks a sequence that breaks `rule`, and describes it.
+fn report(sequence: Sequence, rule: &str) -> String {
+    let finding = |it: &Sequence| run(it).0.findings.into_iter().find(|it| it.rule == rule);
+    let shrunk = sequence.shrink(|shorter| finding(shorter).is_some());
+    let (seed, steps) = (shrunk.seed, shrunk.indexes());
+    format!(
+        "{shrunk}\n{}\nANKUSA_SEED={seed} ANKUSA_STEPS={steps} cargo test --test sim replacement::no_ -- --nocapture\n",
+        finding(&shrunk).unwrap()
+    )
+}
+
+#[test]
+fn no_sequence_of_replacements_loses_a_hook() {
+    let variable = |name| std::env::var(name).ok();
+    if let Some(seed) = variable("ANKUSA_SEED") {
+        let mut sequence = Sequence::generate(seed.parse().unwrap());
+        if let Some(steps) = variable("ANKUSA_STEPS") {
+            sequence =
+                sequence.only(&steps.split(',').map(|it| it.parse().unwrap()).collect::<Vec<_>>());
+        }
+        let (verdict, ledger) = run(&sequence);
+        println!("{sequence}\n{}\n{:?}", ledger.enter().journal(), verdict.coverage);
+        let shrinks = variable("ANKUSA_STEPS").or(variable("ANKUSA_NO_SHRINK")).is_none();
+        if let Some(finding) = verdict.findings.first().filter(|_| shrinks) {
+            println!("{}", report(sequence, finding.rule));
+        }
+        return assert_eq!(verdict.findings, []);
+    }
+    let range = variable("ANKUSA_SEEDS").unwrap_or_else(|| SEEDS.to_owned());
+    let (first, end) = range.split_once("..").unwrap_or(("0", &range));
+    let (mut coverage, mut failed) = (Coverage::default(), BTreeMap::<_, Vec<u64>>::new());
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        let verdict = run(&Sequence::generate(seed)).0;
+        coverage.add(&verdict.coverage);
+        if let Some(finding) = verdict.findings.first() {
+            println!("seed {seed}: {finding}");
+            failed.entry(finding.rule).or_default().push(seed);
+        }
+    }
+    println!("{coverage:?}");
+    // Shrinking costs dozens of runs, so only the first failure of each rule is shrunk.
+    for (rule, seeds) in failed.iter().filter(|_| variable("ANKUSA_NO_SHRINK").is_none()) {
+        println!("{}", report(Sequence::generate(seeds[0]), rule));
+    }
+    assert!(failed.is_empty(), "the seeds that failed: {failed:?}");
+    let missed: Vec<_> = COVERED.into_iter().filter(|name| coverage.get(name) == 0).collect();
+    assert!(missed.is_empty(), "no sequence reached {missed:?}");
+}
+
+#[test]
+fn a_seed_determines_its_journal() {
+    for seed in 0..4 {
+        let journal = || run(&Sequence::generate(seed)).1.enter().journal();
+        assert_eq!(journal(), journal(), "seed {seed}");
+    }
+}

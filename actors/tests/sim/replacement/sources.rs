@@ -1,0 +1,87 @@
+//! Builds sources from their specs, with sinks that deliver to the ledger.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::ports::{Delivery, Outcome, Sink};
+use ankusa_actors::sources::{BuildSource, LaneRules, Source, SourceSetup, StoreSetup};
+use ankusa_drills_replacement::{Host, SharedLedger, configured_sources};
+use async_trait::async_trait;
+
+use crate::common::{HTTP, open_source};
+
+/// The time between the arrival of a delivery and its response.
+const RESPONSE_DELAY: Duration = Duration::from_millis(15);
+
+pub const RECEIVER: &str = "https://receiver.example";
+
+pub fn of_host(host: Host, ledger: &SharedLedger) -> SourceSetup {
+    let builder = Builder(ledger.clone());
+    let specs = configured_sources(&format!("{RECEIVER}/{host}"));
+    let build = |(id, spec): (&String, &serde_json::Value)| {
+        builder.build(id, &serde_json::from_value(spec.clone()).unwrap()).unwrap()
+    };
+    let configured = Arc::new(specs.as_object().unwrap().iter().map(build).collect());
+    SourceSetup {
+        configured,
+        store: Some(StoreSetup { builder: Arc::new(builder), max_sources: 9 }),
+    }
+}
+
+struct Builder(SharedLedger);
+
+impl BuildSource for Builder {
+    fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String> {
+        let sink = |sink: &SinkSpec| -> Arc<dyn Sink> {
+            let SinkSpec::Http(http) = sink else { panic!("{sink:?}") };
+            Arc::new(Receiver {
+                ledger: self.0.clone(),
+                url: http.url.clone(),
+                name: http.name.clone(),
+            })
+        };
+        let verifier = spec.verify.build().unwrap();
+        Ok(Source {
+            passed: verifier.passed(),
+            verifier,
+            on_verify_failure: spec.on_verify_failure,
+            sinks: spec.sinks.iter().map(sink).collect(),
+            lanes: LaneRules::of(&spec.sinks),
+            dedupe: spec.dedupe.as_ref().map(|dedupe| dedupe.build().unwrap()),
+            trust_url_tenant: spec.trust_url_tenant,
+            ..open_source(id, &spec.tenant, &vec![HTTP; spec.sinks.len()])
+        })
+    }
+}
+
+struct Receiver {
+    ledger: SharedLedger,
+    url: String,
+    name: Option<String>,
+}
+
+#[async_trait]
+impl Sink for Receiver {
+    fn module(&self) -> &'static str {
+        HTTP
+    }
+
+    fn kind(&self) -> &'static str {
+        "http"
+    }
+
+    fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    async fn deliver(&self, delivery: &Delivery) -> Outcome {
+        let is_replay = delivery.replay_id.is_some();
+        if !self.ledger.enter().receive(&self.url, &delivery.envelope.body, is_replay) {
+            return Outcome::Retry("the receiver is off".to_owned());
+        }
+        tokio::time::sleep(RESPONSE_DELAY).await;
+        Outcome::Ok
+    }
+}

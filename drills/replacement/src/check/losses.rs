@@ -1,0 +1,141 @@
+//! Every acknowledged hook is delivered to each of its sinks, unless the sequence destroyed all of its copies and a node
+//! reported that. A copy that a node deletes excuses nothing.
+
+use std::collections::BTreeSet;
+
+use super::{Check, SLACK_MS, Verdict};
+use crate::ledger::{At, Backup, Hook, Response};
+use crate::load::Kind;
+
+impl Check<'_> {
+    pub(super) fn losses(&self, verdict: &mut Verdict) {
+        let hooks = &self.ledger.hooks;
+        // A replay of the archive could make up for a lost original.
+        let originals = self.ledger.deliveries.iter().filter(|delivery| {
+            !delivery.is_replay || !matches!(hooks[delivery.hook].kind, Kind::Plain { .. })
+        });
+        let delivered: BTreeSet<_> = originals.map(|it| (it.hook, it.sink.as_str())).collect();
+        for (number, hook) in hooks.iter().enumerate() {
+            if !matches!(hook.response, Response::Accepted | Response::Duplicate) {
+                continue;
+            }
+            // Requests with the same dedupe key are one event.
+            let is_same = |other: &usize| {
+                *other == number
+                    || matches!(hook.kind, Kind::Keyed { .. }) && hooks[*other].kind == hook.kind
+            };
+            let same = || (0..hooks.len()).filter(is_same);
+            let has_reached = |sink: &&str| {
+                delivered.contains(&(number, *sink))
+                    || same().any(|it| delivered.contains(&(it, *sink)))
+            };
+            if hook.kind.sinks().iter().all(has_reached) {
+                continue;
+            }
+            // The ack of a duplicate depends on the copies of its original.
+            let is_original = |it: &usize| match hook.response {
+                Response::Duplicate => {
+                    matches!(hooks[*it].response, Response::Accepted | Response::None)
+                }
+                Response::Accepted | Response::None | Response::Rejected(_) => *it == number,
+            };
+            let excuses = same().filter(is_original).map(|it| self.excuse(it));
+            match excuses.reduce(Result::or).unwrap_or(Err("it duplicates no hook")) {
+                Ok(name) => verdict.count(name, 1),
+                Err(why) => {
+                    let Hook { kind, store, .. } = hook;
+                    verdict.violated(
+                        "lost",
+                        format!(
+                            "hook {number} {kind:?} of store {store} is not delivered, and {why}"
+                        ),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns the name of the exemption for an undelivered hook, or the reason that there is none.
+    fn excuse(&self, number: usize) -> Result<&'static str, &'static str> {
+        let (ledger, hook) = (self.ledger, &self.ledger.hooks[number]);
+        if self.may_be_erased(hook) {
+            return Ok("erased");
+        }
+        if ledger.stores[hook.store].destroyed.is_none() {
+            return Err("its volume survived");
+        }
+        if self.first_backup_with(hook).is_some() {
+            return Err("a backup contained it");
+        }
+        if self.archived.contains(&number) {
+            return Err("the archive contains it");
+        }
+        if self.setup.is_dual {
+            let lost = ledger.log_losses.iter().find(|lost| lost.end > hook.sent);
+            let lost = lost.ok_or("the log contains it")?;
+            let is_reported = ledger.gaps.iter().any(|gap| *gap > lost.start);
+            return is_reported.then_some("lost_in_reported_gap").ok_or("no node reported a gap");
+        }
+        if self.is_in_window(hook) {
+            return Ok("lost_in_reported_window");
+        }
+        // Only a later restore of this store's own history can know of the hook. Otherwise the store had already been
+        // replaced, was rolled back, or never had a backup.
+        let could_know = ledger.restores.iter().any(|restore| {
+            let backup = &ledger.backups[restore.backup];
+            let has_booted = ledger
+                .hooks
+                .iter()
+                .any(|it| it.store == restore.store && it.response == Response::Accepted);
+            has_booted
+                && restore.at > hook.responded
+                && ledger.descends(hook.store, backup.store, backup.begun)
+        });
+        if could_know {
+            Err("no restore reported its window")
+        } else {
+            Ok("exempt_lost_without_restore")
+        }
+    }
+
+    fn is_in_window(&self, hook: &Hook) -> bool {
+        let margin_ms = self.skew_ms() + SLACK_MS;
+        let (earliest_ms, latest_ms) =
+            (hook.sent.ms - margin_ms, hook.responded.ms.saturating_add(margin_ms));
+        self.ledger
+            .windows
+            .iter()
+            .any(|(from_ms, to_ms)| *from_ms <= latest_ms && earliest_ms <= *to_ms)
+    }
+
+    /// An erase covers the hooks that were received before it finished. Its own store rejects hooks while it is in
+    /// progress, so one that this store accepts after the start is kept.
+    fn may_be_erased(&self, hook: &Hook) -> bool {
+        let mut erases =
+            self.ledger.erases.iter().filter(|it| Some(it.tenant) == hook.kind.erasable_tenant());
+        erases.any(|erase| {
+            if hook.store == erase.store {
+                return hook.sent < erase.begun;
+            }
+            // An erase that the operator did not see finish has ended by its last marker.
+            let markers = self.ledger.markers.iter().filter(|it| it.1.starts_with(erase.tenant));
+            let marked = markers.fold(erase.requested, |last, (.., at)| last.max(*at));
+            let ended = if erase.finished == At::NEVER { marked } else { erase.finished };
+            hook.sent.ms <= ended.ms + self.skew_ms() + SLACK_MS
+        })
+    }
+
+    /// Returns the first backup of the hook's store that certainly began after the ack. Without its time, that is certain
+    /// only if an earlier backup was completed after the ack.
+    pub(super) fn first_backup_with(&self, hook: &Hook) -> Option<&Backup> {
+        let acked_ms = hook.responded.ms.saturating_add(self.skew_ms() + SLACK_MS);
+        let own = || self.ledger.backups.iter().filter(|it| it.store == hook.store);
+        let first = own().find(|it| it.written > hook.responded);
+        own().filter(|it| it.published.is_some()).find(|backup| {
+            let listed = self.listed.iter().find(|row| row["id"] == backup.id);
+            listed.and_then(|row| row["created_at_ms"].as_u64()) > Some(acked_ms)
+                || first
+                    .is_some_and(|first| first.id != backup.id && first.written < backup.written)
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! A lane's last delivery is its newest hook, and a retry is a duplicate, also across a replacement.
+
+use std::collections::BTreeMap;
+
+use super::{Check, Verdict};
+use crate::cluster::Program;
+use crate::ledger::{At, Hook, Response, Run};
+use crate::load::Kind;
+
+impl Check<'_> {
+    pub(super) fn lanes(&self, verdict: &mut Verdict) {
+        let (hooks, mut last) = (&self.ledger.hooks, BTreeMap::new());
+        for delivery in &self.ledger.deliveries {
+            if let Kind::Ordered { lane } = hooks[delivery.hook].kind {
+                last.insert(lane, delivery);
+            }
+        }
+        for (lane, last) in last {
+            let older = &hooks[last.hook];
+            // A request without a response can be committed until its process ends.
+            let run = self
+                .ledger
+                .runs
+                .iter()
+                .rfind(|it| it.store == older.store && it.began < older.sent);
+            let settled = older.responded.min(run.map_or(At::NEVER, |run| run.ended));
+            let newer = self.ledger.deliveries.iter().map(|delivery| delivery.hook).filter(|it| {
+                let hook = &hooks[*it];
+                hook.kind == older.kind
+                    && hook.response == Response::Accepted
+                    && hook.sent > settled
+            });
+            let exemption = |newer: usize| self.order_exemption(older.sent, &hooks[newer], last.at);
+            match newer.map(|newer| (exemption(newer), newer)).min() {
+                None => verdict.count("lanes_in_order", 1),
+                Some((Some(name), _)) => verdict.count(name, 1),
+                Some((None, newer)) => {
+                    let detail = format!(
+                        "lane {lane} ends with hook {}, after the newer hook {newer}",
+                        last.hook
+                    );
+                    verdict.violated("order", detail);
+                }
+            }
+        }
+    }
+
+    pub(super) fn keys(&self, verdict: &mut Verdict) {
+        let mut first_of_key = BTreeMap::new();
+        let accepted = self
+            .ledger
+            .hooks
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.response == Response::Accepted);
+        for (number, retry) in accepted {
+            let Kind::Keyed { key } = retry.kind else { continue };
+            let Some((original, first)) = first_of_key.insert(key, (number, retry)) else {
+                continue;
+            };
+            if first.responded < retry.sent
+                && self.order_exemption(first.sent, first, retry.responded).is_none()
+            {
+                verdict.violated(
+                    "dedupe",
+                    format!("hook {number} was accepted, and repeats hook {original}"),
+                );
+            }
+        }
+    }
+
+    /// Returns the reason that the store which acted at `until` may not have known of `hook`, or of its order among the
+    /// hooks since `from`.
+    fn order_exemption(&self, from: At, hook: &Hook, until: At) -> Option<&'static str> {
+        let ledger = self.ledger;
+        let runs = || ledger.runs.iter().filter(|run| run.began < until && run.ended > from);
+        // Two stores that both accept or deliver cannot order a lane between them.
+        if runs().any(|run| self.is_superseded(run, until.min(run.ended))) {
+            return Some("exempt_order_two_stores");
+        }
+        if runs().all(|run| run.store == hook.store) {
+            return None;
+        }
+        // The next store began without the hook, and cannot know whether it was delivered.
+        let is_logged = self.setup.is_dual
+            && !ledger.log_losses.iter().any(|lost| lost.end > from && lost.start < until);
+        let backed_up = self.first_backup_with(hook).map_or(At::NEVER, |backup| backup.begun);
+        let is_missing =
+            !is_logged && runs().any(|run| !ledger.descends(run.store, hook.store, backed_up));
+        is_missing.then_some("exempt_order_missing_hook")
+    }
+
+    /// Whether, at the moment `at`, the operator had chosen another store after the one of this run.
+    fn is_superseded(&self, run: &Run, at: At) -> bool {
+        let stores = &self.ledger.stores;
+        let chosen = stores[run.store].chosen.iter().filter(|chosen| **chosen <= run.began).max();
+        let mut later =
+            stores.iter().flat_map(|store| &store.chosen).filter(|it| Some(*it) > chosen);
+        matches!(run.program, Program::Drain(_)) || later.any(|chosen| *chosen < at)
+    }
+}

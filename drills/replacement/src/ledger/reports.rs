@@ -1,0 +1,52 @@
+//! Reads the reports of a node from its log, as an operator does.
+
+use super::Ledger;
+use crate::sequence::Host;
+
+const RESTORED: [&str; 2] = ["restored from the backup", "restored from the SECONDARY backup"];
+const RESEND: &str = "resend their hooks from ";
+const GAP: &str = "intake_truncated: the intake log has a gap";
+
+impl Ledger {
+    /// Enters one line of a host's log. Its fields have the form `name=value`.
+    pub fn logged(&mut self, host: Host, line: &str) {
+        self.note(format!("host {host}: {line}"));
+        let field = |name: &str| {
+            line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
+        };
+        if RESTORED.iter().any(|text| line.contains(text))
+            && let Some(id) = field("id")
+        {
+            self.restored(host, id);
+        }
+        if line.contains(GAP) {
+            self.gaps.push(self.now);
+        }
+        let window = line.split_once(RESEND).and_then(|(_, rest)| rest.split_once(" to "));
+        self.windows.extend(window.and_then(|(from, to)| unix_ms(from).zip(unix_ms(to))));
+    }
+}
+
+/// Parses the RFC 3339 time in UTC at the start of `text`, with or without milliseconds.
+fn unix_ms(text: &str) -> Option<u64> {
+    let mut numbers =
+        text.split_once('Z')?.0.split(['-', 'T', ':', '.']).map(|it| it.parse::<u64>().ok());
+    let mut next = || numbers.next().flatten();
+    let (year, month, day) = (next()?, next()?, next()?);
+    // Years that start in March have their leap day at the end.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days =
+        year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
+    Some((((days * 24 + next()?) * 60 + next()?) * 60 + next()?) * 1_000 + next().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_unix_milliseconds() {
+        assert_eq!(unix_ms("2023-11-14T22:13:20Z"), Some(1_700_000_000_000));
+        assert_eq!(unix_ms("2024-02-29T00:00:00.250Z"), Some(1_709_164_800_250));
+    }
+}

@@ -1,0 +1,124 @@
+//! The sources of every host, and the hooks that are sent to them. The routing is `tenant_path`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::generate::Rng;
+
+/// The tenants that can be erased. They use the shared sources `plain` and `strict`.
+pub(crate) const TENANTS: [&str; 2] = ["red", "blue"];
+
+/// The tenant of the API-managed sources.
+pub const API_TENANT: &str = "shop";
+pub(crate) const API_SOURCES: [&str; 2] = ["orders", "refunds"];
+
+/// The only source whose hooks are replayed from the archive.
+pub(crate) const PLAIN: &str = "plain";
+
+const LANES: usize = 2;
+const BODY_START: &str = "<hook ";
+
+fn sink(url: &str, name: &str) -> Value {
+    json!({"type": "http", "name": name, "url": format!("{url}/{name}"), "allow_unsigned": true})
+}
+
+/// Returns the section `sources`. A sink's URL is `url`, a slash and its name.
+#[must_use]
+pub fn configured_sources(url: &str) -> Value {
+    let (sink, mut ordered) = (sink(url, "first"), sink(url, "first"));
+    ordered["ordered"] = json!({"by": {"header": "x-lane"}});
+    json!({
+        PLAIN: {"trust_url_tenant": true, "sinks": [sink]},
+        "ordered": {"trust_url_tenant": true, "sinks": [ordered]},
+        "keyed": {"trust_url_tenant": true, "dedupe": {"header": "x-key"}, "sinks": [sink]},
+        "strict": {
+            "verify": {"type": "github", "secret": "no hook is signed with this"},
+            "on_verify_failure": "quarantine",
+            "sinks": [sink],
+        },
+    })
+}
+
+/// Returns an API-managed source, without its name and tenant.
+#[must_use]
+pub fn api_source(url: &str) -> Value {
+    json!({"sinks": [sink(url, "first"), sink(url, "second")]})
+}
+
+/// Returns the section `dispatch`: deliveries resume soon after an outage of the receiver, and never run out of attempts.
+#[must_use]
+pub fn dispatch_config() -> Value {
+    json!({
+        "attempt_timeout_ms": 2_000,
+        "breaker_open_ms": 2_000,
+        "breaker_max_open_ms": 2_000,
+        "retry": {"base_ms": 2_000, "max_ms": 2_000, "max_attempts": 100_000},
+    })
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Plain { tenant: &'static str },
+    Quarantined { tenant: &'static str },
+    Ordered { lane: usize },
+    Keyed { key: usize },
+    Api { source: &'static str },
+}
+
+/// A POST request.
+#[derive(Clone, Debug)]
+pub struct Request {
+    /// Identifies the request in the ledger.
+    pub number: usize,
+    pub path: String,
+    pub header: Option<(&'static str, String)>,
+    pub body: String,
+}
+
+impl Kind {
+    /// `keys` is the number of dedupe keys so far, and `sources` has the API-managed sources that the operator created.
+    pub(crate) fn draw(rng: &mut Rng, keys: &mut usize, sources: &[&'static str]) -> Self {
+        match rng.below(if sources.is_empty() { 9 } else { 12 }) {
+            0..=2 => Self::Ordered { lane: rng.below(LANES) },
+            3..=5 => Self::Plain { tenant: rng.pick(&TENANTS) },
+            6 => Self::Quarantined { tenant: rng.pick(&TENANTS) },
+            7 | 8 if *keys > 0 && rng.one_in(2) => Self::Keyed { key: 1 + rng.below(*keys) },
+            7 | 8 => {
+                *keys += 1;
+                Self::Keyed { key: *keys }
+            }
+            _ => Self::Api { source: rng.pick(sources) },
+        }
+    }
+
+    pub(crate) fn request(self, number: usize) -> Request {
+        let (path, header) = match self {
+            Self::Plain { tenant } => (format!("{tenant}/{PLAIN}"), None),
+            Self::Quarantined { tenant } => (format!("{tenant}/strict"), None),
+            Self::Ordered { lane } => ("default/ordered".to_owned(), Some(("x-lane", lane))),
+            Self::Keyed { key } => ("default/keyed".to_owned(), Some(("x-key", key))),
+            Self::Api { source } => (format!("{API_TENANT}/{API_TENANT}.{source}"), None),
+        };
+        let header = header.map(|(name, value)| (name, value.to_string()));
+        let body = format!("{BODY_START}{number}>");
+        Request { number, path: format!("/webhooks/{path}"), header, body }
+    }
+
+    pub(crate) const fn erasable_tenant(self) -> Option<&'static str> {
+        match self {
+            Self::Plain { tenant } | Self::Quarantined { tenant } => Some(tenant),
+            Self::Ordered { .. } | Self::Keyed { .. } | Self::Api { .. } => None,
+        }
+    }
+
+    pub(crate) const fn sinks(self) -> &'static [&'static str] {
+        if matches!(self, Self::Api { .. }) { &["first", "second"] } else { &["first"] }
+    }
+}
+
+/// Returns the numbers of the hooks whose bodies occur in `bytes`.
+pub(crate) fn numbers_in(bytes: &[u8]) -> BTreeSet<usize> {
+    let text = String::from_utf8_lossy(bytes);
+    text.split(BODY_START).skip(1).filter_map(|rest| rest.split_once('>')?.0.parse().ok()).collect()
+}

@@ -1,0 +1,274 @@
+//! Performs the steps of a sequence on a cluster, and enters them in the ledger.
+
+mod advice;
+
+use serde_json::json;
+
+use crate::MAX_HOSTS;
+use crate::check::{Check, Verdict};
+use crate::cluster::{Cluster, Ctl, Program, Signal, State, TopicChange, VolumeChange};
+use crate::generate::Rng;
+use crate::ledger::{At, Erase, SharedLedger};
+use crate::load::{API_SOURCES, Kind, PLAIN, TENANTS, numbers_in};
+use crate::sequence::{Host, Sequence, Setup, Step};
+
+/// The time between two polls of a host, in milliseconds.
+const POLL_MS: u64 = 100;
+
+/// The time after which the operator stops waiting for a command while faults are active, in milliseconds.
+const COMMAND_MS: u64 = 4_000;
+
+const LONG_LOAD_MS: u64 = 500;
+
+struct Operator<'a, C> {
+    cluster: &'a mut C,
+    ledger: &'a SharedLedger,
+    setup: Setup,
+    rng: Rng,
+    is_paused: [bool; MAX_HOSTS],
+    keys: usize,
+    sources: Vec<&'static str>,
+    verdict: Verdict,
+}
+
+/// Performs a sequence on a cluster whose hosts are empty, heals everything, follows the nodes' advice, and checks the
+/// ledger.
+///
+/// # Errors
+/// The cluster could not perform an action.
+pub fn run<C: Cluster>(
+    sequence: &Sequence,
+    cluster: &mut C,
+    ledger: &SharedLedger,
+) -> Result<Verdict, String> {
+    let (setup, rng) = (sequence.setup, Rng(sequence.seed));
+    let (is_paused, keys, sources, verdict) = Default::default();
+    let mut operator = Operator { cluster, ledger, setup, rng, is_paused, keys, sources, verdict };
+    for &(index, step) in &sequence.steps {
+        // Removing a step then changes the hooks of no other.
+        operator.rng = Rng(sequence.seed ^ (index as u64) << 32);
+        ledger.enter().note(format!("== {index} {step:?}"));
+        operator.perform(step)?;
+    }
+    operator.finish()?;
+    let Operator { cluster, mut verdict, .. } = operator;
+    let (archived, listed) = (numbers_in(&cluster.archive()?), cluster.backups()?);
+    // After a dead end, every hook that remains would count as lost.
+    if verdict.findings.is_empty() {
+        Check { ledger: &ledger.enter(), setup, archived, listed }.run(&mut verdict);
+    }
+    Ok(verdict)
+}
+
+impl<C: Cluster> Operator<'_, C> {
+    fn perform(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Load { hooks, ms } => self.load(hooks * C::LOAD, ms)?,
+            Step::Start(host) => {
+                self.signal(host, Signal::Kill)?;
+                self.launch(host, Program::Node)?;
+            }
+            Step::Signal(host, signal) => self.signal(host, signal)?,
+            Step::Volume(host, change) => self.change_volume(host, change)?,
+            Step::SetClock(host, offset_ms) => {
+                let mut ledger = self.ledger.enter();
+                let (lowest, highest) = ledger.clock_offsets_ms;
+                ledger.clock_offsets_ms = (lowest.min(offset_ms), highest.max(offset_ms));
+                drop(ledger);
+                self.cluster.set_clock(host, offset_ms)?;
+            }
+            Step::Cut(host, link) | Step::Reconnect(host, link) => {
+                let is_up = matches!(step, Step::Reconnect(..));
+                self.cluster.set_link(host, link, is_up)?;
+                self.ledger.enter().set_link(host, link, is_up);
+            }
+            Step::Topic(change) => {
+                let began = self.ledger.enter().now();
+                self.cluster.change_topic(change)?;
+                if change != TopicChange::AddPartition {
+                    let mut ledger = self.ledger.enter();
+                    let ended = ledger.now();
+                    ledger.log_losses.push(began..ended);
+                }
+            }
+            Step::ChangeSource(host, source) => {
+                self.sources.push(API_SOURCES[source]);
+                let is_changed = self.command(host, Ctl::PutSource(API_SOURCES[source]));
+                self.verdict.count("sources_changed", is_changed.into());
+            }
+            Step::Erase(host, tenant) => self.erase(host, TENANTS[tenant]),
+            Step::Replay(host) => self.replay(host),
+            Step::RestoreOlder(host) => self.restore_older(host)?,
+            Step::BackUp(host) => drop(self.command(host, Ctl::BackUp)),
+            Step::TakeOver(host) => self.take_over(host, COMMAND_MS),
+            Step::Receiver(is_up) => self.ledger.enter().is_receiver_up = is_up,
+        }
+        Ok(())
+    }
+
+    fn state(&mut self, host: Host) -> State {
+        let state = self.cluster.state(host);
+        if matches!(state, State::Ended(_)) {
+            self.ledger.enter().ended(host);
+        }
+        state
+    }
+
+    fn has_ended(&mut self, host: Host) -> bool {
+        matches!(self.state(host), State::Ended(_))
+    }
+
+    /// Polls `is_met`. Returns false after `limit_ms`.
+    fn wait(&mut self, limit_ms: u64, mut is_met: impl FnMut(&mut Self) -> bool) -> bool {
+        for _ in 0..limit_ms / POLL_MS {
+            if is_met(self) {
+                return true;
+            }
+            self.cluster.pass(POLL_MS);
+        }
+        false
+    }
+
+    fn launch(&mut self, host: Host, program: Program) -> Result<(), String> {
+        self.ledger.enter().launched(host, program.clone());
+        self.cluster.launch(host, program)
+    }
+
+    /// Runs a program to its end, or kills it after `limit_ms`. Returns its error.
+    fn complete(
+        &mut self,
+        host: Host,
+        program: Program,
+        limit_ms: u64,
+    ) -> Result<Option<String>, String> {
+        self.launch(host, program)?;
+        self.wait(limit_ms, |this| this.has_ended(host));
+        if let State::Ended(error) = self.state(host) {
+            return Ok(error);
+        }
+        self.signal(host, Signal::Kill)?;
+        Ok(Some("it does not end".to_owned()))
+    }
+
+    fn signal(&mut self, host: Host, signal: Signal) -> Result<(), String> {
+        if signal != Signal::Stop {
+            self.is_paused[host] = signal == Signal::Pause && !self.has_ended(host);
+        }
+        self.cluster.signal(host, signal)?;
+        self.state(host);
+        Ok(())
+    }
+
+    fn change_volume(&mut self, host: Host, change: VolumeChange) -> Result<(), String> {
+        if !self.ledger.enter().can_change(host, change) {
+            return Ok(());
+        }
+        if change != VolumeChange::Snapshot {
+            self.signal(host, Signal::Kill)?;
+        }
+        self.cluster.change_volume(host, change)?;
+        self.ledger.enter().changed(host, change);
+        self.verdict.count("rollbacks", (change == VolumeChange::RollBack).into());
+        Ok(())
+    }
+
+    fn is_serving(&mut self, host: Host) -> bool {
+        !self.is_paused[host] && self.state(host) == State::Serving
+    }
+
+    /// Returns whether the host serves, and performed the command.
+    fn command(&mut self, host: Host, request: Ctl) -> bool {
+        self.is_serving(host) && self.ctl(host, request, COMMAND_MS).is_ok()
+    }
+
+    fn ctl(
+        &mut self,
+        host: Host,
+        request: Ctl,
+        limit_ms: u64,
+    ) -> Result<serde_json::Value, String> {
+        let response = self.cluster.ctl(host, request.clone(), limit_ms);
+        if let Err(error) = &response {
+            self.ledger.enter().note(format!("host {host} fails {request:?}: {error}"));
+        }
+        response
+    }
+
+    fn load(&mut self, hooks: u64, ms: u64) -> Result<(), String> {
+        for host in 0..self.setup.hosts {
+            self.accept_gap(host, COMMAND_MS)?;
+        }
+        if ms >= LONG_LOAD_MS {
+            let is_busy = |this: &mut Self, host: Host| {
+                !this.is_paused[host] && this.state(host) == State::Busy
+            };
+            self.wait(C::BOOT_MS, |this| {
+                (0..this.setup.hosts).all(|host: Host| !is_busy(this, host))
+            });
+        }
+        for _ in 0..hooks {
+            self.cluster.pass(ms / hooks);
+            // A load balancer sends hooks to every host that serves, whatever the host reports.
+            for host in 0..self.setup.hosts {
+                if self.is_serving(host) {
+                    let kind = Kind::draw(&mut self.rng, &mut self.keys, &self.sources);
+                    let request = self.ledger.enter().send(host, kind);
+                    request.into_iter().for_each(|request| self.cluster.send(host, request));
+                }
+            }
+        }
+        self.cluster.pass(self.rng.pick(&[1, 3, 8, 20]));
+        Ok(())
+    }
+
+    fn erase(&mut self, host: Host, tenant: &'static str) {
+        let store = self.ledger.enter().store_of(host);
+        let Some(store) = store.filter(|_| self.is_serving(host)) else { return };
+        let (requested, mut begun, mut finished) =
+            (self.ledger.enter().now(), At::NEVER, At::NEVER);
+        if self.command(host, Ctl::Erase(tenant)) {
+            begun = self.ledger.enter().now();
+            let is_finished = |this: &mut Self| {
+                let status = this.ctl(host, Ctl::EraseStatus(tenant), COMMAND_MS);
+                status.is_ok_and(|status| status["state"] == "erased")
+            };
+            let limit_ms = self.rng.pick(&[POLL_MS, COMMAND_MS, COMMAND_MS]);
+            if self.wait(limit_ms, is_finished) {
+                finished = self.ledger.enter().now();
+                self.ledger.enter().note(format!("the erase of {tenant} has finished"));
+            }
+        }
+        self.ledger.enter().erases.push(Erase { tenant, store, requested, begun, finished });
+    }
+
+    fn replay(&mut self, host: Host) {
+        let now_ms = self.ledger.enter().now().ms;
+        let archive = json!({"kind": "archive", "source_id": PLAIN, "from": now_ms - 60_000, "to": now_ms - 2_000});
+        let archive = Some(archive).filter(|_| self.setup.has_archive);
+        for job in [json!({"kind": "dlq"}), advice::release()].into_iter().chain(archive) {
+            let is_started = self.command(host, Ctl::StartReplay(job));
+            self.verdict.count("replays", is_started.into());
+        }
+    }
+
+    fn restore_older(&mut self, host: Host) -> Result<(), String> {
+        let backups = self.cluster.backups()?;
+        let Some(id) = backups.iter().filter_map(|it| it["id"].as_str()).min() else {
+            return Ok(());
+        };
+        self.change_volume(host, VolumeChange::Delete)?;
+        if self.complete(host, Program::Restore(id.to_owned()), COMMAND_MS)?.is_some() {
+            return self.change_volume(host, VolumeChange::Delete);
+        }
+        self.verdict.count("older_restores", 1);
+        self.launch(host, Program::Node)
+    }
+
+    fn take_over(&mut self, host: Host, limit_ms: u64) {
+        if self.is_serving(host) {
+            self.ledger.enter().takes_over(host);
+            let is_done = self.ctl(host, Ctl::TakeOver, limit_ms).is_ok();
+            self.verdict.count("take_overs", is_done.into());
+        }
+    }
+}

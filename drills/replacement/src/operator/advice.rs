@@ -1,0 +1,263 @@
+//! The end of a sequence: the operator heals every fault, and then does only what the nodes and the manual advise.
+//!
+//! 1. Each remaining volume is started. A store that is not current is drained, or takes over.
+//! 2. If no store is current, a replacement is started.
+//! 3. Each backup that is listed as diverged is restored and drained.
+//!
+//! On every node the operator also accepts a reported gap, creates missing sources, and replays the dead letters and the
+//! quarantined hooks.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Operator;
+use crate::cluster::{Cluster, Ctl, Program, Signal, State, VolumeChange};
+use crate::sequence::{Host, Link, Step};
+
+/// The time in which a current node reads the records that other stores have written, in milliseconds.
+const CATCH_UP_MS: u64 = 2_500;
+
+/// Ends the operator's work early.
+enum Halt {
+    /// A healthy host does not do what its advice promises.
+    Stuck(String),
+    Cluster(String),
+}
+
+impl From<String> for Halt {
+    fn from(error: String) -> Self {
+        Self::Cluster(error)
+    }
+}
+
+/// The job that delivers the quarantined hooks.
+pub(super) fn release() -> Value {
+    json!({"kind": "quarantine", "source_id": "strict", "force": true, "max_lag_ms": 600_000})
+}
+
+impl<C: Cluster> Operator<'_, C> {
+    pub(super) fn finish(&mut self) -> Result<(), String> {
+        self.ledger.enter().note("== heal".to_owned());
+        for host in 0..self.setup.hosts {
+            Link::ALL.into_iter().try_for_each(|link| self.perform(Step::Reconnect(host, link)))?;
+            self.perform(Step::SetClock(host, 0))?;
+            self.signal(host, Signal::Resume)?;
+        }
+        match self.follow_advice() {
+            Ok(()) => {}
+            Err(Halt::Stuck(detail)) => self.verdict.violated("stuck", detail),
+            Err(Halt::Cluster(error)) => return Err(error),
+        }
+        (0..self.setup.hosts).try_for_each(|host| self.signal(host, Signal::Kill))
+    }
+
+    fn follow_advice(&mut self) -> Result<(), Halt> {
+        let mut hosts: Vec<_> = (0..self.setup.hosts).collect();
+        hosts.retain(|host| self.ledger.enter().store_of(*host).is_some());
+        // One node at a time. The first keeps running, so its hooks must arrive without a restart.
+        hosts.sort_by_key(|host| !self.is_serving(*host));
+        hosts.iter().skip(1).try_for_each(|host| self.stop(*host))?;
+        let mut has_current = false;
+        for (index, &host) in hosts.iter().enumerate() {
+            self.boot(host)?;
+            let mut is_current = self.is_current(host)?;
+            self.verdict.count("fenced_stores", (!is_current).into());
+            if !is_current
+                && !has_current
+                && index + 1 == hosts.len()
+                && self.setup.prefers_take_over
+            {
+                self.take_over(host, C::PATIENCE_MS);
+                is_current = self.is_current(host)?;
+            }
+            has_current |= is_current;
+            if is_current {
+                self.deliver_backlog(host)?;
+            } else {
+                self.perform_on_healthy(host, Ctl::StartReplay(release()))?;
+                self.wait_for_replays(host)?;
+                self.stop(host)?;
+                self.drain(host, None)?;
+            }
+        }
+        if !has_current {
+            self.retire(0)?;
+            self.boot(0)?;
+            // It is current in only one bucket if each has another branch.
+            if !self.is_current(0)? {
+                self.take_over(0, C::PATIENCE_MS);
+            }
+            self.deliver_backlog(0)?;
+        }
+        self.drain_diverged()
+    }
+
+    /// Runs `ankusa recover --allow-gap` and starts the node again, if its boot has failed with that advice.
+    pub(super) fn accept_gap(&mut self, host: Host, limit_ms: u64) -> Result<bool, String> {
+        let is_advised =
+            matches!(self.state(host), State::Ended(Some(error)) if error.contains("--allow-gap"));
+        if !is_advised || self.complete(host, Program::AcceptGap, limit_ms)?.is_some() {
+            return Ok(false);
+        }
+        self.verdict.count("gaps_accepted", 1);
+        self.launch(host, Program::Node).map(|()| true)
+    }
+
+    fn boot(&mut self, host: Host) -> Result<(), Halt> {
+        // A process from before the healing may still fail or stop.
+        self.wait(C::PATIENCE_MS, |this| this.state(host) != State::Busy);
+        if self.has_ended(host) {
+            self.launch(host, Program::Node)?;
+        }
+        loop {
+            self.wait(C::PATIENCE_MS, |this| this.state(host) != State::Busy);
+            match self.state(host) {
+                State::Serving => return Ok(()),
+                State::Ended(_) if self.accept_gap(host, C::PATIENCE_MS)? => {}
+                state @ (State::Busy | State::Ended(_)) => {
+                    return Err(Halt::Stuck(format!("host {host} does not start: {state:?}")));
+                }
+            }
+        }
+    }
+
+    fn stop(&mut self, host: Host) -> Result<(), Halt> {
+        self.signal(host, Signal::Stop)?;
+        let has_ended = self.wait(C::PATIENCE_MS, |this| this.has_ended(host));
+        has_ended.then_some(()).ok_or_else(|| Halt::Stuck(format!("host {host} does not stop")))
+    }
+
+    /// Requests a backup, which is the last step of the manual's procedure.
+    fn is_current(&mut self, host: Host) -> Result<bool, Halt> {
+        let mut result = Ok(Value::Null);
+        let is_known = self.wait(C::PATIENCE_MS, |this| {
+            // The presence check can still end a process that was running before the healing.
+            if this.has_ended(host) && this.boot(host).is_err() {
+                return false;
+            }
+            result = this.ctl(host, Ctl::BackUp, C::PATIENCE_MS);
+            result.as_ref().err().is_none_or(|error| error.contains("ctl backup take-over"))
+        });
+        is_known
+            .then_some(result.is_ok())
+            .ok_or_else(|| Halt::Stuck(format!("host {host} takes no backup: {result:?}")))
+    }
+
+    fn perform_on_healthy(&mut self, host: Host, request: Ctl) -> Result<Value, Halt> {
+        let response = self.ctl(host, request.clone(), C::PATIENCE_MS);
+        response.map_err(|error| Halt::Stuck(format!("host {host} fails {request:?}: {error}")))
+    }
+
+    /// Repeats a request until its response passes `is_met`, and returns that response.
+    fn wait_for(
+        &mut self,
+        host: Host,
+        request: &Ctl,
+        is_met: fn(&Value) -> bool,
+    ) -> Result<Value, Halt> {
+        let mut response = Value::Null;
+        self.wait(C::PATIENCE_MS, |this| {
+            response =
+                this.ctl(host, request.clone(), C::PATIENCE_MS).unwrap_or_else(Value::String);
+            is_met(&response)
+        });
+        if is_met(&response) {
+            Ok(response)
+        } else {
+            Err(Halt::Stuck(format!("host {host} does not finish: {response}")))
+        }
+    }
+
+    fn wait_for_replays(&mut self, host: Host) -> Result<(), Halt> {
+        let are_done = |listed: &Value| {
+            listed["replays"]
+                .as_array()
+                .is_some_and(|jobs| jobs.iter().all(|job| job["state"] != "running"))
+        };
+        self.wait_for(host, &Ctl::Replays, are_done).map(drop)
+    }
+
+    /// Runs a job to its end, and returns the status once the queue is empty.
+    fn deliver_job(&mut self, host: Host, job: Value) -> Result<Value, Halt> {
+        // A job that is still running would be returned instead of a new one.
+        self.wait_for_replays(host)?;
+        self.perform_on_healthy(host, Ctl::StartReplay(job))?;
+        self.wait_for_replays(host)?;
+        self.wait_for(host, &Ctl::Status, |status| {
+            ["pending", "scheduled", "inflight"].iter().all(|name| status["queue"][name] == 0)
+        })
+    }
+
+    /// Lets a node deliver everything, and stops it.
+    fn deliver_backlog(&mut self, host: Host) -> Result<(), Halt> {
+        self.ledger.enter().is_receiver_up = true;
+        self.cluster.pass(if self.setup.is_dual { CATCH_UP_MS } else { 0 });
+        // A restored node searches the archive by itself, but only every few minutes.
+        if self.setup.has_archive {
+            self.perform_on_healthy(host, Ctl::Reconcile)?;
+        }
+        if self.deliver_job(host, release())?["queue"]["dead"] != 0 {
+            for source in self.sources.iter().copied().collect::<BTreeSet<_>>() {
+                self.perform_on_healthy(host, Ctl::PutSource(source))?;
+            }
+            self.deliver_job(host, json!({"kind": "dlq"}))?;
+            self.verdict.count("missing_sources", 1);
+        }
+        self.stop(host)?;
+        self.ledger.enter().is_receiver_up = false;
+        Ok(())
+    }
+
+    fn drain(&mut self, host: Host, backup: Option<String>) -> Result<(), Halt> {
+        self.ledger.enter().is_receiver_up = true;
+        let error = self.complete(host, Program::Drain(backup.clone()), C::PATIENCE_MS)?;
+        self.ledger.enter().is_receiver_up = false;
+        self.verdict.count("drains", 1);
+        let Some(error) = error else { return Ok(()) };
+        // A store that lost the race for a record leaves a manifest, and the winner has deleted its files.
+        let is_published = |id: &String| {
+            self.ledger.enter().backups.iter().any(|it| it.id == *id && it.published.is_some())
+        };
+        if error.contains("not_found") && backup.as_ref().is_some_and(|id| !is_published(id)) {
+            self.verdict.count("unpublished_backups", 1);
+            return Ok(());
+        }
+        // Only a node can release hooks that do not verify, or create the source of a dead letter.
+        if !["still has quarantined", "still has dead"].iter().any(|text| error.contains(text)) {
+            return Err(Halt::Stuck(format!("host {host} does not drain: {error}")));
+        }
+        if let Some(id) = backup
+            && let Some(error) = self.complete(host, Program::Restore(id), C::PATIENCE_MS)?
+        {
+            return Err(Halt::Stuck(format!("a diverged backup cannot be restored: {error}")));
+        }
+        self.boot(host)?;
+        self.deliver_backlog(host)
+    }
+
+    fn retire(&mut self, host: Host) -> Result<(), String> {
+        self.ledger.enter().retired(host);
+        self.cluster.change_volume(host, VolumeChange::Delete)
+    }
+
+    fn diverged(&mut self) -> Result<BTreeSet<String>, String> {
+        let diverged = self.cluster.backups()?.into_iter().filter(|it| it["diverged"] == true);
+        Ok(diverged.filter_map(|backup| backup["id"].as_str().map(str::to_owned)).collect())
+    }
+
+    fn drain_diverged(&mut self) -> Result<(), Halt> {
+        let mut ids = self.diverged()?;
+        self.verdict.count("diverged_backups", ids.len());
+        while let Some(id) = ids.pop_last() {
+            self.retire(0)?;
+            let runs = self.ledger.enter().runs.len();
+            self.drain(0, Some(id))?;
+            // A node that was started on the backup has taken over, with the backup's ancestors.
+            if self.ledger.enter().runs.len() > runs + 1 {
+                ids = &ids & &self.diverged()?;
+            }
+        }
+        Ok(())
+    }
+}

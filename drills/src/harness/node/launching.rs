@@ -1,0 +1,35 @@
+//! The command line of a node, and of the other verbs that read its configuration.
+
+use std::fs::File;
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use super::configuration::is_configuration;
+use super::{COMMAND, Node, NodeSetup, NotReady};
+
+impl NodeSetup {
+    /// Builds `ankusa VERB --config FILE`.
+    pub(crate) fn command(&self, verb: &[&str]) -> io::Result<Command> {
+        let this = std::env::current_exe()?;
+        let mut words = self.wrapper.iter().cloned().chain([this.into_os_string()]);
+        let mut command = Command::new(words.next().unwrap_or_default());
+        command.args(words).arg(COMMAND).args(verb).arg("--config").arg(&self.config);
+        command.envs(self.environment.iter().cloned()).stdin(Stdio::null());
+        // Keep the drill's own environment from overriding the node's configuration.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| is_configuration(name)) {
+            command.env_remove(name);
+        }
+        Ok(command)
+    }
+
+    /// Starts a verb, with its output in the node's log.
+    pub(crate) fn spawn_verb(&self, verb: &[&str]) -> Result<Node, NotReady> {
+        let spawn = || {
+            let log = File::options().create(true).append(true).open(&self.log)?;
+            self.command(verb)?.stderr(log.try_clone()?).stdout(log).spawn()
+        };
+        let child = spawn().map_err(|error| NotReady::CannotStart(error.to_string()))?;
+        Ok(Node { setup: self.clone(), child, ready_after: Duration::ZERO })
+    }
+}
