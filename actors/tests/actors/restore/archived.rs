@@ -12,10 +12,11 @@ use ankusa_actors::node::recover;
 use ankusa_actors::ports::sim::{SimBlob, SimLog};
 use ankusa_actors::ports::{BlobError, BlobVerb, Clock};
 use ankusa_actors::queue::CommitAnswer;
+use ankusa_actors::sources::Source;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::{Host, fault};
+use super::{Host, fault, source};
 use crate::common::{millis, secs};
 
 /// More than the longest interval between two passes.
@@ -188,6 +189,9 @@ async fn an_older_stores_archive_is_not_delivered_again() {
 #[tokio::test(start_paused = true)]
 async fn the_intake_log_neither_doubles_nor_reorders_them() {
     let dual = |mut host: Host, log: &Arc<SimLog>| {
+        // A dedupe key would suppress the second copy by itself.
+        let source = Source { dedupe: None, ..source(&host.sinks) };
+        host.bench.sources = Arc::new([source].into_iter().collect());
         host.bench.options.intake =
             Some(IntakeSetup { log: log.clone(), settings: IntakeSettings::new("a") });
         host
