@@ -217,11 +217,7 @@ impl Generator {
                 let host = self.rng.pick(&[host, any]);
                 return self.cut(host, link);
             }
-            Kind::Topic => {
-                let recreate = TopicChange::Recreate { partitions: self.rng.pick(&[1, 2, 3]) };
-                let changes = [recreate, recreate, TopicChange::AddPartition, TopicChange::Expire];
-                Step::Topic(self.rng.pick(&changes))
-            }
+            Kind::Topic => return self.change_topic(),
             Kind::Source => Step::ChangeSource(host, self.rng.below(API_SOURCES.len())),
             Kind::Erase => Step::Erase(host, self.rng.below(TENANTS.len())),
             Kind::Replay => Step::Replay(host),
@@ -236,6 +232,18 @@ impl Generator {
             }
         };
         self.steps.push(step);
+    }
+
+    fn change_topic(&mut self) {
+        let partitions = self.rng.pick(&[1, 2, 3, self.setup.partitions, self.setup.partitions]);
+        let recreate = TopicChange::Recreate { partitions };
+        let change =
+            self.rng.pick(&[recreate, recreate, TopicChange::AddPartition, TopicChange::Expire]);
+        self.steps.push(Step::Topic(change));
+        // Once the new topic has grown past the old positions, only its id distinguishes them.
+        if change == recreate && self.rng.one_in(2) {
+            self.steps.push(Step::Load { hooks: 20, ms: 1_200 });
+        }
     }
 
     fn cut(&mut self, host: Host, link: Link) {

@@ -237,9 +237,12 @@ impl Ledger {
     }
 
     /// Enters that a host has downloaded this backup into its volume.
-    fn restored(&mut self, host: Host, id: &str) {
+    pub(crate) fn restored(&mut self, host: Host, id: &str) {
         let backup = self.backups.iter().position(|backup| backup.id == id);
         let (Some(store), Some(backup)) = (self.volumes[host], backup) else { return };
+        if self.restores.iter().any(|it| (it.store, it.backup) == (store, backup)) {
+            return;
+        }
         self.stores[store].parent = Some((self.backups[backup].store, self.backups[backup].begun));
         self.stores[store].may_take_over = [Link::Primary, Link::Secondary].into();
         self.restores.push(Restore { store, backup, at: self.now });

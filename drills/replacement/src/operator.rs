@@ -141,9 +141,12 @@ impl<C: Cluster> Operator<'_, C> {
         program: Program,
         limit_ms: u64,
     ) -> Result<Option<String>, String> {
-        self.launch(host, program)?;
+        self.launch(host, program.clone())?;
         self.wait(limit_ms, |this| this.has_ended(host));
         if let State::Ended(error) = self.state(host) {
+            if let (Program::Restore(id), None) = (&program, &error) {
+                self.ledger.enter().restored(host, id);
+            }
             return Ok(error);
         }
         self.signal(host, Signal::Kill)?;
