@@ -105,7 +105,7 @@ impl Tree {
             vec![
                 self.store(),
                 self.after_predecessor(queue),
-                ChildSpec::subtree("services", move || services.services()),
+                self.after_mode(ChildSpec::subtree("services", move || services.services())),
             ],
         )
     }

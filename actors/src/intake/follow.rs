@@ -13,6 +13,7 @@ use super::actor::IntakeArgs;
 use super::gap::Gap;
 use super::handle::Unread;
 use super::publish::POLL_INTERVAL;
+use super::stored::Successors;
 use crate::model::ids::Seq;
 use crate::model::intake::{BadRecord, Content, LogRecord, Record};
 use crate::model::quarantine::HeldKey;
@@ -86,6 +87,14 @@ impl IntakeArgs {
 
     /// Applies a page in order, and moves the cursor over the part that is durable.
     async fn apply(&self, epoch: u64, page: LogPage) -> Result<(), Blocked> {
+        let successors = Successors::read(&self.store).map_err(|error| error.to_string())?;
+        let node = &self.handle.settings().node_id;
+        if self.backup.settings().is_some()
+            && page.records.iter().any(|(_, record)| record.is_of(node) && successors.wrote(record))
+        {
+            // A replaced store that is cut off from the bucket cannot know that it is not current.
+            self.backup.secure().await.map_err(|error| error.to_string())?;
+        }
         let (foreign, own_seq) = self.select(page.records);
         let mut foreign = foreign.into_iter().peekable();
         let has_foreign = foreign.peek().is_some();

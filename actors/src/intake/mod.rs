@@ -33,6 +33,7 @@ pub use handle::{IntakeHandle, IntakeStatus};
 pub use pending::PendingTotals;
 pub(crate) use pending::Waiter;
 pub use settings::{IntakeSettings, IntakeSetup};
+pub(crate) use stored::{is_logged, record_mode};
 pub use stored::{read_meta, read_producer};
 
 /// Returns the node's partition. It keeps its `last` one while that exists, so adding partitions never moves a node.

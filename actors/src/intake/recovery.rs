@@ -31,7 +31,7 @@ pub use self::report::{
     RecoveryError, RecoveryProgress, RecoveryRequest, RecoverySummary, ReplayFrom,
 };
 pub use self::topic::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, min_retention_ms, topic_problems};
-use super::stored::{read_incarnation, read_log_state};
+use super::stored::{Successors, read_incarnation, read_log_state};
 use super::{IntakeSetup, read_meta};
 use crate::archive::ArchiveHandle;
 use crate::audit::{AuditArgs, commit_without_actor};
@@ -83,6 +83,8 @@ struct Position {
     next_seq: Seq,
     /// The seqs above the watermark whose hooks were found in the log.
     confirmed: BTreeSet<Seq>,
+    /// The replay ends at their first record. The running node continues once it has proven to be current.
+    successors: Option<Successors>,
 }
 
 impl Recovery<'_> {
@@ -103,6 +105,9 @@ impl Recovery<'_> {
             writer: random_token(self.audit.entropy.bits()),
             next_seq,
             confirmed: BTreeSet::new(),
+            successors: (self.request.is_boot && !is_restored)
+                .then(|| Successors::read(self.store))
+                .transpose()?,
         };
         let is_manual = self.request.is_boot && !self.intake.settings.recover_on_boot;
         let only_counts = is_restored && is_manual;
@@ -124,6 +129,9 @@ impl Recovery<'_> {
 
         at.marks.watermark = Seq(at.next_seq.0.saturating_sub(1));
         at.facts.is_replayed = true;
+        if at.next() >= found.extent.end {
+            at.log.read_at_ms.get_or_insert(self.audit.clock.now_ms());
+        }
         let is_unchanged = !is_restored
             && (at.marks, Some(at.next_seq)) == (meta.marks, marked_seq)
             && self.store.get(Cf::Default, META_INTAKE_LOG)? == Some(at.log.encode());
@@ -209,7 +217,7 @@ impl Recovery<'_> {
         &self,
         replay: &mut Replay<'_>,
         partition: u32,
-        Range { start: mut next, end }: Range<u64>,
+        Range { start: mut next, mut end }: Range<u64>,
         at: &mut Position,
     ) -> Result<(), RecoveryError> {
         if next >= end {
@@ -218,7 +226,15 @@ impl Recovery<'_> {
         self.progress.send_modify(|progress| (progress.position, progress.end) = (next, end));
         info!(partition, from = next, end, "replaying the intake log");
         while next < end {
-            let page = self.retry(|| self.read(partition, next)).await?;
+            let mut page = self.retry(|| self.read(partition, next)).await?;
+            let node = &self.intake.settings.node_id;
+            if let Some(successors) = at.successors.as_ref().filter(|_| partition == at.partition)
+                && let Some(first) =
+                    page.records.iter().position(|(_, it)| it.is_of(node) && successors.wrote(it))
+            {
+                (page.next, end) = (page.records[first].0, page.records[first].0);
+                page.records.truncate(first);
+            }
             next = page.next;
             let mut ops = replay.chunk(page.records, at).await?;
             // A chunk without a hook is written with the next one.

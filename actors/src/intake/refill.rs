@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::actor::IntakeArgs;
 use super::gap::Gap;
 use super::publish::within_limit;
+use super::recovery::topic_problems;
 use super::republish::{StoredHooks, records};
 use super::{IntakeHandle, choose_partition};
 use crate::model::ids::Seq;
@@ -22,6 +23,9 @@ impl IntakeArgs {
     pub(super) async fn refill(&self) {
         // The gate reports a log that is unreachable.
         let Ok((identity, partition, earliest)) = locate(&self.handle).await else { return };
+        if !self.is_topic_safe().await {
+            return;
+        }
         // These groups may contain marks of the old log, which must not be stored after the new identity.
         let entered = self.ledger.totals().entered;
         while self.ledger.totals().resolved < entered {
@@ -45,6 +49,29 @@ impl IntakeArgs {
                 Err(_logged) => {}
             }
             sleep(self.handle.settings().probe).await;
+        }
+    }
+
+    /// Waits until the new topic passes the check of a boot. Returns false after any wait, because the topic may have been
+    /// replaced again.
+    async fn is_topic_safe(&self) -> bool {
+        let (intake, settings, mut is_first) = (&self.handle, self.handle.settings(), true);
+        if !settings.verify_topic {
+            return true;
+        }
+        loop {
+            let topic = intake.setup().log.topic().await;
+            let problems = topic.map(|topic| topic_problems(&topic, settings).join("; "));
+            let problems = problems.unwrap_or_else(|error| error.to_string());
+            if problems.is_empty() {
+                return is_first;
+            }
+            if std::mem::take(&mut is_first) {
+                error!(
+                    "intake_unverified: {problems}. Rejecting hooks until the new topic passes `ankusa intake check`"
+                );
+            }
+            sleep(settings.probe).await;
         }
     }
 

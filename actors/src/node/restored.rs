@@ -17,7 +17,7 @@ use super::{Handles, Node, NodeOptions, NodeSettings, Ports};
 use crate::archive::{Archive, ArchiveError, NodeFilter, ReconcileReport};
 use crate::backup::{RestoredFrom, descend_from};
 use crate::erase::adopt_erases;
-use crate::intake::read_meta;
+use crate::intake::is_logged;
 use crate::model::backup::random_token;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -173,7 +173,7 @@ impl Preparation<'_> {
             return Ok(());
         }
         let mut batch = Batch::default();
-        let was_logged = read_meta(store)?.node.is_some();
+        let was_logged = is_logged(store)?;
         let backup = Backup { from, next_seq: self.next_seq()?, was_logged };
         restore::begin((store, archive), backup, self.clock.now_ms(), &mut batch).await?;
         if let Some((archive, node)) = archive.zip(archive_node) {

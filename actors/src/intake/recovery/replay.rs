@@ -87,16 +87,17 @@ impl<'a> Replay<'a> {
         // New seqs start above this chunk, so that one collision does not displace every later record.
         at.next_seq = records.iter().map(|record| record.seq.plus(1)).fold(at.next_seq, Seq::max);
         for ((record, row), was_had) in records.into_iter().zip(rows).zip(was_had) {
+            // The hook was released, even if the store has it already.
+            let key = HeldKey::of_hook(&record.envelope);
+            if self.quarantined.remove(&key) {
+                key.delete(ops.batch_mut());
+            }
             let is_displaced = archived.displaced.contains(&record.envelope.id);
             let Some(seq) = self.place(&record, row, (was_had, is_displaced), at).await? else {
                 self.summary.present += 1;
                 continue;
             };
             let is_archived = archived.hooks.contains(&record.envelope.id);
-            let key = HeldKey::of_hook(&record.envelope);
-            if self.quarantined.remove(&key) {
-                key.delete(ops.batch_mut());
-            }
             self.write(seq, record, is_archived, &mut ops)?;
             at.confirm(seq);
         }

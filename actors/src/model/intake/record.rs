@@ -210,6 +210,10 @@ impl LogRecord {
         Some((std::str::from_utf8(self.header(WRITER)?).ok()?, self.seq()?))
     }
 
+    pub(crate) fn incarnation(&self) -> Option<&str> {
+        std::str::from_utf8(self.header(INCARNATION)?).ok()
+    }
+
     fn seq(&self) -> Option<Seq> {
         let digits = self.header(SEQ).filter(|seq| seq.iter().all(u8::is_ascii_digit))?;
         let seq = std::str::from_utf8(digits).ok()?.parse().ok()?;

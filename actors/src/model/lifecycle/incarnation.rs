@@ -46,6 +46,10 @@ impl Incarnations {
         self.0.insert(0, Incarnation { from, id: id.to_owned() });
     }
 
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.0.iter().any(|entry| entry.id == id)
+    }
+
     /// Returns the id of the incarnation that issued an audit seq; `None` if it precedes every restore.
     pub fn of(&self, seq: u64) -> Option<&str> {
         self.0.iter().find(|entry| entry.from <= seq).map(|entry| entry.id.as_str())

@@ -274,3 +274,49 @@ async fn a_store_of_an_earlier_release_adopts_the_log_without_a_backup() {
     world.accept("b").await;
     assert_eq!((world.intake("topic_id"), world.intake("gaps")), (json!("1"), json!(0)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_running_node_acks_nothing_on_a_new_topic_that_is_unsafe() {
+    let world = World::new().await;
+    world.accept("a").await;
+    world.log.recreate();
+    world.log.change_topic(|topic| topic.replicas = 1);
+    secs(10).await;
+    assert_eq!((world.send("b").await, world.intake("hold")), (UNAVAILABLE, json!("log_replaced")));
+    world.log.change_topic(|topic| topic.replicas = 3);
+    secs(10).await;
+    world.accept("c").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_delivers_the_hooks_of_a_replacement_only_once_it_has_proven_to_be_current() {
+    let (mut world, blob) = World::with_backups(false).await;
+    set_down(&blob, true);
+    let value = world.hook("theirs").envelope.encode(ValueVersion::V0).into();
+    let producer = Producer::new(NODE, "restored").with_writer("other");
+    world.log.append(0, producer.record(Seq(1), value).unwrap());
+    secs(10).await;
+    world.end(SimDisk::kill).await;
+    world.boot().await;
+    secs(10).await;
+    assert!(world.delivered().is_empty());
+    set_down(&blob, false);
+    secs(10).await;
+    assert_eq!(world.delivered(), ["theirs"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_does_not_close_the_window_of_a_backup_that_was_taken_in_disk_mode() {
+    for leaves_dual in [false, true] {
+        let (mut world, _blob) = World::with_backups(false).await;
+        world.stop().await;
+        let intake = world.bench.options.intake.clone();
+        world.bench.options.intake.take_if(|_| leaves_dual);
+        world.boot().await;
+        let backup = world.checkpoint();
+        world.bench.options.intake = intake;
+        world.lose_host(Some(&backup)).await;
+        world.boot().await;
+        assert_eq!(world.admin().status()["restore"]["resend"].is_object(), leaves_dual);
+    }
+}
