@@ -4,22 +4,23 @@ use std::sync::Arc;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::model::batch::Batch;
-use ankusa_actors::model::cf::Cf;
-use ankusa_actors::model::counters::{self, Field};
+use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
+use ankusa_actors::model::invariants::Miscount;
 use ankusa_actors::model::keys::CounterKey;
+use ankusa_actors::model::ops::Ops;
 use ankusa_actors::node::NodeBuilder;
 use ankusa_actors::ports::Lane;
 use ankusa_actors::sources::Sources;
 use ankusa_node::rocks::{RocksEngine, RocksOptions};
 
 fn change(deltas: &[(Field, i64)]) -> Batch {
-    let mut batch = Batch::default();
-    for &(field, delta) in deltas {
-        let key = CounterKey { tenant: TenantOrd::NODE, field }.encode();
-        batch.merge(Cf::Counters, &key, &counters::operand(delta));
+    let mut ops = Ops::default();
+    for &(field, recounted) in deltas {
+        let key = CounterKey { tenant: TenantOrd::NODE, field };
+        ops.correct_counter(&Miscount { key, stored: Some(0), recounted });
     }
-    batch
+    ops.finish()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

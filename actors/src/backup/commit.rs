@@ -5,8 +5,9 @@ use tracing::{info, warn};
 use super::head::Head;
 use super::run::Uploader;
 use super::standing::{Identity, behind};
-use super::target::backup_ids;
+use super::target::{backup_ids, manifest_key};
 use super::{BackupError, Target, TargetName};
+use crate::model::backup::lineage::LineageRecord;
 use crate::model::backup::{BackupId, Manifest};
 
 /// The attempts to create a record. One can lose to a late write of a cancelled run of this process.
@@ -158,7 +159,17 @@ impl Uploader {
                 return Ok(head);
             }
             if !is_forced {
-                identity.check_record(target, &head)?;
+                let checked = identity.check_record(target, &head);
+                let is_used =
+                    |it: &LineageRecord| it.backup == Some(token) || it.ancestors.contains(token);
+                if is_backup
+                    && checked.is_err()
+                    && head.record.as_ref().is_some_and(|it| !is_used(it))
+                {
+                    // The winner may have purged its files. If this fails too, it is listed as diverged.
+                    let _ = target.delete(&manifest_key(token)).await;
+                }
+                checked?;
                 if head.record.is_none() {
                     return Err(behind(target, head.latest().unwrap_or(token)));
                 }

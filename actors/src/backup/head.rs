@@ -73,24 +73,30 @@ impl Target {
             }
             read => read?,
         }
-        if let Some(object) = pointer {
-            // An operator may have written it with an editor that adds a byte order mark.
-            let text = String::from_utf8_lossy(&object);
-            head.pointer = text.trim_start_matches('\u{feff}').trim().parse().ok();
-            head.bad_pointer =
-                head.pointer.is_none().then(|| self.invalid(LATEST_KEY, ManifestError::BadId));
-            return Ok(head);
-        }
-        // An empty store would start if there is no backup, so a listing must confirm that.
-        let objects = self.objects().await?;
-        if objects.contains_key(LATEST_KEY) {
-            let why = "the object is listed, but reading it returned not_found".to_owned();
-            return Err(self.unreachable(LATEST_KEY, BlobError::Transport(why)));
-        }
-        // The operator has deleted the backups, but not the records.
-        if let Some(record) = &mut head.record {
-            record.backup = record.backup.filter(|id| objects.contains_key(&manifest_key(*id)));
-        }
+        let object = match pointer {
+            Some(object) => object,
+            None => {
+                // An empty store would start if there is no backup, so a listing must confirm that.
+                let objects = self.objects().await?;
+                if !objects.contains_key(LATEST_KEY) {
+                    // The operator may have deleted the backups, but not the records.
+                    if let Some(record) = &mut head.record {
+                        record.backup.take_if(|id| !objects.contains_key(&manifest_key(*id)));
+                    }
+                    return Ok(head);
+                }
+                // The first backup may have been published in between.
+                self.read(LATEST_KEY, LATEST_MAX_BYTES).await?.ok_or_else(|| {
+                    let why = "the object is listed, but reading it returned not_found".to_owned();
+                    self.unreachable(LATEST_KEY, BlobError::Transport(why))
+                })?
+            }
+        };
+        // An operator may have written it with an editor that adds a byte order mark.
+        let text = String::from_utf8_lossy(&object);
+        head.pointer = text.trim_start_matches('\u{feff}').trim().parse().ok();
+        head.bad_pointer =
+            head.pointer.is_none().then(|| self.invalid(LATEST_KEY, ManifestError::BadId));
         Ok(head)
     }
 

@@ -195,6 +195,7 @@ async fn a_store_that_is_paused_at_any_step_of_a_run_cannot_displace_its_replace
         let winner = if is_current { &new } else { &old };
         let restored = winner.backup().targets()[0].download(None, None, &Default::default()).await;
         assert_eq!(restored.unwrap().unwrap().id, winner.backup().status().last.unwrap().id);
+        assert_eq!(diverged(winner).await, [], "{step}: the loser leaves no manifest");
         outcomes.insert(is_current);
     }
     assert_eq!(outcomes.len(), 2);

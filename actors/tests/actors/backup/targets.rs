@@ -135,7 +135,7 @@ async fn a_run_writes_nothing_unless_the_latest_backup_is_known_to_be_its_own() 
         assert_eq!(blob.objects(), before, "{code}");
         code
     };
-    blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::NotFound).below(LATEST));
+    blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::NotFound).below(LATEST).times(2));
     assert_eq!(refusal(&rig).await, "backup_unreachable", "the listing contradicts the 404");
     blob.fail(BlobFault::refuse(BlobVerb::GetRange, BlobError::Deadline).below("lineage/"));
     assert_eq!(refusal(&rig).await, "backup_unreachable");
