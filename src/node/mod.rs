@@ -90,8 +90,6 @@ async fn run(
     cpu: HostCpu,
 ) -> ExitCode {
     let started = Instant::now();
-    banner(&config);
-    systemd::starting();
     let (mut signals, hangups) = match (Signals::listen(), hangups) {
         (Ok(signals), Ok(hangups)) => (signals, hangups),
         (Err(error), _) | (_, Err(error)) => {
@@ -99,6 +97,8 @@ async fn run(
             return ExitCode::FAILURE;
         }
     };
+    banner(&config);
+    systemd::starting();
     let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);

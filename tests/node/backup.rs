@@ -261,7 +261,9 @@ async fn health_checks_are_served_while_the_store_opens() {
 async fn the_commands_list_verify_rehearse_restore_and_inspect() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = start(&worker, json!({})).await;
-    let none = offline(&node, &["backup", "rehearse"]).await;
+    let mut unused = TestNode::new(json!({}));
+    unused.configure(json!({"backup": {"store": local(&unused, "empty")}}));
+    let none = offline(&unused, &["backup", "rehearse"]).await;
     assert!(none.code == Some(1) && none.err.contains("no_backup"), "{none:?}");
     send(&node, "one").await;
     let older = back_up(&node).await;
@@ -319,20 +321,23 @@ async fn the_commands_list_verify_rehearse_restore_and_inspect() {
 async fn an_old_volume_is_not_current_and_its_hooks_are_drained() {
     let worker = Worker::start(Answer::status(200)).await;
     let mut node = start(&worker, json!({})).await;
-    let swap = |node: &mut TestNode, away: &str, back: &str| {
-        node.kill();
+    let swap = |node: &TestNode, away: &str, back: &str| {
         fs::rename(node.path("data"), node.path(away)).unwrap();
         let _ = fs::rename(node.path(back), node.path("data"));
     };
     let delivered = |body: &str| worker.seen().iter().any(|seen| seen.body == body.as_bytes());
     back_up(&node).await;
     send(&node, "only on the old volume").await;
-    swap(&mut node, "old", "none");
+    node.kill();
+    swap(&node, "old", "none");
     node.boot().await;
     send(&node, "only in the newer backup").await;
-    let newer = back_up(&node).await;
+    back_up(&node).await;
+    // Unlike a kill, a stop leaves no backup half published.
+    assert_eq!(node.stop().await, Some(0));
+    let newer = fs::read_to_string(node.path("primary/backup/LATEST")).unwrap();
 
-    swap(&mut node, "new", "old");
+    swap(&node, "new", "old");
     node.spawn();
     let ready = until("the store is found to be stale", async || {
         let ready = node.control("GET", "/ready").await.ok()?;

@@ -248,6 +248,8 @@ async fn the_status_is_what_a_person_reads_first() {
         "dispatch": null,
         "lifecycle": null,
         "claims": null,
+        "backup": null,
+        "restore": null,
     });
     assert_eq!(admin.status(), expected);
     assert_eq!(admin.counter(Field::Pending).unwrap(), 2);

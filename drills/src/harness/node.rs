@@ -295,7 +295,13 @@ impl Node {
         while started.elapsed() < SETTLED_WITHIN {
             sleep(SETTLING).await;
             let dump = self.dump().await?;
-            if dump == last {
+            // Backups keep writing these rows.
+            let rows = |dump: &Dump| {
+                let is_kept =
+                    |key: &[u8]| !key.starts_with(b"m:ran:") && key != b"m:backup_lineage";
+                dump.rows.iter().filter(|row| is_kept(&row.key)).cloned().collect::<Vec<_>>()
+            };
+            if rows(&dump) == rows(&last) {
                 return Ok(dump);
             }
             last = dump;

@@ -67,11 +67,15 @@ impl BackupSeries {
 
     pub(crate) fn sample(&self, backup: &BackupHandle) {
         for name in backup.targets().iter().map(|target| target.name) {
-            let labels = [("target", name.as_str())];
+            let is_current = backup.is_current_in(name) != Some(false);
             self.set_age(backup.status().age());
-            self.current.of(labels).set((backup.is_current_in(name) != Some(false)).into());
-            self.diverged.of(labels).set(backup.diverged_in(name).try_into().unwrap_or(i64::MAX));
+            self.set_standing(name.as_str(), is_current, backup.diverged_in(name));
         }
+    }
+
+    pub(super) fn set_standing(&self, target: &'static str, is_current: bool, diverged: usize) {
+        self.current.of([("target", target)]).set(is_current.into());
+        self.diverged.of([("target", target)]).set(diverged.try_into().unwrap_or(i64::MAX));
     }
 
     pub(super) fn emit(&self, event: BackupEvent) {

@@ -244,6 +244,7 @@ fn every_series_comes_out_as_documented() {
     metrics.claim_reads.active().inc();
     metrics.claim_reads.responded("200", "ok", ms(3));
     metrics.backup.set_age(Duration::from_secs(39));
+    metrics.backup.set_standing("primary", true, 2);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
     if std::env::var_os("ANKUSA_UPDATE_GOLDEN").is_some() {
         std::fs::write(golden, metrics.encode()).unwrap();

@@ -215,7 +215,7 @@ impl<C: Cluster> Operator<'_, C> {
         self.ledger.enter().is_receiver_up = false;
         self.verdict.count("drains", 1);
         let Some(error) = error else { return Ok(()) };
-        // A store that lost the race for a record leaves a manifest, and the winner has deleted its files.
+        // A store that crashed while it lost the race for a record leaves a manifest, whose files the winner deletes.
         let is_published = |id: &String| {
             self.ledger.enter().backups.iter().any(|it| it.id == *id && it.published.is_some())
         };

@@ -3,8 +3,8 @@
 pub mod restored;
 pub mod target;
 
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 use serde_json::{Value, json};
 
@@ -110,4 +110,23 @@ pub async fn boot(setup: &NodeSetup) -> Result<Result<Node, String>, CannotInjec
             Ok(Err(reason.filter(|_| exited).map_or_else(|| down.brief(), str::to_owned)))
         }
     }
+}
+
+/// Replaces the directory `to` with a copy of `from`, without its sockets.
+pub(crate) fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
+    if to.exists() {
+        fs::remove_dir_all(to)?;
+    }
+    fs::create_dir(to)?;
+    fs::set_permissions(to, from.metadata()?.permissions())?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
+        if kind.is_dir() {
+            copy_directory(&entry.path(), &to)?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to)?;
+        }
+    }
+    Ok(())
 }

@@ -148,8 +148,10 @@ async fn check_backup(stage: &Stage, target: &Target, is_forced: bool) -> Result
                 other.rows.binary_search_by_key(&(row.family, &row.key), |it| (it.family, &it.key));
             at.is_ok_and(|at| other.rows.get(at) == Some(row))
         };
-        // The Writer updates this row on a timer, which can fire after the final backup.
-        let row = one.rows.iter().find(|row| !found(row) && row.key != b"m:synced_through")?;
+        // The backup itself writes two of these rows, and timers can write the others after it.
+        let later = [&b"m:backup_lineage"[..], b"m:ran:", b"m:ready_probe", b"m:synced_through"];
+        let is_later = |row: &Row| later.iter().any(|start| row.key.starts_with(start));
+        let row = one.rows.iter().find(|row| !found(row) && !is_later(row))?;
         Some(format!("{} row {}", row.family.name(), row.key.escape_ascii()))
     };
     match differs(&stopped, &backup).or_else(|| differs(&backup, &stopped)) {

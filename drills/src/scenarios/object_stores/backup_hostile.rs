@@ -47,6 +47,8 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         // It boots before there is a backup to restore, and so has a store of its own.
         let stranger = drill.host().await?;
         let stranger_node = stranger.setup.start().await.or_cannot("start a second node")?;
+        backup::take(&stranger_node).await?;
+        backup::empty(&drill.root)?;
         let owner = drill.stage.setup.start().await.or_cannot("start the node")?;
         drill.stage.send(4, HOOKS).await;
         let older = backup::take(&owner).await?;
@@ -55,20 +57,27 @@ pub fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
         let manifest = drill.root.join(manifest_key(&id));
         let text = fs::read(&manifest).or_cannot("read the manifest")?;
 
+        let genuine_root = drill.stage.subdirectory("genuine")?;
+        backup::copy_directory(&drill.root, &genuine_root).or_cannot("copy the backups")?;
+
         let victim = drill.host().await?;
         let outside = victim.subdirectory("data")?.join("escaped");
         let genuine = Genuine::new(&drill.root, &text, older, outside)?;
         let mut tried = 0;
         for case in cases::all(&genuine) {
             drill.restore(&victim, &genuine, &case).await?;
+            // A node that has booted has taken over.
+            backup::copy_directory(&genuine_root, &drill.root).or_cannot("reset the backups")?;
             tried += 1;
         }
         drill.keeps_stray_files(&victim).await?;
 
         drill.is_refused(&stranger.setup, &stranger_node, "foreign_backup").await?;
+        // Without records, only the manifest names the owner.
+        fs::remove_dir_all(drill.root.join("lineage")).or_cannot("remove the records")?;
         fs::write(&manifest, "{").or_cannot("corrupt the manifest")?;
         drill.is_refused(&stranger.setup, &stranger_node, "manifest_invalid").await?;
-        fs::write(&manifest, text).or_cannot("restore the manifest")?;
+        backup::copy_directory(&genuine_root, &drill.root).or_cannot("reset the backups")?;
         drill.replaced_host_is_refused(&owner).await?;
         Ok(drill.stage.conclude(tried))
     })
@@ -170,7 +179,7 @@ impl Drill {
         let log = setup.log();
         if !result.as_ref().is_err_and(|last| last["error"] == code) {
             self.violated(code, &format!("the backup returned {result:?}"));
-        } else if !log.lines().any(|line| line.contains(code) && line.contains("backup refused")) {
+        } else if !log.lines().any(|line| line.contains(code) && line.contains("backup failed")) {
             self.violated(code, "the refusal was not logged");
         }
         if self.target.objects().await? != before {

@@ -111,8 +111,8 @@ impl Recording<'_> {
 }
 
 impl Drill {
-    /// Creates the backup and the archive. No node delivers, and none archives unless requested, so that both stay
-    /// unchanged while nodes restore.
+    /// Creates the backup and the archive. No node delivers, and none archives unless requested, so that the archive
+    /// stays unchanged while nodes restore.
     async fn fill(options: &DrillOptions) -> Result<Self, CannotInject> {
         let scratch = Scratch::in_memory()?;
         let recorder = Recorder::new(&scratch)?;
@@ -138,6 +138,8 @@ impl Drill {
             }
         }
         node.kill()?;
+        backup::copy_directory(&backups, &stage.subdirectory("genuine")?)
+            .or_cannot("copy the backups")?;
         let target = Target::of_directory(&backups)?;
         let backup = Backup::of(target.dump(&target.latest().await?).await?);
         let mut archive = BucketReader::of_directory(&segments);
@@ -149,11 +151,19 @@ impl Drill {
     async fn record(&mut self, base: &Disk) -> Result<Vec<u8>, CannotInject> {
         let image = base.image(Policy::KeepAll, &mut self.stage.rng);
         self.show(&image)?;
+        self.reset_backups()?;
         let setup = self.stage.setup.clone().with_environment(self.recorder.environment());
         backup::boot(&setup).await?.or_cannot("restore under the recorder")?.kill()?;
         let log = self.recorder.read_log()?;
         std::fs::remove_file(self.recorder.log()).or_cannot("remove the operation log")?;
         Ok(log)
+    }
+
+    /// Undoes the takeover and the backups of the previous boot.
+    fn reset_backups(&self) -> Result<(), CannotInject> {
+        let (genuine, backups) =
+            (self.stage.subdirectory("genuine")?, self.stage.subdirectory("backups")?);
+        backup::copy_directory(&genuine, &backups).or_cannot("reset the backups")
     }
 
     /// Replaces the node's volume with an image.
@@ -222,6 +232,7 @@ impl Drill {
     async fn boot(&mut self, recording: &Recording<'_>, shot: Shot) -> Result<(), CannotInject> {
         let disk = recording.disk_at(shot.cut.end)?;
         self.show(&disk.image(shot.policy, &mut shot.rng(self.stage.options.seed)))?;
+        self.reset_backups()?;
         let place = format!("{}, node restarted", place(recording, shot));
         let Stage { setup, report, .. } = &mut self.stage;
         match backup::boot(setup).await? {

@@ -33,6 +33,10 @@ pub(super) async fn corrupt(
     let keys: Vec<String> = files.chain([LATEST.to_owned(), manifest_key(&id)]).collect();
     let replacement = backup::host(NAME, &stage.options, &backup::on_request(root)).await?;
     let drill = Drill { root: root.to_owned(), writer, replacement };
+    // The writer would repair each corruption with a new backup. A record that it cannot decode stops its backups, and
+    // makes readers use LATEST.
+    let fence = root.join("lineage/00000000001000000000.json");
+    fs::write(&fence, "{}").or_cannot("write a record")?;
     let fixed =
         [Corruption::Flip { at: 0, bit: 1 }, Corruption::Truncate { to: 0 }, Corruption::Delete];
     for kind in KINDS {
@@ -47,6 +51,8 @@ pub(super) async fn corrupt(
         drill.corrupt(key, |bytes| draw(&mut stage.rng, bytes), &mut stage.report).await?;
     }
     stage.report.count("backup_objects", keys.len());
+    fs::remove_file(fence).or_cannot("remove a record")?;
+    backup::take(writer).await?;
     Ok(())
 }
 

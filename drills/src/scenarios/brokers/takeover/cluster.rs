@@ -19,8 +19,9 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use super::Servers;
-use super::host::{Machine, Shared, copy_directory};
+use super::host::{Machine, Shared};
 use crate::harness::backup;
+use crate::harness::backup::copy_directory;
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::Connection;
 use crate::harness::node::{Node, NodeSetup};

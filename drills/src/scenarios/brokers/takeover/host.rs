@@ -1,7 +1,5 @@
 //! One host: its volume, its clock, its links to the buckets, and the process that it runs.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -177,23 +175,4 @@ impl Machine {
                 (None, State::Ended(exit.code().filter(|code| *code != 0).map(|_| last)));
         }
     }
-}
-
-/// Replaces the directory `to` with a copy of `from`, without its sockets.
-pub(super) fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
-    if to.exists() {
-        fs::remove_dir_all(to)?;
-    }
-    fs::create_dir(to)?;
-    fs::set_permissions(to, from.metadata()?.permissions())?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
-        if kind.is_dir() {
-            copy_directory(&entry.path(), &to)?;
-        } else if kind.is_file() {
-            fs::copy(entry.path(), to)?;
-        }
-    }
-    Ok(())
 }

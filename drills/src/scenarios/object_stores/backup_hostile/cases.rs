@@ -61,6 +61,8 @@ impl Case {
     }
 
     pub(super) fn undo(&self, aside: &Path) -> io::Result<()> {
+        // A node that has booted may have purged the directory.
+        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::rename(aside, &self.path)
     }
 }
@@ -161,10 +163,10 @@ fn pointers(genuine: &Genuine) -> Vec<Case> {
         genuine.latest(&format!("../backup/{id}"), BAD_ID),
         genuine.latest(&id.to_lowercase(), BAD_ID),
         genuine.object("LATEST has 1 GiB", LATEST, Content::Huge, BAD_ID),
-        genuine.latest("01H47BDB4P04HMASW9NF6YY000", NOT_FOUND),
+        genuine.latest("71H47BDB4P04HMASW9NF6YY000", NOT_FOUND),
         genuine.latest(&format!("{id}\n"), Expect::Restores(id.clone())),
-        // LATEST is not signed, so it can be pointed at an older signed backup.
-        genuine.latest(older, Expect::Restores(older.clone())),
+        // A paused node can write an old LATEST late. The record decides.
+        genuine.latest(older, Expect::Restores(id.clone())),
     ]
 }
 
