@@ -26,7 +26,7 @@ fn change(deltas: &[(Field, i64)]) -> Batch {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_counts_a_delivery_once_while_it_moves_between_states() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::new(&dir.path().join("store"), RocksOptions::default());
+    let engine = RocksEngine::new(dir.path().join("store"), RocksOptions::default());
     let node = NodeBuilder::on(Arc::new(engine)).start(Arc::new(Sources::default())).await.unwrap();
     let admin = Admin::new(node.handles().clone(), NodeBuilder::default_settings(), "0");
     let store = node.handles().store.clone();

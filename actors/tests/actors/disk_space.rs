@@ -140,8 +140,9 @@ async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small
     let backup = &node.handles().backup;
     bench.acked(&node, "acme", &body().repeat(4)).await;
     resize(&bench, 34).await;
+    let before = blob.keys();
     assert_eq!(backup.run_now().await.unwrap_err().to_json()["error"], "no_space");
-    assert_eq!(blob.keys(), [""; 0]);
+    assert_eq!(blob.keys(), before);
     resize(&bench, 40).await;
     backup.run_now().await.unwrap();
 
@@ -155,10 +156,11 @@ async fn a_local_backup_is_written_only_if_hooks_keep_their_space_or_it_is_small
 async fn a_slow_upload_releases_its_checkpoint_when_the_disk_is_full() {
     let (bench, blob) = with_backups(SharedVolume::default());
     let node = start(&bench, 200).await;
-    blob.slow(Duration::from_secs(10));
     let backup = node.handles().backup.clone();
-    let run = tokio::spawn(async move { backup.run_now().await });
-    while blob.keys().is_empty() {
+    backup.run_now().await.unwrap();
+    blob.slow(Duration::from_secs(10));
+    let (before, run) = (blob.keys(), tokio::spawn(async move { backup.run_now().await }));
+    while blob.keys() == before {
         secs(1).await;
     }
     resize(&bench, 2).await;

@@ -162,7 +162,8 @@ async fn behind_the_last_group_the_log_says_once_that_it_was_synced() {
     assert_eq!(noted(), Some(1));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(noted(), Some(2));
-    // An idle node writes nothing.
+    // An idle node writes nothing, once its first scrub is recorded.
+    tokio::time::sleep(Duration::from_secs(3_600)).await;
     let applies = bench.disk.counts().applies;
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     assert_eq!(bench.disk.counts().applies, applies);

@@ -98,8 +98,8 @@ async fn an_idle_node_hardly_reads() {
     rest().await;
     let reads = world.disk.counts().reads;
     secs(3_000).await;
-    // One scan every 30 s, a marker sweep every minute, and a dedupe key sweep and the two DLQ counters every 10 s.
+    // One scan every 30 s, a marker sweep every minute, and a dedupe key sweep and the node's 12 counters every 10 s.
     let reads = world.disk.counts().reads - reads;
-    assert!(reads <= 2 * 100 + 50 + 3 * 300 + 5, "{reads} reads");
+    assert!(reads <= 2 * 100 + 50 + 13 * 300 + 5, "{reads} reads");
     stop(node).await;
 }
