@@ -117,8 +117,10 @@ async fn kafka_lets_a_replacement_deliver_every_hook_of_a_lost_host() {
     more_acks(&load, 100).await;
     assert!(check(&node).await.contains("the replication factor is 1"));
     back_up(&node).await;
-    more_acks(&load, 600).await;
+    more_acks(&load, 200).await;
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+    // The restore queues the archived hooks. Only the log has these.
+    more_acks(&load, 600).await;
     let large = vec![7; 3 << 20];
     let acked = (large.clone(), Outcome::Acked(node.accepted(&large).await));
     assert!(offline(&node, &["recover"]).await.err.contains("the node is running"));

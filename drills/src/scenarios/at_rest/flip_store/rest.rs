@@ -36,6 +36,9 @@ const READY_PROBE: &[u8] = b"m:ready_probe";
 /// is indistinguishable from a torn write, and it contains nothing that was acked.
 const SYNCED_THROUGH: &[u8] = b"m:synced_through";
 
+/// Prefix of the rows that record when a periodic job ran. They are not synced, and one can be the final record too.
+const SCHEDULES: &[u8] = b"m:ran:";
+
 /// A store that no process has open.
 pub(super) struct AtRest {
     pub(super) name: &'static str,
@@ -123,10 +126,11 @@ async fn noted(node: &Node) -> Result<(), CannotInject> {
     Err(CannotInject(format!("the log says nothing of its last hook after {NOTED_WITHIN:?}")))
 }
 
-/// Dumps all rows except the readiness probe and the synced mark.
+/// Dumps all rows except the readiness probe, the synced mark and the schedules.
 pub(super) async fn dump(node: &Node) -> Result<Dump, CannotInject> {
     let mut dump = node.dump().await?;
     dump.rows.retain(|row| row.key != READY_PROBE && row.key != SYNCED_THROUGH);
+    dump.rows.retain(|row| !row.key.starts_with(SCHEDULES));
     Ok(dump)
 }
 
