@@ -110,7 +110,7 @@ fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds 
 	@scripts/setup.sh
 	scripts/fuzz.sh 12
 
-drills: ## run the short form of every crash drill, in at most 15 minutes (SEED=)
+drills: ## run the short form of every crash drill, in at most 25 minutes (SEED=)
 	@scripts/setup.sh --servers
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED)

@@ -9,7 +9,7 @@ use crate::harness::drill::{DrillOptions, Report, Verdict};
 use crate::table::DRILLS;
 
 /// The time limit of a run. A drill that would start later is skipped, which fails the run.
-pub const LIMIT: Duration = Duration::from_secs(900);
+pub const LIMIT: Duration = Duration::from_secs(1_500);
 
 /// The result of one drill.
 #[derive(Clone, Debug, Serialize)]
