@@ -1,11 +1,15 @@
 //! The host's clock, randomness and CPU load, and an event sink that discards everything.
 
+mod jumps;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ankusa_actors::ports::{Clock, Cpu, Entropy, Event, Events};
 use ankusa_blob::transport::World;
 use tokio::runtime::Handle;
+
+pub(crate) use self::jumps::WatchedClock;
 
 /// The wall clock.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,7 +6,6 @@ mod recovery;
 mod rehearsal;
 mod restored;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::concurrency::JoinHandle;
@@ -15,7 +14,6 @@ use tokio::sync::{oneshot, watch};
 
 use crate::model::backup::random_token;
 use crate::sources::SourceSetup;
-use crate::steady::SteadyClock;
 use crate::supervision::{Supervisor, SupervisorArgs, SupervisorMsg};
 use crate::tree::{MakeFront, Tree};
 
@@ -80,12 +78,10 @@ impl Node {
     ) -> Result<Self, ActorProcessingErr> {
         let (stopping, stopping_seen) = watch::channel(false);
         let handles = Handles::new(&ports, &settings, &options, &sources, stopping_seen);
-        let steady = Arc::new(SteadyClock::over(Arc::clone(&ports.clock)));
         let backup_writer = options.backup.as_ref().map(|_| random_token(ports.entropy.bits()));
         let tree = Tree {
             backup_writer: backup_writer.unwrap_or_default(),
             ports,
-            steady,
             settings,
             options,
             sources,

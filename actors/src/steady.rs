@@ -1,14 +1,20 @@
-//! A wall clock that never goes backwards while the process runs, used to timestamp and claim rows.
+//! A clock that never goes backwards while the process runs, used to schedule rows and to expire dedupe keys.
 //!
 //! If rows followed a wall clock that is set back by an hour, every scheduled retry would wait an hour longer, and rows
-//! timestamped before the change would not be found. This clock instead advances at the rate of the monotonic clock until
-//! the wall clock catches up. Times that are reported to an operator or a provider come from the wall clock itself.
+//! timestamped before the change would not be found. This clock instead advances at the rate of the monotonic clock, and
+//! follows the wall clock only forward, and only once the jump has settled.
+//!
+//! It can therefore be far from the correct time. Times that people see pass through [`Clock::shown_ms`], and retention
+//! uses [`Clock::retention_ms`].
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::ports::Clock;
+use crate::ports::{Clock, latest_ms};
+
+/// A smaller difference from the wall clock is not shown, so that a converted time does not change between readings.
+const IGNORED_MS: u64 = 1_000;
 
 /// Created with the tree, so that a restarted actor continues from the same time.
 pub struct SteadyClock {
@@ -19,7 +25,7 @@ pub struct SteadyClock {
 
 impl SteadyClock {
     pub fn over(wall: Arc<dyn Clock>) -> Self {
-        let latest = Mutex::new((wall.now_ms(), Instant::now()));
+        let latest = Mutex::new((latest_ms(&*wall), Instant::now()));
         Self { wall, latest }
     }
 }
@@ -31,11 +37,23 @@ impl Clock for SteadyClock {
         let now = Instant::now();
         let passed_ms = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
         let steady_ms = shown_ms.saturating_add(passed_ms);
-        let wall_ms = self.wall.now_ms();
+        let wall_ms = self.wall.settled_ms();
         if wall_ms > steady_ms {
             *latest = (wall_ms, now);
         }
         wall_ms.max(steady_ms)
+    }
+
+    fn retention_ms(&self) -> u64 {
+        self.wall.retention_ms()
+    }
+
+    fn shown_ms(&self, at_ms: u64) -> u64 {
+        let (steady_ms, wall_ms) = (self.now_ms(), self.wall.now_ms());
+        if steady_ms.abs_diff(wall_ms) < IGNORED_MS {
+            return at_ms;
+        }
+        at_ms.saturating_add(wall_ms).saturating_sub(steady_ms)
     }
 }
 

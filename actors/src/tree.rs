@@ -30,7 +30,6 @@ use self::handles::Handles;
 use self::settings::{NodeOptions, NodeSettings, Ports};
 use crate::dispatch::{Dispatch, DispatchArgs};
 use crate::edge::Routing;
-use crate::ports::Clock;
 use crate::sources::SourceSetup;
 use crate::store::{Store, StoreArgs};
 use crate::supervision::{
@@ -58,8 +57,6 @@ pub type MakeFront = Arc<dyn Fn(&Handles) -> Front + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Tree {
     pub(crate) ports: Ports,
-    /// The clock that the Writer and dispatch use to timestamp rows.
-    pub(crate) steady: Arc<dyn Clock>,
     pub(crate) settings: NodeSettings,
     pub(crate) options: NodeOptions,
     /// The nonce that identifies this process in its backups.
@@ -205,7 +202,7 @@ impl Tree {
             config,
             max_linger: self.settings.batcher.max_linger(),
             instance: self.settings.instance.clone(),
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.handles.steady),
             cpu: Arc::clone(&self.ports.cpu),
             entropy: Arc::clone(&self.ports.entropy),
             events: Arc::clone(&self.ports.events),

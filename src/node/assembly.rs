@@ -25,7 +25,7 @@ use super::{keys, recovery, sink_history, stores, volume};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, Phase};
-use crate::host::{self, HostClock, HostCpu, HostEntropy};
+use crate::host::{self, HostClock, HostCpu, HostEntropy, WatchedClock};
 use crate::rocks::{self, RESTORE_MARKER, RocksEngine};
 use crate::sources::SourceRules;
 use crate::telemetry::metrics::Metrics;
@@ -67,7 +67,7 @@ pub(super) async fn start(
         settings: settings.clone(),
         rules,
         sockets,
-        clock,
+        clock: Arc::clone(&ports.clock),
         metrics,
         certificates,
         stop,
@@ -117,10 +117,12 @@ pub(super) fn ports(
     cpu: HostCpu,
     metrics: &Arc<Metrics>,
 ) -> Ports {
+    let clock = WatchedClock::start(Arc::new(HostClock), Arc::clone(metrics) as _);
+    clock.compare_with_store(&config.instance_dir().join("store"));
     Ports {
         cpu: Arc::new(cpu),
         engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(metrics) as _), config)),
-        clock: Arc::new(HostClock),
+        clock,
         entropy: Arc::new(HostEntropy),
         events: Arc::clone(metrics) as _,
     }

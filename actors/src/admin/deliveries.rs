@@ -50,8 +50,13 @@ impl Admin {
             filter,
             sources: self.handles.sources.table().now(),
             pauses: Pauses::read(store).await?,
-            now_ms: self.handles.ingest.clock.now_ms(),
+            now_ms: self.handles.steady.now_ms(),
         };
-        Ok(store.read_snapshot(move |store| listing.page(store, cursor, limit)).await?)
+        let (mut entries, next) =
+            store.read_snapshot(move |store| listing.page(store, cursor, limit)).await?;
+        for at_ms in entries.iter_mut().filter_map(|entry| entry.next_attempt_at.as_mut()) {
+            *at_ms = self.handles.steady.shown_ms(*at_ms);
+        }
+        Ok((entries, next))
     }
 }

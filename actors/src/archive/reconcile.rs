@@ -123,7 +123,7 @@ impl Archive {
 
     pub(super) fn active_search(&self) -> Result<Option<ArchiveSearch>, KvError> {
         let search = RestoreRecord::read(&self.store)?.search;
-        Ok(search.filter(|search| search.is_active(self.clock.now_ms())))
+        Ok(search.filter(|search| search.is_active(self.clock.retention_ms())))
     }
 
     /// Returns `None` for a segment that is left to `search`, which must queue its hooks first.

@@ -24,7 +24,7 @@ fn undeleted_key(row: &SegmentRow) -> Vec<u8> {
 
 impl Archive {
     fn cutoff_ms(&self, days: u32) -> u64 {
-        self.clock.now_ms().saturating_sub(u64::from(days) * DAY_MS)
+        self.clock.retention_ms().saturating_sub(u64::from(days) * DAY_MS)
     }
 
     /// Objects with only older hooks are deleted; `None` if objects are kept.

@@ -75,7 +75,7 @@ impl AuditState {
             return Ok(Pruned::Enough);
         }
         let retention_ms = args.config.retention_days.saturating_mul(DAY_MS);
-        let oldest_ms = args.clock.now_ms().saturating_sub(retention_ms);
+        let oldest_ms = args.clock.retention_ms().saturating_sub(retention_ms);
         let published = args.handle.cursor()?.unwrap_or(u64::MAX);
         let seqs = self.trail.oldest_seq..=u64::MAX;
         let (rows, more) =

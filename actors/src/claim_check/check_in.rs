@@ -15,11 +15,16 @@ use crate::model::claim::pack::{Item, Pack, PackError};
 use crate::model::claim::{ClaimRef, ClaimRow, KeyLayout, PackId};
 use crate::model::envelope::Envelope;
 use crate::model::ids::is_name;
-use crate::ports::{BlobBody, BlobError, BlobKey, ClaimEvent, Clock, Cpu, Entropy, Event, Events};
+use crate::ports::{
+    BlobBody, BlobError, BlobKey, ClaimEvent, Clock, Cpu, Entropy, Event, Events, latest_ms,
+};
 use crate::spans;
 
 /// The pack ids that one check-in tries.
 const PACK_IDS: usize = 3;
+
+/// An allowance for small corrections of the clock.
+const CLOCK_ERROR_MS: u64 = 60_000;
 
 /// The time for which a pack that was just written or found is assumed to exist.
 pub(crate) const TRUSTED_FOR: Duration = Duration::from_secs(3_600);
@@ -105,7 +110,7 @@ impl CheckIn {
     /// Returns the reference to a claim. If it is signed, its lifetime starts now.
     pub fn reference(&self, row: &ClaimRow) -> ClaimRef {
         let settings = self.stores.settings();
-        let now = Duration::from_millis(self.clock.now_ms());
+        let now = Duration::from_millis(latest_ms(&*self.clock));
         let exp = now.saturating_add(settings.ref_lifetime());
         settings.ref_signing_keys.reference(&row.tenant, row.id, exp.as_secs())
     }
@@ -113,7 +118,9 @@ impl CheckIn {
     /// Whether the bucket's lifecycle rule could delete the pack before a consumer's grace period ends.
     fn expires_soon(&self, pack: PackId) -> bool {
         let settings = self.stores.settings();
-        let age = Duration::from_millis(self.clock.now_ms().saturating_sub(pack.at_ms()));
+        // A pack from the future was dated by a wrong clock, so its age is unknown.
+        let age = (latest_ms(&*self.clock) + CLOCK_ERROR_MS).checked_sub(pack.at_ms());
+        let age = age.map_or(Duration::MAX, Duration::from_millis);
         settings.bucket_expiry_days.is_some_and(|days| {
             let lifetime = Duration::from_millis(u64::from(days).saturating_mul(DAY_MS));
             age.saturating_add(settings.redeem_grace + TRUSTED_FOR) > lifetime
@@ -184,7 +191,7 @@ impl Upload {
         let deadline = Instant::now() + stores.settings().write_deadline;
         for _ in 0..PACK_IDS {
             let random = u64::try_from(entropy.bits() & u128::from(u64::MAX)).unwrap_or(0);
-            let (id, items) = (PackId::new(clock.now_ms(), random), Arc::clone(&items));
+            let (id, items) = (PackId::new(latest_ms(&**clock), random), Arc::clone(&items));
             let built = cpu.run_blocking(move || Pack::build(id, &items)).await;
             let pack = built.ok_or(CheckInError::Stopping)?.map_err(CheckInError::Pack)?;
             let body = BlobBody::of_pieces(pack.pieces.iter().cloned());

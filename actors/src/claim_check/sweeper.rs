@@ -19,7 +19,7 @@ use super::{ClaimStores, DAY_MS, leases};
 use crate::model::archive::Day;
 use crate::model::claim::PREFIX;
 use crate::model::keys::LeaseKey;
-use crate::ports::{BlobError, ClaimEvent, Clock, Event, Events, KvError};
+use crate::ports::{BlobError, ClaimEvent, Clock, Event, Events, KvError, latest_ms};
 use crate::store::{RowWriter, StoreHandle, not_settled};
 use crate::supervision::{Crash, Slot, told_to_crash};
 
@@ -148,10 +148,10 @@ impl SweeperState {
     }
 
     async fn sweep_leases(&mut self, from: Vec<u8>) -> Result<(), KvError> {
-        let (settings, now_ms) = (self.args.stores.settings(), self.args.clock.now_ms());
+        let (settings, now_ms) = (self.args.stores.settings(), self.args.clock.retention_ms());
         let grace_ms = u64::try_from(settings.redeem_grace.as_millis()).unwrap_or(u64::MAX);
         let page = (from, settings.sweep_max_objects.clamp(1, leases::PAGE_ROWS));
-        let expiry_ms = now_ms.saturating_add(grace_ms);
+        let expiry_ms = latest_ms(&*self.args.clock).saturating_add(grace_ms);
         let swept = leases::sweep(&mut self.writer, page, now_ms, expiry_ms).await?;
         self.emit(ClaimEvent::LeasesPruned { leases: swept.deleted });
         self.from = swept.next;
@@ -175,7 +175,7 @@ impl SweeperState {
         };
         self.writer.check_reopened()?;
         let retention_ms = u64::from(days).saturating_mul(DAY_MS);
-        let cutoff = Day::of_ms(self.args.clock.now_ms().saturating_sub(retention_ms));
+        let cutoff = Day::of_ms(self.args.clock.retention_ms().saturating_sub(retention_ms));
         let budget = (settings.sweep_max_objects as u64).max(1).saturating_sub(self.spent);
         let mut pruned = Pruned::default();
         let result = partition.prune(&self.args.store, (cutoff, budget), &mut pruned).await;

@@ -102,7 +102,7 @@ impl Health {
         let (source, sink_id) = (&done.job.target.source.id, &done.job.target.id);
         self.update(source, sink_id, |entry| {
             entry.health.succeeded += 1;
-            entry.health.last_success_ms = Some(done.at_ms);
+            entry.health.last_success_ms = Some(done.shown_ms);
             let failures = std::mem::take(&mut entry.health.consecutive_failures);
             if std::mem::take(&mut entry.is_failure_logged) {
                 entry.unlogged = 0;
@@ -119,7 +119,7 @@ impl Health {
             entry.health.failed += 1;
             entry.health.consecutive_failures += 1;
             entry.health.last_failure =
-                Some(SinkFailure { at_ms: done.at_ms, hook, error, response });
+                Some(SinkFailure { at_ms: done.shown_ms, hook, error, response });
             entry.unlogged += 1;
             entry.log_due(source, sink_id, Instant::now());
         });

@@ -85,7 +85,6 @@ pub struct EraserArgs {
     pub(crate) ingest: IngestConfig,
     /// `dispatch.attempt_timeout_ms`.
     pub(crate) attempt_timeout: Duration,
-    /// The steady clock, so that a wall clock that was set back leaves no hook after the tombstone.
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) events: Arc<dyn Events>,
     pub(crate) store: StoreHandle,

@@ -19,7 +19,7 @@ use crate::model::erase::{EraseKey, EraseProgress, Erased, FinishingKey};
 use crate::model::ids::Seq;
 use crate::model::keys::{CounterKey, SourceRevisionKey, read_u64, u64_value};
 use crate::model::ops::Ops;
-use crate::ports::{EraseEvent, Event, KvError, Lane};
+use crate::ports::{EraseEvent, Event, KvError, Lane, latest_ms};
 use crate::queue::erased_through;
 use crate::store::RowWriter;
 
@@ -28,6 +28,9 @@ const RETRY_STAGE: Duration = Duration::from_secs(5);
 
 /// The delay between two attempts to reach the store or the Writer.
 const RETRY_LOAD: Duration = Duration::from_secs(1);
+
+/// An erase does not wait for a jump of the clock up to this size to settle.
+const SMALL_JUMP_MS: u64 = 300_000;
 
 /// Notifies the actor when the task of a stage ends, even by a panic.
 struct Notify(ActorRef<EraserMsg>);
@@ -272,7 +275,7 @@ impl EraserState {
                 let erasing = Erasing::new(EraseProgress { stage, ..progress }, erased_at_ms);
                 self.write(Batch::default(), erasing).await?;
             }
-            (None, None) => self.write_tombstone(progress).await?,
+            (None, None) => self.write_tombstone(progress, self.tombstone_ms()?).await?,
             (None, Some(_)) => self.end(Batch::default(), &progress).await?,
         }
         Ok(())
@@ -284,7 +287,23 @@ impl EraserState {
         Ok(())
     }
 
-    async fn write_tombstone(&mut self, progress: EraseProgress) -> Result<(), KvError> {
+    /// The time of a tombstone. It is permanent: a wrong one would leave archived hooks readable, or reject new hooks.
+    fn tombstone_ms(&self) -> Result<u64, Incomplete> {
+        let clock = &*self.args.clock;
+        if clock.now_ms().abs_diff(clock.settled_ms()) > SMALL_JUMP_MS {
+            return Err(
+                "the system clock has jumped; waiting until it is corrected, or stable for an hour"
+                    .into(),
+            );
+        }
+        Ok(latest_ms(clock))
+    }
+
+    async fn write_tombstone(
+        &mut self,
+        progress: EraseProgress,
+        at_ms: u64,
+    ) -> Result<(), KvError> {
         let (store, tenant) = (&self.args.store, progress.tenant.as_str());
         let mut ops = Ops::default();
         if let Some(ord) = ordinal(store, tenant)? {
@@ -299,7 +318,6 @@ impl EraserState {
         let tombstone = EraseKey::Tombstone(tenant).encode();
         // The clock may have been set back across a restart. Each erase needs a time of its own, which names its marker.
         let earlier_ms = store.get(Cf::Default, &tombstone)?.as_deref().and_then(read_u64);
-        let at_ms = self.args.clock.now_ms().max(progress.started_at_ms);
         let at_ms = at_ms.max(earlier_ms.map_or(0, |earlier_ms| earlier_ms.saturating_add(1)));
         batch.put(Cf::Default, &tombstone, &u64_value(at_ms));
         if self.args.backup.targets().is_empty() {

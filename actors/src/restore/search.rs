@@ -71,7 +71,7 @@ impl Pass<'_> {
     /// The archive or the store has failed as a whole. The next pass continues.
     pub(crate) async fn run(mut self) -> Result<(), ArchiveError> {
         let record = RestoreRecord::read(self.store)?;
-        let search = record.search.clone().filter(|it| it.is_active(self.clock.now_ms()));
+        let search = record.search.clone().filter(|it| it.is_active(self.clock.retention_ms()));
         let Some(search) = search else { return Ok(()) };
         let mut state = State { record, search, known: None, progressed_at: Instant::now() };
         let listing = self.archive.unseen_segments(&state.search, self.report);

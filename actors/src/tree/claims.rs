@@ -23,7 +23,7 @@ impl Tree {
     pub(super) fn claim_sweeper(&self) -> Option<ChildSpec> {
         let args = SweeperArgs {
             stores: self.swept_stores()?.clone(),
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
         };

@@ -15,7 +15,7 @@ impl Tree {
         let args = DlqReaperArgs {
             config: self.options.dlq.clone(),
             archives: self.settings.roles.storage && self.handles.archive.archive().is_some(),
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.ports.clock),
             evictor: self.handles.evictor(),
             handle: self.handles.dlq.clone(),
         };

@@ -16,7 +16,7 @@ impl Tree {
         let args = EraserArgs {
             ingest: settings.ingest.clone(),
             attempt_timeout: Duration::from_millis(settings.dispatch.attempt_timeout_ms),
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.ports.clock),
             events: Arc::clone(&self.ports.events),
             store: handles.store.clone(),
             mark: handles.mark.clone(),

@@ -24,11 +24,13 @@ use crate::erase::EraseHandle;
 use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
 use crate::model::audit::Caller;
+use crate::ports::Clock;
 use crate::queue::{
     BatcherHandle, Ledger, ReplayCommitter, SyncedMark, SyncerHandle, WriterHandle,
 };
 use crate::replay::ReplayHandle;
 use crate::sources::{SourceSet, SourceSetup, SourceTable};
+use crate::steady::SteadyClock;
 use crate::store::StoreHandle;
 use crate::store::ready::Readiness;
 use crate::supervision::{Board, Slot};
@@ -45,6 +47,8 @@ pub struct Handles {
     /// The enabled roles, in alphabetical order.
     pub role_names: Vec<&'static str>,
     pub board: Board,
+    /// The clock of the rows' due times.
+    pub(crate) steady: Arc<dyn Clock>,
     pub store: StoreHandle,
     pub audit: AuditHandle,
     pub ledger: Ledger,
@@ -121,6 +125,7 @@ impl Handles {
             mode: options.mode.clone(),
             role_names: role_names(settings, options),
             board: Board::default(),
+            steady: Arc::new(SteadyClock::over(Arc::clone(&ports.clock))),
             archive: ArchiveHandle::new(archive, &store, &mark, &ports.cpu),
             backup,
             check_in,

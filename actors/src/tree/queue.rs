@@ -43,7 +43,7 @@ impl Tree {
             dedupe: self.settings.dedupe.clone(),
             store_config: self.settings.store.clone(),
             archive: self.settings.roles.storage,
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.handles.steady),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             ledger: self.handles.ledger.clone(),

@@ -25,7 +25,7 @@ impl Tree {
         let slot = Slot::default();
         let args = DedupeSweeperArgs {
             config: self.settings.dedupe.clone(),
-            clock: Arc::clone(&self.steady),
+            clock: Arc::clone(&self.handles.steady),
             events: Arc::clone(&self.ports.events),
             store: self.handles.store.clone(),
             writer: self.handles.writer.clone(),

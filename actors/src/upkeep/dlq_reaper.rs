@@ -60,7 +60,6 @@ pub struct DlqReaperArgs {
     pub config: DlqConfig,
     /// Whether this node archives its hooks.
     pub archives: bool,
-    /// The clock that Dispatch stamps dead letters with.
     pub clock: Arc<dyn Clock>,
     pub evictor: Evictor,
     pub handle: DlqHandle,
@@ -158,7 +157,7 @@ impl DlqReaperState {
         let DlqReaperArgs { config, clock, evictor, .. } = &self.args;
         let cap = config.evict_above();
         let expired_ms =
-            clock.now_ms().saturating_sub(config.retention_days.saturating_mul(DAY_MS));
+            clock.retention_ms().saturating_sub(config.retention_days.saturating_mul(DAY_MS));
         let is_over = size.exceeds(cap);
         self.was_over |= is_over;
         let until_ms = (!is_over).then_some(expired_ms);

@@ -96,7 +96,9 @@ impl QuarantineReaperState {
         let Some(days) = self.args.retention_days else { return EVERY };
         let oldest_ms = days.saturating_mul(DAY_MS);
         // If the retention period reaches back before the epoch, nothing has expired.
-        let Some(until_ms) = self.args.clock.now_ms().checked_sub(oldest_ms) else { return EVERY };
+        let Some(until_ms) = self.args.clock.retention_ms().checked_sub(oldest_ms) else {
+            return EVERY;
+        };
         let filter = HeldFilter { until_ms: Some(until_ms), ..HeldFilter::default() };
         let deleted: Result<PenSize, KvError> =
             self.args.quarantine.expire(&filter, CHUNK_HOOKS).await;

@@ -493,7 +493,9 @@ async fn held_hooks_are_deleted_for_their_age_every_hour_and_no_sooner() {
     }
     secs(1).await;
     assert_eq!(in_the_pen(&bench), ["two"], "the first is two days old");
-    bench.clock.step_ms(DAY_MS);
+    bench.clock.jump_ms(DAY_MS);
+    secs(3_600).await;
+    bench.clock.settle();
     secs(3_500).await;
     assert_eq!(in_the_pen(&bench), ["two"]);
     secs(200).await;

@@ -369,15 +369,33 @@ async fn attempts_in_progress_end_before_the_purge_and_no_other_starts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_was_set_back_uncovers_no_hook() {
+async fn a_clock_that_was_set_back_a_little_uncovers_no_hook() {
     let world = World::start().await;
     let [archived, _] = world.fill(2).await;
-    world.bench.clock.step_ms(-3_600_000);
+    world.bench.clock.jump_ms(-240_000);
     world.erase().await;
     assert_eq!(world.fetch(archived).await, Fetched::Gone);
     assert_eq!(world.bench.send(&world.node, world.hook(GONE, 9)).await, CLOSED);
-    secs(3_601).await;
+    secs(241).await;
     world.accept(GONE, 9).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erase_waits_for_a_wrong_clock_and_is_dated_by_the_corrected_one() {
+    for by_ms in [365 * 86_400_000, -365 * 86_400_000] {
+        let world = World::start().await;
+        let [archived, _] = world.fill(2).await;
+        world.bench.clock.jump_ms(by_ms);
+        let correct = async {
+            secs(200).await;
+            assert_eq!(world.bench.send(&world.node, world.hook(GONE, 9)).await, CLOSED);
+            world.bench.clock.jump_ms(-by_ms);
+        };
+        tokio::join!(world.erase(), correct);
+        assert_eq!(world.fetch(archived).await, Fetched::Gone);
+        secs(1).await;
+        world.accept(GONE, 9).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

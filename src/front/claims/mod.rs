@@ -124,7 +124,8 @@ impl Gateway {
             id: id.parse().map_err(|_| Failure::InvalidId)?,
             signature: signature(request.uri.query().unwrap_or("")).map_err(Failure::Reference)?,
         };
-        let (settings, now_s) = (self.stores.settings(), self.clock.now_ms() / 1_000);
+        let now_s = self.clock.now_ms().min(self.clock.settled_ms()) / 1_000;
+        let settings = self.stores.settings();
         let keys = &settings.ref_signing_keys;
         keys.verify(&reference, now_s, settings.accept_unsigned_refs)
             .map_err(Failure::Reference)?;

@@ -25,6 +25,7 @@ pub(super) struct StoreSeries {
     pub(super) unavailable: Float,
     pub(super) counters_repaired: Counter,
     pub(super) dedupe_pruned: Counter,
+    pub(super) clock_jumps: Counter,
     pub(super) scrub_bytes: Counter,
     pub(super) scrub_findings: Counter,
     pub(super) scrub_rounds: Counter,
@@ -64,6 +65,7 @@ impl StoreSeries {
                 "Expired dedupe keys deleted",
                 Counter::default(),
             ),
+            clock_jumps: to.add("ankusa_clock_jumps", "Jumps of the system clock", Counter::default()),
             scrub_bytes: to.add(
                 "ankusa_store_scrub_bytes",
                 "Bytes of keys and values read by the background scrub",

@@ -84,6 +84,7 @@ fn emit_one_of_each(metrics: &Metrics) {
         Event::StoreUnavailable { for_: ms(2_250) },
         Event::CountersRepaired { counters: 3 },
         Event::DedupePruned { keys: 7 },
+        Event::ClockJumped,
         Event::ScrubRead { bytes: 5 },
         Event::ScrubFound,
         Event::ScrubFinished,

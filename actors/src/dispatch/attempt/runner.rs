@@ -137,6 +137,11 @@ impl Attempts {
         Some(self.shared.wall_ms(until))
     }
 
+    /// See [`Clock::shown_ms`].
+    pub(crate) fn shown_ms(&self, at_ms: u64) -> u64 {
+        self.shared.clock.shown_ms(at_ms)
+    }
+
     /// The time at which [`Attempts::fill`] can start a job that waits for a rate limit or a pause.
     pub(crate) fn next_release(&self) -> Option<Instant> {
         self.shared.inner().scheduler.next_release()
@@ -305,6 +310,7 @@ impl Shared {
         took: Duration,
     ) {
         let (now, at_ms) = (Instant::now(), self.clock.now_ms());
+        let shown_ms = self.clock.shown_ms(at_ms);
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let target = Arc::clone(&job.target);
         let answer = end.answer(target.sink.as_ref());
@@ -315,7 +321,7 @@ impl Shared {
         inner.urgent |= is_first_urgent;
         let Effects { transition, parked, pause } =
             inner.scheduler.end(&target.key, permit, observed, now);
-        inner.done.push(FinishedAttempt { job, end, response, at_ms, took_ms });
+        inner.done.push(FinishedAttempt { job, end, response, at_ms, shown_ms, took_ms });
         parked.into_iter().for_each(|parked| self.park(&mut inner, parked));
         let filled = before < BATCH && inner.done.len() >= BATCH;
         let wake = before == 0 || filled || is_first_urgent || inner.is_idle_with_backlog();
@@ -358,8 +364,8 @@ impl Shared {
 
     fn park(&self, inner: &mut Inner, (job, until): Parked<Job>) {
         let end = AttemptResult::Parked { until_ms: self.wall_ms(until) };
-        let at_ms = self.clock.now_ms();
-        inner.done.push(FinishedAttempt { job, end, response: None, at_ms, took_ms: 0 });
+        let (at_ms, response) = (self.clock.now_ms(), None);
+        inner.done.push(FinishedAttempt { job, end, response, at_ms, shown_ms: at_ms, took_ms: 0 });
     }
 
     /// The wall-clock time of `at`, in Unix milliseconds, rounded up.

@@ -327,7 +327,7 @@ impl Claiming<'_> {
         hook_id: String,
         reason: String,
     ) -> DeadLetter {
-        let (at_ms, reason) = (self.now_ms, truncate_reason(reason));
+        let (at_ms, reason) = (self.attempts.shown_ms(self.now_ms), truncate_reason(reason));
         let error = Some(reason.clone());
         let (sink_id, attempts) = (stored_sink_id(RowSink::of(sink, &row)), row.attempts);
         let row = DeliveryRow { state: RowState::Dead, at_ms, error, ..row.with_response(None) };
@@ -356,7 +356,7 @@ impl Claiming<'_> {
             (envelope.source_id.clone(), envelope.id.to_string())
         });
         let reason = format!("{}: {error}", error.as_str());
-        let (at_ms, sink_id) = (self.now_ms, String::new());
+        let (at_ms, sink_id) = (self.attempts.shown_ms(self.now_ms), String::new());
         DeadLetter {
             row,
             at_ms,

@@ -80,7 +80,7 @@ pub(crate) struct DeliveryEntry {
     destination: Option<String>,
     state: DeliveryStatus,
     attempts: u32,
-    next_attempt_at: Option<u64>,
+    pub(crate) next_attempt_at: Option<u64>,
     /// `pause` or `lane`, for a waiting row whose next attempt has no time.
     held_by: Option<&'static str>,
     replay_id: Option<String>,

@@ -105,6 +105,8 @@ pub(crate) struct Replaying<'a> {
     pub(crate) store: &'a StoreHandle,
     pub(crate) version: ValueVersion,
     pub(crate) now_ms: u64,
+    /// The same time by the wall clock.
+    pub(crate) shown_ms: u64,
 }
 
 impl Replaying<'_> {
@@ -156,7 +158,7 @@ impl Replaying<'_> {
             if page.next().is_none() {
                 after = next.or(after);
                 if next.is_none() {
-                    job.set_state(JobStatus::Done, self.now_ms);
+                    job.set_state(JobStatus::Done, self.shown_ms);
                 }
             }
         }

@@ -61,6 +61,8 @@ pub(crate) struct FinishedAttempt {
     pub(crate) response: Option<String>,
     /// The end time, in Unix milliseconds.
     pub(crate) at_ms: u64,
+    /// The same time by the wall clock.
+    pub(crate) shown_ms: u64,
     /// The duration of the attempt, in milliseconds.
     pub(crate) took_ms: u64,
 }

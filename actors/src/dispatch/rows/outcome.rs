@@ -87,7 +87,7 @@ impl OutcomeRules {
     /// Turns the result of an attempt into an outcome. `unit` is a random number for jitter, uniform in `[0, 1)`.
     pub(crate) fn settle(&self, done: FinishedAttempt, unit: f64) -> Settled {
         let failure = self.failure(&done, unit);
-        let FinishedAttempt { mut job, end, response, at_ms, took_ms: _ } = done;
+        let FinishedAttempt { mut job, end, response, at_ms, shown_ms, took_ms: _ } = done;
         let attempt = job.row.attempts.saturating_add(1);
         let (claimed, lane) = (job.claimed, job.lane);
         if let AttemptResult::Parked { until_ms } = end {
@@ -106,7 +106,7 @@ impl OutcomeRules {
                 let kind = DueKind::put_back(lane.is_some(), attempt);
                 Change::Retry { row: row.encode(self.version), at_ms, kind }
             }
-            Next::GiveUp => Change::Dead(self.dead_letter(job, attempt, at_ms, reason)),
+            Next::GiveUp => Change::Dead(self.dead_letter(job, attempt, shown_ms, reason)),
         };
         Settled { claimed, lane, change }
     }

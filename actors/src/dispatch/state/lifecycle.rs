@@ -58,7 +58,7 @@ impl DispatchState {
             runnable: counts.runnable,
             breakers_open: counts.breakers_open,
             resting: self.claims.resting(),
-            oldest_due_at_ms: self.oldest_due_at_ms,
+            oldest_due_at_ms: self.oldest_due_at_ms.map(|at_ms| self.clock.shown_ms(at_ms)),
             linger: self.pressure.linger(),
         };
         self.args.handle.snapshot.send_if_modified(|shown| {

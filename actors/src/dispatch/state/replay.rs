@@ -35,7 +35,7 @@ impl DispatchState {
         hook_id: Option<HookId>,
     ) -> Result<ReplayChunk, KvError> {
         let now_ms = self.time_of_replay().await?;
-        let new_id = HookId::v7(now_ms, self.args.entropy.bits());
+        let new_id = HookId::v7(self.clock.shown_ms(now_ms), self.args.entropy.bits());
         let revived = self.replaying(now_ms).step(step, hook_id, new_id).await?;
         let (ReplayChunk { id, moved, skipped, .. }, filter) = (revived.chunk, &step.filter);
         let entry = Entry::new("dlq.replay", id.as_str()).tenant_if(filter.tenant_id.as_ref());
@@ -69,7 +69,8 @@ impl DispatchState {
     }
 
     fn replaying(&self, now_ms: u64) -> Replaying<'_> {
-        Replaying { store: self.writer.store(), version: self.args.version, now_ms }
+        let shown_ms = self.clock.shown_ms(now_ms);
+        Replaying { store: self.writer.store(), version: self.args.version, now_ms, shown_ms }
     }
 
     async fn write_revived(

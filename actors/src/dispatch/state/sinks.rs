@@ -54,7 +54,7 @@ impl DispatchState {
         let key = PauseKey { source_id: &sinks.source_id, sink_id: &sinks.sink_id };
         let (mut pauses, mut batch) = (Pauses::clone(&self.targets.pauses), Batch::default());
         if is_paused {
-            pauses.pause(key, self.clock.now_ms(), &mut batch);
+            pauses.pause(key, self.clock.shown_ms(self.clock.now_ms()), &mut batch);
         } else {
             let set = self.args.sources.now();
             pauses.resume(key, set.sources.get(key.source_id).map(Arc::as_ref), &mut batch);

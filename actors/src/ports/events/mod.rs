@@ -154,6 +154,8 @@ pub enum Event<'a> {
     DedupePruned {
         keys: u64,
     },
+    /// The wall clock changed by more than the time that passed.
+    ClockJumped,
     Store(StoreEvent),
     Direct(DirectEvent),
     Dispatch(DispatchEvent),

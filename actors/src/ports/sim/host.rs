@@ -14,17 +14,30 @@ pub struct SimClock {
     epoch_ms: u64,
     since: Instant,
     offset_ms: AtomicI64,
+    /// The part of the offset that has not settled.
+    unsettled_ms: AtomicI64,
 }
 
 impl SimClock {
     /// Creates a clock that currently reads `epoch_ms`.
     pub fn at(epoch_ms: u64) -> Self {
-        Self { epoch_ms, since: Instant::now(), offset_ms: AtomicI64::new(0) }
+        let (offset_ms, unsettled_ms) = Default::default();
+        Self { epoch_ms, since: Instant::now(), offset_ms, unsettled_ms }
     }
 
     /// Steps the wall clock by `by_ms`, without affecting timers.
     pub fn step_ms(&self, by_ms: i64) {
         self.offset_ms.fetch_add(by_ms, Ordering::Relaxed);
+    }
+
+    /// Like [`SimClock::step_ms`], but the step does not count as settled until [`SimClock::settle`].
+    pub fn jump_ms(&self, by_ms: i64) {
+        self.step_ms(by_ms);
+        self.unsettled_ms.fetch_add(by_ms, Ordering::Relaxed);
+    }
+
+    pub fn settle(&self) {
+        self.unsettled_ms.store(0, Ordering::Relaxed);
     }
 }
 
@@ -33,6 +46,10 @@ impl Clock for SimClock {
         let passed_ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
         let steady_ms = self.epoch_ms.saturating_add(passed_ms);
         steady_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
+    }
+
+    fn settled_ms(&self) -> u64 {
+        self.now_ms().saturating_add_signed(-self.unsettled_ms.load(Ordering::Relaxed))
     }
 }
 

@@ -16,7 +16,10 @@ async fn catalogue_retention_deletes_rows_and_keeps_the_objects() {
     rig.segment(["recent"]).await;
     secs(HOUR_S).await;
     assert_eq!(rig.catalogue_rows(), 2);
-    rig.bench.clock.step_ms(DAY_MS);
+    rig.bench.clock.jump_ms(DAY_MS);
+    secs(HOUR_S).await;
+    assert_eq!(rig.catalogue_rows(), 2, "the jump has not settled");
+    rig.bench.clock.settle();
     secs(HOUR_S).await;
     assert_eq!((rig.catalogue_rows(), rig.ranges().len()), (1, 2));
     assert_eq!(rig.body(old).await.unwrap(), "old");

@@ -272,6 +272,24 @@ async fn after_a_power_cut_a_claim_is_reused_unless_its_pack_is_gone_or_about_to
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wrong_clock_shortens_the_life_of_no_pack() {
+    for by_ms in [30 * 86_400_000, -30 * 86_400_000] {
+        let (world, blob) = world(&[1]);
+        let node = world.start().await;
+        let began_ms = world.clock.now_ms();
+        world.send(&node, "large 0").await;
+        millis(100).await;
+        world.clock.jump_ms(by_ms);
+        world.send(&node, "large 1").await;
+        rest().await;
+        world.clock.jump_ms(-by_ms);
+        secs((began_ms + 1_000 * GRACE.as_secs() - world.clock.now_ms()) / 1_000).await;
+        assert_eq!(blob.keys().len(), 2, "{by_ms}");
+        stop(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pack_is_kept_until_the_grace_period_after_its_last_hook() {
     for is_purged in [false, true] {
         let (world, blob) = world(&[1]);

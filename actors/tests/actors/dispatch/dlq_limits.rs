@@ -120,7 +120,10 @@ async fn retention_evicts_expired_rows_that_are_archived_and_never_rejects_a_hoo
     world.clock.step_ms(27 * DAY_MS);
     secs(30).await;
     assert_eq!(dead_seqs(&node).await, [1, 2, 3, 4]);
-    world.clock.step_ms(DAY_MS);
+    world.clock.jump_ms(DAY_MS);
+    secs(30).await;
+    assert_eq!(dead_seqs(&node).await, [1, 2, 3, 4], "the jump has not settled");
+    world.clock.settle();
     secs(30).await;
     assert_eq!((dead_seqs(&node).await, node.handles().dlq.full()), (vec![1, 4], None));
     assert_eq!(evictions(&world), [evicted("Retention", 2)]);

@@ -11,7 +11,7 @@ use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::Seq;
 use ankusa_actors::model::pause::{Pause, PauseKey};
 use ankusa_actors::node::{Node, NodeBuilder};
-use ankusa_actors::ports::Outcome;
+use ankusa_actors::ports::{Clock, Outcome};
 use serde_json::{Value, json};
 
 use crate::dispatch::lanes::by_source;
@@ -218,5 +218,27 @@ async fn the_cursor_lists_each_row_once_while_rows_are_rescheduled_and_hooks_arr
     }
     assert_eq!((listed.len(), listed.iter().collect::<BTreeSet<_>>().len()), (1_400, 1_400));
     assert!(listed.is_sorted() && listed[0].0 == 701);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn times_follow_the_correction_of_a_clock_that_was_ahead_at_the_start() {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let world = World::new(&[1]);
+    world.clock.step_ms(YEAR_MS);
+    let node = world.start().await;
+    world.clock.jump_ms(-YEAR_MS);
+    let now_ms = world.clock.now_ms();
+    let later = Outcome::RetryAfter { ms: 60_000, reason: "later".to_owned() };
+    world.probe().script.answer([Outcome::Permanent("no".to_owned()), later]);
+    world.send(&node, "dead").await;
+    world.send(&node, "retried").await;
+    secs(1).await;
+    let (admin, seconds) = (admin(&node), |ms: u64| (ms + 500 - now_ms) / 1_000);
+    let retried = admin.deliveries_of(Seq(2)).await.unwrap();
+    let sinks = admin.sinks(None, None).await.unwrap();
+    let shown = [&retried[0]["next_attempt_at"], &sinks["sinks"][0]["last_error_at"]];
+    assert_eq!(shown.map(|ms| seconds(ms.as_u64().unwrap())), [60, 0]);
+    assert_eq!(seconds(world.rows()[0].at_ms), 0, "the dead letter");
     stop(node).await;
 }

@@ -56,7 +56,10 @@ async fn the_oldest_rows_are_pruned_for_the_caps_and_by_age() {
     world.commit("new", 1).await;
     secs(61).await;
     assert_eq!(world.seqs(), [2_499, 2_500, 2_501]);
-    world.bench.clock.step_ms(DAY_MS);
+    world.bench.clock.jump_ms(DAY_MS);
+    secs(3_600).await;
+    assert_eq!(world.seqs(), [2_499, 2_500, 2_501], "the jump has not settled");
+    world.bench.clock.settle();
     secs(3_600).await;
     assert_eq!(world.seqs(), [2_501]);
 

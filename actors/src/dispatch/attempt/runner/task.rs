@@ -105,7 +105,8 @@ impl Attempt {
             if let AttemptResult::Returned(outcome) = &end { Some(outcome) } else { None };
         spans::attempted(&self.span, outcome);
         if result == DeliveryResult::Ok && job.row.replay.is_none() {
-            let latency_ms = self.shared.clock.now_ms().saturating_sub(job.envelope.received_at_ms);
+            let now_ms = self.shared.clock.shown_ms(self.shared.clock.now_ms());
+            let latency_ms = now_ms.saturating_sub(job.envelope.received_at_ms);
             self.shared
                 .events
                 .emit(&Event::Dispatch(DispatchEvent::Completed { sink, latency_ms }));

@@ -1,0 +1,199 @@
+//! Detects jumps of the wall clock, and delays their effect on deletions and schedules.
+//!
+//! A *jump* is a change of the wall clock that the monotonic clock does not share. A node cannot tell a fault from its
+//! correction, so the wall clock is *settled* only once it has run for [`SETTLES_AFTER`] without a jump.
+//!
+//! Each version of the time is kept as its offset from the monotonic clock.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use ankusa_actors::ports::{Clock, Event, Events};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+/// Longer than the 15 minutes after which `ntpd` corrects a wrong clock.
+const SETTLES_AFTER: Duration = Duration::from_secs(3_600);
+
+/// Smaller changes, such as leap seconds, take effect immediately.
+const JUMP_MS: u64 = 2_000;
+
+/// A start this long after the store's last write may be the result of a wrong clock.
+const LONG_DOWNTIME_MS: u64 = 86_400_000;
+
+/// The interval of the check, so that an idle node logs jumps too.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// A wall clock whose jumps are logged, and settle.
+pub(crate) struct WatchedClock {
+    wall: Arc<dyn Clock>,
+    events: Arc<dyn Events>,
+    origin: Instant,
+    offsets: Mutex<Offsets>,
+}
+
+/// In milliseconds.
+struct Offsets {
+    /// The wall clock at the last reading.
+    wall: i64,
+    /// The wall clock when it was last settled.
+    settled: i64,
+    /// The lowest reading since then.
+    lowest: i64,
+    /// `None` while the clock is settled.
+    settles_at: Option<Instant>,
+}
+
+impl WatchedClock {
+    /// Watches `wall` until the clock is dropped. Needs a runtime.
+    pub(crate) fn start(wall: Arc<dyn Clock>, events: Arc<dyn Events>) -> Arc<Self> {
+        let (origin, at) = (Instant::now(), signed(wall.now_ms()));
+        let offsets = Mutex::new(Offsets { wall: at, settled: at, lowest: at, settles_at: None });
+        let clock = Arc::new(Self { wall, events, origin, offsets });
+        let watched = Arc::downgrade(&clock);
+        tokio::spawn(async move {
+            while watched.upgrade().map(|clock| clock.settled_ms()).is_some() {
+                sleep(CHECK_EVERY).await;
+            }
+        });
+        clock
+    }
+
+    /// Delays deletions by age if the store was last written long ago, because the host may have booted with a wrong clock.
+    /// Call it before the store is opened.
+    pub(crate) fn compare_with_store(&self, store: &Path) {
+        let (now_ms, mut offsets) = self.read();
+        let downtime_ms = last_write_ms(store).map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
+        if downtime_ms > LONG_DOWNTIME_MS {
+            offsets.lowest = offsets.wall.saturating_sub(signed(downtime_ms));
+            offsets.settles_at = Some(Instant::now() + SETTLES_AFTER);
+            let hours = downtime_ms / 3_600_000;
+            info!(
+                hours,
+                "the store was last written long ago; in case the clock is wrong, that time counts toward retention only after an hour"
+            );
+        }
+    }
+
+    /// Returns the wall-clock time, and the offsets that include it.
+    fn read(&self) -> (u64, MutexGuard<'_, Offsets>) {
+        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        let (now, now_ms) = loop {
+            // A pause of the process between the readings would look like a jump.
+            let (now, now_ms) = (Instant::now(), self.wall.now_ms());
+            if now.elapsed().as_millis() < u128::from(JUMP_MS / 4) {
+                break (now, now_ms);
+            }
+        };
+        let passed_ms = i64::try_from((now - self.origin).as_millis()).unwrap_or(i64::MAX);
+        let wall = signed(now_ms).saturating_sub(passed_ms);
+        let by_ms = wall.saturating_sub(std::mem::replace(&mut offsets.wall, wall));
+        if by_ms.unsigned_abs() > JUMP_MS {
+            warn!(
+                by_ms,
+                "the system clock jumped; retention and retries follow it once it has been stable for an hour"
+            );
+            self.events.emit(&Event::ClockJumped);
+            offsets.settles_at = Some(now + SETTLES_AFTER);
+        }
+        offsets.settles_at.take_if(|at| *at <= now);
+        if offsets.settles_at.is_none() {
+            offsets.lowest = wall;
+        }
+        offsets.lowest = offsets.lowest.min(wall);
+        if offsets.settles_at.is_none() || offsets.settled.abs_diff(wall) <= JUMP_MS {
+            offsets.settled = wall;
+        }
+        (now_ms, offsets)
+    }
+}
+
+impl Clock for WatchedClock {
+    fn now_ms(&self) -> u64 {
+        self.wall.now_ms()
+    }
+
+    fn settled_ms(&self) -> u64 {
+        let (now_ms, offsets) = self.read();
+        now_ms.saturating_add_signed(offsets.settled.saturating_sub(offsets.wall))
+    }
+
+    fn retention_ms(&self) -> u64 {
+        let (now_ms, offsets) = self.read();
+        now_ms.saturating_add_signed(offsets.lowest.saturating_sub(offsets.wall))
+    }
+}
+
+fn signed(ms: u64) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX)
+}
+
+/// The newest modification time of the files in `store`, in Unix milliseconds.
+fn last_write_ms(store: &Path) -> Option<u64> {
+    let files = std::fs::read_dir(store).ok()?.flatten();
+    let newest = files.filter_map(|file| file.metadata().ok()?.modified().ok()).max()?;
+    u64::try_from(newest.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use ankusa_actors::ports::sim::{JournalEvents, SimClock};
+
+    use super::*;
+
+    const START_MS: u64 = 1_700_000_000_000;
+    const DAY_MS: i64 = 86_400_000;
+
+    fn watched() -> (Arc<SimClock>, Arc<JournalEvents>, Arc<WatchedClock>) {
+        let (wall, events) = (Arc::new(SimClock::at(START_MS)), Arc::new(JournalEvents::default()));
+        let clock = WatchedClock::start(Arc::clone(&wall) as _, Arc::clone(&events) as _);
+        (wall, events, clock)
+    }
+
+    /// The days from the start to the wall-clock, settled and retention times.
+    fn days(clock: &WatchedClock) -> [i64; 3] {
+        [clock.now_ms(), clock.settled_ms(), clock.retention_ms()]
+            .map(|ms| (signed(ms) - signed(START_MS)).div_euclid(DAY_MS))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_that_is_corrected_is_counted_and_leaves_no_trace() {
+        let (wall, events, clock) = watched();
+        for by_ms in [30 * DAY_MS, -30 * DAY_MS, 1_000] {
+            wall.step_ms(by_ms);
+            sleep(Duration::from_secs(2)).await;
+        }
+        assert_eq!(events.lines(), ["ClockJumped", "ClockJumped"]);
+        assert_eq!(clock.settled_ms(), START_MS + 7_000);
+        assert_eq!(days(&clock), [0, 0, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_settles_an_hour_after_the_last_one() {
+        let (wall, _, clock) = watched();
+        wall.step_ms(-5 * DAY_MS);
+        assert_eq!(days(&clock), [-5, 0, -5]);
+        sleep(SETTLES_AFTER / 2).await;
+        wall.step_ms(8 * DAY_MS);
+        sleep(SETTLES_AFTER - CHECK_EVERY).await;
+        assert_eq!(days(&clock), [3, 0, -5]);
+        sleep(2 * CHECK_EVERY).await;
+        assert_eq!(days(&clock), [3, 3, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_downtime_counts_toward_retention_after_an_hour() {
+        let store = tempfile::tempdir().unwrap();
+        let log = std::fs::File::create(store.path().join("000004.log")).unwrap();
+        for (down_ms, expected) in [(DAY_MS / 2, [0, 0, 0]), (9 * DAY_MS, [0, 0, -9])] {
+            let (_, _, clock) = watched();
+            let written_ms = START_MS.saturating_add_signed(-down_ms);
+            log.set_modified(UNIX_EPOCH + Duration::from_millis(written_ms)).unwrap();
+            clock.compare_with_store(store.path());
+            assert_eq!(days(&clock), expected);
+            sleep(SETTLES_AFTER).await;
+            assert_eq!(days(&clock), [0, 0, 0]);
+        }
+    }
+}
