@@ -44,7 +44,7 @@ pub struct SharedError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerResponses {
     pub bodies: Vec<String>,
-    /// Connected nodes that did not respond in time.
+    /// Running nodes that did not respond in time.
     pub missing: usize,
 }
 
@@ -64,6 +64,11 @@ pub trait SharedSources: Send + Sync + 'static {
 
     /// Reads every entry. It is not a snapshot: an entry that is written meanwhile may have its old or its new value.
     async fn load(&self) -> Result<BTreeMap<String, Vec<u8>>, SharedError>;
+
+    /// Reads every counter, like [`Self::load`]. Without them, a change that the store loses is not written back.
+    async fn counters(&self) -> Result<BTreeMap<String, u64>, SharedError> {
+        Ok(BTreeMap::new())
+    }
 
     async fn get(&self, id: &str) -> Result<SharedEntry, SharedError>;
 
@@ -86,6 +91,9 @@ pub trait SharedSources: Send + Sync + 'static {
         responder: Arc<dyn PeerResponder>,
     ) -> SharedSubscription;
 
-    /// Sends a query to every other subscribed node.
+    /// Announces that this node has stopped, after its subscription has ended, so that no query waits for it.
+    async fn leave(&self) {}
+
+    /// Sends a query to every other running node.
     async fn query_peers(&self, query: &str) -> Result<PeerResponses, SharedError>;
 }

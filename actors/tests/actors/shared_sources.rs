@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ankusa_actors::edge::source_store::SharedSetup;
 use ankusa_actors::edge::{SourceChange, SourceStoreError};
-use ankusa_actors::model::shared_source::{encode, name_of};
+use ankusa_actors::model::shared_source::{decode, encode, name_of};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::node::Node;
 use ankusa_actors::ports::{
@@ -79,6 +79,10 @@ impl SharedSources for Shared {
         })
     }
 
+    async fn counters(&self) -> Result<BTreeMap<String, u64>, SharedError> {
+        self.request(|state| BTreeMap::from([(ID.to_owned(), state.entry.counter)]))
+    }
+
     async fn get(&self, _: &str) -> Result<SharedEntry, SharedError> {
         self.request(|state| state.entry.clone())
     }
@@ -100,7 +104,7 @@ impl SharedSources for Shared {
     }
 
     async fn refill(&self, _: &[(String, &[u8])], _: u64) -> Result<(), SharedError> {
-        panic!("this store loses nothing")
+        panic!("this store is never emptied")
     }
 
     fn subscribe(
@@ -196,15 +200,37 @@ async fn a_change_that_another_one_has_followed_announces_the_present_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_tick_finds_a_change_without_a_notification_even_if_the_version_decreased() {
-    let shared = Arc::<Shared>::default();
-    shared.with(|state| (state.entry, state.version) = (entry(5), 9));
-    let bench = bench(&shared);
-    let node = bench.start().await;
-    secs(1).await;
-    shared.with(|state| (state.entry, state.version) = (entry(4), 8));
-    secs(20).await;
-    assert_eq!(revision(&node), Some(5));
-    secs(12).await;
-    assert_eq!(revision(&node), Some(4));
+async fn the_tick_adopts_a_later_state_and_writes_back_over_an_earlier_one() {
+    let deleted = |counter| SharedEntry { value: None, counter };
+    let without_counter = |revision| SharedEntry { counter: 0, ..entry(revision) };
+    // The node has seen `known` at version 9.
+    for (known, found, version, is_written_back) in [
+        (entry(5), entry(6), 10, false),
+        (entry(5), deleted(5), 10, false),
+        (entry(5), deleted(5), 8, false),
+        (entry(5), without_counter(5), 10, false),
+        (deleted(5), entry(6), 8, false),
+        (without_counter(1), deleted(0), 10, false),
+        (entry(5), entry(4), 8, true),
+        (entry(5), entry(4), 12, true),
+        (entry(1), deleted(0), 8, true),
+        (without_counter(1), deleted(0), 8, true),
+        (entry(5), deleted(4), 8, true),
+        (deleted(5), entry(5), 8, true),
+        (deleted(5), without_counter(5), 10, true),
+        (deleted(6), entry(5), 8, true),
+    ] {
+        let shared = Arc::<Shared>::default();
+        shared.with(|state| (state.entry, state.version) = (known.clone(), 9));
+        let bench = bench(&shared);
+        let node = bench.start().await;
+        secs(1).await;
+        shared.with(|state| (state.entry, state.version) = (found.clone(), version));
+        secs(32).await;
+        let expected = if is_written_back { &known } else { &found };
+        let served = expected.value.as_ref().map(|it| decode(&name_of(ID).unwrap(), it).unwrap().0);
+        let actual = (shared.with(|state| state.entry.clone()), revision(&node));
+        assert_eq!(actual, (expected.clone(), served), "{known:?}, then {found:?} at {version}");
+        node.stop(Duration::from_secs(60)).await;
+    }
 }

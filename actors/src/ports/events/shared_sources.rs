@@ -6,6 +6,6 @@ pub enum SharedSourcesEvent {
     Synced { version: u64 },
     /// The store could not be read.
     Failed,
-    /// The store had lost its entries, and the mirror was written back.
+    /// The store had lost its entries or recent changes, and the mirror was written back.
     Refilled,
 }

@@ -14,7 +14,7 @@ use crate::model::stored_source::SourceName;
 use crate::ports::{SharedEntry, SharedWrite};
 
 /// Attempts at one change while other nodes write the same source.
-const MAX_ATTEMPTS: usize = 16;
+pub(super) const MAX_ATTEMPTS: usize = 16;
 
 struct Request<'a> {
     name: SourceName,
@@ -82,7 +82,7 @@ impl SharedStoreState {
         let max_sources = self.args.setup.max_sources;
         match self.setup.port.replace(&id, &before, &after, max_sources).await? {
             SharedWrite::Written(head) => {
-                self.written(name, new.clone(), head);
+                self.written(name, new.clone(), revision, head);
                 self.args.announce(name, what);
                 self.publish();
                 // The change is in effect whatever happens to the local store.

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 
 use super::super::{SourceStoreHandle, Undecryptable, stored};
 use super::SharedStoreState;
+use super::repair::Loaded;
 use crate::model::kek::EnvelopeError;
 use crate::model::keys::SourceKey;
 use crate::model::shared_source;
@@ -85,14 +86,18 @@ impl SharedStoreState {
             head = self.refill(head).await?;
         }
         if self.head != Some(head) {
-            let entries = port.load().await?;
+            let (counters, entries) = (port.counters().await?, port.load().await?);
             // A store that was emptied during the scan must not look like one whose sources were deleted.
             let after = port.head().await?;
             if after.version < head.version || entries.len() < head.entries.min(after.entries) {
                 let message = "the shared sources changed while they were loaded".to_owned();
                 return Err(SharedError { message, is_timeout: false });
             }
-            self.replace_mirror(entries).await;
+            let has_gone_back = self.head.is_some_and(|known| head.version < known.version);
+            let mut loaded = Loaded { counters, values: entries, has_gone_back };
+            self.repair(&mut loaded).await?;
+            self.replace_mirror(loaded.values).await;
+            self.counters = loaded.counters;
             if self.head.replace(head).is_none() {
                 let (entries, version) = (self.mirror.len(), head.version);
                 info!(entries, version, "loaded the shared sources");
@@ -206,7 +211,14 @@ impl SharedStoreState {
     }
 
     /// Applies this node's own write, after which the shared store was at `head`.
-    pub(super) fn written(&mut self, name: &SourceName, entry: Option<Mirrored>, head: SharedHead) {
+    pub(super) fn written(
+        &mut self,
+        name: &SourceName,
+        entry: Option<Mirrored>,
+        counter: u64,
+        head: SharedHead,
+    ) {
+        self.counters.insert(name.source_id(), counter);
         match entry {
             Some(entry) => self.mirror.insert(name.clone(), entry),
             None => self.mirror.remove(name),
@@ -215,6 +227,9 @@ impl SharedStoreState {
             self.head = Some(head);
             self.emit(SharedSourcesEvent::Synced { version: head.version });
         } else {
+            let version = self.head.map_or(0, |known| known.version).max(head.version);
+            self.head = Some(SharedHead { version, ..head });
+            self.force_reload();
             self.wake.ring();
         }
     }
@@ -250,7 +265,7 @@ impl SharedStoreState {
         self.mirror.iter().filter_map(failed).collect()
     }
 
-    fn emit(&self, event: SharedSourcesEvent) {
+    pub(super) fn emit(&self, event: SharedSourcesEvent) {
         self.args.events.emit(&Event::SharedSources(event));
     }
 }

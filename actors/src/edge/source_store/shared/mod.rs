@@ -8,7 +8,8 @@
 //!
 //! 1. A change is a compare-and-set of one entry, so two nodes never issue the same revision.
 //! 2. A change is recorded in the local store before it is sent, so it gets an audit row even after a crash.
-//! 3. A shared store that has lost its entries never empties the mirror. The mirror is written back instead.
+//! 3. A shared store that has lost its entries or its latest changes never undoes a change in the mirror. The mirror is
+//!    written back instead.
 //!
 //! * **Owns:** the mirror and `m:source_change`.
 //! * **Talks to:** the shared store, the store and Audit; wakes Dispatch.
@@ -17,6 +18,7 @@
 mod change;
 mod mirror;
 mod pending;
+mod repair;
 mod rewrap;
 
 use std::collections::BTreeMap;
@@ -71,6 +73,8 @@ pub(crate) struct SharedStoreState {
     args: SourceStoreArgs,
     setup: SharedSetup,
     mirror: BTreeMap<SourceName, Mirrored>,
+    /// The counter of each id that the mirror has caught up with, including those of deleted sources.
+    counters: BTreeMap<String, u64>,
     /// The state of the shared store that the mirror has caught up with.
     head: Option<SharedHead>,
     /// The end of the last check, and its error.
@@ -79,7 +83,7 @@ pub(crate) struct SharedStoreState {
     is_due: bool,
     writer: RowWriter,
     wake: Doorbell<SourceStoreMsg>,
-    _subscription: SharedSubscription,
+    subscription: Option<SharedSubscription>,
 }
 
 pub(crate) struct SharedStore;
@@ -96,9 +100,11 @@ impl Actor for SharedStore {
     ) -> Result<SharedStoreState, ActorProcessingErr> {
         let wake = Doorbell::new(args.handle.slot(), || SourceStoreMsg::Load);
         let bell = wake.clone();
+        let mirror = mirror::of_published(&args.handle);
         let mut state = SharedStoreState {
-            _subscription: setup.port.subscribe(Arc::new(move || bell.ring()), responder),
-            mirror: mirror::of_published(&args.handle),
+            subscription: Some(setup.port.subscribe(Arc::new(move || bell.ring()), responder)),
+            counters: mirror.iter().map(|(name, it)| (name.source_id(), it.revision)).collect(),
+            mirror,
             head: None,
             checked: (Instant::now(), None),
             is_due: true,
@@ -117,6 +123,16 @@ impl Actor for SharedStore {
         // The first tick also covers a notification that arrived before this actor had an address.
         myself.send_after(Duration::from_millis(100), || SourceStoreMsg::Tick);
         Ok(state)
+    }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<SourceStoreMsg>,
+        state: &mut SharedStoreState,
+    ) -> Result<(), ActorProcessingErr> {
+        drop(state.subscription.take());
+        state.setup.port.leave().await;
+        Ok(())
     }
 
     async fn handle(

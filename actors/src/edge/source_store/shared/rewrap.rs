@@ -86,7 +86,7 @@ impl SharedStoreState {
             return Ok(false);
         };
         let entry = self.successor(name, value, self.mirror.get(name));
-        self.written(name, Some(entry), head);
+        self.written(name, Some(entry), after.counter, head);
         Ok(true)
     }
 }
