@@ -633,7 +633,7 @@ sources:
         auth: {username: null, password: null, token: "${NATS_TOKEN}", nkey_seed: null, jwt: null}
       - type: rabbitmq
         url: "amqps://ankusa:${RABBITMQ_PASSWORD}@rabbitmq.example/production"
-        # rabbitmq: the exchange. It is declared as durable if it is missing. Required.
+        # rabbitmq: the exchange. It is declared as durable if it is missing. "" is the default exchange. Required.
         exchange: hooks
         # rabbitmq: topic, direct, fanout, headers.
         exchange_type: topic
@@ -680,7 +680,7 @@ sources:
         topic: hooks
         # google_pubsub: the bearer token of auth: token.
         token: null
-        # google_pubsub: the JSON key of auth: service_account.
+        # google_pubsub: the JSON key of auth: service_account. null is the file in GOOGLE_APPLICATION_CREDENTIALS.
         service_account_key: null
   # A provider that signs with a private key and publishes the public key.
   discord:

@@ -4,6 +4,7 @@
 
 mod cli;
 pub mod config;
+mod credentials;
 pub mod front;
 pub mod host;
 mod intake;

@@ -28,6 +28,7 @@ use crate::config::key::{child, element};
 use crate::config::{
     self, Config, ConfigError, ConfigErrors, HttpConfig, LifecycleConfig, SourceContext,
 };
+use crate::credentials::CredentialFiles;
 use crate::sinks::{self, Outbound, ProxyOptions};
 
 /// The rule for source, tenant and instance names, as shown in errors.
@@ -47,6 +48,8 @@ pub(crate) struct SourceRules {
     body_limits: BodyLimits,
     store_headers: StoreHeadersConfig,
     is_direct: bool,
+    /// Those of the configuration that the node booted with.
+    credential_files: CredentialFiles,
 }
 
 /// The place where a source is defined.
@@ -104,6 +107,7 @@ impl SourceRules {
             },
             store_headers,
             is_direct: direct.is_some(),
+            credential_files: config.credential_files.clone(),
         })
     }
 
@@ -112,9 +116,18 @@ impl SourceRules {
         Self { outbound: self.outbound.with_events(events), ..self }
     }
 
-    fn sink(&self, spec: &SinkSpec, origin: Origin) -> Result<Arc<dyn Sink>, SinkSpecError> {
+    pub(crate) const fn credential_files(&self) -> &CredentialFiles {
+        &self.credential_files
+    }
+
+    fn sink(
+        &self,
+        spec: &SinkSpec,
+        origin: Origin,
+        files: CredentialFiles,
+    ) -> Result<Arc<dyn Sink>, SinkSpecError> {
         if origin == Origin::Config {
-            return sinks::build(spec, &self.outbound);
+            return sinks::build_rotating(spec, &self.outbound, files);
         }
         if let Some(tls) = spec.tls() {
             tls.check_confined(self.api_tls_dir.as_deref())?;
@@ -156,7 +169,7 @@ impl SourceRules {
             (child(key, "sinks"), if key.is_empty() { Origin::Api } else { Origin::Config });
         // Build every sink as the node will, then drop it, so that any error is reported now.
         for (at, sink) in source.sinks.iter().enumerate() {
-            if let Err(error) = self.sink(sink, origin) {
+            if let Err(error) = self.sink(sink, origin, CredentialFiles::default()) {
                 let key = format!("{}.{}", element(&list, at), error.key);
                 errors.push(ConfigError::at(key, error.problem));
             }
@@ -198,6 +211,21 @@ impl BuildSource for SourceRules {
     }
 
     fn build(&self, id: &str, spec: &SourceSpec) -> Result<Source, String> {
+        self.build_with(id, spec, &self.credential_files.below(&child("sources", id)))
+    }
+}
+
+impl SourceRules {
+    /// Builds a source. The keys of `files` are relative to it.
+    ///
+    /// # Errors
+    /// The invalid key, and the reason.
+    pub(crate) fn build_with(
+        &self,
+        id: &str,
+        spec: &SourceSpec,
+        files: &CredentialFiles,
+    ) -> Result<Source, String> {
         let reviewed = (!is_name(id)).then(|| self.reviewed(id, spec));
         let spec = reviewed.as_ref().unwrap_or(spec);
         // A source that was stored in another mode has not passed these checks.
@@ -221,7 +249,8 @@ impl BuildSource for SourceRules {
         // Only the id of an API-managed source is not a name: it contains a dot.
         let origin = if is_name(id) { Origin::Config } else { Origin::Api };
         let sinks = spec.sinks.iter().enumerate().map(|(at, sink)| {
-            self.sink(sink, origin).map_err(|error| format!("{}.{error}", element("sinks", at)))
+            let key = element("sinks", at);
+            self.sink(sink, origin, files.below(&key)).map_err(|error| format!("{key}.{error}"))
         });
         let sinks = sinks.collect::<Result<Vec<_>, String>>()?;
         let stored_headers = StoredHeaders::new(&self.store_headers, spec, &verifier);

@@ -95,6 +95,9 @@ pub struct Breaker {
     options: BreakerOptions,
     events: Arc<dyn Events>,
     inner: Mutex<Inner>,
+    /// Whether a probe found that the bucket enforces the condition of a multipart create. It is kept here because every
+    /// adapter of the bucket shares the breaker, including one that is built later with new credentials.
+    pub(crate) enforces_multipart_conditions: Mutex<Option<bool>>,
 }
 
 struct Inner {
@@ -137,7 +140,8 @@ impl Breaker {
             probing: false,
         };
         let (endpoint, bucket) = (endpoint.to_owned(), bucket.to_owned());
-        Self { endpoint, bucket, options, events, inner: Mutex::new(inner) }
+        let (inner, enforces_multipart_conditions) = (Mutex::new(inner), Mutex::default());
+        Self { endpoint, bucket, options, events, inner, enforces_multipart_conditions }
     }
 
     pub fn state(&self) -> BreakerState {

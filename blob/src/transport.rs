@@ -3,8 +3,7 @@
 //! The [`Dialect`] supplies the provider-specific parts, such as signing. Each attempt is signed when it is sent, so a
 //! retry has a current timestamp.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use ankusa_actors::ports::{BlobError, BlobEvent, BlobScope, Clock, Entropy, Event, Events};
@@ -127,7 +126,8 @@ pub struct Transport {
     world: World,
     pool: Arc<Pool>,
     breaker: Arc<Breaker>,
-    trusts_multipart_conditions: AtomicBool,
+    /// The assumption about a bucket that has not been probed.
+    pub(crate) assumes_multipart_conditions: bool,
 }
 
 /// The result of one attempt.
@@ -162,17 +162,18 @@ impl Transport {
         let breaker =
             world.breakers.of(&origin, bucket, BreakerOptions::from(options), &world.events)?;
         let (options, world) = (options.clone(), world.clone());
-        let trusts_multipart_conditions = AtomicBool::new(true);
-        Ok(Self { scope, options, world, pool, breaker, trusts_multipart_conditions })
+        Ok(Self { scope, options, world, pool, breaker, assumes_multipart_conditions: true })
     }
 
     /// Returns whether the store is known to enforce the condition of a create on a multipart upload.
     pub(crate) fn trusts_multipart_conditions(&self) -> bool {
-        self.trusts_multipart_conditions.load(Ordering::Relaxed)
+        let probed = self.breaker.enforces_multipart_conditions.lock();
+        probed.unwrap_or_else(PoisonError::into_inner).unwrap_or(self.assumes_multipart_conditions)
     }
 
     pub(crate) fn trust_multipart_conditions(&self, trusts: bool) {
-        self.trusts_multipart_conditions.store(trusts, Ordering::Relaxed);
+        let probed = self.breaker.enforces_multipart_conditions.lock();
+        *probed.unwrap_or_else(PoisonError::into_inner) = Some(trusts);
     }
 
     pub const fn options(&self) -> &TransportOptions {

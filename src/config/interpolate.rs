@@ -19,16 +19,26 @@ const MAX_FILE_BYTES: u64 = 65_536;
 /// signed or returned text, or in a secret (see `shared_secrets`).
 const VERBATIM: [&str; 5] = ["data_dir", "root", "signed", "body", "secret"];
 
-/// Replaces every reference in every string value.
+/// A value that refers to a file.
+pub(super) struct FileReference {
+    pub(super) key: String,
+    pub(super) template: String,
+    pub(super) value: String,
+}
+
+/// Replaces every reference in every string value, and returns the values that refer to files.
 ///
 /// # Errors
 /// Every reference that cannot be expanded.
-pub(super) fn interpolate(dict: &mut Dict, environment: &Environment) -> Result<(), ConfigErrors> {
-    let mut errors = Vec::new();
+pub(super) fn interpolate(
+    dict: &mut Dict,
+    environment: &Environment,
+) -> Result<Vec<FileReference>, ConfigErrors> {
+    let (mut files, mut errors) = (Vec::new(), Vec::new());
     for (name, value) in dict {
-        one(&child("", name), name, value, environment, &mut errors);
+        one(&child("", name), name, value, environment, &mut files, &mut errors);
     }
-    ConfigErrors::none_of(errors)
+    ConfigErrors::none_of(errors).map(|()| files)
 }
 
 fn one(
@@ -36,28 +46,33 @@ fn one(
     name: &str,
     value: &mut Value,
     environment: &Environment,
+    files: &mut Vec<FileReference>,
     errors: &mut Vec<ConfigError>,
 ) {
     match value {
         Value::String(_, text) => match resolve(text, name, environment) {
+            Ok(value) if text.contains("${file:") => {
+                let template = std::mem::replace(text, value.clone());
+                files.push(FileReference { key: key.to_owned(), template, value });
+            }
             Ok(resolved) => *text = resolved,
             Err(problem) => errors.push(ConfigError::at(key, problem)),
         },
         Value::Dict(_, dict) => {
             for (name, value) in dict {
-                one(&child(key, name), name, value, environment, errors);
+                one(&child(key, name), name, value, environment, files, errors);
             }
         }
         Value::Array(_, values) => {
             for (at, value) in values.iter_mut().enumerate() {
-                one(&element(key, at), name, value, environment, errors);
+                one(&element(key, at), name, value, environment, files, errors);
             }
         }
         Value::Char(..) | Value::Bool(..) | Value::Num(..) | Value::Empty(..) => {}
     }
 }
 
-fn resolve(text: &str, name: &str, environment: &Environment) -> Result<String, String> {
+pub(super) fn resolve(text: &str, name: &str, environment: &Environment) -> Result<String, String> {
     let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, reference)) = rest.split_once("${") {

@@ -11,6 +11,7 @@ pub(crate) mod backup;
 mod body;
 mod broker_warnings;
 mod claim_check;
+mod credential_files;
 pub(crate) mod direct;
 mod egress;
 mod environment;
@@ -59,6 +60,7 @@ use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
+pub use crate::credentials::CredentialFiles;
 pub use archive::ArchiveRetention;
 pub use backup::{BackupConfig, SigningKeyConfig};
 pub(crate) use body::{Part, json_object, stored_source, submitted_source};
@@ -139,6 +141,9 @@ pub struct Config {
     pub claim_check: ClaimCheckConfig,
     /// The sources, by id.
     pub sources: BTreeMap<String, SourceSpec>,
+    /// Not a key: the credentials above that were read from files.
+    #[serde(skip)]
+    pub credential_files: CredentialFiles,
 }
 
 impl Config {
@@ -150,7 +155,7 @@ impl Config {
         environment: &Environment,
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
         let mut file = yaml::parse(text, "").map_err(|text| ConfigError::at(name, text))?;
-        interpolate::interpolate(&mut file, environment)?;
+        let references = interpolate::interpolate(&mut file, environment)?;
         claim_check::nest_roots(&mut file);
         intake::rename_tls_flag(&mut file);
         let mut findings = Findings::default();
@@ -163,6 +168,7 @@ impl Config {
         if let Some(lifecycle) = &mut config.lifecycle {
             lifecycle.add_trimmed_secrets(&mut findings);
         }
+        config.credential_files = credential_files::select(&mut config, &references, environment);
         Ok((config, findings.warnings))
     }
 

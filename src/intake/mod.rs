@@ -6,6 +6,7 @@ mod describe;
 mod kafka;
 #[cfg(feature = "kafka")]
 mod reader;
+mod rotating;
 #[cfg(feature = "kafka")]
 mod settings;
 #[cfg(all(test, feature = "kafka"))]
@@ -16,11 +17,32 @@ use std::sync::Arc;
 use ankusa_actors::model::sink_spec::broker::BrokerSinkSpec;
 use ankusa_actors::ports::IntakeLog;
 
+use self::rotating::RotatingLog;
+use crate::credentials::{CredentialFiles, Rebuild, Rotating, broker_with};
+
+/// Like [`open`], for a login that may be in `files`.
+///
+/// # Errors
+/// As [`open`].
+pub(crate) fn open_rotating(
+    spec: BrokerSinkSpec,
+    files: CredentialFiles,
+) -> Result<Arc<dyn IntakeLog>, String> {
+    let log = open(&spec)?;
+    if files.is_empty() {
+        return Ok(log);
+    }
+    let logs = Rotating::new(log, files, Rebuild::OnChange, move |values| {
+        open(&broker_with(&spec, values)?)
+    });
+    Ok(Arc::new(RotatingLog(logs)))
+}
+
 /// Starts a client of the topic that `spec` describes. It connects in the background.
 ///
 /// # Errors
 /// A TLS file is unusable, or this build has no Kafka client.
-pub(crate) fn open(spec: &BrokerSinkSpec) -> Result<Arc<dyn IntakeLog>, String> {
+fn open(spec: &BrokerSinkSpec) -> Result<Arc<dyn IntakeLog>, String> {
     #[cfg(feature = "kafka")]
     if let ankusa_actors::model::sink_spec::broker::Broker::Kafka(topic) = &spec.broker {
         let log = kafka::KafkaLog::start(topic, spec.tls_files().as_ref());

@@ -13,6 +13,7 @@ use rdkafka::admin::{AdminClient, AdminOptions};
 use serde_json::{Value, json};
 
 use crate::config::IntakeConfig;
+use crate::credentials::{CredentialFiles, Expand};
 
 fn open(topic: &str, kafka: Value) -> Arc<dyn IntakeLog> {
     let config = json!({"topic": topic, "publish_timeout_ms": 15_000, "kafka": kafka});
@@ -118,7 +119,7 @@ async fn a_topic_that_is_created_again_has_another_id_and_none_of_the_old_record
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_access_check_names_a_missing_permission_and_adds_no_record() {
+async fn the_access_check_names_a_missing_permission_and_a_rejected_password_is_read_again() {
     let kafka =
         Kafka::start_with(&KafkaOptions { secure: true, ..KafkaOptions::default() }).await.unwrap();
     let security = kafka.security();
@@ -138,4 +139,15 @@ async fn the_access_check_names_a_missing_permission_and_adds_no_record() {
         eventually(async || log.check_access(0).await.is_ok()).await;
         assert_eq!(kafka.bounds(missing, 0).await.unwrap(), 0..0);
     }
+
+    let mut config: IntakeConfig =
+        serde_json::from_value(json!({"topic": "Read", "kafka": login})).unwrap();
+    config.kafka.sasl.password = Some("revoked".into());
+    let expand: Expand = Arc::new(|_| Ok(KafkaSecurity::PASSWORD.to_owned()));
+    let mut files = CredentialFiles::default();
+    files.insert("sasl.password", "", "revoked", &expand);
+    let log = super::open_rotating(config.kafka_spec().unwrap(), files).unwrap();
+    let rejected = tokio::time::timeout(Duration::from_millis(200), log.positions(0)).await;
+    assert!(!matches!(rejected, Ok(Ok(_))));
+    assert_eq!(publish(&*log, &["x"]).await, 0);
 }

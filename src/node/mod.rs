@@ -16,6 +16,7 @@ pub(crate) mod recovery;
 pub(crate) mod rehearsal;
 mod reloader;
 pub(crate) mod restore;
+mod rotating_store;
 mod runtimes;
 pub(crate) mod sink_history;
 mod sockets;

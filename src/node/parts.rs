@@ -72,7 +72,8 @@ fn lifecycle_sinks(
     config: &LifecycleConfig,
     rules: &SourceRules,
 ) -> Result<Vec<LifecycleSink>, String> {
-    let source = rules.build(LifecycleConfig::KEY, &config.as_source());
+    let files = rules.credential_files().below(LifecycleConfig::KEY);
+    let source = rules.build_with(LifecycleConfig::KEY, &config.as_source(), &files);
     let sinks = source.map_err(|error| format!("{}.{error}", LifecycleConfig::KEY))?.sinks;
     let sinks = sinks.into_iter().enumerate().zip(&config.sinks);
     let enabled = sinks.filter(|(_, spec)| spec.is_enabled());

@@ -29,7 +29,8 @@ use crate::telemetry::metrics::Metrics;
 /// Starts a client of the configured log. Returns `None` unless `wal.type` is `dual`.
 pub(crate) fn open_log(config: &Config) -> Result<Option<IntakeSetup>, String> {
     let Some(settings) = config.intake_settings() else { return Ok(None) };
-    let log = intake::open(&config.intake.kafka_spec().map_err(|error| error.to_string())?)?;
+    let spec = config.intake.kafka_spec().map_err(|error| error.to_string())?;
+    let log = intake::open_rotating(spec, config.credential_files.below("intake.kafka"))?;
     Ok(Some(IntakeSetup { log, settings }))
 }
 

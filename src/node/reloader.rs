@@ -16,7 +16,7 @@ use ankusa_actors::admin::{Admin, SinkEffect};
 use ankusa_actors::model::audit::Entry;
 use ankusa_actors::model::sink_change::{SinkChange, SinkSummary};
 use ankusa_actors::model::source::SourceSpec;
-use ankusa_actors::sources::{BuildSource, Sources};
+use ankusa_actors::sources::Sources;
 use ankusa_actors::supervision::told_to_crash;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use serde_json::json;
@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use tracing::{error, info, warn};
 
 use super::{config_diff, sink_history};
+use crate::config::key::child;
 use crate::config::{Config, Environment};
 use crate::front::api::auth::Authorizer;
 use crate::front::api::reload::{ReloadError, Reloaded, ReloaderMsg};
@@ -95,7 +96,8 @@ impl Reloader {
         let prepared = timeout(PREPARE_WITHIN, self.prepare(&old, force)).await;
         let timed_out = ReloadError::Unavailable("reading the files or the queue timed out");
         let Prepared { config, sources, warnings } = prepared.map_err(|_| timed_out)??;
-        let changed = config_diff::reloadable(&old, &config);
+        let mut changed = config_diff::reloadable(&old, &config);
+        changed.extend(self.rotated_keys(&old, &config));
 
         // The metrics must know a source before its first hook.
         self.metrics.reconfigure(&config);
@@ -103,6 +105,7 @@ impl Reloader {
         self.authorizer.configure(&config.admin);
         self.claim_authorizer.configure_claims(&config.claim_check.auth);
         logs::set_level(config.log.level);
+        self.rules.credential_files().announce_reload();
         self.active.send_replace(Arc::clone(&config));
 
         // The record only feeds warnings, and logs its own errors.
@@ -148,12 +151,25 @@ impl Reloader {
         self.admin.sink_effects(id, change).await.map_err(ReloadError::Queue)
     }
 
+    /// Returns the credentials outside `sources` whose files have changed.
+    fn rotated_keys(&self, old: &Config, new: &Config) -> Vec<String> {
+        let files = self.rules.credential_files();
+        let before = files.rotated_in(&old.credential_files);
+        let mut after = files.rotated_in(&new.credential_files);
+        after.retain(|key, value| !key.starts_with("sources.") && before.get(key) != Some(value));
+        after.into_keys().collect()
+    }
+
     /// Reads the file and builds its sources. Blocks.
     fn load(&self, old: &Config) -> Result<Prepared, ReloadError> {
-        let (config, mut warnings) = read(self.file.as_deref().ok_or(ReloadError::NoFile)?)?;
+        let (mut config, mut warnings) = read(self.file.as_deref().ok_or(ReloadError::NoFile)?)?;
+        let at_boot = self.rules.credential_files();
+        config.credential_files.follow(at_boot);
+        // The clients that were built at the boot read their credential files themselves.
+        let rotated = old.with_credentials(&at_boot.rotated_in(&config.credential_files));
         // The listen addresses are among these keys, so the rule that a non-loopback address needs tokens was checked for
         // the addresses that are bound.
-        let keys = config_diff::needing_restart(old, &config);
+        let keys = config_diff::needing_restart(&rotated, &config);
         if !keys.is_empty() {
             return Err(ReloadError::RestartRequired(keys));
         }
@@ -166,16 +182,18 @@ impl Reloader {
             warnings.push("claim_check.auth now requires no credential".to_owned());
         }
         let running = self.admin.handles.sources.table().now();
-        let source = |(id, spec): (&String, &SourceSpec)| match running
-            .sources
-            .get(id)
-            .filter(|_| old.sources.get(id) == Some(spec))
-        {
-            Some(unchanged) => Ok(Arc::clone(unchanged)),
-            None => match self.rules.build(id, spec) {
-                Ok(source) => Ok(Arc::new(source)),
-                Err(error) => Err(ReloadError::Invalid(format!("sources.{id}.{error}"))),
-            },
+        let source = |(id, spec): (&String, &SourceSpec)| {
+            let [before, files] =
+                [old, &config].map(|it| it.credential_files.below(&child("sources", id)));
+            let is_same =
+                old.sources.get(id) == Some(spec) && before.templates() == files.templates();
+            match running.sources.get(id).filter(|_| is_same) {
+                Some(unchanged) => Ok(Arc::clone(unchanged)),
+                None => match self.rules.build_with(id, spec, &files) {
+                    Ok(source) => Ok(Arc::new(source)),
+                    Err(error) => Err(ReloadError::Invalid(format!("sources.{id}.{error}"))),
+                },
+            }
         };
         let sources = config.sources.iter().map(source).collect::<Result<Sources, _>>()?;
         Ok(Prepared { config: Arc::new(config), sources, warnings })

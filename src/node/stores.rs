@@ -124,7 +124,7 @@ fn open_one(
         opened.map_err(|error| format!("{}.{block}.{error}", of.key))
     };
     let store = match of.store.local_root(&otherwise) {
-        None => open()?,
+        None => super::rotating_store::wrap(open()?, config, of, world),
         Some(root) => match folders.get(&root) {
             Some(store) => Arc::clone(store),
             None => Arc::clone(folders.entry(root).or_insert(open()?)),

@@ -34,7 +34,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<SharedSetup>, ConfigError> 
             "must be 1 to 256 printable ASCII characters without spaces",
         ));
     }
-    redis(section, url.reveal(), namespace).map(Some)
+    redis(config, url.reveal(), namespace).map(Some)
 }
 
 fn invalid(key: &str, why: &str) -> ConfigError {
@@ -42,26 +42,23 @@ fn invalid(key: &str, why: &str) -> ConfigError {
 }
 
 #[cfg(feature = "redis")]
-fn redis(
-    section: &SourceStoreConfig,
-    url: &str,
-    namespace: String,
-) -> Result<SharedSetup, ConfigError> {
+fn redis(config: &Config, url: &str, namespace: String) -> Result<SharedSetup, ConfigError> {
     use ankusa_actors::model::sink_spec::SinkTls;
 
     use crate::config::SourceStoreTls;
     use crate::redis_sources::{RedisSettings, RedisSources};
 
+    let (section, files) = (&config.source_store, config.credential_files.below("source_store"));
     let ms = std::time::Duration::from_millis;
     let (timeout, load_timeout) = (ms(section.timeout_ms), ms(section.load_timeout_ms));
     let SourceStoreTls { ca_file, cert_file, key_file } = section.tls.clone();
     let tls = &SinkTls { ca_file, cert_file, key_file };
-    let settings = RedisSettings { url, tls, namespace, timeout, load_timeout };
+    let settings = RedisSettings { url, tls, files, namespace, timeout, load_timeout };
     let port = RedisSources::new(settings).map_err(|(key, why)| invalid(key, &why))?;
     Ok(SharedSetup { port: std::sync::Arc::new(port), tick: ms(section.tick_ms) })
 }
 
 #[cfg(not(feature = "redis"))]
-fn redis(_: &SourceStoreConfig, _: &str, _: String) -> Result<SharedSetup, ConfigError> {
+fn redis(_: &Config, _: &str, _: String) -> Result<SharedSetup, ConfigError> {
     Err(invalid("type", "redis is not in this build; build with `--features redis`"))
 }

@@ -5,13 +5,15 @@
 //! | `<namespace>:sources` | A hash of the entries, by source id |
 //! | `<namespace>:revisions` | A hash of the counters, by source id |
 //! | `<namespace>:version` | The version, in decimal |
+//! | `<namespace>:nodes`, `<namespace>:node:<token>` | The running nodes, see [`members`] |
 //! | Channel `<namespace>` | The version after each write |
 
+mod members;
 mod peers;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ankusa_actors::model::shared_source::MAX_REVISION;
@@ -26,12 +28,17 @@ use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, Cmd, FromRedisValue, RedisError, RedisResult,
     Script, ScriptInvocation, TlsCertificates,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+use crate::credentials::{CredentialFiles, Rebuild, Rotating};
 
 /// Entries per `HSCAN`.
 const SCAN_ENTRIES: usize = 1_000;
 
-// Every script gets the keys `sources`, `revisions` and `version`, in this order. A failed notification is ignored,
+/// The longest delay of a stop, after which the lease is left to expire.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+// Every script here gets the keys `sources`, `revisions` and `version`, in this order. A failed notification is ignored,
 // because the write before it is not undone and each node also polls the version.
 static HEAD: LazyLock<Script> = LazyLock::new(|| {
     Script::new("return {redis.call('GET', KEYS[3]) or '0', redis.call('HLEN', KEYS[1])}")
@@ -71,6 +78,8 @@ static REFILL: LazyLock<Script> = LazyLock::new(|| {
 pub(crate) struct RedisSettings<'a> {
     pub(crate) url: &'a str,
     pub(crate) tls: &'a SinkTls,
+    /// Relative to the section.
+    pub(crate) files: CredentialFiles,
     pub(crate) namespace: String,
     /// The limit of one request, including its connection.
     pub(crate) timeout: Duration,
@@ -83,13 +92,23 @@ pub(crate) struct RedisSettings<'a> {
 pub(crate) struct RedisSources(Arc<Shared>);
 
 struct Shared {
-    client: Client,
-    connection: Mutex<Option<MultiplexedConnection>>,
+    /// The password and the TLS files are read again for each connection.
+    client: Rotating<Client>,
+    link: Mutex<Link>,
     namespace: String,
     timeout: Duration,
     load_timeout: Duration,
     /// Identifies this node's own queries.
     token: u64,
+}
+
+/// The connection for commands.
+#[derive(Default)]
+struct Link {
+    connection: Option<MultiplexedConnection>,
+    has_failed: bool,
+    /// The time at which a connection last replaced one that had failed. The server may be another one since.
+    replaced_at: Option<Instant>,
 }
 
 enum Request<'a> {
@@ -101,21 +120,14 @@ impl RedisSources {
     /// # Errors
     /// The invalid key of the section, and the reason. Neither quotes the URL.
     pub(crate) fn new(settings: RedisSettings<'_>) -> Result<Self, (&'static str, String)> {
-        let RedisSettings { url, tls, namespace, timeout, load_timeout } = settings;
-        let has_scheme = ["redis://", "rediss://"].iter().any(|scheme| url.starts_with(scheme));
-        let client = Client::open(url).ok().filter(|_| has_scheme && !url.contains('#'));
-        let expected = "must be redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS; \
-                        percent-encode special characters in the password";
-        let mut client = client.ok_or(("url", expected.to_owned()))?;
-        if !tls.is_empty() {
-            if !url.starts_with("rediss://") {
-                return Err(("tls", "requires a rediss:// URL".to_owned()));
-            }
-            client = Client::build_with_tls(url, certificates(tls)?)
-                .map_err(|error| ("tls", error.to_string()))?;
-        }
-        let (connection, token) = (Mutex::default(), rand::random());
-        Ok(Self(Arc::new(Shared { client, connection, namespace, timeout, load_timeout, token })))
+        let RedisSettings { url, tls, files, namespace, timeout, load_timeout } = settings;
+        let (first, url, tls) = (client(url, tls)?, url.to_owned(), tls.clone());
+        let client = Rotating::new(first, files, Rebuild::Always, move |values| {
+            let client = client(values.get("url").unwrap_or(&url), &tls);
+            client.map_err(|(key, why)| format!("{key}: {why}"))
+        });
+        let (link, token) = (Mutex::default(), rand::random());
+        Ok(Self(Arc::new(Shared { client, link, namespace, timeout, load_timeout, token })))
     }
 
     fn key(&self, name: &str) -> String {
@@ -131,7 +143,8 @@ impl RedisSources {
     }
 
     fn error(&self, why: &dyn std::fmt::Display, is_timeout: bool) -> SharedError {
-        let address = self.0.client.get_connection_info().addr();
+        let client = self.0.client.current();
+        let address = client.get_connection_info().addr();
         SharedError { message: format!("Redis at {address}: {why}"), is_timeout }
     }
 
@@ -145,13 +158,13 @@ impl RedisSources {
         }
     }
 
-    fn cache(&self, connection: Option<MultiplexedConnection>) {
-        *self.0.connection.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+    fn link(&self) -> MutexGuard<'_, Link> {
+        self.0.link.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a request once. After any failure the next request reconnects, which also finds a new primary.
     async fn send<T: FromRedisValue>(&self, request: &Request<'_>) -> Result<T, SharedError> {
-        let cached = self.0.connection.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cached = self.link().connection.clone();
         let exchange = async {
             let mut connection = match cached {
                 Some(connection) => connection,
@@ -162,15 +175,22 @@ impl RedisSources {
                 Request::Script(script) => script.invoke_async(&mut connection).await,
             }
         };
-        self.within(exchange).await.inspect_err(|_| self.cache(None))
+        self.within(exchange).await.inspect_err(|_| {
+            let mut link = self.link();
+            (link.connection, link.has_failed) = (None, true);
+        })
     }
 
     async fn connect(&self) -> Result<MultiplexedConnection, RedisError> {
         let config =
             AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let connection =
-            self.0.client.get_multiplexed_async_connection_with_config(&config).await?;
-        self.cache(Some(connection.clone()));
+        let client = self.0.client.reread().await;
+        let connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+        let mut link = self.link();
+        link.connection = Some(connection.clone());
+        if std::mem::take(&mut link.has_failed) {
+            link.replaced_at = Some(Instant::now());
+        }
         Ok(connection)
     }
 
@@ -183,11 +203,18 @@ impl RedisSources {
         if error.is_timeout { Err(error) } else { self.send(&request).await }
     }
 
-    async fn scan(&self) -> Result<BTreeMap<String, Vec<u8>>, SharedError> {
+    /// Reads the hash `name` within the time limit of a load.
+    async fn load_hash(&self, name: &str) -> Result<BTreeMap<String, Vec<u8>>, SharedError> {
+        let timed_out = "the sources were not loaded within source_store.load_timeout_ms";
+        let loaded = timeout(self.0.load_timeout, self.scan(name)).await;
+        loaded.unwrap_or_else(|_| Err(self.error(&timed_out, true)))
+    }
+
+    async fn scan(&self, name: &str) -> Result<BTreeMap<String, Vec<u8>>, SharedError> {
         let (mut entries, mut cursor) = (BTreeMap::new(), 0_u64);
         loop {
             let mut command = redis::cmd("HSCAN");
-            command.arg(self.key("sources")).arg(cursor).arg("COUNT").arg(SCAN_ENTRIES);
+            command.arg(self.key(name)).arg(cursor).arg("COUNT").arg(SCAN_ENTRIES);
             let (next, page): (u64, HashMap<Vec<u8>, Vec<u8>>) =
                 self.send(&Request::Command(&command)).await?;
             entries
@@ -198,6 +225,22 @@ impl RedisSources {
             cursor = next;
         }
     }
+}
+
+fn client(url: &str, tls: &SinkTls) -> Result<Arc<Client>, (&'static str, String)> {
+    let has_scheme = ["redis://", "rediss://"].iter().any(|scheme| url.starts_with(scheme));
+    let client = Client::open(url).ok().filter(|_| has_scheme && !url.contains('#'));
+    let expected = "must be redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], or rediss:// for TLS; \
+                    percent-encode special characters in the password";
+    let client = client.ok_or(("url", expected.to_owned()))?;
+    if tls.is_empty() {
+        return Ok(Arc::new(client));
+    }
+    if !url.starts_with("rediss://") {
+        return Err(("tls", "requires a rediss:// URL".to_owned()));
+    }
+    let client = Client::build_with_tls(url, certificates(tls)?);
+    client.map(Arc::new).map_err(|error| ("tls", error.to_string()))
 }
 
 fn certificates(tls: &SinkTls) -> Result<TlsCertificates, (&'static str, String)> {
@@ -230,9 +273,16 @@ impl SharedSources for RedisSources {
     }
 
     async fn load(&self) -> Result<BTreeMap<String, Vec<u8>>, SharedError> {
-        let timed_out = "the sources were not loaded within source_store.load_timeout_ms";
-        let loaded = timeout(self.0.load_timeout, self.scan()).await;
-        loaded.unwrap_or_else(|_| Err(self.error(&timed_out, true)))
+        self.load_hash("sources").await
+    }
+
+    /// Omits a corrupt counter, which [`Self::get`] reports.
+    async fn counters(&self) -> Result<BTreeMap<String, u64>, SharedError> {
+        let parse = |(id, text): (String, Vec<u8>)| {
+            let counter = str::from_utf8(&text).ok()?.parse().ok()?;
+            (counter <= MAX_REVISION).then_some((id, counter))
+        };
+        Ok(self.load_hash("revisions").await?.into_iter().filter_map(parse).collect())
     }
 
     async fn get(&self, id: &str) -> Result<SharedEntry, SharedError> {
@@ -286,6 +336,10 @@ impl SharedSources for RedisSources {
         let mut task = tokio::task::JoinSet::new();
         task.spawn(self.clone().listen(changed, responder));
         Box::new(task)
+    }
+
+    async fn leave(&self) {
+        let _ = timeout(LEAVE_TIMEOUT, self.end_lease()).await;
     }
 
     async fn query_peers(&self, query: &str) -> Result<PeerResponses, SharedError> {

@@ -2,23 +2,26 @@
 //!
 //! A query is published as `<node token> <query token> <text>`. Every subscribed node appends its response to the list
 //! `<namespace>:responses:<query token>`, which expires. The sender's own response is empty.
+//!
+//! A query expects a response from every [running node](super::members). The subscribers of the primary are not all of them:
+//! a node may be reconnecting, or still be subscribed to a former primary.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::ports::{PeerResponder, PeerResponses, SharedError};
 use futures_util::StreamExt;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::warn;
 
+use super::members::RENEW_INTERVAL;
 use super::{RedisSources, Request};
 
 const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
 
-/// The silence after which the connection is tested.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// The time that the other nodes get to subscribe again before a query is sent.
+const REJOIN_WITHIN: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -33,7 +36,8 @@ const APPEND: &str =
 impl RedisSources {
     /// Channels are shared by all databases of a server, but the responses are not.
     fn query_channel(&self) -> String {
-        self.key(&format!("queries:{}", self.0.client.get_connection_info().redis_settings().db()))
+        let db = self.0.client.current().get_connection_info().redis_settings().db();
+        self.key(&format!("queries:{db}"))
     }
 
     pub(super) async fn listen(
@@ -41,9 +45,10 @@ impl RedisSources {
         changed: Arc<dyn Fn() + Send + Sync>,
         responder: Arc<dyn PeerResponder>,
     ) {
-        let mut is_reported = false;
+        let (mut is_reported, mut responses) = (false, JoinSet::new());
         loop {
-            let Err(error) = self.session(&*changed, &responder, &mut is_reported).await;
+            let session = self.session(&*changed, &responder, &mut responses, &mut is_reported);
+            let Err(error) = session.await else { continue };
             if !std::mem::replace(&mut is_reported, true) {
                 warn!(%error, "not subscribed to source changes; retrying");
                 changed();
@@ -52,24 +57,35 @@ impl RedisSources {
         }
     }
 
+    /// Ends without an error if commands have moved to a new connection, so that the subscription follows a failover.
     async fn session(
         &self,
         changed: &(dyn Fn() + Send + Sync),
         responder: &Arc<dyn PeerResponder>,
+        responses: &mut JoinSet<()>,
         is_reported: &mut bool,
-    ) -> Result<Infallible, SharedError> {
-        let (mut sink, mut messages) = self.within(self.0.client.get_async_pubsub()).await?.split();
+    ) -> Result<(), SharedError> {
+        // A server that rejects writes still sends notifications.
+        let _ = self.renew_lease().await;
+        let replaced_at = self.link().replaced_at;
+        let client = self.0.client.reread().await;
+        let (mut sink, mut messages) = self.within(client.get_async_pubsub()).await?.split();
         for channel in [self.0.namespace.clone(), self.query_channel()] {
             self.within(sink.subscribe(channel)).await?;
         }
         *is_reported = false;
         changed();
-        let mut responses = JoinSet::new();
+        let mut renew_at = Instant::now() + RENEW_INTERVAL;
         loop {
-            let Ok(message) = tokio::time::timeout(PING_INTERVAL, messages.next()).await else {
+            if Instant::now() >= renew_at {
+                let _ = self.renew_lease().await;
+                if self.link().replaced_at != replaced_at {
+                    return Ok(());
+                }
                 self.within(sink.ping::<redis::Value>()).await?;
-                continue;
-            };
+                renew_at = Instant::now() + RENEW_INTERVAL;
+            }
+            let Ok(message) = timeout_at(renew_at, messages.next()).await else { continue };
             let message = message.ok_or_else(|| self.error(&"the connection was closed", false))?;
             while responses.try_join_next().is_some() {}
             if message.get_channel_name() == self.0.namespace {
@@ -89,19 +105,39 @@ impl RedisSources {
         let mut command = redis::cmd("EVAL");
         command.arg(APPEND).arg(1).arg(self.key(&format!("responses:{token}")));
         command.arg(body).arg(RESPONSE_TTL_MS);
-        // The append cannot be repeated, so a read first replaces a connection that the server has closed.
-        let _ = self.read::<()>(Request::Command(&redis::cmd("PING"))).await;
+        // The append cannot be repeated, so another write first replaces a connection that is closed or leads to a replica.
+        let _ = self.renew_lease().await;
         if let Err(error) = self.send::<()>(&Request::Command(&command)).await {
             warn!(%error, "cannot respond to another node's query");
         }
     }
 
+    /// Returns the number of nodes that must respond, once they are subscribed or have had the time for it.
+    async fn count_nodes(&self, channel: &str) -> Result<usize, SharedError> {
+        self.renew_lease().await?;
+        // A server that has restarted may have lost the leases.
+        let replaced_at = self.link().replaced_at;
+        if let Some(at) = replaced_at {
+            sleep_until(at + REJOIN_WITHIN).await;
+        }
+        // Nodes of an earlier version have no lease. The result of PUBLISH would also count clients that monitor the server
+        // with a pattern.
+        let mut count = redis::cmd("PUBSUB");
+        count.arg("NUMSUB").arg(channel);
+        let deadline = Instant::now() + REJOIN_WITHIN;
+        loop {
+            let running = self.renew_lease().await?;
+            let (_, subscribed): (String, usize) = self.read(Request::Command(&count)).await?;
+            if subscribed >= running || Instant::now() >= deadline {
+                return Ok(running.max(subscribed));
+            }
+            sleep(RESUBSCRIBE_DELAY).await;
+        }
+    }
+
     pub(super) async fn query(&self, query: &str) -> Result<PeerResponses, SharedError> {
         let (channel, token) = (self.query_channel(), rand::random::<u64>());
-        // The result of PUBLISH would also count clients that monitor the server with a pattern.
-        let mut count = redis::cmd("PUBSUB");
-        count.arg("NUMSUB").arg(&channel);
-        let (_, nodes): (String, usize) = self.read(Request::Command(&count)).await?;
+        let nodes = self.count_nodes(&channel).await?;
         let mut publish = redis::cmd("PUBLISH");
         publish.arg(&channel).arg(format!("{} {token} {query}", self.0.token));
         self.send::<()>(&Request::Command(&publish)).await?;

@@ -45,13 +45,23 @@ pub use self::log::LogSink;
 use self::log::NamedLogSink;
 pub use self::outbound::Outbound;
 pub use self::proxy::ProxyOptions;
+use crate::credentials::CredentialFiles;
 
 /// Builds a sink of the configuration file.
 ///
 /// # Errors
 /// The invalid key of `spec`, relative to the sink.
 pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
-    build_as(spec, outbound, false)
+    build_rotating(spec, outbound, CredentialFiles::default())
+}
+
+/// Like [`build`], for a sink whose credentials may be in `files`.
+pub(crate) fn build_rotating(
+    spec: &SinkSpec,
+    outbound: &Outbound,
+    files: CredentialFiles,
+) -> Result<Arc<dyn Sink>, SinkSpecError> {
+    build_as(spec, outbound, Some(files))
 }
 
 /// Builds a sink of an API-managed source. The egress guard applies also to a broker, and the sink cannot use the node's
@@ -60,13 +70,14 @@ pub fn build(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, Sink
 /// # Errors
 /// As [`build`].
 pub fn build_guarded(spec: &SinkSpec, outbound: &Outbound) -> Result<Arc<dyn Sink>, SinkSpecError> {
-    build_as(spec, outbound, true)
+    build_as(spec, outbound, None)
 }
 
+/// `files` is `None` for an API-managed source.
 fn build_as(
     spec: &SinkSpec,
     outbound: &Outbound,
-    is_guarded: bool,
+    files: Option<CredentialFiles>,
 ) -> Result<Arc<dyn Sink>, SinkSpecError> {
     if let Some(by) = spec.ordered() {
         by.check()?;
@@ -77,6 +88,6 @@ fn build_as(
         }
         SinkSpec::Log(_) => Ok(Arc::new(LogSink)),
         SinkSpec::Http(spec) => Ok(Arc::new(HttpSink::new(spec, outbound)?)),
-        SinkSpec::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, is_guarded)?)),
+        SinkSpec::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, files)?)),
     }
 }

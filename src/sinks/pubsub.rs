@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use serde_json::{Map, Value, json};
+use tracing::warn;
 use url::Url;
 
 use super::broker::{Adapter, Client, ErrorClass, Message, Network, PublishError, Published};
@@ -23,6 +24,11 @@ const SCOPE: &str = "https://www.googleapis.com/auth/pubsub";
 
 /// Pub/Sub's limit of an attribute value, in bytes. A longer one is omitted, and remains in the JSON document.
 const MAX_ATTRIBUTE_BYTES: usize = 1_024;
+
+/// Pub/Sub's limit of a request, in bytes.
+const MAX_REQUEST_BYTES: usize = 10_000_000;
+
+const KEY_FILE_VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 
 /// The number of concurrent requests for a batch with several ordering keys.
 const MAX_CONCURRENT_KEYS: usize = 64;
@@ -71,6 +77,13 @@ pub(super) fn adapter(
 impl Adapter for PubSub {
     async fn connect(&self) -> Result<Box<dyn Client>, PublishError> {
         let environment = Environment::of_process();
+        if self.credentials.auth == GcsAuth::Metadata
+            && environment.get(KEY_FILE_VARIABLE).is_some()
+        {
+            warn!(
+                "a google_pubsub sink uses the metadata server; set auth: service_account to use {KEY_FILE_VARIABLE}"
+            );
+        }
         let authorizer = GoogleAuthorizer::new(SCOPE, &self.credentials, &environment, &self.clock);
         let authorizer = authorizer.map_err(PublishError::transient)?;
         let endpoint = Endpoint::new(self.url.clone(), &self.network).await?;
@@ -129,6 +142,10 @@ impl Topic {
     async fn publish_all(&self, messages: &[&Message]) -> Published {
         let encoded: Vec<Value> = messages.iter().copied().map(encode).collect();
         let body = Bytes::from(json!({"messages": encoded}).to_string());
+        // The limits of a batch do not count the JSON around each message. This error makes the caller split it.
+        if messages.len() > 1 && body.len() > MAX_REQUEST_BYTES {
+            return Err(PublishError::permanent("the request is too large"));
+        }
         let mut response = self.send(body.clone()).await?;
         if response.status == 401 && self.authorizer.forget().await {
             response = self.send(body).await?;

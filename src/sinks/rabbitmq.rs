@@ -2,10 +2,15 @@
 //!
 //! A channel carries one message at a time. RabbitMQ returns an unroutable message and then confirms it, and the client
 //! library attaches a return to the next confirm of its channel. With several messages in flight, an unroutable one could
-//! appear to be delivered. Separate channels also confine a channel error to the message that caused it.
+//! appear to be delivered. Separate channels also confine a channel error to the message that caused it. The server
+//! limits the number of channels, so a message may wait for one.
+//!
+//! The library cannot reuse the number of a channel that the server has closed. Such a channel therefore counts against the
+//! limit permanently, and the connection is replaced when most are lost.
 
 use std::net::Shutdown;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
@@ -20,6 +25,7 @@ use lapin::{
     ExchangeKind,
 };
 use socket2::{SockRef, Socket};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
@@ -29,6 +35,9 @@ const HEARTBEAT_S: u16 = 20;
 
 /// The wait for the server's response to a close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The name of the default exchange in permissions and in the management API. In the protocol it is empty.
+const DEFAULT_EXCHANGE: &str = "amq.default";
 
 const PERSISTENT: u8 = 2;
 const REPLY_SUCCESS: u16 = 200;
@@ -46,6 +55,9 @@ struct RabbitMq {
 struct Exchange {
     name: ShortString,
     kind: ExchangeKind,
+    /// Set when a publish has found it missing. Only then is it declared, so an existing one may have any arguments, and
+    /// needs no `configure` permission, which some versions require even for a passive declare.
+    is_missing: Arc<AtomicBool>,
 }
 
 pub(super) fn adapter(
@@ -73,7 +85,8 @@ pub(super) fn adapter(
         ExchangeType::Fanout => ExchangeKind::Fanout,
         ExchangeType::Headers => ExchangeKind::Headers,
     };
-    let exchange = Exchange { name: short("exchange", &spec.exchange)?, kind };
+    let name = if spec.exchange == DEFAULT_EXCHANGE { "" } else { &spec.exchange };
+    let exchange = Exchange { name: short("exchange", name)?, kind, is_missing: Arc::default() };
     Ok(RabbitMq { uri, addresses, exchange, network })
 }
 
@@ -104,7 +117,16 @@ impl Adapter for RabbitMq {
         let amqp = lapin::Connection::connector(self.uri.clone(), runtime, connect, properties);
         let amqp = amqp.await.map_err(|error| failed(describe(&error)))?;
         let exchange = self.exchange.clone();
-        Ok(Box::new(Connection { amqp, socket, exchange, idle: Mutex::default() }))
+        let channels = Semaphore::new(amqp.configuration().channel_max().into());
+        Ok(Box::new(Connection {
+            amqp,
+            socket,
+            exchange,
+            channels,
+            lost: AtomicUsize::new(0),
+            is_first: tokio::sync::Mutex::new(true),
+            idle: Mutex::default(),
+        }))
     }
 }
 
@@ -136,6 +158,11 @@ struct Connection {
     amqp: lapin::Connection,
     socket: SocketGuard,
     exchange: Exchange,
+    /// One permit for each channel that the negotiated `channel_max` allows.
+    channels: Semaphore,
+    lost: AtomicUsize,
+    /// Locked by the first message, which is sent alone so that a missing exchange costs only one channel.
+    is_first: tokio::sync::Mutex<bool>,
     /// The channels without a message in flight.
     idle: Mutex<Vec<Channel>>,
 }
@@ -148,9 +175,22 @@ impl Client for Connection {
         }
         let (exchange, key) = (&self.exchange.name, &message.destination);
         let routing_key = ShortString::try_new(key).map_err(PublishError::config)?;
-        let confirmation = self.send(routing_key, message).await;
+        let first = Some(self.is_first.lock().await).filter(|is_first| **is_first);
+        let mut confirmation = self.send(routing_key.clone(), message).await;
+        if confirmation.as_ref().is_err_and(|error| reply_code(error) == Some(NOT_FOUND)) {
+            self.exchange.is_missing.store(true, Ordering::Relaxed);
+            confirmation = self.send(routing_key, message).await;
+        }
+        if let Some(mut is_first) = first {
+            *is_first = false;
+        }
         match confirmation.map_err(|error| self.failure(&error))? {
             Confirmation::Ack(None) => Ok(()),
+            Confirmation::Ack(Some(_)) if exchange.as_str().is_empty() => {
+                Err(PublishError::transient(format!(
+                    "unroutable: no queue is named {key}; with the default exchange, set routing_key to the queue's name"
+                )))
+            }
             Confirmation::Ack(Some(_)) => Err(PublishError::transient(format!(
                 "unroutable: no queue is bound to the exchange {exchange} for the routing key {key}"
             ))),
@@ -161,7 +201,7 @@ impl Client for Connection {
     }
 
     fn is_closed(&self) -> bool {
-        !self.amqp.status().connected()
+        !self.amqp.status().connected() || self.channels.is_closed()
     }
 
     async fn close(&self) {
@@ -173,6 +213,23 @@ impl Client for Connection {
 
 impl Connection {
     async fn send(&self, key: ShortString, message: &Message) -> lapin::Result<Confirmation> {
+        let permit = self.channels.acquire().await.map_err(|_| ErrorKind::ChannelsLimitReached)?;
+        let sent = self.send_on_channel(key, message).await;
+        if sent.is_err() {
+            permit.forget();
+            let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
+            if lost > usize::from(self.amqp.configuration().channel_max() / 2) {
+                self.channels.close();
+            }
+        }
+        sent
+    }
+
+    async fn send_on_channel(
+        &self,
+        key: ShortString,
+        message: &Message,
+    ) -> lapin::Result<Confirmation> {
         let mut headers = FieldTable::default();
         for (name, value) in &message.metadata {
             headers.insert((*name).into(), AMQPValue::LongString(value.as_str().into()));
@@ -183,11 +240,7 @@ impl Connection {
             .with_content_type("application/json".into())
             .with_headers(headers);
         let options = BasicPublishOptions { mandatory: true, immediate: false };
-        let idle = lock(&self.idle).pop().filter(|channel| channel.status().connected());
-        let channel = match idle {
-            Some(channel) => channel,
-            None => self.open_channel().await?,
-        };
+        let channel = self.channel().await?;
         let exchange = self.exchange.name.clone();
         let confirm = channel.basic_publish(exchange, key, options, &message.body, properties);
         let confirmation = confirm.await?.await?;
@@ -195,23 +248,25 @@ impl Connection {
         Ok(confirmation)
     }
 
-    /// Declares the exchange only if it is missing, so that an existing one needs no `configure` permission and may have
-    /// any arguments.
-    async fn open_channel(&self) -> lapin::Result<Channel> {
-        let declare = async |passive: bool| {
-            let (channel, Exchange { name, kind }) =
-                (self.amqp.create_channel().await?, self.exchange.clone());
-            let options = ExchangeDeclareOptions { passive, durable: true, ..Default::default() };
-            // The default exchange has no name, and cannot be declared.
-            if !name.as_str().is_empty() {
-                channel.exchange_declare(name, kind, options, FieldTable::default()).await?;
+    /// Returns an idle channel or a new one, after declaring a missing exchange. The caller holds a permit.
+    async fn channel(&self) -> lapin::Result<Channel> {
+        let idle = lock(&self.idle).pop();
+        let channel = match idle {
+            Some(channel) => channel,
+            None => {
+                let channel = self.amqp.create_channel().await?;
+                channel.confirm_select(ConfirmSelectOptions::default()).await?;
+                channel
             }
-            channel.confirm_select(ConfirmSelectOptions::default()).await.map(|()| channel)
         };
-        match declare(true).await {
-            Err(error) if reply_code(&error) == Some(NOT_FOUND) => declare(false).await,
-            result => result,
+        let Exchange { name, kind, is_missing } = &self.exchange;
+        if is_missing.swap(false, Ordering::Relaxed) {
+            let options = ExchangeDeclareOptions { durable: true, ..Default::default() };
+            channel
+                .exchange_declare(name.clone(), kind.clone(), options, FieldTable::default())
+                .await?;
         }
+        Ok(channel)
     }
 
     fn failure(&self, error: &lapin::Error) -> PublishError {

@@ -1,19 +1,38 @@
 //! The Redis sink: `PUBLISH` to a channel. Redis stores nothing, so success means only that a subscriber was connected.
+//!
+//! A server forwards each message to its replicas and to the other nodes of its cluster, but `PUBLISH` counts only its own
+//! subscribers. A retry after a count of 0 could therefore flood a subscriber elsewhere. The sink first finds a channel's
+//! [`Audience`], and counts a remote subscriber on its own server before each message.
+
+mod servers;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, RedisSpec};
 use async_trait::async_trait;
-use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, IntoConnectionInfo, RedisConnectionInfo, RedisError};
-use tokio::task::JoinHandle;
+use futures_util::future::join_all;
+use redis::IntoConnectionInfo;
+use tokio::time::{Instant, timeout};
 
+use self::servers::{Dialer, PEER_TIMEOUT, Server, Topology, failure};
 use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
+
+/// The time between two searches for the subscribers of a channel that has none.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time between two messages that may reach a subscriber who cannot be counted.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+const UNCOUNTED: &str = "Redis forwards messages to other servers of its cluster or to replicas, whose subscribers cannot \
+                         all be counted; subscribe by name instead of by pattern, let the user reach those servers with \
+                         +cluster|nodes +info +pubsub|numsub +pubsub|numpat, or subscribe on this server";
 
 struct Redis {
     address: Address,
-    /// The user, the password and the database.
-    login: RedisConnectionInfo,
-    network: Network,
+    dialer: Dialer,
 }
 
 pub(super) fn adapter(
@@ -30,68 +49,150 @@ pub(super) fn adapter(
     };
     let info = spec.url.expose().into_connection_info().map_err(|_| invalid())?;
     let address = addresses.pop().ok_or_else(invalid)?;
-    Ok(Redis { address, login: info.redis_settings().clone(), network })
+    Ok(Redis { address, dialer: Dialer { login: info.redis_settings().clone(), network } })
 }
 
 #[async_trait]
 impl Adapter for Redis {
     async fn connect(&self) -> Result<Box<dyn Client>, PublishError> {
-        let stream = self.network.connect(&self.address).await?;
-        // With a response timeout, a publish could fail while its command is still queued.
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
-        let opened = MultiplexedConnection::new_with_config(&self.login, stream, config).await;
-        let (connection, driver) = opened.map_err(|error| failure(&self.address, &error))?;
-        Ok(Box::new(Connection {
-            address: self.address.clone(),
-            connection,
-            driver: tokio::spawn(driver),
-        }))
+        let server = self.dialer.connect(&self.address).await?;
+        Ok(Box::new(Connection { server, dialer: self.dialer.clone(), channels: Mutex::default() }))
     }
 }
 
 struct Connection {
-    address: Address,
-    connection: MultiplexedConnection,
-    /// Owns the socket, and ends when the server closes it.
-    driver: JoinHandle<()>,
+    server: Server,
+    dialer: Dialer,
+    /// A channel is locked during a search, and while it is probed.
+    channels: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Channel>>>>,
+}
+
+#[derive(Default)]
+struct Channel {
+    audience: Option<Audience>,
+    /// The end of the last search, and whether the audience has confirmed every message since.
+    searched_at: Option<Instant>,
+    is_confirmed: bool,
+    probed_at: Option<Instant>,
+}
+
+/// The location of a channel's subscribers.
+#[derive(Clone)]
+enum Audience {
+    /// On the sink's own server, or nowhere. The text is advice for the latter case.
+    Local(&'static str),
+    Remote(Arc<Server>),
+    /// None was found, but another server may have one.
+    Unknown,
 }
 
 #[async_trait]
 impl Client for Connection {
     async fn publish(&self, message: &Message) -> Published {
-        let mut command = redis::cmd("PUBLISH");
-        command.arg(&message.destination).arg(&*message.body);
-        match command.query_async::<u64>(&mut self.connection.clone()).await {
-            Ok(0) => Err(PublishError::transient(format!(
-                "no_subscribers: no client is subscribed to the channel {:?}",
-                message.destination
-            ))),
-            Ok(_subscribers) => Ok(()),
-            Err(error) => {
-                if error.is_unrecoverable_error() {
-                    self.driver.abort();
-                }
-                Err(failure(&self.address, &error))
-            }
+        let name = &message.destination;
+        let shared = {
+            let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(channels.entry(name.clone()).or_default())
+        };
+        let mut channel = shared.lock().await;
+        let is_recent = channel.searched_at.is_some_and(|at| at.elapsed() < SEARCH_INTERVAL);
+        if !channel.is_confirmed && !is_recent {
+            channel.audience = Some(self.search(name).await);
+            channel.searched_at = Some(Instant::now());
+            channel.is_confirmed = !matches!(channel.audience, Some(Audience::Unknown));
         }
+        let Some(audience @ (Audience::Local(_) | Audience::Remote(_))) = channel.audience.clone()
+        else {
+            return self.probe(&mut channel, message).await;
+        };
+        drop(channel);
+        let (is_heard, advice) = match audience {
+            Audience::Remote(peer) if peer.subscribers(name).await.unwrap_or(0) > 0 => {
+                (self.send(message).await.map(|_| true)?, "")
+            }
+            Audience::Local(advice) => (self.send(message).await? > 0, advice),
+            Audience::Remote(_) | Audience::Unknown => (false, ""),
+        };
+        if is_heard {
+            return Ok(());
+        }
+        shared.lock().await.is_confirmed = false;
+        Err(no_subscribers(name, advice))
     }
 
     fn is_closed(&self) -> bool {
-        self.driver.is_finished()
+        self.server.driver.is_finished()
     }
 
     async fn close(&self) {
-        self.driver.abort();
+        self.server.driver.abort();
     }
 }
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.driver.abort();
+impl Connection {
+    /// Returns the number of subscribers on the sink's own server.
+    async fn send(&self, message: &Message) -> Result<u64, PublishError> {
+        let mut command = redis::cmd("PUBLISH");
+        command.arg(&message.destination).arg(&*message.body);
+        self.server.query(&command).await.map_err(|error| {
+            if error.is_unrecoverable_error() {
+                self.server.driver.abort();
+            }
+            failure(&self.server.address, &error)
+        })
+    }
+
+    /// Publishes rarely, to find a subscriber on the sink's own server that only `PUBLISH` counts.
+    async fn probe(&self, channel: &mut Channel, message: &Message) -> Published {
+        if channel.probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+            if self.send(message).await? > 0 {
+                (channel.audience, channel.is_confirmed) = (Some(Audience::Local("")), true);
+                return Ok(());
+            }
+            channel.probed_at = Some(Instant::now());
+        }
+        Err(no_subscribers(&message.destination, UNCOUNTED))
+    }
+
+    async fn search(&self, channel: &str) -> Audience {
+        let Topology { is_cluster, is_replica, peers } = self.server.topology().await;
+        let local = Audience::Local(match (is_replica && !is_cluster, &peers) {
+            (true, _) => "this server is a replica, which forwards nothing to its primary",
+            (false, None) => {
+                "subscribers on replicas are counted only if the user has +info +pubsub|numsub +pubsub|numpat"
+            }
+            (false, Some(_)) => "",
+        });
+        let is_alone = peers.as_ref().map_or(!is_cluster, Vec::is_empty);
+        if is_alone || self.server.subscribers(channel).await.unwrap_or(0) > 0 {
+            return local;
+        }
+        let Some(peers) = peers else { return Audience::Unknown };
+        let visits = peers.iter().map(|peer| timeout(PEER_TIMEOUT, self.visit(peer, channel)));
+        let mut audience = local;
+        for visited in join_all(visits).await {
+            match visited {
+                Ok(Some(Audience::Local(_))) => {}
+                Ok(Some(remote @ Audience::Remote(_))) => return remote,
+                Ok(Some(Audience::Unknown) | None) | Err(_) => audience = Audience::Unknown,
+            }
+        }
+        audience
+    }
+
+    /// Returns the audience as far as one other server determines it, or `None` if that server cannot be queried.
+    async fn visit(&self, address: &Address, channel: &str) -> Option<Audience> {
+        let peer = self.dialer.connect(address).await.ok()?;
+        if peer.subscribers(channel).await? > 0 {
+            return Some(Audience::Remote(Arc::new(peer)));
+        }
+        Some(if peer.patterns().await? > 0 { Audience::Unknown } else { Audience::Local("") })
     }
 }
 
-/// Every error is retried: an operator can fix a password or an ACL on the server while deliveries wait.
-fn failure(address: &Address, error: &RedisError) -> PublishError {
-    PublishError::transient(format!("{address}: {error}"))
+fn no_subscribers(channel: &str, advice: &str) -> PublishError {
+    let separator = if advice.is_empty() { "" } else { "; " };
+    PublishError::transient(format!(
+        "no_subscribers: no client is subscribed to the channel {channel:?}{separator}{advice}"
+    ))
 }

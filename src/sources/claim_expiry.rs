@@ -62,7 +62,10 @@ impl SourceRules {
         let expiry = self.claim_expiry.as_ref()?;
         let origin = if key.is_empty() { Origin::Api } else { Origin::Config };
         source.sinks.iter().enumerate().find_map(|(at, spec)| {
-            let sink = self.sink(spec, origin).ok().filter(|it| it.inline_max_bytes().is_some())?;
+            let sink = self
+                .sink(spec, origin, Default::default())
+                .ok()
+                .filter(|it| it.inline_max_bytes().is_some())?;
             let retry = Some(sink.policy().retry.over(expiry.retry));
             let least = expiry.excess(retry.filter(|retry| *retry != expiry.retry)?)?;
             let text = format!(

@@ -159,16 +159,71 @@ async fn a_source_that_fails_is_not_replaced_by_the_instance_role() {
 }
 
 #[tokio::test]
-async fn a_profile_is_reread_when_its_keys_expire() {
+async fn a_profile_is_reread_when_its_keys_expire_or_are_revoked() {
     let files = TempDir::new().unwrap();
-    let bucket = ScriptedStore::saying([done(), s3_error("ExpiredToken"), done()]).await;
-    let file = write(&files, "keys", &profile("old"));
+    let script = [done(), s3_error("ExpiredToken"), done(), Say::status(403), done()];
+    let bucket = ScriptedStore::saying(script).await;
+    let file = write(&files, "keys", "[default]\naws_access_key_id = half-written");
     let store = open_s3(&s3_spec(&bucket), &[("AWS_SHARED_CREDENTIALS_FILE", &file), NO_INSTANCE]);
+    request(&store).await.unwrap_err();
+    write(&files, "keys", &profile("old"));
     request(&store).await.unwrap();
     write(&files, "keys", &format!("{}aws_session_token = t", profile("new")));
     request(&store).await.unwrap();
     assert_eq!(signers(&bucket), ["old@us-east-1", "old@us-east-1", "new@us-east-1"]);
     assert_eq!(headers(&bucket, "x-amz-security-token"), ["", "", "t"]);
+    write(&files, "keys", &profile("third"));
+    request(&store).await.unwrap();
+    assert_eq!(signers(&bucket)[3..], ["new@us-east-1", "third@us-east-1"]);
+}
+
+#[tokio::test]
+async fn every_adapter_follows_its_credential_files_after_a_rejection_and_after_a_reload() {
+    let login =
+        |asked: &Asked| format!("{} {}", asked.target, asked.header("authorization").unwrap_or(""));
+    let bucket = ScriptedStore::deciding(move |asked| match login(asked) {
+        login if login.contains("revoked") => Say::status(403),
+        login if login.contains("sig=") => Say::status(202),
+        _other => done(),
+    })
+    .await;
+    let (files, endpoint) = (TempDir::new().unwrap(), bucket.endpoint());
+    let rotate = |key: &str| {
+        write(&files, "profile", &profile(key));
+        format!("${{file:{}}}", write(&files, "key", &format!("{key}\n")))
+    };
+    let key = rotate("revoked");
+    let private_key =
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap().serialize_pem();
+    let store = |kind: &str, block: Value| json!({"type": kind, "probe": false, kind: block});
+    let mut node = TestNode::new(json!({
+        "storage": store("s3", json!({"bucket": "bucket", "endpoint": endpoint, "access_key_id": key, "secret_access_key": "s"})),
+        "backup": {"store": store("s3", json!({"bucket": "bucket", "endpoint": endpoint, "profile": "default"}))},
+        "claim_check": {"stores": [
+            store("gcs", json!({"bucket": "gcs", "endpoint": endpoint, "auth": "token", "token": key})),
+            store("azure", json!({"container": "azure", "endpoint": endpoint, "sas_token": format!("sv=2022-11-02&sig={key}")})),
+            store("oci", json!({"namespace": "n", "bucket": "oci", "endpoint": endpoint, "auth": "session_token", "key_id": format!("ST${key}"), "private_key": private_key})),
+        ]},
+    }));
+    node.variables
+        .push(("AWS_SHARED_CREDENTIALS_FILE", files.path().join("profile").display().to_string()));
+    node.variables.push((NO_INSTANCE.0, NO_INSTANCE.1.to_owned()));
+    node.boot().await;
+    let assert_all_use = async |key: &str, code: i32| {
+        for store in ["segments", "backup", "claims", "claims[1]", "claims[2]"] {
+            let told = node.ctl(&["blob", "rm", "--yes", "--store", store, "k"]).await;
+            let asked = bucket.asked();
+            let last = login(asked.iter().rfind(|asked| asked.method == "DELETE").unwrap());
+            assert!(told.code == Some(code) && last.contains(key), "{store}: {last}: {told:?}");
+        }
+    };
+    assert_all_use("revoked", 16).await;
+    rotate("second");
+    assert_all_use("second", 0).await;
+    rotate("third");
+    let reloaded = node.control("POST", "/v1/config/reload").await.unwrap().value();
+    assert_eq!(reloaded["changed"].as_array().map(Vec::len), Some(4), "{reloaded}");
+    assert_all_use("third", 0).await;
 }
 
 #[tokio::test]

@@ -8,7 +8,9 @@ use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::envelope::Envelope;
 use ankusa_actors::model::ids::HookId;
 use ankusa_actors::ports::{Delivery, Outcome};
-use ankusa_drills_brokers::{Broker, Certificates, Redis, RedisOptions, RedisTls, Relay};
+use ankusa_drills_brokers::{
+    Broker, Certificates, Redis, RedisOptions, RedisTls, Relay, free_port,
+};
 use ankusa_node::host::HostClock;
 use ankusa_node::sinks::{self, Lookup, Outbound};
 use ankusa_sdk::decode_message;
@@ -62,6 +64,97 @@ async fn tls_a_client_certificate_and_an_acl_user_work_and_each_failure_has_its_
         let reason = failure_reason(with(sink.clone(), keys)).await;
         assert!(reason.contains(expected) && !reason.contains("hunter"), "{reason}");
     }
+}
+
+/// Asserts that a sink on `first` delivers each hook once to the subscriber of `second`, and only while there is one.
+async fn assert_reaches_the_other_server(first: &mut Redis, second: &mut Redis) {
+    first.unsubscribe().await.unwrap();
+    let node = contract::node(with(first.sink(), json!({"retry": {"max_attempts": 3}}))).await;
+    let mut sent = Vec::new();
+    for _ in 0..5 {
+        sent.push(node.accepted(b"{}").await);
+    }
+    node.drained().await;
+    let messages = receive(second, sent.len()).await;
+    let mut ids: Vec<_> =
+        messages.iter().map(|it| decode_message(&it.payload).unwrap().id).collect();
+    ids.sort();
+    sent.sort();
+    assert_eq!((ids, node.counter("dead").await), (sent, 0));
+
+    second.unsubscribe().await.unwrap();
+    node.accepted(b"{}").await;
+    node.drained().await;
+    assert_eq!((second.receive().await.unwrap().len(), node.counter("dead").await), (0, 1));
+}
+
+#[tokio::test]
+async fn a_subscriber_on_a_replica_gets_each_hook_once() {
+    let (mut primary, mut replica) = (Redis::start().await.unwrap(), Redis::start().await.unwrap());
+    replica.replicate(&primary).await.unwrap();
+    // The primary starts to stream after the replica's first acknowledgement.
+    primary.command::<()>(&["SET", "key", ""]).await.unwrap();
+    until("the stream", async || replica.command::<Option<String>>(&["GET", "key"]).await.unwrap())
+        .await;
+    assert_reaches_the_other_server(&mut primary, &mut replica).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_on_another_node_of_a_cluster_gets_each_hook_once() {
+    let start = |bus| {
+        Redis::start_with(RedisOptions { cluster_port: Some(bus), ..RedisOptions::default() })
+    };
+    let bus = free_port();
+    let (mut first, mut second) = (start(free_port()).await.unwrap(), start(bus).await.unwrap());
+    let meet = ["CLUSTER", "MEET", "127.0.0.1", &second.port().to_string(), &bus.to_string()];
+    first.command::<()>(&meet).await.unwrap();
+    for server in [&first, &second] {
+        until("the cluster has formed", async || {
+            let nodes = server.command::<String>(&["CLUSTER", "NODES"]).await.unwrap();
+            (nodes.matches(" connected").count() == 2 && !nodes.contains("handshake")).then_some(())
+        })
+        .await;
+    }
+
+    // A user who cannot list the nodes sends one copy, and reports the remedy.
+    first.command::<()>(&["ACL", "SETUSER", "node", "on", ">p", "&*", "+publish"]).await.unwrap();
+    let url = format!("redis://node:p@127.0.0.1:{}", first.port());
+    first.unsubscribe().await.unwrap();
+    let sink = with(first.sink(), json!({"url": url, "retry": {"max_attempts": 5}}));
+    let node = contract::node(sink).await;
+    node.accepted(b"{}").await;
+    node.drained().await;
+    assert!(node.admin("/v1/dlq").await.text().contains("+cluster|nodes"));
+    assert_eq!(receive(&mut second, 1).await.len(), 1);
+
+    assert_reaches_the_other_server(&mut first, &mut second).await;
+}
+
+#[tokio::test]
+async fn sinks_and_the_source_store_follow_a_password_file() {
+    let mut redis = Redis::start_with(with_password()).await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let url = redis.url().replace(PASSWORD, &format!("${{file:{}}}", file.path().display()));
+    let sinks = json!({"sinks": [with(redis.sink(), json!({"url": url}))]});
+    let config =
+        json!({"source_store": {"url": url}, "lifecycle": sinks, "sources": {"demo": sinks}});
+    let node = TestNode::start(config).await;
+    node.accepted(b"{}").await;
+    receive(&mut redis, 1).await;
+
+    std::fs::write(&file, "hunter3\n").unwrap();
+    redis.command::<()>(&["ACL", "SETUSER", "default", "resetpass", ">hunter3"]).await.unwrap();
+    redis.command::<()>(&["CLIENT", "KILL", "USER", "default"]).await.unwrap();
+    node.accepted(b"{}").await;
+    let source = json!({"name": "a", "sinks": [{"type": "log"}]});
+    assert_eq!(admin(&node, "POST", SOURCES, &source).await.0, 201);
+    receive(&mut redis, 2).await;
+
+    let reloaded = node.control("POST", "/v1/config/reload").await.unwrap().value();
+    let changed = json!(["sources.demo", "lifecycle.sinks[0].url", "source_store.url"]);
+    assert_eq!(reloaded["changed"], changed, "{reloaded}");
+    assert!(!node.log().contains("hunter"), "{}", node.log());
 }
 
 #[tokio::test]
@@ -200,7 +293,12 @@ async fn the_api_rejects_a_denied_address_the_nodes_own_credentials_and_a_moved_
             "egress denied",
         ),
         (&open, sqs, "sinks[0].access_key_id: is required"),
-        (&open, pubsub, "sinks[0].auth: must not be metadata"),
+        (&open, pubsub.clone(), "sinks[0].auth: must not be metadata"),
+        (
+            &open,
+            with(pubsub, json!({"auth": "service_account"})),
+            "sinks[0].service_account_key: is required: an API-managed source cannot",
+        ),
         (
             &open,
             with(nats.clone(), json!({"tls": {"ca_file": open.path("ca.pem")}})),

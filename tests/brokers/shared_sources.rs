@@ -1,6 +1,6 @@
 //! `source_store.type: redis`, with two nodes on one Redis server.
 
-use ankusa_drills_brokers::{Broker, Certificates, Redis, RedisOptions, RedisTls};
+use ankusa_drills_brokers::{Broker, Certificates, Redis, RedisOptions, RedisTls, Relay};
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -165,6 +165,45 @@ async fn the_guards_count_the_deliveries_of_the_other_node() {
 }
 
 #[tokio::test]
+async fn a_failover_to_a_replica_that_lags_undoes_no_change_and_keeps_the_deletion_guard() {
+    let (old, new) = (Redis::start().await.unwrap(), Redis::start().await.unwrap());
+    let address = Relay::start(old.port(), None).await.unwrap();
+    let failing = Worker::start(worker::Answer::status(503)).await;
+    let retry = json!({"base_ms": 3_600_000, "max_ms": 3_600_000, "jitter": false});
+    let store =
+        json!({"url": format!("redis://127.0.0.1:{}", address.port()), "timeout_ms": 20_000});
+    let (a, mut b) = pair(&old, json!({"dispatch": {"retry": retry}, "source_store": store})).await;
+    for name in ["replaced", "deleted"] {
+        assert_eq!(create(&a, name, log()).await.status, 201);
+    }
+    new.replicate(&old).await.unwrap();
+    new.command::<()>(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
+
+    let (replaced, deleted) = (format!("{SOURCES}/replaced"), format!("{SOURCES}/deleted"));
+    assert_eq!(send(&a, "PUT", &replaced, &json!({"sinks": [log()]})).await.status, 200);
+    assert_eq!(a.admin_with("DELETE", &deleted, &[]).await.status, 204);
+    assert_eq!(create(&a, "orders", sink(&failing)).await.status, 201);
+    until_status(&b, "orders", 201).await;
+    until("the attempt failed", async || (b.counter("scheduled").await == 1).then_some(())).await;
+    address.redirect(new.port());
+    old.replicate(&new).await.unwrap();
+
+    let guarded =
+        async || Some(a.admin_with("DELETE", ORDERS, &[]).await.status).filter(|it| *it != 503);
+    assert_eq!(until("the deletion is decided", guarded).await, 409);
+    let mut ids: Vec<String> = new.command(&["HKEYS", HASH]).await.unwrap();
+    ids.sort();
+    assert_eq!(ids, ["acme.orders", "acme.replaced"]);
+    assert_eq!(
+        (&b.admin(&replaced).await.value()["revision"], b.counter("dead").await),
+        (&json!(2), 0)
+    );
+
+    assert_eq!(b.stop().await, Some(0));
+    assert_eq!(a.admin_with("DELETE", ORDERS, &[]).await.status, 204);
+}
+
+#[tokio::test]
 async fn the_mirror_serves_while_redis_is_down_and_survives_a_flush() {
     let mut redis = Redis::start().await.unwrap();
     let worker = Worker::start(worker::Answer::status(200)).await;
@@ -258,6 +297,7 @@ async fn it_works_over_mutual_tls_with_the_documented_acl() {
         password: Some("hunter2".to_owned()),
         user: Some(("ankusa".to_owned(), RULES.to_owned())),
         tls: Some(RedisTls { ca_file, cert_file, key_file, verifies_clients: true }),
+        ..RedisOptions::default()
     };
     let redis = Redis::start_with(options).await.unwrap();
     let config = json!({"source_store": {"tls": files.sink_tls()}});

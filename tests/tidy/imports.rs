@@ -30,9 +30,10 @@ const COMMON: [&str; 7] = ["model", "ports", "supervision", "sources", "spans", 
 /// The only places that know all processes.
 const ASSEMBLY: [&str; 4] = ["tree", "node", "admin", ""];
 /// What touches the world: each knows nothing but its port.
-const ADAPTERS: [&str; 6] = ["rocks", "sinks", "intake", "redis_sources", "host", SHARED_CLIENT];
-/// The client that both `sinks` and `intake` use.
-const SHARED_CLIENT: &str = "kafka";
+const ADAPTERS: [&str; 7] =
+    ["rocks", "sinks", "intake", "redis_sources", "host", SHARED[0], SHARED[1]];
+/// The modules that several adapters use.
+const SHARED: [&str; 2] = ["kafka", "credentials"];
 /// The parts of the drills that judge the node.
 const INDEPENDENT: [&str; 6] = [
     "drills/check",
@@ -178,7 +179,7 @@ pub(crate) fn adapters_know_no_other_adapter_and_no_actor(sources: &[Source]) ->
         for path in paths(source, "src/") {
             let other = path.segment(1);
             match path.segment(0) {
-                "crate" | "ankusa_node" if other != module && other != SHARED_CLIENT => {
+                "crate" | "ankusa_node" if other != module && !SHARED.contains(&other) => {
                     failures.push(not_allowed(
                         source,
                         &path,

@@ -17,6 +17,9 @@ const SQS_MAX_ATTRIBUTES: usize = 10;
 /// SQS's limit of a group id and a deduplication id, in bytes.
 const SQS_MAX_ID_BYTES: usize = 128;
 
+/// The largest message that fits a Pub/Sub request of 10 MB, in which its data is in base64 and its attributes are in JSON.
+const PUBSUB_MAX_INLINE_BYTES: usize = 7_480_000;
+
 /// A message, ready for the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -54,13 +57,18 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Whether the body must be checked in: it exceeds `inline_max_bytes`, or it fits the sink's limit only unencoded.
+    /// Whether the body must be checked in: it exceeds `inline_max_bytes`, or it fits the sink's limit or the broker's
+    /// request only unencoded.
     pub fn needs_claim(&self) -> bool {
         let (size, (_, max)) = (self.envelope.body.len(), self.sink.broker.max_message_bytes());
         if size > self.sink.inline_max_bytes {
             return true;
         }
-        size <= max && self.size_bound() > max && self.encode(Payload::Inline).size_bytes > max
+        let is_pubsub = matches!(self.sink.broker, Broker::PubSub(_));
+        let inline = if is_pubsub { max.min(PUBSUB_MAX_INLINE_BYTES) } else { max };
+        size <= max
+            && self.size_bound() > inline
+            && self.encode(Payload::Inline).size_bytes > inline
     }
 
     /// Builds the message. `claim` is used only if the hook [needs one](Self::needs_claim).

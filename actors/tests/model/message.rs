@@ -107,6 +107,16 @@ fn the_size_rules_select_inline_a_claim_or_a_permanent_failure() {
 }
 
 #[test]
+fn a_body_that_does_not_fit_a_pubsub_request_needs_a_claim() {
+    let sink = json!({"type": "google_pubsub", "project": "p", "topic": "t", "inline_max_bytes": 10_000_000});
+    let sink = serde_json::from_value(sink).unwrap();
+    for (bytes, needs_claim) in [(5_600_000, false), (5_630_000, true)] {
+        let hook = Envelope { body: vec![0; bytes].into(), ..minimal() };
+        assert_eq!(draft(&sink, &hook).needs_claim(), needs_claim, "{bytes}");
+    }
+}
+
+#[test]
 fn large_headers_count_towards_the_limit() {
     let (sink, hook) =
         (redis(65_536, 100_000), Envelope { body: vec![0; 30_000].into(), ..minimal() });

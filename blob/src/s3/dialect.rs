@@ -40,7 +40,11 @@ impl Dialect for S3Dialect {
 
     async fn drops_credentials(&self, answer: &Answer, refusal: &Refusal) -> bool {
         let have_run_out = answer.status == StatusCode::UNAUTHORIZED || is_expiry(refusal);
-        self.fallback.follows(refusal) || (have_run_out && self.credentials.forget().await)
+        // A revoked key has several error codes, and none in the response to a HEAD.
+        let may_be_rotated =
+            answer.status == StatusCode::FORBIDDEN && self.credentials.is_of_file();
+        self.fallback.follows(refusal)
+            || ((have_run_out || may_be_rotated) && self.credentials.forget().await)
     }
 
     fn is_throttle(&self, refusal: &Refusal) -> bool {

@@ -108,14 +108,14 @@ pub fn open_in(
     spec.check()?;
     let address = Address::new(spec)?;
     let credentials = Chain::new(spec, environment, &world.clock)?;
-    let transport =
+    let mut transport =
         Transport::new(scope, address.endpoint(), &spec.bucket, &spec.transport, world)?;
     let (region, fallback) = (spec.region.clone(), RegionFallback::new(spec));
     let dialect = S3Dialect { region, fallback, credentials, clock: Arc::clone(&world.clock) };
     let sse = sse_headers(spec.sse.as_ref())
         .map_err(|error| BlobSpecError::new("sse.key_id", error.to_string()))?;
     let is_aws = is_aws_endpoint(address.endpoint());
-    transport.trust_multipart_conditions(is_aws);
+    transport.assumes_multipart_conditions = is_aws;
     let rejects_checksums = AtomicBool::new(false);
     Ok(Arc::new(Store(Arc::new(S3 {
         transport,

@@ -22,6 +22,8 @@ pub struct RedisOptions {
     /// `&hooks +publish`.
     pub user: Option<(String, String)>,
     pub tls: Option<RedisTls>,
+    /// Enables cluster mode, with the cluster's bus on this port.
+    pub cluster_port: Option<u16>,
 }
 
 /// The PEM files of a server whose certificate is valid for `localhost`.
@@ -67,11 +69,14 @@ impl Redis {
         let port = if options.tls.is_some() { free_port() } else { admin_port };
         let mut lines = vec![
             format!("bind 127.0.0.1\nport {admin_port}\ndir {:?}", directory.path()),
-            "save \"\"\nappendonly yes\nappendfsync always".to_owned(),
+            "save \"\"\nappendonly yes\nappendfsync always\nrepl-diskless-sync-delay 0".to_owned(),
             // A subscriber that falls behind must not be disconnected.
             "client-output-buffer-limit pubsub 0 0 0".to_owned(),
             format!("user {ADMIN} on >{ADMIN} ~* &* +@all"),
         ];
+        lines.extend(
+            options.cluster_port.map(|port| format!("cluster-enabled yes\ncluster-port {port}")),
+        );
         let password = options.password.as_ref().map_or("nopass".to_owned(), |it| format!(">{it}"));
         lines.push(match &options.user {
             Some((name, rules)) => format!("user default off\nuser {name} on {password} {rules}"),
@@ -103,7 +108,7 @@ impl Redis {
 
     /// The URL for a node, with the credentials of the options.
     pub fn url(&self) -> String {
-        let RedisOptions { password, user, tls } = &self.options;
+        let RedisOptions { password, user, tls, .. } = &self.options;
         let user = user.as_ref().map_or("", |(name, _)| name);
         let credentials = password.as_ref().map(|it| format!("{user}:{it}@")).unwrap_or_default();
         let (scheme, host) =
@@ -126,6 +131,31 @@ impl Redis {
         let client = self.admin()?;
         let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
         Ok(redis::Cmd::new().arg(words).query_async(&mut connection).await?)
+    }
+
+    /// Makes this server a replica of `primary`, and waits until it has the primary's keys and receives its writes.
+    ///
+    /// # Errors
+    /// The replication does not start.
+    pub async fn replicate(&self, primary: &Self) -> Result<()> {
+        self.command::<()>(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]).await?;
+        wait_for("the replica", || async move {
+            let ours: String = self.command(&["INFO", "replication"]).await?;
+            let theirs: String = primary.command(&["INFO", "replication"]).await?;
+            let is_up = ours.contains("master_link_status:up") && theirs.contains("state=online");
+            if is_up { Ok(()) } else { Err(ours.into()) }
+        })
+        .await
+    }
+
+    /// Disconnects the subscriber.
+    ///
+    /// # Errors
+    /// The server is down.
+    pub async fn unsubscribe(&mut self) -> Result<()> {
+        self.drain();
+        let Some((mut sink, _messages)) = self.subscriber.take() else { return Ok(()) };
+        Ok(sink.unsubscribe(Self::CHANNEL).await?)
     }
 
     fn admin(&self) -> Result<Client> {

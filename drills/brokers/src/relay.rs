@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -37,7 +37,7 @@ pub struct Relay {
 
 #[derive(Clone)]
 struct Link {
-    upstream: u16,
+    upstream: Arc<AtomicU16>,
     tls: Option<TlsAcceptor>,
     flow: watch::Sender<Flow>,
     accepted: Arc<AtomicUsize>,
@@ -51,6 +51,7 @@ impl Relay {
     pub async fn start(upstream: u16, tls: Option<&Certificates>) -> Result<Self> {
         let tls = tls.map(acceptor).transpose()?;
         let flow = watch::Sender::new(Flow::Open);
+        let upstream = Arc::new(AtomicU16::new(upstream));
         let link = Link { upstream, tls, flow, accepted: Arc::default() };
         let mut relay = Self { port: free_port(), link, task: JoinSet::new() };
         relay.listen().await?;
@@ -64,6 +65,11 @@ impl Relay {
     /// The number of connections so far.
     pub fn accepted(&self) -> usize {
         self.link.accepted.load(Ordering::SeqCst)
+    }
+
+    /// Forwards new connections to another port. The open ones stay.
+    pub fn redirect(&self, upstream: u16) {
+        self.link.upstream.store(upstream, Ordering::SeqCst);
     }
 
     /// Listens again after [`Relay::stop`].
@@ -117,7 +123,8 @@ impl Link {
     }
 
     async fn forward(&self, client: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, self.upstream)).await?;
+        let upstream = self.upstream.load(Ordering::SeqCst);
+        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, upstream)).await?;
         server.set_nodelay(true)?;
         let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
             (io::split(client), server.into_split());

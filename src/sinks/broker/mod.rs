@@ -9,6 +9,7 @@ mod network;
 mod publisher;
 mod queue;
 mod request;
+mod rotating;
 mod sink;
 #[cfg(test)]
 mod tests;
@@ -19,15 +20,17 @@ use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, Broker, BrokerSinkSpec};
-use ankusa_actors::ports::{BrokerEvent, DispatchEvent, Event, Events};
+use ankusa_actors::ports::{BrokerEvent, Clock, DispatchEvent, Event, Events};
 use serde_json::json;
 use url::Url;
 
 pub(super) use self::adapter::{Adapter, Client, ErrorClass, Message, PublishError, Published};
 pub(super) use self::network::Network;
 use self::publisher::{Publisher, Settings};
+use self::rotating::RotatingAdapter;
 use self::sink::BrokerSink;
 use super::outbound::Outbound;
+use crate::credentials::{CredentialFiles, Rebuild, Rotating, broker_with};
 
 /// The node's settings that broker sinks use, and their publishers.
 #[derive(Default)]
@@ -72,12 +75,13 @@ impl Reporter {
     }
 }
 
-/// Builds a sink without connecting. `is_guarded` is true for an API-managed source.
+/// Builds a sink without connecting. `files` is `None` for an API-managed source.
 pub(super) fn build(
     spec: &BrokerSinkSpec,
     outbound: &Outbound,
-    is_guarded: bool,
+    files: Option<CredentialFiles>,
 ) -> Result<BrokerSink, SinkSpecError> {
+    let is_guarded = files.is_none();
     spec.check()?;
     if is_guarded {
         spec.check_own_credentials()?;
@@ -97,10 +101,23 @@ pub(super) fn build(
         spec.tls_files(),
         settings.limits,
         spec.idle_timeout_ms,
-        is_guarded
+        files.as_ref().map(CredentialFiles::templates)
     ]);
     // Built even if the publisher exists, so that each sink is validated.
-    let adapter = adapter_of(&spec.broker, addresses, network, outbound)?;
+    let clock = outbound.clock();
+    let mut adapter = adapter_of(&spec.broker, addresses.clone(), network.clone(), &clock)?;
+    // These clients may read a file themselves: an AWS profile, or `GOOGLE_APPLICATION_CREDENTIALS`.
+    let is_stateless = matches!(spec.broker, Broker::Sqs(_) | Broker::PubSub(_));
+    if let Some(files) = files.filter(|files| is_stateless || !files.is_empty()) {
+        let spec = spec.clone();
+        let rebuild = if is_stateless { Rebuild::OnReload } else { Rebuild::OnChange };
+        let adapters = Rotating::new(adapter, files, rebuild, move |values| {
+            let broker = broker_with(&spec, values)?.broker;
+            let adapter = adapter_of(&broker, addresses.clone(), network.clone(), &clock);
+            adapter.map_err(|error| error.to_string())
+        });
+        adapter = Arc::new(RotatingAdapter { adapters: Arc::new(adapters), is_stateless });
+    }
     let publisher = outbound.brokers.shared(key.to_string(), Publisher::new(adapter, settings));
     BrokerSink::new(spec, Arc::clone(&outbound.brokers.instance), publisher)
 }
@@ -115,7 +132,7 @@ fn adapter_of(
     broker: &Broker,
     addresses: Vec<Address>,
     network: Network,
-    outbound: &Outbound,
+    clock: &Arc<dyn Clock>,
 ) -> Result<Arc<dyn Adapter>, SinkSpecError> {
     match broker {
         // Each arm is the only reference to an optional module.
@@ -128,10 +145,10 @@ fn adapter_of(
         #[cfg(feature = "rabbitmq")]
         Broker::RabbitMq(spec) => Ok(Arc::new(super::rabbitmq::adapter(spec, addresses, network)?)),
         #[cfg(feature = "sqs")]
-        Broker::Sqs(spec) => Ok(Arc::new(super::sqs::adapter(spec, network, outbound.clock())?)),
+        Broker::Sqs(spec) => Ok(Arc::new(super::sqs::adapter(spec, network, Arc::clone(clock))?)),
         #[cfg(feature = "google-pubsub")]
         Broker::PubSub(spec) => {
-            Ok(Arc::new(super::pubsub::adapter(spec, network, outbound.clock())?))
+            Ok(Arc::new(super::pubsub::adapter(spec, network, Arc::clone(clock))?))
         }
         // No feature for this broker.
         other => {

@@ -44,22 +44,32 @@ async fn tokens_come_from_the_configuration_a_key_or_the_metadata_server() {
         "private_key": rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap().serialize_pem(),
         "token_uri": format!("http://127.0.0.1:{port}/token"),
     });
+    let (key_file, token_file) = (dir.path().join("key.json"), dir.path().join("token"));
+    std::fs::write(&key_file, key.to_string()).unwrap();
+    std::fs::write(&token_file, "first\n").unwrap();
+    let rotated = json!({"auth": "token", "token": format!("${{file:{}}}", token_file.display())});
     let key = json!({"auth": "service_account", "service_account_key": key.to_string()});
     let sinks = json!({
         "token": with(pubsub.sink(), token),
         "key": with(pubsub.sink(), key),
+        "variable": with(pubsub.sink(), json!({"auth": "service_account"})),
+        "rotated": with(pubsub.sink(), rotated),
         "metadata": with(pubsub.sink(), json!({"auth": "metadata"})),
     });
-    let (node, _process) =
-        start_in(&[("GCE_METADATA_HOST", &format!("127.0.0.1:{port}"))], sinks).await;
+    let variables = [
+        ("GCE_METADATA_HOST", &*format!("127.0.0.1:{port}")),
+        ("GOOGLE_APPLICATION_CREDENTIALS", key_file.to_str().unwrap()),
+    ];
+    let (node, _process) = start_in(&variables, sinks).await;
 
     pubsub.fake().unwrap().state().token = Some("first".into());
-    for source in ["token", "key", "metadata"] {
+    for source in ["token", "key", "variable", "rotated", "metadata"] {
         assert_delivers(&node, &mut pubsub, source).await;
     }
     // A revoked token is replaced, if it can be.
     pubsub.fake().unwrap().state().token = Some("second".into());
-    for source in ["key", "metadata"] {
+    std::fs::write(&token_file, "second\n").unwrap();
+    for source in ["key", "variable", "rotated", "metadata"] {
         assert_delivers(&node, &mut pubsub, source).await;
     }
     assert_fails(&node, "token", b"", NOT_RETRIED, "UNAUTHENTICATED").await;

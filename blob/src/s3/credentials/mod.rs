@@ -8,6 +8,7 @@ mod source;
 mod web_identity;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ankusa_actors::model::verify::rfc3339_unix_s;
@@ -34,7 +35,8 @@ const REFRESH_MARGIN: Duration = Duration::from_secs(240);
 /// The keys of one store.
 pub(super) enum Chain {
     Fixed(Arc<Keys>),
-    Fetched(Refreshing<Arc<Keys>>),
+    /// With whether the last keys came from a profile.
+    Fetched(Refreshing<Arc<Keys>>, Arc<AtomicBool>),
     /// No keys, with the reason.
     Unusable(String),
 }
@@ -42,6 +44,7 @@ pub(super) enum Chain {
 struct Fetcher {
     source: Remote,
     side: SideChannel,
+    is_of_file: Arc<AtomicBool>,
 }
 
 impl Chain {
@@ -55,6 +58,7 @@ impl Chain {
         let source = match select(spec, environment)? {
             Source::Fixed(keys, _) => return Ok(Self::Fixed(Arc::new(keys))),
             Source::Unusable(why) => return Ok(Self::Unusable(why)),
+            Source::UnusableProfile(profile, _) => Remote::Profile(profile),
             Source::Remote(source) => source,
         };
         let side = if matches!(source, Remote::WebIdentity(_)) {
@@ -62,7 +66,9 @@ impl Chain {
         } else {
             SideChannel::new().map_err(|text| BlobSpecError::new("access_key_id", text))?
         };
-        Ok(Self::Fetched(Refreshing::new(Fetcher { source, side }, REFRESH_MARGIN, clock)))
+        let is_of_file = Arc::<AtomicBool>::default();
+        let fetcher = Fetcher { source, side, is_of_file: Arc::clone(&is_of_file) };
+        Ok(Self::Fetched(Refreshing::new(fetcher, REFRESH_MARGIN, clock), is_of_file))
     }
 
     /// Returns the keys to sign with.
@@ -72,14 +78,19 @@ impl Chain {
     pub(super) async fn get(&self, deadline: Instant) -> Result<Arc<Keys>, BlobError> {
         match self {
             Self::Fixed(keys) => Ok(Arc::clone(keys)),
-            Self::Fetched(keys) => keys.get(deadline).await,
+            Self::Fetched(keys, _) => keys.get(deadline).await,
             Self::Unusable(why) => Err(BlobError::Forbidden(why.clone())),
         }
     }
 
+    /// Whether the keys were read from a file, which may have been rewritten since.
+    pub(super) fn is_of_file(&self) -> bool {
+        matches!(self, Self::Fetched(_, is_of_file) if is_of_file.load(Ordering::Relaxed))
+    }
+
     /// Drops rejected keys. Returns whether new ones can be fetched.
     pub(super) async fn forget(&self) -> bool {
-        let Self::Fetched(keys) = self else { return false };
+        let Self::Fetched(keys, _) = self else { return false };
         keys.forget().await;
         true
     }
@@ -103,6 +114,8 @@ impl Provider<Arc<Keys>> for Fetcher {
                 instance.fetch_or(profile.as_ref(), side, deadline).await?
             }
         };
+        // Only the keys of a profile have no expiry.
+        self.is_of_file.store(expires_at_ms.is_none(), Ordering::Relaxed);
         Ok(Fetched { value: Arc::new(value), expires_at_ms })
     }
 }

@@ -120,7 +120,7 @@ impl Profile {
         }
     }
 
-    /// Reads the keys. The files carry no expiry, so they are read again when the store reports expired keys.
+    /// Reads the keys. The files carry no expiry, so they are read again when the store rejects the keys.
     pub(super) async fn fetch(&self) -> Result<Option<Fetched<Keys>>, BlobError> {
         let profile = self.clone();
         let keys = credential_file::blocking(move || profile.keys().map_err(BlobError::Forbidden));

@@ -17,6 +17,8 @@ pub(super) enum Source {
     Remote(Remote),
     /// No credentials, with the reason. Requests fail, but the node starts and accepts hooks.
     Unusable(String),
+    /// A profile that is unusable for this reason until its files are rewritten.
+    UnusableProfile(Profile, String),
 }
 
 /// A source whose keys can be fetched again.
@@ -75,7 +77,7 @@ pub(super) fn select(spec: &S3Spec, environment: &Environment) -> Result<Source,
 fn of_profile(profile: &Profile) -> Option<Source> {
     match profile.keys() {
         Ok(keys) => keys.map(|_| Source::Remote(Remote::Profile(profile.clone()))),
-        Err(why) => Some(Source::Unusable(why)),
+        Err(why) => Some(Source::UnusableProfile(profile.clone(), why)),
     }
 }
 
@@ -130,7 +132,7 @@ pub fn report(spec: &S3Spec, environment: &Environment) -> CredentialReport {
             format!("container role ({})", container.variable)
         }
         Source::Remote(Remote::Instance(..)) => "EC2 instance role".to_owned(),
-        Source::Unusable(why) => {
+        Source::Unusable(why) | Source::UnusableProfile(_, why) => {
             warnings.push(format!("every request will fail: {why}"));
             "none".to_owned()
         }

@@ -111,11 +111,17 @@ impl BrokerSinkSpec {
                 "access_key_id",
                 &format!("is required: {WHY}"),
             ),
-            Broker::PubSub(spec) => require(
-                spec.auth() != PubSubAuth::Metadata,
-                "auth",
-                &format!("must not be metadata: {WHY}"),
-            ),
+            Broker::PubSub(spec) => match spec.auth() {
+                PubSubAuth::Metadata => {
+                    require(false, "auth", &format!("must not be metadata: {WHY}"))
+                }
+                PubSubAuth::ServiceAccount => require(
+                    spec.service_account_key.is_some(),
+                    "service_account_key",
+                    &format!("is required: {WHY}"),
+                ),
+                PubSubAuth::Token | PubSubAuth::None => Ok(()),
+            },
             Broker::Kafka(_) | Broker::Nats(_) | Broker::RabbitMq(_) | Broker::Redis(_) => Ok(()),
         }
     }
@@ -174,7 +180,8 @@ fn nats(spec: &NatsSpec) -> Checked {
 }
 
 fn rabbitmq(spec: &RabbitMqSpec) -> Checked {
-    text("exchange", &spec.exchange)?;
+    // The default exchange has no name.
+    fixed_key("exchange", Some(&*spec.exchange).filter(|name| !name.is_empty()), false)?;
     require(spec.max_inflight > 0, "max_inflight", "must be at least 1")?;
     // A fanout exchange ignores the key, so it is often empty.
     fixed_key("routing_key", spec.routing_key.as_deref().filter(|key| !key.is_empty()), false)
@@ -234,7 +241,13 @@ fn pubsub(spec: &PubSubSpec, is_ordered: bool) -> Checked {
         ),
     ] {
         let rule = if value.is_some() { "applies only to" } else { "is required with" };
-        require(value.is_some() == (spec.auth() == auth), key, &format!("{rule} auth: {word}"))?;
+        // The adapter checks whether the environment names a key file instead.
+        let is_optional = value.is_none() && auth == PubSubAuth::ServiceAccount;
+        require(
+            is_optional || value.is_some() == (spec.auth() == auth),
+            key,
+            &format!("{rule} auth: {word}"),
+        )?;
         credentials([(key, value.as_ref())])?;
     }
     Ok(())

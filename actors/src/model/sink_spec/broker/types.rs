@@ -100,6 +100,7 @@ pub struct NatsAuth {
 pub struct RabbitMqSpec {
     /// `amqp://` or `amqps://`, with the user, the password and the virtual host.
     pub url: Credential,
+    /// Empty for the default exchange, which routes to the queue that the routing key names.
     pub exchange: String,
     #[serde(default)]
     pub exchange_type: ExchangeType,
@@ -214,7 +215,7 @@ pub struct PubSubSpec {
     /// The bearer token of `auth: token`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Credential>,
-    /// The JSON key of `auth: service_account`.
+    /// The JSON key of `auth: service_account`; `None` for the file in `GOOGLE_APPLICATION_CREDENTIALS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account_key: Option<Credential>,
 }

@@ -1,0 +1,158 @@
+//! Credentials that the configuration takes from files, which a secrets agent can replace while the node runs.
+//!
+//! [`CredentialFiles`] records which keys refer to files. A [`Rotating`] holds the client that was built from them, and
+//! replaces it if the files have changed after a failure or a reload.
+
+mod rotating;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ankusa_actors::model::sink_spec::broker::BrokerSinkSpec;
+use url::Url;
+
+pub(crate) use self::rotating::{Rebuild, Rotating};
+
+/// The current text of each credential, by its dotted key.
+pub(crate) type Values = BTreeMap<String, String>;
+
+/// Replaces the references in a template. It blocks, and its error quotes no secret.
+pub(crate) type Expand = Arc<dyn Fn(&str) -> Result<String, String> + Send + Sync + RefUnwindSafe>;
+
+/// The credentials of a configuration that contain `${file:...}`.
+#[derive(Clone, Default)]
+pub struct CredentialFiles {
+    /// The key that the keys of `references` are relative to.
+    section: String,
+    references: BTreeMap<String, Reference>,
+    /// The number of successful reloads.
+    reloads: Arc<AtomicU64>,
+}
+
+#[derive(Clone)]
+struct Reference {
+    /// The value as it is written, which may contain a secret too.
+    template: String,
+    /// The value when the configuration was loaded.
+    loaded: String,
+    expand: Expand,
+}
+
+impl Reference {
+    /// Whether `value` is only another login. A URL also selects the destination, which must not change unnoticed.
+    fn accepts(&self, key: &str, value: &str) -> bool {
+        let destination = |text: &str| {
+            let mut url = Url::parse(text).ok()?;
+            url.set_username("").and(url.set_password(None)).ok().map(|()| url)
+        };
+        key.rsplit('.').next() != Some("url") || destination(value) == destination(&self.loaded)
+    }
+}
+
+impl CredentialFiles {
+    /// Records that the value of `key` is the expansion of `template`.
+    pub(crate) fn insert(&mut self, key: &str, template: &str, loaded: &str, expand: &Expand) {
+        let (template, loaded) = (template.to_owned(), loaded.to_owned());
+        let reference = Reference { template, loaded, expand: Arc::clone(expand) };
+        self.references.insert(key.to_owned(), reference);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.references.is_empty()
+    }
+
+    /// Returns the credentials below `key`, relative to it.
+    pub(crate) fn below(&self, key: &str) -> Self {
+        let prefix = format!("{key}.");
+        let references = self.references.range(prefix.clone()..).map_while(|(key, reference)| {
+            Some((key.strip_prefix(&prefix)?.to_owned(), reference.clone()))
+        });
+        let (section, reloads) = (self.section.clone() + &prefix, Arc::clone(&self.reloads));
+        Self { section, references: references.collect(), reloads }
+    }
+
+    /// Returns each key with its template. Clients for which they are equal rotate together.
+    pub(crate) fn templates(&self) -> Vec<(&str, &str)> {
+        self.references.iter().map(|(key, it)| (key.as_str(), it.template.as_str())).collect()
+    }
+
+    /// Returns the values of `later` that the clients of this configuration find by reading their own files again.
+    pub(crate) fn rotated_in(&self, later: &Self) -> Values {
+        let rotated = later.references.iter().filter(|(key, new)| {
+            let old = self.references.get(*key);
+            old.is_some_and(|old| old.template == new.template && old.accepts(key, &new.loaded))
+        });
+        rotated.map(|(key, new)| (key.clone(), new.loaded.clone())).collect()
+    }
+
+    /// Makes the clients of this configuration follow the reloads that `first` announces.
+    pub(crate) fn follow(&mut self, first: &Self) {
+        self.reloads = Arc::clone(&first.reloads);
+    }
+
+    /// Makes every client read its files again before its next use.
+    pub(crate) fn announce_reload(&self) {
+        self.reloads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::Relaxed)
+    }
+
+    fn loaded(&self) -> Values {
+        self.references.iter().map(|(key, it)| (key.clone(), it.loaded.clone())).collect()
+    }
+
+    /// Reads the files. Blocks.
+    fn read(&self) -> Result<Values, String> {
+        let read = |(key, reference): (&String, &Reference)| {
+            let problem = match (reference.expand)(&reference.template) {
+                Ok(value) if value.is_empty() => "is empty".to_owned(),
+                Ok(value) if reference.accepts(key, &value) => return Ok((key.clone(), value)),
+                Ok(_) => "has changed in more than its user and password".to_owned(),
+                Err(problem) => problem,
+            };
+            Err(format!("{key}: {problem}"))
+        };
+        self.references.iter().map(read).collect()
+    }
+}
+
+/// Configurations are equal if their values are, wherever those came from.
+impl PartialEq for CredentialFiles {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for CredentialFiles {}
+
+impl fmt::Debug for CredentialFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.references.keys()).finish()
+    }
+}
+
+/// Returns `spec` with the credentials in `values`, whose keys are relative to the sink.
+///
+/// # Errors
+/// A value is invalid.
+pub(crate) fn broker_with<K: AsRef<str>>(
+    spec: &BrokerSinkSpec,
+    values: impl IntoIterator<Item = (K, impl AsRef<str>)>,
+) -> Result<BrokerSinkSpec, String> {
+    // A serde error could quote a value.
+    let invalid = |_| "a credential is invalid".to_owned();
+    let mut json = serde_json::to_value(spec).map_err(invalid)?;
+    for (key, value) in values {
+        if let Some(old) = json.pointer_mut(&format!("/{}", key.as_ref().replace('.', "/"))) {
+            *old = value.as_ref().into();
+        }
+    }
+    let spec: BrokerSinkSpec = serde_json::from_value(json).map_err(invalid)?;
+    spec.check().map_err(|error| error.to_string())?;
+    Ok(spec)
+}

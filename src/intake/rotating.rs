@@ -1,0 +1,81 @@
+//! An intake log that follows the files of its login. The call after a failed one uses the credentials that are in them.
+
+use std::fmt;
+
+use ankusa_actors::model::intake::{LogIdentity, LogRecord};
+use ankusa_actors::ports::{IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings};
+use async_trait::async_trait;
+
+use crate::credentials::Rotating;
+
+pub(super) struct RotatingLog(pub(super) Rotating<dyn IntakeLog>);
+
+/// Reports a failure unless it is cleared. A rejected login can look like a timeout, at which the caller drops the call.
+struct Suspicion<'a>(Option<&'a Rotating<dyn IntakeLog>>);
+
+impl Drop for Suspicion<'_> {
+    fn drop(&mut self) {
+        if let Some(log) = self.0 {
+            log.suspect();
+        }
+    }
+}
+
+impl RotatingLog {
+    async fn watch<T>(
+        &self,
+        call: impl Future<Output = Result<T, IntakeError>>,
+    ) -> Result<T, IntakeError> {
+        let mut suspicion = Suspicion(Some(&self.0));
+        call.await.inspect(|_| suspicion.0 = None)
+    }
+}
+
+impl fmt::Debug for RotatingLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.current().fmt(f)
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+#[async_trait]
+impl IntakeLog for RotatingLog {
+    async fn publish(&self, partition: u32, records: Vec<LogRecord>) -> Result<u64, IntakeError> {
+        self.watch(self.0.get().await.publish(partition, records)).await
+    }
+
+    async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {
+        self.watch(self.0.get().await.positions(partition)).await
+    }
+
+    async fn read(
+        &self,
+        partition: u32,
+        from: u64,
+        max_records: usize,
+    ) -> Result<LogPage, IntakeError> {
+        self.watch(self.0.get().await.read(partition, from, max_records)).await
+    }
+
+    async fn topic(&self) -> Result<TopicSettings, IntakeError> {
+        self.watch(self.0.get().await.topic()).await
+    }
+
+    async fn topic_with_unreported(
+        &self,
+    ) -> Result<(TopicSettings, Vec<&'static str>), IntakeError> {
+        self.watch(self.0.get().await.topic_with_unreported()).await
+    }
+
+    async fn partitions(&self) -> Result<u32, IntakeError> {
+        self.watch(self.0.get().await.partitions()).await
+    }
+
+    async fn identity(&self) -> Result<LogIdentity, IntakeError> {
+        self.watch(self.0.get().await.identity()).await
+    }
+
+    async fn check_access(&self, partition: u32) -> Result<(), IntakeError> {
+        self.watch(self.0.get().await.check_access(partition)).await
+    }
+}
