@@ -321,11 +321,7 @@ impl Events for Metrics {
             Event::QuarantineDeleted { reason, entries } => self.limits.deleted(reason, entries),
             Event::DlqEvicted { tenant_id: id, reason, rows } => limits.evicted(id, reason, rows),
             Event::LoadShed => _ = ingest.load_shed.inc(),
-            Event::CommitApplied { hooks, bytes, took } => {
-                wal.commit_duration.observe(took.as_secs_f64());
-                wal.commit_batch_size.inc_by(hooks);
-                wal.commit_bytes.inc_by(bytes);
-            }
+            Event::CommitApplied { hooks, bytes, took } => wal.committed(hooks, bytes, took),
             Event::WalSynced { groups, took } => {
                 wal.sync_duration.observe(took.as_secs_f64());
                 wal.synced_groups.inc_by(groups);

@@ -113,14 +113,10 @@ impl Handles {
         let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
-        let backup = BackupHandle::new(
-            options.backup.as_ref(),
-            (&ports.cpu, &ports.events),
-            audit.changes(),
-        );
+        let Ports { cpu, clock, events, .. } = ports;
+        let backup = BackupHandle::new(options.backup.as_ref(), (cpu, events), audit.changes());
         let mark = SyncedMark::default();
-        let archive = options.archive.as_ref();
-        let archive = archive.map(|setup| Archive::new(setup, &store, &ports.cpu, &ports.clock));
+        let archive = options.archive.as_ref().map(|it| Archive::new(it, &store, cpu, clock));
         Self {
             mode: options.mode.clone(),
             role_names: role_names(settings, options),

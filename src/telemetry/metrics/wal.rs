@@ -1,5 +1,7 @@
 //! The series of group commits and WAL fsyncs.
 
+use std::time::Duration;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
@@ -44,5 +46,11 @@ impl WalSeries {
                 Counter::default(),
             ),
         }
+    }
+
+    pub(super) fn committed(&self, hooks: u64, bytes: u64, took: Duration) {
+        self.commit_duration.observe(took.as_secs_f64());
+        self.commit_batch_size.inc_by(hooks);
+        self.commit_bytes.inc_by(bytes);
     }
 }
