@@ -58,10 +58,12 @@ http:
   # An idle connection is closed after this time, in milliseconds, > 0. Keep it above your load balancer's idle timeout, or
   # the balancer sends requests on closed connections. A long timeout keeps dead connections open.
   idle_timeout_ms: 75000
-  # Maximum open connections, 1 to 1000000. Further connections wait to be accepted. Each needs a file descriptor.
+  # Maximum open connections of a listener, 1 to 1000000. Further connections replace idle ones, or wait. A low limit on
+  # open files reduces it: see docs/deployment.md.
   max_connections: 10000
   # Memory for all bodies being received, in bytes, 1 to 1099511627776 and at least max_body_bytes. It is in addition to
-  # batcher.max_queue_bytes. Above it, hooks get 503 overload, so a low limit rejects bursts of large bodies.
+  # batcher.max_queue_bytes. Above it, hooks get 503 overload, so a low limit rejects bursts of large bodies. On a
+  # host with little memory, this and the other default budgets shrink: see docs/deployment.md.
   max_body_memory_bytes: 268435456
   # Maximum headers per request, 1 to 1000. More get 431. A low limit rejects real providers; a high one costs memory.
   max_headers: 100

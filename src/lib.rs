@@ -33,5 +33,6 @@ pub fn run(args: impl Iterator<Item = String>) -> ExitCode {
     let code = cli::run(args);
     #[cfg(feature = "kafka")]
     kafka::wait_for_closing();
+    telemetry::logs::flush();
     code
 }

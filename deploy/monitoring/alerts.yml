@@ -34,6 +34,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 80 % of its file descriptors"
           runbook: docs/runbook.md#ankusafiledescriptorslow
+      - alert: AnkusaConnectionLimit
+        expr: >-
+          rate(ankusa_http_connections_at_limit_total{job="ankusa"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is at the connection limit of its listener {{ $labels.listener }}"
+          runbook: docs/runbook.md#ankusaconnectionlimit
+      - alert: AnkusaLogLinesDropped
+        expr: >-
+          increase(ankusa_log_lines_dropped_total{job="ankusa"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops log lines"
+          runbook: docs/runbook.md#ankusaloglinesdropped
       - alert: AnkusaReloadFailed
         expr: >-
           ankusa_config_last_reload_successful{job="ankusa"} == 0

@@ -54,6 +54,27 @@ tests:
               runbook: docs/runbook.md#ankusafiledescriptorslow
   - interval: 1m
     input_series:
+      - {series: 'ankusa_http_connections_at_limit_total{job="ankusa", instance="bad", listener="ingest"}', values: 0+5x60}
+      - {series: 'ankusa_http_connections_at_limit_total{job="ankusa", instance="good", listener="ingest"}', values: 5x60}
+      - {series: 'ankusa_log_lines_dropped_total{job="ankusa", instance="bad"}', values: 0+5x60}
+      - {series: 'ankusa_log_lines_dropped_total{job="ankusa", instance="good"}', values: 5x60}
+    alert_rule_test:
+      - alertname: AnkusaConnectionLimit
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, listener: ingest, severity: warning}
+            exp_annotations:
+              summary: bad is at the connection limit of its listener ingest
+              runbook: docs/runbook.md#ankusaconnectionlimit
+      - alertname: AnkusaLogLinesDropped
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, severity: warning}
+            exp_annotations:
+              summary: bad drops log lines
+              runbook: docs/runbook.md#ankusaloglinesdropped
+  - interval: 1m
+    input_series:
       - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="bad"}', values: 0x60}
       - {series: 'ankusa_config_last_reload_successful{job="ankusa", instance="good"}', values: 1x60}
     alert_rule_test:

@@ -39,12 +39,15 @@ pub(super) fn run(args: &DrainArgs) -> ExitCode {
         Err(code) => return code,
     };
     telemetry::logs::start(&config.log);
+    telemetry::logs::detach();
     let own = config.instance_dir().join("store");
     let store = args.backup.map_or(own, |id| config.node.data_dir.join(format!("drain-{id}")));
     let _handover = Handover::of_object_stores(&config).with_store(&store);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let drained = runtime.map_err(|error| error.to_string());
-    let remaining = match drained.and_then(|it| it.block_on(drain(config, &store, args))) {
+    let drained = drained.and_then(|it| it.block_on(drain(config, &store, args)));
+    telemetry::logs::flush();
+    let remaining = match drained {
         Ok(remaining) => remaining,
         Err(why) => {
             print_error(why);

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use super::ConfigFile;
 use crate::node;
+use crate::telemetry::logs;
 use crate::telemetry::trace::Tracing;
 
 pub(super) fn run(file: &ConfigFile) -> ExitCode {
@@ -12,6 +13,7 @@ pub(super) fn run(file: &ConfigFile) -> ExitCode {
         Ok(loaded) => loaded,
         Err(code) => return code,
     };
+    logs::detach();
     let traces = Tracing::start(&config);
     for warning in of_file.into_iter().chain(super::check_config::warnings(&config)) {
         tracing::warn!("{warning}");

@@ -34,7 +34,7 @@ pub struct HttpConfig {
     /// An idle connection is closed after this time, in milliseconds, > 0. If it is shorter than a load balancer's idle
     /// timeout, the balancer sends requests on closed connections.
     pub idle_timeout_ms: u64,
-    /// The maximum number of open connections, > 0. Further connections wait in the kernel's backlog.
+    /// The maximum number of open connections, > 0, if the open file limit allows. Further ones replace idle ones, or wait.
     pub max_connections: usize,
     /// The memory budget of all bodies being received, in bytes, at least `max_body_bytes`. Above it, hooks get 503
     /// `overload`.

@@ -42,7 +42,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         match self {
             Self::Preparing => json!({"phase": "preparing"}),
             Self::Restoring(progress) => {

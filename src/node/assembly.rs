@@ -15,13 +15,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use super::limits::ConnectionLimits;
 use super::listeners::{Certificates, FrontParts, Reloadable};
 use super::parts::{options, rocks_options, settings, sources};
 use super::probing::{self, Unsafe};
 use super::restore::{self, Booted};
 use super::sockets::Sockets;
 use super::upgrade::Upgrading;
-use super::{keys, recovery, sink_history, stores, volume};
+use super::{keys, memory, recovery, sink_history, stores, volume};
 use crate::config::{Config, Role};
 use crate::front::api::reload::LiveConfig;
 use crate::front::starting::{self, Phase};
@@ -37,24 +38,22 @@ pub(super) type BootError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Returns `None` if `stop` was raised during a restore or a recovery.
 pub(super) async fn start(
-    config: &Config,
+    given: &Config,
     file: Option<PathBuf>,
     cpu: HostCpu,
     stop: Arc<watch::Sender<bool>>,
     found_unsafe: &Arc<watch::Sender<Unsafe>>,
+    phase: watch::Sender<Phase>,
 ) -> Result<Option<(Node, LiveConfig)>, BootError> {
+    let (ref config, connections) = fitted_to_host(given);
     let secrets = keys::at_boot(&config.secrets).await?;
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let entropy: Arc<dyn Entropy> = Arc::new(HostEntropy);
     let metrics = Arc::new(Metrics::new(config).with_process(VERSION, clock.now_ms()));
-    let rules = Arc::new(SourceRules::new(config, &clock)?.with_events(Arc::clone(&metrics) as _));
+    let rules = Arc::new(SourceRules::new(given, &clock)?.with_events(Arc::clone(&metrics) as _));
     let sources = sources(config, &rules)?;
     let certificates = Certificates::open(config, &metrics)?;
-    create_instance_dir(&config.instance_dir())?;
-    // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
-    let sockets = Sockets::bind(config)?;
-    // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
-    let unless_started = RemoveSocketOnDrop(sockets.control_path.clone());
+    let (sockets, unless_started) = bind(config)?;
     let objects = stores::open(config, &host::world(Arc::clone(&metrics) as _))?;
     let store = config.instance_dir().join("store");
     let is_first_boot = !store.join("CURRENT").exists();
@@ -63,7 +62,8 @@ pub(super) async fn start(
     let (settings, options) = (settings(config), options(config, &objects, secrets, &rules)?);
     let parts = FrontParts {
         config: config.clone(),
-        reloadable: Reloadable::new(config, file),
+        reloadable: Reloadable::new(given, file),
+        connections,
         settings: settings.clone(),
         rules,
         sockets,
@@ -82,7 +82,7 @@ pub(super) async fn start(
     }
     let may_restore =
         (is_first_boot && config.backup.enabled) || store.join(RESTORE_MARKER).exists();
-    let (phase, mut early) = (watch::Sender::new(Phase::Preparing), JoinSet::new());
+    let mut early = JoinSet::new();
     let listeners = parts.early_listeners(may_restore || options.intake.is_some())?;
     early.spawn(starting::serve(listeners, phase.subscribe(), parts.handover.subscribe()));
     let unknown = probing::at_boot(&objects.distinct, &entropy, is_first_boot).await?;
@@ -105,6 +105,24 @@ pub(super) async fn start(
     super::left_dual::report(&node, may_restore);
     probing::continue_in_background(unknown, &entropy, found_unsafe, is_first_boot);
     Ok(Some((node, live)))
+}
+
+/// Returns the configuration that the node runs with. Reloads and sources are validated against the given one, so that
+/// their validity does not depend on the host.
+fn fitted_to_host(given: &Config) -> (Config, ConnectionLimits) {
+    let (mut config, connections) =
+        (memory::fitted(given), ConnectionLimits::of_the_process(given));
+    config.http.max_connections = connections.ingest;
+    (config, connections)
+}
+
+fn bind(config: &Config) -> Result<(Sockets, RemoveSocketOnDrop), BootError> {
+    create_instance_dir(&config.instance_dir())?;
+    // Bind before anything is opened, so that a second node on this directory fails here and not in the database.
+    let sockets = Sockets::bind(config)?;
+    // The socket file is now ours. Remove it if the boot fails, because nothing would serve it.
+    let unless_started = RemoveSocketOnDrop(sockets.control_path.clone());
+    Ok((sockets, unless_started))
 }
 
 async fn opening(ports: &Ports) -> Phase {

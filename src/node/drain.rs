@@ -42,6 +42,7 @@ pub(crate) async fn run(
     let (clock, metrics): (Arc<dyn Clock>, _) =
         (Arc::new(HostClock), Arc::new(Metrics::new(&config)));
     let rules = Arc::new(SourceRules::new(&config, &clock).map_err(|error| error.to_string())?);
+    let config = super::memory::fitted(&config);
     let objects = stores::open(&config, &host::world(Arc::clone(&metrics) as _))?;
     let options = parts::options(&config, &objects, keys::load(&config.secrets).await?, &rules)?;
     let options = NodeOptions { is_draining: true, ..options };

@@ -1,15 +1,30 @@
-//! Resource limits that the process needs before it opens anything.
+//! The limit on open files, and its division between the store, outgoing connections and the listeners.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 
-use crate::config::Config;
+use crate::config::{Config, Role};
 
 /// The signal for exceeding the file size limit. Rust ignores SIGPIPE by default, but this one would kill the process.
 pub(super) const SIGXFSZ: i32 = rustix::process::Signal::XFSZ.as_raw();
 
-/// File descriptors needed in addition to RocksDB's files and the connections: logs, sockets and sinks.
-const SPARE_DESCRIPTORS: u64 = 256;
+/// The fewest file descriptors, in addition to RocksDB's table files, with which a node starts.
+const SPARE_DESCRIPTORS: usize = 256;
+
+/// The part of those for the WAL, files that are being written or backed up, the runtimes and the listening sockets.
+const OWN_DESCRIPTORS: usize = 64;
+
+/// Outgoing connections in addition to those of attempts: object stores, brokers, and idle connections to workers.
+const OTHER_OUTGOING: usize = 192;
+
+/// The control socket, the admin port and the routes port each get this fraction of the listeners' descriptors ...
+const OPERATOR_SHARE: usize = 32;
+
+/// ... and at least this many.
+const OPERATOR_CONNECTIONS: usize = 8;
+
+/// The claim gateway gets this fraction of the rest, if it shares the node with the ingest port.
+const CLAIMS_SHARE: usize = 4;
 
 /// Raises the file descriptor limit to the hard limit, and fails if that is less than the store needs.
 pub(super) fn raise(config: &Config) -> Result<(), String> {
@@ -17,8 +32,7 @@ pub(super) fn raise(config: &Config) -> Result<(), String> {
     let raised = Rlimit { current: maximum, maximum };
     // Raising up to the hard limit needs no privilege. If it fails anyway, the check below decides.
     let _ = setrlimit(Resource::Nofile, raised);
-    let have = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let files = u64::from(config.queue.rocksdb.max_open_files);
+    let (have, files) = (open_file_limit(), config.queue.rocksdb.max_open_files as usize);
     let need = files.saturating_add(SPARE_DESCRIPTORS);
     if have < need {
         return Err(format!(
@@ -27,13 +41,81 @@ pub(super) fn raise(config: &Config) -> Result<(), String> {
         ));
     }
     info!(before = current, now = have, "open file limit");
-    let connections = u64::try_from(config.http.max_connections).unwrap_or(u64::MAX);
-    if have < need.saturating_add(connections) {
-        warn!(
-            have,
-            "the open file limit is below queue.rocksdb.max_open_files plus http.max_connections; connections over \
-             the limit will wait"
-        );
-    }
     Ok(())
+}
+
+fn open_file_limit() -> usize {
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
+
+/// The maximum connections of each listener. Their sum leaves the store and the sinks their file descriptors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ConnectionLimits {
+    pub(super) ingest: usize,
+    pub(super) claims: usize,
+    /// Of the control socket, the admin port and the routes port, each.
+    pub(super) operator: usize,
+}
+
+impl ConnectionLimits {
+    /// Divides this process's limit, and warns if that reduces `http.max_connections`.
+    pub(super) fn of_the_process(config: &Config) -> Self {
+        let have = open_file_limit();
+        let limits = Self::of(config, have);
+        let serving = [(Role::Edge, limits.ingest), (Role::ClaimCheck, limits.claims)];
+        for (role, connections) in serving {
+            if config.has_role(role) && connections < config.http.max_connections {
+                warn!(
+                    open_file_limit = have,
+                    role = role.as_str(),
+                    connections,
+                    "the open file limit allows fewer connections than http.max_connections, after the reserve for the \
+                     store and the sinks; raise it (ulimit -n, LimitNOFILE=)"
+                );
+            }
+        }
+        limits
+    }
+
+    fn of(config: &Config, have: usize) -> Self {
+        let of_role = |role, count| if config.has_role(role) { count } else { 0 };
+        let files = if config.has_store() { config.queue.rocksdb.max_open_files } else { 0 };
+        let sockets = have.saturating_sub(files as usize + OWN_DESCRIPTORS);
+        let attempts = config.dispatch.concurrency.saturating_add(config.dispatch.stalled());
+        let outgoing = OTHER_OUTGOING
+            + of_role(Role::Dispatch, attempts)
+            + config.direct().map_or(0, |direct| direct.max_inflight);
+        // Under a very low limit, neither side may starve the other.
+        let incoming = sockets - outgoing.min(sockets / 2);
+        let capped = |connections: usize| connections.min(config.http.max_connections).max(1);
+        let operator = capped((incoming / OPERATOR_SHARE).max(OPERATOR_CONNECTIONS));
+        let ports = 1 + usize::from(config.admin.enabled) + usize::from(config.routes.enabled);
+        let rest = incoming.saturating_sub(ports * operator);
+        let claims = capped(if config.has_role(Role::Edge) { rest / CLAIMS_SHARE } else { rest });
+        let ingest = capped(rest.saturating_sub(of_role(Role::ClaimCheck, claims)));
+        Self { ingest, claims, operator }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_listeners_share_what_the_store_and_the_sinks_leave() {
+        let limits = |roles: &[Role], have| {
+            let mut config = Config::default();
+            config.node.roles = roles.iter().copied().collect();
+            let ConnectionLimits { ingest, claims, operator } = ConnectionLimits::of(&config, have);
+            (ingest, claims, operator)
+        };
+        let usual = [Role::Edge, Role::Dispatch];
+        assert_eq!(limits(&usual, 1_280), (80, 20, 8));
+        assert_eq!(limits(&usual, 4_096), (2_370, 592, 79));
+        assert_eq!(limits(&usual, usize::MAX), (10_000, 10_000, 10_000));
+        let with_claims = [Role::Edge, Role::Dispatch, Role::ClaimCheck];
+        assert_eq!(limits(&with_claims, 4_096), (1_778, 592, 79));
+        assert_eq!(limits(&[Role::ClaimCheck], 4_096).1, 3_600);
+    }
 }

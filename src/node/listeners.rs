@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::assembly::{BootError, VERSION};
+use super::limits::ConnectionLimits;
 use super::reloader::Reloader;
 use super::sockets::Sockets;
 use crate::config::{self, Config};
@@ -49,8 +50,9 @@ const STOP_RELOADER: Duration = Duration::from_secs(1);
 
 /// The inputs from which the children of `front` are built each time it starts.
 pub(super) struct FrontParts {
-    /// The configuration at boot. Read only the keys that need a restart from it.
+    /// The configuration at boot, fitted to the host. Read only the keys that need a restart from it.
     pub(super) config: Config,
+    pub(super) connections: ConnectionLimits,
     pub(super) reloadable: Reloadable,
     pub(super) settings: NodeSettings,
     pub(super) rules: Arc<SourceRules>,
@@ -168,7 +170,7 @@ impl FrontParts {
         }
         if let (Some(socket), Some(series)) = (&sockets.claims, &self.metrics.claim_listener) {
             let (tls, health) = (certificates.claims.as_ref(), json!({"status": "ok"}));
-            add(Acceptor::tcp(socket)?, self.limits(), tls, series, &health);
+            add(Acceptor::tcp(socket)?, self.claim_limits(), tls, series, &health);
         }
         if with_control {
             add(Acceptor::unix(&sockets.control)?, self.limits(), None, &series.control, &full);
@@ -176,16 +178,21 @@ impl FrontParts {
         Ok(listeners)
     }
 
+    /// The limits of the control socket, the admin port and the routes port.
     fn limits(&self) -> Limits {
         let http = &self.config.http;
         Limits {
             header_timeout: Duration::from_millis(http.header_timeout_ms),
             idle_timeout: Duration::from_millis(http.idle_timeout_ms),
-            max_connections: http.max_connections,
+            max_connections: self.connections.operator,
             max_headers: http.max_headers,
             max_header_bytes: http.max_header_bytes,
             http2: None,
         }
+    }
+
+    fn claim_limits(&self) -> Limits {
+        Limits { max_connections: self.connections.claims, ..self.limits() }
     }
 
     /// Only the ingest port supports HTTP/2.
@@ -198,7 +205,8 @@ impl FrontParts {
             max_frame_bytes: http2.max_frame_bytes,
             max_resets: http2.max_resets,
         };
-        Limits { http2: http2.enabled.then_some(limits), ..self.limits() }
+        let max_connections = self.connections.ingest;
+        Limits { http2: http2.enabled.then_some(limits), max_connections, ..self.limits() }
     }
 
     fn api(&self, admin: &Admin, authorizer: Authorizer) -> Api {

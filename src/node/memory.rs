@@ -1,27 +1,87 @@
-//! Checks that the configured memory budgets fit the available memory. If they do not, the kernel may kill the process.
+//! Fits the memory budgets to the memory that the process may use. Otherwise the kernel kills the process under load.
 
 use std::path::{Path, PathBuf};
 
-use crate::config::{Config, Role};
+use ankusa_actors::model::cf::Cf;
+use tracing::{info, warn};
 
-/// The cap on all memtables together, in bytes: `rocks::options` sets it.
-const MEMTABLES_BYTES: u64 = crate::rocks::MEMTABLES_MAX_BYTES;
+use super::allocators;
+use crate::config::{Config, Role};
+use crate::rocks::MEMTABLES_MAX_BYTES;
 
 /// Memory that the process needs in addition to its budgets: code, threads, connections and file metadata.
 const BASE_BYTES: u64 = 128 << 20;
 
-/// Returns a warning for the log if the configured budgets exceed the memory that the process may use.
-pub(super) fn warning(config: &Config) -> Option<String> {
-    let available = available(Path::new("/"))?;
-    let budget = budget(config);
-    (budget > available.bytes).then(|| {
-        format!(
-            "the configured budgets come to {budget} bytes of memory, and {} allows {}: the kernel may kill this node \
-             under load; lower queue.rocksdb.block_cache_bytes, batcher.max_queue_bytes, http.max_body_memory_bytes or \
-             dispatch.max_inflight_bytes",
-            available.source, available.bytes
-        )
-    })
+/// Reduced budgets get this fraction of the remaining memory. Copies of bodies and the allocator need the rest.
+const BUDGETS_SHARE: u64 = 2;
+
+/// The largest factor by which a budget is reduced.
+const MAX_DIVISOR: u64 = 16;
+
+/// The smallest budget for incoming bodies. It holds the largest hook of a provider's preset.
+const MIN_INCOMING_BYTES: usize = 32 << 20;
+
+/// Returns the configuration, with its default budgets reduced if the memory requires that. Warns if it still does not fit.
+/// Also configures the allocators, unless memory is plentiful.
+pub(super) fn fitted(config: &Config) -> Config {
+    let Some(Available { source, bytes }) = available(Path::new("/")) else {
+        return config.clone();
+    };
+    if budget(config) > bytes / BUDGETS_SHARE {
+        allocators::conserve_memory();
+    }
+    let fitted = fit(config, bytes);
+    let budget = budget(&fitted);
+    if budget > bytes {
+        warn!(
+            "the budgets come to {budget} bytes of memory, and {source} allows {bytes}: the kernel may kill this node \
+             under load; raise the limit, or lower queue.rocksdb.block_cache_bytes, batcher.max_queue_bytes, \
+             http.max_body_memory_bytes or dispatch.max_inflight_bytes"
+        );
+    } else if fitted != *config {
+        info!(
+            limit_bytes = bytes,
+            limited_by = source,
+            budgets_bytes = budget,
+            "reduced the default memory budgets to fit the memory limit"
+        );
+    }
+    fitted
+}
+
+/// Divides each budget that has its default value by the same number, if the budgets exceed `limit_bytes`.
+fn fit(config: &Config, limit_bytes: u64) -> Config {
+    let (mut fitted, default, wanted) = (config.clone(), Config::default(), budget(config));
+    if wanted <= limit_bytes {
+        return fitted;
+    }
+    let allowed = (limit_bytes.saturating_sub(BASE_BYTES) / BUDGETS_SHARE).max(1);
+    let divisor = (wanted - BASE_BYTES).div_ceil(allowed).min(MAX_DIVISOR);
+    let bodies = config.sources.values().filter_map(|source| source.max_body_bytes);
+    let incoming = bodies.fold(config.http.max_body_bytes.max(MIN_INCOMING_BYTES), usize::max);
+    let Config { http, batcher, wal, dispatch, queue, claim_check: claims, .. } = &mut fitted;
+    for (bytes, default, least) in [
+        (&mut http.max_body_memory_bytes, default.http.max_body_memory_bytes, incoming),
+        (&mut batcher.max_queue_bytes, default.batcher.max_queue_bytes, incoming),
+        (&mut wal.max_inflight_bytes, default.wal.max_inflight_bytes, incoming),
+        (&mut dispatch.max_inflight_bytes, default.dispatch.max_inflight_bytes, 0),
+        (&mut queue.rocksdb.block_cache_bytes, default.queue.rocksdb.block_cache_bytes, 0),
+        (&mut queue.rocksdb.write_buffer_bytes, default.queue.rocksdb.write_buffer_bytes, 0),
+    ] {
+        if *bytes == default {
+            let reduced = usize::try_from(default as u64 / divisor).unwrap_or(default);
+            *bytes = reduced.max(least).min(default);
+        }
+    }
+    for (bytes, default) in [
+        (&mut claims.read_max_memory_bytes, default.claim_check.read_max_memory_bytes),
+        (&mut claims.read_cache_bytes, default.claim_check.read_cache_bytes),
+    ] {
+        if *bytes == default {
+            *bytes /= divisor;
+        }
+    }
+    fitted
 }
 
 /// Returns the node's memory use when every bounded buffer is full, in bytes.
@@ -35,11 +95,14 @@ fn budget(config: &Config) -> u64 {
         config.direct().map_or(queued.saturating_add(group), |it| it.max_inflight_bytes as u64);
     let inflight = config.dispatch.max_inflight_bytes as u64;
     let claims = &config.claim_check;
+    let rocksdb = &config.queue.rocksdb;
+    // Each column family has up to two memtables.
+    let memtables: u64 = Cf::ALL.into_iter().map(|cf| 2 * rocksdb.write_buffer_of(cf) as u64).sum();
+    let store = memtables.min(MEMTABLES_MAX_BYTES) + rocksdb.block_cache_bytes as u64;
     let of_role = |role, bytes| if config.has_role(role) { bytes } else { 0 };
     [
         BASE_BYTES,
-        MEMTABLES_BYTES,
-        config.queue.rocksdb.block_cache_bytes as u64,
+        if config.has_store() { store } else { 0 },
         of_role(Role::Edge, queued.saturating_add(received)),
         of_role(Role::Dispatch, inflight),
         of_role(Role::ClaimCheck, claims.read_max_memory_bytes + claims.read_cache_bytes),
@@ -156,10 +219,27 @@ mod tests {
         config.http.max_body_memory_bytes = 10_000;
         config.dispatch.max_inflight_bytes = 10;
         config.queue.rocksdb.block_cache_bytes = 1;
-        let fixed = BASE_BYTES + MEMTABLES_BYTES;
+        let fixed = BASE_BYTES + (240 << 20);
         config.node.roles = [Role::Edge, Role::Dispatch].into();
         assert_eq!(budget(&config), fixed + 12_211);
         config.node.roles = [Role::Dispatch].into();
         assert_eq!(budget(&config), fixed + 11);
+    }
+
+    #[test]
+    fn only_default_budgets_shrink_and_the_largest_body_still_fits() {
+        let mut config = Config::default();
+        assert_eq!(fit(&config, 2 << 30), config);
+        for limit in [384 << 20, 512 << 20, 1 << 30] {
+            assert!(budget(&fit(&config, limit)) < limit * 3 / 4, "{limit}");
+        }
+        config.dispatch.max_inflight_bytes = 100 << 20;
+        config.http.max_body_bytes = 70 << 20;
+        let fitted = fit(&config, 512 << 20);
+        assert_eq!(fitted.dispatch.max_inflight_bytes, 100 << 20);
+        assert_eq!(
+            [fitted.http.max_body_memory_bytes, fitted.batcher.max_queue_bytes],
+            [70 << 20; 2]
+        );
     }
 }

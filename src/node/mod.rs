@@ -1,5 +1,6 @@
 //! Builds the node from its configuration and runs it until a stop is requested.
 
+mod allocators;
 mod assembly;
 mod config_diff;
 pub(crate) mod drain;
@@ -43,7 +44,9 @@ use tracing::{error, info, warn};
 
 use crate::config::{Config, Role, WalType};
 use crate::front::api::reload::LiveConfig;
+use crate::front::starting::Phase;
 use crate::host::HostCpu;
+use crate::telemetry::logs;
 use runtimes::Runtimes;
 
 pub(crate) use hangups::Hangups;
@@ -55,7 +58,10 @@ const EXIT_GAVE_UP: u8 = 70;
 /// Runs a node until SIGTERM, SIGINT or `ctl stop`. Exit codes: 0 stopped; 1 the boot failed, an object store is unsafe or
 /// the stop timed out; 70 the supervision tree failed. A signal during a stop ends the process as if it were killed.
 pub fn start(config: Config) -> ExitCode {
-    start_with(config, None, Hangups::listen())
+    logs::detach();
+    let code = start_with(config, None, Hangups::listen());
+    logs::flush();
+    code
 }
 
 /// Like [`start`], for a node that can reload its configuration from `file`.
@@ -67,9 +73,6 @@ pub(crate) fn start_with(
     if let Err(error) = limits::raise(&config) {
         error!("{error}");
         return ExitCode::FAILURE;
-    }
-    if let Some(warning) = memory::warning(&config) {
-        warn!("{warning}");
     }
     let runtimes = match Runtimes::start(&config) {
         Ok(runtimes) => runtimes,
@@ -99,12 +102,13 @@ async fn run(
         }
     };
     banner(&config);
-    systemd::starting();
+    let phase = watch::Sender::new(Phase::Preparing);
+    let mut reports = pin!(systemd::report_boot(phase.subscribe()));
     let (stop, stop_requested) = watch::channel(false);
     let (found_unsafe, unsafe_found) = watch::channel(None);
     let found_unsafe = Arc::new(found_unsafe);
     let mut booting =
-        pin!(assembly::start(&config, file, cpu, Arc::new(stop.clone()), &found_unsafe));
+        pin!(assembly::start(&config, file, cpu, Arc::new(stop.clone()), &found_unsafe, phase));
     let mut told_to_stop = false;
     let booted = loop {
         tokio::select! {
@@ -118,6 +122,7 @@ async fn run(
                 stop.send_replace(true);
                 told_to_stop = true;
             }
+            () = &mut reports => {}
             booted = &mut booting => break booted,
         }
     };
@@ -207,6 +212,7 @@ async fn stop_node(node: Node, mut signals: Signals) -> ExitCode {
 /// handlers of an ordinary exit would destroy data that RocksDB's threads are using, and crash.
 fn exit_at_once() -> ! {
     warn!("shutdown requested twice; exiting immediately");
+    logs::flush_briefly();
     // A process can always kill itself. The abort only satisfies the return type.
     let _ = kill_process(getpid(), rustix::process::Signal::KILL);
     std::process::abort()

@@ -1,25 +1,50 @@
 //! Messages to systemd, for a unit with `Type=notify`. Without `NOTIFY_SOCKET`, nothing is sent or checked.
+//!
+//! `READY=1` ends `systemctl start`, and the host's boot waits for it. It is therefore also sent by a node that is not ready
+//! for a reason that only an operator or another service can fix. `STATUS` then has the reason.
 
+use std::ffi::OsString;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::node::Liveness;
 use sd_notify::NotifyState;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// The interval of readiness checks until the node is first ready.
+use crate::front::starting::Phase;
+
+/// The interval of the checks until `READY=1` is sent.
 const WHILE_STARTING: Duration = Duration::from_millis(250);
 
 /// The interval afterwards, unless the watchdog needs a shorter one.
 const WHILE_RUNNING: Duration = Duration::from_secs(5);
 
-pub(super) fn starting() {
-    notify(&[NotifyState::Status("starting: restoring or opening the store")]);
+/// How long `READY=1` waits for a blocked node, whose first checks may only be pending.
+const BLOCKED_FOR: Duration = Duration::from_secs(3);
+
+#[derive(PartialEq, Eq)]
+enum State {
+    /// The boot is making progress.
+    Starting,
+    Blocked,
+    Ready,
 }
 
-/// Also disarms the watchdog: systemd applies its stop timeout instead.
-pub(super) fn stopping() {
-    notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+/// Reports the phase of the boot, and never returns.
+pub(super) async fn report_boot(phase: watch::Receiver<Phase>) {
+    report_each(async || {
+        let phase = phase.borrow();
+        let is_waiting = matches!(&*phase, Phase::Recovering(it) if it.borrow().is_waiting);
+        let state = if is_waiting { State::Blocked } else { State::Starting };
+        Some((state, format!("starting: {}", phase.to_json())))
+    })
+    .await;
 }
 
 /// Reports the node's state, and never returns.
@@ -27,27 +52,67 @@ pub(super) fn stopping() {
 /// A watchdog ping needs a response from the root supervisor and from the readiness check. The check's result does not
 /// matter: a restart would not fix a full disk, and would interrupt the deliveries that free it.
 pub(super) async fn report(tree: Liveness, admin: Admin) {
+    report_each(async || {
+        if !tree.responds().await {
+            return None;
+        }
+        let (is_ready, details) = admin.ready().await;
+        Some(match details.get("reasons") {
+            _ if is_ready => (State::Ready, "ready".to_owned()),
+            Some(reasons) => (State::Blocked, format!("not ready: {reasons}")),
+            None => (State::Blocked, "not ready".to_owned()),
+        })
+    })
+    .await;
+}
+
+/// Also disarms the watchdog: systemd applies its stop timeout instead.
+pub(super) fn stopping() {
+    if let Err(error) = notify(&[NotifyState::Stopping, NotifyState::Status("stopping")]) {
+        warn!(%error, "cannot notify systemd");
+    }
+}
+
+/// Sends the result of `check` periodically, until it has none. Never returns.
+async fn report_each(mut check: impl AsyncFnMut() -> Option<(State, String)>) {
     let watchdog = sd_notify::watchdog_enabled();
     let interval = watchdog.map_or(WHILE_RUNNING, |timeout| WHILE_RUNNING.min(timeout / 3));
-    let mut was_ready = false;
-    while std::env::var_os("NOTIFY_SOCKET").is_some() && tree.responds().await {
-        let (is_ready, details) = admin.ready().await;
-        let status = match details.get("reasons") {
-            _ if is_ready => "ready".to_owned(),
-            Some(reasons) => format!("not ready: {reasons}"),
-            None => "not ready".to_owned(),
-        };
+    let (mut progressed_at, mut is_announced, mut is_failing) = (Instant::now(), false, false);
+    while socket_name().is_some()
+        && let Some((state, status)) = check().await
+    {
+        if state == State::Starting {
+            progressed_at = Instant::now();
+        }
+        let is_started = state == State::Ready || progressed_at.elapsed() >= BLOCKED_FOR;
         let mut states = vec![NotifyState::Status(&status)];
-        states.extend((is_ready && !was_ready).then_some(NotifyState::Ready));
+        states.extend((is_started && !is_announced).then_some(NotifyState::Ready));
         states.extend(watchdog.map(|_| NotifyState::Watchdog));
-        was_ready |= notify(&states) && is_ready;
-        let is_starting = !was_ready && !is_ready;
-        tokio::time::sleep(if is_starting { interval.min(WHILE_STARTING) } else { interval }).await;
+        let sent = notify(&states);
+        if let (Err(error), false) = (&sent, is_failing) {
+            warn!(%error, "cannot notify systemd; retrying");
+        }
+        is_failing = sent.is_err();
+        is_announced |= is_started && !is_failing;
+        sleep(if is_announced { interval } else { interval.min(WHILE_STARTING) }).await;
     }
     std::future::pending().await
 }
 
-/// Returns whether the message was sent.
-fn notify(states: &[NotifyState<'_>]) -> bool {
-    sd_notify::notify(states).inspect_err(|error| warn!(%error, "cannot notify systemd")).is_ok()
+fn socket_name() -> Option<OsString> {
+    std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty())
+}
+
+/// Sends one message, or fails if the manager's queue is full. The crate's own function would block then, and does not
+/// support abstract sockets.
+fn notify(states: &[NotifyState<'_>]) -> io::Result<()> {
+    let Some(name) = socket_name() else { return Ok(()) };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&name)?,
+    };
+    let message: String = states.iter().map(|state| state.to_string() + "\n").collect();
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.send_to_addr(message.as_bytes(), &address).map(drop)
 }

@@ -1,10 +1,17 @@
 //! Logging: one line per event on standard error, as text or JSON.
 
+mod output;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::panic::{self, PanicHookInfo};
 use std::sync::OnceLock;
+use std::thread;
+use std::time::Duration;
 
 use opentelemetry::trace::get_active_span;
+use tracing::error;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
@@ -12,7 +19,18 @@ use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
+use super::metrics::logs::DROPPED;
 use crate::config::{LogConfig, LogFormat, LogLevel};
+use output::Buffer;
+
+/// The size of the lines that may wait for the reader of standard error: about 20,000 lines.
+const BUFFER_BYTES: usize = 4 << 20;
+
+/// The longest that the buffered lines delay an exit.
+const FLUSH_AT_EXIT: Duration = Duration::from_secs(2);
+
+/// The same for a panic or a second signal, which must not wait long.
+const FLUSH_BRIEFLY: Duration = Duration::from_millis(100);
 
 type Filter = reload::Handle<Targets, Registry>;
 
@@ -24,6 +42,9 @@ type Spans = Box<dyn Layer<Layered<Output, Registry>> + Send + Sync>;
 /// The filter of the global subscriber, if [`start`] installed it.
 static FILTER: OnceLock<Filter> = OnceLock::new();
 
+/// Set by [`detach`]. `None` if its thread could not start.
+static BUFFER: OnceLock<Option<&'static Buffer>> = OnceLock::new();
+
 /// Installs the global subscriber. Later calls have no effect.
 pub fn start(config: &LogConfig) {
     start_with(config, None);
@@ -31,7 +52,7 @@ pub fn start(config: &LogConfig) {
 
 /// Like [`start`], with a layer that receives spans.
 pub(super) fn start_with(config: &LogConfig, spans: Option<Spans>) {
-    let (layer, filter) = layer(config, io::stderr);
+    let (layer, filter) = layer(config, || Stderr);
     let log = Registry::default().with(layer);
     let installed = match spans {
         Some(spans) => log.with(spans).try_init(),
@@ -40,6 +61,74 @@ pub(super) fn start_with(config: &LogConfig, spans: Option<Spans>) {
     // A test, or a drill, that already has a subscriber keeps it.
     if installed.is_ok() {
         FILTER.get_or_init(|| filter);
+    }
+}
+
+/// Moves the writes to standard error to a thread of their own, so that neither a log line nor a panic waits for the reader.
+/// Other commands write synchronously, which keeps their log in order with their output. Call [`flush`] before the exit.
+pub(crate) fn detach() {
+    BUFFER.get_or_init(|| {
+        let buffer: &'static Buffer =
+            Box::leak(Box::new(Buffer::new(BUFFER_BYTES, DROPPED.clone())));
+        let report = |lines: u64| {
+            error!(lines, "log lines were dropped: standard error was blocked or failed")
+        };
+        let writer = thread::Builder::new().name("ankusa-log".to_owned());
+        let write = move || loop {
+            buffer.write_next(&mut io::stderr(), report);
+        };
+        writer.spawn(write).ok()?;
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| match FILTER.get() {
+            Some(_) => log_panic(panic),
+            None => previous(panic),
+        }));
+        Some(buffer)
+    });
+}
+
+/// Waits for the buffered lines before an exit, unless the reader has stalled.
+pub(crate) fn flush() {
+    buffer().inspect(|buffer| buffer.flush(FLUSH_AT_EXIT));
+}
+
+/// Like [`flush`], with a deadline that a thread of a runtime can afford.
+pub(crate) fn flush_briefly() {
+    buffer().inspect(|buffer| buffer.flush(FLUSH_BRIEFLY));
+}
+
+fn buffer() -> Option<&'static Buffer> {
+    *BUFFER.get()?
+}
+
+/// Flushes, because the panic may end the process.
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let backtrace =
+        Some(Backtrace::capture()).filter(|it| it.status() == BacktraceStatus::Captured);
+    error!(
+        thread = thread::current().name(),
+        location = panic.location().map(tracing::field::display),
+        backtrace = backtrace.map(tracing::field::display),
+        "a thread panicked: {}",
+        panic.payload_as_str().unwrap_or("no message")
+    );
+    flush_briefly();
+}
+
+/// Standard error, or its buffer. Each `write` is one line.
+struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match buffer() {
+            Some(buffer) => buffer.push(line),
+            None => io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -21,6 +21,7 @@ mod intake;
 mod lifecycle;
 mod limits;
 mod listeners;
+pub(super) mod logs;
 mod process;
 mod recovery;
 mod reload;
@@ -230,6 +231,7 @@ impl Metrics {
             registry: Registry::default(),
         };
         traces::register(to);
+        logs::register(to);
         limits(to, config);
         Self { registry: registrar.0, ..metrics }
     }

@@ -7,9 +7,10 @@ mod settings;
 use std::time::Duration;
 
 use ankusa_actors::spans;
+use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider;
-use opentelemetry::{Key, KeyValue};
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::resource::TelemetryResourceDetector;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing::{Level, error, info, warn};
 use tracing_subscriber::Layer;
@@ -61,23 +62,24 @@ impl Tracing {
 }
 
 fn provider(config: &Config, settings: &Settings) -> Result<SdkTracerProvider, String> {
-    let queue = export::start(settings, &resource(config))?;
+    let queue = export::start(settings, &resource(config, settings))?;
     let provider = SdkTracerProvider::builder().with_sampler(settings.sampler.clone());
     Ok(provider.with_span_processor(queue).build())
 }
 
 /// Describes this process. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take precedence.
-fn resource(config: &Config) -> Resource {
-    let detected = Resource::builder().build();
-    let is_set = |key: &Key| {
-        detected.get(key).is_some_and(|value| !value.as_str().starts_with("unknown_service"))
-    };
+fn resource(config: &Config, settings: &Settings) -> Resource {
     let own = [
         Some(KeyValue::new("service.name", "ankusa")),
         Some(KeyValue::new("service.version", env!("CARGO_PKG_VERSION"))),
         Some(KeyValue::new("ankusa.instance", config.node.instance.clone())),
         config.intake.node_id.clone().map(|id| KeyValue::new("service.instance.id", id)),
     ];
-    let own = own.into_iter().flatten().filter(|attribute| !is_set(&attribute.key));
-    Resource::builder().with_attributes(own).build()
+    let given = settings.resource.iter().cloned().map(|(key, value)| KeyValue::new(key, value));
+    // The SDK's own detector of the variables does not decode their values.
+    Resource::builder_empty()
+        .with_detector(Box::new(TelemetryResourceDetector))
+        .with_attributes(own.into_iter().flatten())
+        .with_attributes(given)
+        .build()
 }

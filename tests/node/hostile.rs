@@ -69,6 +69,12 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
     // One body fits the remaining budget, one does not, and one exceeds it with its second chunk.
     assert_eq!(node.post("/webhooks/demo", &[b'x'; 20]).await.status, 201);
     assert_eq!(node.post("/webhooks/demo", &[b'x'; 21]).await.sorted(), overload);
+    let declared = node.ask(&begun("content-length: 21", b"")).await.unwrap();
+    assert_eq!(
+        declared.sorted(),
+        overload,
+        "it is rejected before it takes memory from the others"
+    );
     let chunks = chunked("/webhooks/demo", &[], &[b"0123456789", b"01234567890"]);
     assert_eq!(node.ask(&chunks).await.unwrap().sorted(), overload);
     // With the budget exhausted, no body is read, even for a client that sends `expect: 100-continue`.
@@ -80,7 +86,7 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
         (metric(&node, used).await == 1_998).then_some(())
     })
     .await;
-    last.send(&begun("content-length: 3", b"ab")).await.unwrap();
+    last.send(&begun("transfer-encoding: chunked", b"3\r\nab")).await.unwrap();
     until("every byte is taken", async || (metric(&node, used).await == 2_000).then_some(())).await;
     let expecting = begun("expect: 100-continue\r\ncontent-length: 1", b"");
     assert_eq!(node.ask(&expecting).await.unwrap().sorted(), overload);
@@ -96,7 +102,7 @@ async fn bodies_in_flight_share_one_bound_and_what_is_only_declared_takes_none_o
     drop(lying);
     until("nothing is held", async || (metric(&node, used).await == 0).then_some(())).await;
     let shed = metric(&node, r#"ankusa_load_shed_total{instance="default"}"#).await;
-    assert_eq!(shed, 4);
+    assert_eq!(shed, 5);
     node.drained().await;
     assert_eq!(worker.seen().len(), 3);
 }

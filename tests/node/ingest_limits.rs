@@ -157,27 +157,30 @@ async fn a_body_that_does_not_come_in_time_is_400_and_never_stored() {
 }
 
 #[tokio::test]
-async fn connections_past_the_limit_wait_until_one_is_given_back() {
+async fn a_connection_past_the_limit_waits_for_busy_ones_and_replaces_an_idle_one() {
     let worker = taking().await;
     let node = node(&worker, json!({"max_connections": 3})).await;
-    let hook = request("POST", "/webhooks/demo", &[], b"good");
-    let mut held = Vec::new();
+    let expects = [("content-length", "4"), ("expect", "100-continue")];
+    let begun = [&head("POST", "/webhooks/demo", &expects)[..], b"\r\n"].concat();
+    let mut busy = Vec::new();
     for _ in 0..3 {
         let mut client = node.client().await;
-        assert_eq!(client.ask(&hook).await.unwrap().status, 201);
-        held.push(client);
+        assert_eq!(client.ask(&begun).await.unwrap().status, 100);
+        busy.push(client);
     }
     let mut waiting = node.client().await;
-    waiting.send(&hook).await.unwrap();
-    for client in &mut held {
-        assert_eq!(client.ask(&hook).await.unwrap().status, 201);
-    }
+    waiting.send(&request("POST", "/webhooks/demo", &[], b"good")).await.unwrap();
     // The other listeners have their own connection limits.
     assert_eq!(node.admin("/health").await.status, 200);
-    assert_eq!(node.status().await["next_seq"], 7, "the fourth is not read");
     assert!(timeout(DRIBBLE, waiting.answer()).await.is_err());
-    held.pop();
+    assert_eq!(node.status().await["next_seq"], 1, "the fourth is not read");
+    let mut idle = busy.pop().unwrap();
+    assert_eq!(idle.ask(b"good").await.unwrap().status, 201);
     assert_eq!(waiting.answer().await.unwrap().status, 201);
+    assert_eq!(idle.rest().await, b"");
+    for client in &mut busy {
+        assert_eq!(client.ask(b"good").await.unwrap().status, 201);
+    }
 }
 
 /// Many clients connect and then disconnect at different stages of a request.

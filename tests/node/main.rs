@@ -20,6 +20,7 @@ mod docs;
 mod erase;
 mod exposure;
 mod fleet;
+mod host;
 mod hostile;
 mod http2;
 mod http_sink;

@@ -1,10 +1,15 @@
 //! The messages of `Type=notify`, received on a socket of the test.
 
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net as std_net;
+
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::net::UnixDatagram;
 
-use crate::common::{TestNode, in_time};
+use crate::common::node::demo;
+use crate::common::worker::{Answer, Worker};
+use crate::common::{TestNode, in_time, until};
 
 fn spawn(node: &mut TestNode) -> UnixDatagram {
     let path = node.path("notify.sock");
@@ -52,4 +57,32 @@ async fn a_failing_disk_changes_the_status_and_the_pings_continue() {
     }
     node.limit_file_size(None);
     assert!(!receive_until(&socket, "STATUS=ready").await.contains("READY=1"));
+}
+
+#[tokio::test]
+async fn a_node_that_boots_unready_still_ends_the_start_and_never_waits_for_the_manager() {
+    let worker = Worker::start(Answer::status(410)).await;
+    let config = json!({"queue": {"dlq": {"max_rows": 1}}, "sources": demo(&worker)});
+    let mut node = TestNode::start(config).await;
+    until("the dead-letter queue is full", async || {
+        (node.post("/webhooks/demo", b"{}").await.status == 503).then_some(())
+    })
+    .await;
+    node.kill();
+    let name = node.path("abstract").display().to_string();
+    let address = std_net::SocketAddr::from_abstract_name(&name).unwrap();
+    let socket = std_net::UnixDatagram::bind_addr(&address).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let socket = UnixDatagram::from_std(socket).unwrap();
+    node.variables = vec![("NOTIFY_SOCKET", format!("@{name}")), ("WATCHDOG_USEC", "3000".into())];
+    node.spawn();
+    receive_until(&socket, "STATUS=starting").await;
+    until("the manager's queue is full", async || {
+        node.log().contains("cannot notify systemd").then_some(())
+    })
+    .await;
+    let messages = receive_until(&socket, "READY=1").await;
+    let status = messages.rsplit("STATUS=").next().unwrap();
+    assert!(status.starts_with("not ready") && status.contains("dlq"), "{status}");
+    assert_eq!(node.stop().await, Some(0));
 }

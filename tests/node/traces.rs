@@ -2,6 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceResponse,
+};
+use prost::Message;
 use serde_json::{Value, json};
 
 use crate::common::collector::{Collector, traceparent};
@@ -110,7 +114,11 @@ async fn variables_turn_tracing_on_and_choose_whether_the_sampled_flag_counts() 
         let mut node = TestNode::new(json!({"tracing": tracing, "sources": demo(&worker)}));
         node.variables = vec![
             ("OTEL_EXPORTER_OTLP_ENDPOINT", collector.0.url("/otlp/")),
-            ("OTEL_EXPORTER_OTLP_HEADERS", "authorization=Bearer%20key".into()),
+            ("OTEL_EXPORTER_OTLP_HEADERS", "authorization=Bearer%20key%2541,private".into()),
+            ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", String::new()),
+            ("OTEL_EXPORTER_OTLP_COMPRESSION", "GZIP".into()),
+            ("OTEL_EXPORTER_OTLP_TIMEOUT", "0".into()),
+            ("OTEL_RESOURCE_ATTRIBUTES", "service.name=other,team=a%2Cb".into()),
             ("OTEL_SERVICE_NAME", "hooks".into()),
             ("OTEL_TRACES_SAMPLER", sampler.into()),
             ("OTEL_BSP_SCHEDULE_DELAY", "soon".into()),
@@ -131,10 +139,16 @@ async fn variables_turn_tracing_on_and_choose_whether_the_sampled_flag_counts() 
         node.stop().await;
         assert!(node.log().contains("OTEL_BSP_SCHEDULE_DELAY is ignored"));
         assert_eq!(collector.spans().len(), spans);
-        assert!(collector.spans().iter().all(|span| span["resource"]["service.name"] == "hooks"));
+        assert!(node.log().contains("entry 2 of OTEL_EXPORTER_OTLP_HEADERS is ignored"));
+        assert!(!node.log().contains("private") && !node.log().contains("TIMEOUT"));
+        for span in collector.spans() {
+            let resource = &span["resource"];
+            assert_eq!([&resource["service.name"], &resource["team"]], ["hooks", "a,b"]);
+        }
         for export in collector.0.seen() {
             assert_eq!(export.target, "/otlp/v1/traces");
-            assert_eq!(export.header("authorization").unwrap(), "Bearer key");
+            assert_eq!(export.header("authorization").unwrap(), "Bearer key%41");
+            assert_eq!(export.header("content-encoding").unwrap(), "gzip");
         }
     }
 }
@@ -186,7 +200,11 @@ async fn json_logs_name_the_trace_and_background_work_has_spans() {
 #[tokio::test]
 async fn a_collector_that_hangs_or_fails_costs_only_spans() {
     let worker = Worker::start(Answer::status(200)).await;
+    let partial =
+        ExportTracePartialSuccess { rejected_spans: 1_000, error_message: "over quota".into() };
+    let partial = ExportTraceServiceResponse { partial_success: Some(partial) };
     for (answer, reason, logged) in [
+        (Answer::status(200).body(partial.encode_to_vec()), "rejected", "over quota"),
         (Answer::never(), "queue_full", "were not exported within"),
         (Answer::status(400), "export_failed", "status code: 400"),
     ] {

@@ -102,7 +102,9 @@ impl DirectHandle {
         source: Arc<Source>,
         envelope: Envelope,
     ) -> Result<(), NotPublished> {
-        let bytes = u32::try_from(envelope.body.len()).unwrap_or(u32::MAX);
+        // A hook that is larger than the budget is published alone.
+        let bytes = envelope.body.len().min(self.config.max_inflight_bytes);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let hook = Arc::clone(&self.hooks).try_acquire_owned();
         let hook = hook.map_err(|_full| DirectFailure::MaxInflight)?;
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);

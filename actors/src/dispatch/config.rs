@@ -66,7 +66,7 @@ impl Default for DispatchConfig {
 
 impl DispatchConfig {
     /// The limit of stalled attempts, which run in addition to `concurrency`.
-    pub(super) fn stalled(&self) -> usize {
+    pub fn stalled(&self) -> usize {
         self.max_stalled.unwrap_or_else(|| self.concurrency.saturating_mul(STALLED_PER_SLOT)).max(1)
     }
 

@@ -37,6 +37,11 @@ impl BodyMemory {
     pub(crate) fn is_full(&self) -> bool {
         self.used_bytes.get() >= self.max_bytes
     }
+
+    /// Whether a body of `bytes` fits alongside `others` bytes. One that is larger than the budget is received alone.
+    fn fits(&self, bytes: u64, others: u64) -> bool {
+        others == 0 || others.saturating_add(bytes) <= self.max_bytes
+    }
 }
 
 /// One body's share of the budget, released on drop.
@@ -48,9 +53,9 @@ struct Taken<'a> {
 impl Taken<'_> {
     fn take(&mut self, bytes: usize) -> Result<(), NoBody> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        let before = self.memory.used_bytes.inc_by(bytes);
+        let others = self.memory.used_bytes.inc_by(bytes).saturating_sub(self.bytes);
         self.bytes = self.bytes.saturating_add(bytes);
-        if before.saturating_add(bytes) > self.memory.max_bytes {
+        if !self.memory.fits(self.bytes, others) {
             return Err(NoBody::NoRoom);
         }
         Ok(())
@@ -69,6 +74,10 @@ pub(crate) async fn read(
     limit: usize,
     memory: &BodyMemory,
 ) -> Result<Bytes, NoBody> {
+    // Otherwise, in a burst, new bodies keep taking the memory that earlier ones need to finish, and almost none does.
+    if !memory.fits(body.size_hint().lower(), memory.used_bytes.get()) {
+        return Err(NoBody::NoRoom);
+    }
     let mut taken = Taken { memory, bytes: 0 };
     let declared = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let mut first = None;
@@ -109,6 +118,7 @@ mod tests {
         drop(other);
         assert_eq!(memory.used_bytes.get(), 6);
         assert_eq!(one.take(4), Ok(()));
+        assert_eq!(one.take(1), Ok(()), "a body that is alone may exceed the budget");
         drop(one);
         assert_eq!(memory.used_bytes.get(), 0);
     }

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
+use super::calls::{Call, Calls};
 use super::frames::Frames;
 use super::framing::Framing;
 use super::head_watch::{Follow, HeadWatch, Patience};
@@ -53,6 +54,7 @@ pub(super) async fn serve(
     remote: Option<IpAddr>,
     terms: &Terms,
     service: impl Serve,
+    calls: Arc<Calls>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let _open = Open::of(&terms.series);
@@ -79,6 +81,7 @@ pub(super) async fn serve(
                 (limits, own),
                 &service,
                 &origin,
+                &calls,
                 series,
                 &mut stopped,
             );
@@ -90,7 +93,7 @@ pub(super) async fn serve(
                     series.parse_failed(ParseFailure::Ambiguous);
                     request.extensions_mut().insert(Ambiguous);
                 }
-                service.serve(request, origin.clone())
+                Call::begin(&calls).until(service.serve(request, origin.clone()))
             });
             let connection = http1_of(limits).serve_connection(TokioIo::new(stream), service);
             let mut connection = pin!(connection);

@@ -7,21 +7,21 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use hyper::Request;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use super::calls::{Call, Calls};
 use super::head_watch::{HeadWatch, Heads};
 use super::listener::{Limits, Origin, Serve};
 use super::socket::Socket;
@@ -33,7 +33,7 @@ const HEADER_SLACK_BYTES: usize = 16 * 1024;
 /// Maximum bytes of one response that are buffered for the client.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Time allowed for the graceful close of a connection that hit a limit.
+/// Time allowed for the graceful close of a connection that hit a limit or has no request.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The limits of one connection.
@@ -52,15 +52,15 @@ pub(super) async fn serve(
     (limits, own): (&Limits, &Http2Limits),
     service: &impl Serve,
     origin: &Origin,
+    calls: &Arc<Calls>,
     series: &ListenerSeries,
     stopped: &mut watch::Receiver<bool>,
 ) {
     // Dropped with the connection, which aborts its running requests.
     let streams = Arc::new(Mutex::new(JoinSet::new()));
-    let calls = Arc::new(Calls::new());
     let answering = service_fn(|request: Request<Incoming>| {
-        let call = Call::begin(Arc::clone(&calls));
-        answer(service.clone(), request, origin.clone(), call)
+        let (service, origin) = (service.clone(), origin.clone());
+        Call::begin(calls).until(async move { service.serve(request, origin).await })
     });
     let header_bytes = limits.max_header_bytes.saturating_add(HEADER_SLACK_BYTES);
     let connection = http2::Builder::new(Streams(Arc::downgrade(&streams)))
@@ -84,7 +84,18 @@ pub(super) async fn serve(
         () = calls.idle(limits.idle_timeout) => Some(Cut::Idle),
     };
     connection.as_mut().graceful_shutdown();
-    let Some(cut) = cut else { return ended(connection.await, series) };
+    let Some(cut) = cut else {
+        // A graceful close waits for the client's reply to a ping, which a dead client never sends.
+        let abandoned = async {
+            sleep(CLOSE_WITHIN).await;
+            calls.idle(CLOSE_WITHIN).await;
+        };
+        return tokio::select! {
+            biased;
+            served = connection => ended(served, series),
+            () = abandoned => {}
+        };
+    };
     series.cut(cut);
     if let Ok(served) = timeout(CLOSE_WITHIN, connection).await {
         ended(served, series);
@@ -113,15 +124,6 @@ impl Protocol for hyper::Error {
     }
 }
 
-async fn answer<S: Serve>(
-    service: S,
-    request: Request<Incoming>,
-    origin: Origin,
-    _call: Call,
-) -> Result<Response<S::Body>, S::Error> {
-    service.serve(request, origin).await
-}
-
 /// Runs the requests of one connection.
 #[derive(Clone)]
 struct Streams(Weak<Mutex<JoinSet<()>>>);
@@ -139,77 +141,5 @@ where
         streams.spawn(async move {
             stream.await;
         });
-    }
-}
-
-/// The request activity of one connection.
-struct Calls {
-    since: Instant,
-    in_progress: AtomicUsize,
-    /// Time at which the last request ended, in milliseconds after `since`.
-    last_ms: AtomicU64,
-}
-
-impl Calls {
-    fn new() -> Self {
-        Self { since: Instant::now(), in_progress: AtomicUsize::new(0), last_ms: AtomicU64::new(0) }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// Completes once no request has been in progress for `limit`.
-    async fn idle(&self, limit: Duration) {
-        loop {
-            let quiet_ms = match self.in_progress.load(Ordering::Relaxed) {
-                0 => self.now_ms().saturating_sub(self.last_ms.load(Ordering::Relaxed)),
-                _some => 0,
-            };
-            match limit.checked_sub(Duration::from_millis(quiet_ms)) {
-                Some(left) if !left.is_zero() => sleep(left).await,
-                Some(_) | None => return,
-            }
-        }
-    }
-}
-
-/// Marks one request as in progress, until it gets its response or is reset.
-struct Call(Arc<Calls>);
-
-impl Call {
-    fn begin(calls: Arc<Calls>) -> Self {
-        calls.in_progress.fetch_add(1, Ordering::Relaxed);
-        Self(calls)
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        let calls = &self.0;
-        calls.last_ms.store(calls.now_ms(), Ordering::Relaxed);
-        calls.in_progress.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_is_idle_once_nothing_has_been_asked_for_the_whole_time() {
-        let calls = Arc::new(Calls::new());
-        let limit = Duration::from_secs(10);
-        let tracked = Arc::clone(&calls);
-        tokio::spawn(async move {
-            sleep(Duration::from_secs(4)).await;
-            let call = Call::begin(Arc::clone(&tracked));
-            sleep(Duration::from_secs(60)).await;
-            drop(call);
-            drop(Call::begin(tracked));
-        });
-        let since = Instant::now();
-        calls.idle(limit).await;
-        assert_eq!(since.elapsed().as_secs(), 74);
     }
 }

@@ -16,12 +16,13 @@ use bytes::Bytes;
 use hyper::body::{Body, Incoming};
 use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::connection;
+use super::connections::Connections;
 use super::http2::Http2Limits;
 use super::tls::Tls;
 use crate::telemetry::metrics::ListenerSeries;
@@ -37,7 +38,7 @@ pub struct Limits {
     /// Timeout from the connect, and from each response, to the end of the next head. It closes idle connections, and also
     /// those whose client reads nothing for this long.
     pub idle_timeout: Duration,
-    /// Maximum concurrent connections. Further ones wait in the kernel's accept queue.
+    /// Maximum concurrent connections. Further ones replace idle ones, or wait in the kernel's accept queue.
     pub max_connections: usize,
     pub max_headers: usize,
     pub max_header_bytes: usize,
@@ -152,9 +153,8 @@ async fn accept(
     service: impl Serve,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let permits = Arc::new(Semaphore::new(terms.limits.max_connections));
-    let mut connections = JoinSet::new();
-    while let Some(permit) = next_permit(&permits, &terms, &mut stopped).await {
+    let mut connections = Connections::default();
+    loop {
         let accepted = tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => break,
@@ -162,6 +162,12 @@ async fn accept(
         };
         match accepted {
             Ok((stream, remote)) => {
+                // Only an accept shows that a client is waiting, so one connection waits here and the others in the kernel.
+                tokio::select! {
+                    biased;
+                    () = free_slot(&mut connections, &terms) => {}
+                    _ = stopped.wait_for(|stopped| *stopped) => {}
+                }
                 let terms = Arc::clone(&terms);
                 let uid = match &stream {
                     Accepted::Unix(stream) => stream.peer_cred().ok().map(|peer| peer.uid()),
@@ -169,37 +175,33 @@ async fn accept(
                 };
                 let service =
                     uid.map_or_else(|| service.clone(), |uid| service.for_local_user(uid));
-                let served_until = stopped.clone();
-                connections.spawn(async move {
-                    connection::serve(stream, remote, &terms, service, served_until).await;
-                    drop(permit);
+                connections.spawn(|calls, closing| async move {
+                    connection::serve(stream, remote, &terms, service, calls, closing).await;
                 });
             }
             // The socket was shut down: a stop has begun.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => break,
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
+                if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) {
+                    terms.series.evicted(connections.evict());
+                }
                 sleep(ACCEPT_RETRY).await;
             }
         }
-        while connections.try_join_next().is_some() {}
     }
     drop(acceptor);
-    while connections.join_next().await.is_some() {}
+    connections.close().await;
 }
 
-async fn next_permit(
-    permits: &Arc<Semaphore>,
-    terms: &Terms,
-    stopped: &mut watch::Receiver<bool>,
-) -> Option<OwnedSemaphorePermit> {
-    if permits.available_permits() == 0 {
+/// Completes once the listener is below its limit. Evicts idle connections to get there.
+async fn free_slot(connections: &mut Connections, terms: &Terms) {
+    if connections.count() >= terms.limits.max_connections {
         terms.series.at_limit();
     }
-    tokio::select! {
-        biased;
-        _ = stopped.wait_for(|stopped| *stopped) => None,
-        permit = Arc::clone(permits).acquire_owned() => permit.ok(),
+    while connections.count() >= terms.limits.max_connections {
+        terms.series.evicted(connections.evict());
+        connections.wait_for_slot().await;
     }
 }
 

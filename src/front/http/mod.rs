@@ -1,7 +1,9 @@
 //! The HTTP transport of all listeners: connections, TLS, request framing and their limits.
 
 pub mod body;
+mod calls;
 mod connection;
+mod connections;
 mod frames;
 mod framing;
 mod head_watch;

@@ -25,7 +25,7 @@ impl FrontParts {
         let args = AdminServerArgs {
             socket,
             terms: Terms {
-                limits: self.limits(),
+                limits: self.claim_limits(),
                 tls: self.certificates.claims.clone(),
                 series: Arc::clone(self.metrics.claim_listener.as_ref()?),
             },

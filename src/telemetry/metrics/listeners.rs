@@ -121,6 +121,7 @@ impl ListenerFamilies {
                 .map(|(kind, name)| (kind, self.parse_failures.of([label, ("kind", name)])))
                 .into(),
             cuts: CUTS.map(|(cut, name)| (cut, self.cuts.of([label, ("reason", name)]))).into(),
+            evicted: self.cuts.of([label, ("reason", "evicted")]),
             handshake_failures: HANDSHAKE_FAILURES
                 .map(|(why, name)| (why, self.handshake_failures.of([label, ("reason", name)])))
                 .into(),
@@ -139,6 +140,7 @@ pub struct ListenerSeries {
     at_limit: Counter,
     parse_failures: BTreeMap<ParseFailure, Counter>,
     cuts: BTreeMap<Cut, Counter>,
+    evicted: Counter,
     handshake_failures: BTreeMap<HandshakeFailure, Counter>,
     reloads_ok: Counter,
     reloads_failed: Counter,
@@ -169,6 +171,11 @@ impl ListenerSeries {
 
     pub fn cut(&self, why: Cut) {
         count(&self.cuts, &why);
+    }
+
+    /// Records that idle connections were closed in favour of new ones.
+    pub(crate) fn evicted(&self, connections: usize) {
+        self.evicted.inc_by(connections as u64);
     }
 
     pub fn handshake_failed(&self, why: HandshakeFailure) {

@@ -15,6 +15,7 @@ pub(in crate::telemetry) static SERIES: LazyLock<TraceSeries> = LazyLock::new(||
         exported: Counter::default(),
         overflowed: dropped.of([("reason", "queue_full")]),
         failed: dropped.of([("reason", "export_failed")]),
+        rejected: dropped.of([("reason", "rejected")]),
         dropped,
         failures: Counter::default(),
         queued: Gauge::default(),
@@ -26,6 +27,8 @@ pub(in crate::telemetry) struct TraceSeries {
     pub(in crate::telemetry) overflowed: Counter,
     /// The spans of the batches in `failures`.
     pub(in crate::telemetry) failed: Counter,
+    /// The spans that the collector rejected in a partial success.
+    pub(in crate::telemetry) rejected: Counter,
     pub(in crate::telemetry) failures: Counter,
     pub(in crate::telemetry) queued: Gauge,
     dropped: Family<Counter>,

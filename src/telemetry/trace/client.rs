@@ -1,10 +1,14 @@
 //! The HTTP client of the OTLP exporter. It follows no redirects and uses no proxy.
 
 use std::error::Error;
+use std::io::Write;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::{Request, Response};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue, Request, Response};
 use opentelemetry_http::{HttpClient, HttpError};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Identity};
@@ -12,11 +16,16 @@ use tokio::sync::watch;
 
 use super::settings::{Settings, exporter_variable};
 
+/// Reading of a response ends at this size.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
 #[derive(Debug)]
 pub(super) struct Client {
     http: reqwest::Client,
-    /// The cause of the latest request's failure, if it got no response. The exporter's own error omits it.
-    pub(super) cause: watch::Sender<Option<String>>,
+    headers: HeaderMap,
+    is_gzip: bool,
+    /// The body of the latest response, or the reason that there was none. The exporter's own result omits both.
+    pub(super) latest: watch::Sender<Result<Bytes, String>>,
 }
 
 impl Client {
@@ -40,16 +49,34 @@ impl Client {
             })?);
         }
         let http = builder.build().map_err(|error| root_cause(&error))?;
-        Ok(Self { http, cause: watch::Sender::new(None) })
+        Ok(Self {
+            http,
+            headers: settings.headers.clone(),
+            is_gzip: settings.is_gzip,
+            latest: watch::Sender::new(Ok(Bytes::new())),
+        })
     }
 
-    async fn send(&self, request: Request<Bytes>) -> reqwest::Result<Response<Bytes>> {
+    async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        // The exporter reads the variables too, but lets an empty one hide the general one.
+        request.headers_mut().extend(self.headers.clone());
+        if self.is_gzip {
+            let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+            gzip.write_all(request.body())?;
+            *request.body_mut() = gzip.finish()?.into();
+            request.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
         let mut received = self.http.execute(request.try_into()?).await?;
-        let mut response = Response::new(Bytes::new());
+        let mut body = Vec::new();
+        // The status stands even if the body is cut off: a retry would duplicate the spans.
+        while body.len() < MAX_RESPONSE_BYTES
+            && let Ok(Some(chunk)) = received.chunk().await
+        {
+            body.extend_from_slice(&chunk);
+        }
+        let mut response = Response::new(Bytes::from(body));
         *response.status_mut() = received.status();
         *response.headers_mut() = std::mem::take(received.headers_mut());
-        // The body is not needed, but the connection is reused only if it has been read.
-        let _ = received.chunk().await;
         Ok(response)
     }
 }
@@ -58,8 +85,9 @@ impl Client {
 impl HttpClient for Client {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let sent = self.send(request).await;
-        self.cause.send_replace(sent.as_ref().err().map(|error| root_cause(error)));
-        Ok(sent?)
+        let latest = sent.as_ref().map(|response| response.body().clone());
+        self.latest.send_modify(|it| *it = latest.map_err(|error| root_cause(&**error)));
+        sent
     }
 }
 

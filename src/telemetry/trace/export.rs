@@ -8,11 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use opentelemetry::Context;
 use opentelemetry_otlp::{Protocol, WithExportConfig, WithHttpConfig};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{Span, SpanData, SpanExporter, SpanProcessor};
+use prost::Message;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
@@ -26,6 +29,9 @@ const STOP_POLL: Duration = Duration::from_millis(2);
 
 /// Export failures are logged at most once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The part of a collector's message that is logged.
+const MAX_REASON_CHARS: usize = 512;
 
 /// The sending side of the queue.
 #[derive(Debug)]
@@ -72,7 +78,7 @@ impl SpanProcessor for Queue {
 /// Starts the thread.
 pub(super) fn start(settings: &Settings, resource: &Resource) -> Result<Queue, String> {
     let client = Client::new(settings)?;
-    let cause = client.cause.subscribe();
+    let latest = client.latest.subscribe();
     let otlp = opentelemetry_otlp::SpanExporter::builder()
         .with_http()
         .with_http_client(client)
@@ -86,7 +92,7 @@ pub(super) fn start(settings: &Settings, resource: &Resource) -> Result<Queue, S
     let (spans, queued) = mpsc::channel(settings.queue_spans);
     let (batch_spans, delay) = (settings.batch_spans, settings.delay);
     let exporter =
-        Exporter { otlp, runtime, cause, queued, batch_spans, warned_at: None, is_logged: false };
+        Exporter { otlp, runtime, latest, queued, batch_spans, warned_at: None, is_logged: false };
     let is_stopping = Arc::new(AtomicBool::new(false));
     let stop = Arc::clone(&is_stopping);
     let thread = thread::Builder::new().name("ankusa-traces".to_owned());
@@ -98,7 +104,7 @@ pub(super) fn start(settings: &Settings, resource: &Resource) -> Result<Queue, S
 struct Exporter {
     otlp: opentelemetry_otlp::SpanExporter,
     runtime: Runtime,
-    cause: watch::Receiver<Option<String>>,
+    latest: watch::Receiver<Result<Bytes, String>>,
     queued: mpsc::Receiver<SpanData>,
     batch_spans: usize,
     warned_at: Option<Instant>,
@@ -129,19 +135,39 @@ impl Exporter {
         let batch: Vec<SpanData> = batch.collect();
         let spans @ 1.. = batch.len() as u64 else { return };
         SERIES.queued.dec_by(spans.cast_signed());
-        let Err(error) = self.runtime.block_on(self.otlp.export(batch)) else {
-            SERIES.exported.inc_by(spans);
-            if std::mem::take(&mut self.is_logged) {
-                info!("exporting spans succeeds again");
+        let exported = self.runtime.block_on(self.otlp.export(batch));
+        let latest = self.latest.borrow().clone();
+        if let Err(error) = exported {
+            SERIES.failures.inc();
+            SERIES.failed.inc_by(spans);
+            if self.may_warn() {
+                let error = latest.err().unwrap_or_else(|| error.to_string());
+                warn!(%error, "cannot export spans; dropping them until the collector recovers");
             }
             return;
-        };
-        SERIES.failures.inc();
-        SERIES.failed.inc_by(spans);
-        if self.warned_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            let error = self.cause.borrow().clone().unwrap_or_else(|| error.to_string());
-            warn!(%error, "cannot export spans; dropping them until the collector recovers");
+        }
+        // The protocol forbids a retry after a partial success. One that rejects nothing is a warning.
+        let response = ExportTraceServiceResponse::decode(latest.unwrap_or_default());
+        let partial = response.ok().and_then(|it| it.partial_success).unwrap_or_default();
+        let rejected = u64::try_from(partial.rejected_spans).unwrap_or(0).min(spans);
+        SERIES.rejected.inc_by(rejected);
+        SERIES.exported.inc_by(spans - rejected);
+        if rejected > 0 || !partial.error_message.is_empty() {
+            if self.may_warn() {
+                let reason: String = partial.error_message.chars().take(MAX_REASON_CHARS).collect();
+                warn!(rejected, reason, "the collector rejected spans or returned a warning");
+            }
+        } else if std::mem::take(&mut self.is_logged) {
+            info!("exporting spans succeeds again");
+        }
+    }
+
+    /// Returns true at most once in [`LOG_INTERVAL`].
+    fn may_warn(&mut self) -> bool {
+        let is_due = self.warned_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
             (self.warned_at, self.is_logged) = (Some(Instant::now()), true);
         }
+        is_due
     }
 }

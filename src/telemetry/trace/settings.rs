@@ -6,7 +6,9 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use http::{HeaderMap, HeaderName, HeaderValue};
 use opentelemetry_sdk::trace::Sampler;
+use percent_encoding::percent_decode_str;
 use url::Url;
 
 use crate::config::TracingConfig;
@@ -18,12 +20,15 @@ const DAY_MS: u64 = 86_400_000;
 pub(super) struct Settings {
     /// The complete URL of an export.
     pub(super) endpoint: Url,
+    pub(super) headers: HeaderMap,
+    pub(super) is_gzip: bool,
+    pub(super) resource: Vec<(String, String)>,
     pub(super) sampler: Sampler,
     pub(super) queue_spans: usize,
     pub(super) batch_spans: usize,
     /// The longest wait for a batch to fill.
     pub(super) delay: Duration,
-    /// The time limit of one request.
+    /// The time limit of one request, and of the retries of one batch.
     pub(super) timeout: Duration,
 }
 
@@ -38,6 +43,7 @@ impl Settings {
         if !is_wanted || is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none") {
             return Ok(None);
         }
+        warn_of_unsupported(warnings);
         match exporter_variable("PROTOCOL") {
             Some((name, protocol)) if protocol.eq_ignore_ascii_case("grpc") => {
                 return Err(format!(
@@ -52,16 +58,20 @@ impl Settings {
         let queue_spans = number("OTEL_BSP_MAX_QUEUE_SIZE", 1..=1_000_000, warnings);
         let queue_spans = queue_spans.unwrap_or(config.max_queue_spans).max(1);
         let batch_spans = number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 1..=65_536, warnings);
-        let delay_ms = number("OTEL_BSP_SCHEDULE_DELAY", 1..=DAY_MS, warnings);
-        let timeout_ms =
-            exporter_variable("TIMEOUT").and_then(|(name, _)| number(&name, 1..=DAY_MS, warnings));
+        let delay_ms = number("OTEL_BSP_SCHEDULE_DELAY", 0..=DAY_MS, warnings);
+        let request_ms =
+            exporter_variable("TIMEOUT").and_then(|(name, _)| timeout_ms(&name, warnings));
+        let export_ms = timeout_ms("OTEL_BSP_EXPORT_TIMEOUT", warnings).unwrap_or(DAY_MS);
         Ok(Some(Self {
             endpoint: export_url(config)?,
+            headers: headers(warnings),
+            is_gzip: is_gzip(warnings),
+            resource: resource(warnings),
             sampler: sampler(config.sample_ratio, warnings),
             queue_spans,
             batch_spans: batch_spans.unwrap_or(512).min(queue_spans),
-            delay: Duration::from_millis(delay_ms.unwrap_or(5_000)),
-            timeout: Duration::from_millis(timeout_ms.unwrap_or(10_000)),
+            delay: Duration::from_millis(delay_ms.unwrap_or(5_000).max(1)),
+            timeout: Duration::from_millis(request_ms.unwrap_or(10_000).min(export_ms)),
         }))
     }
 }
@@ -89,6 +99,74 @@ fn number<T: FromStr + PartialOrd + std::fmt::Display>(
         warnings.push(format!("{name} is ignored: it must be a number from {min} to {max}"));
     }
     number
+}
+
+/// A timeout of 0 means no limit.
+fn timeout_ms(name: &str, warnings: &mut Vec<String>) -> Option<u64> {
+    let ms = number(name, 0..=u64::from(u32::MAX), warnings)?;
+    Some(if ms == 0 { DAY_MS } else { ms.min(DAY_MS) })
+}
+
+/// Warns of each variable whose list does not include the one value that the node implements.
+fn warn_of_unsupported(warnings: &mut Vec<String>) {
+    for (name, word, reason) in [
+        ("OTEL_SDK_DISABLED", "false", "it must be true or false"),
+        ("OTEL_TRACES_EXPORTER", "otlp", "it must be otlp or none"),
+        ("OTEL_PROPAGATORS", "tracecontext", "the node propagates only tracecontext"),
+    ] {
+        let has_word = |list: &str| list.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
+        if variable(name).is_some_and(|list| !has_word(&list)) {
+            warnings.push(format!("{name} is ignored: {reason}"));
+        }
+    }
+}
+
+fn is_gzip(warnings: &mut Vec<String>) -> bool {
+    let Some((name, value)) = exporter_variable("COMPRESSION") else { return false };
+    let is_gzip = value.eq_ignore_ascii_case("gzip");
+    if !is_gzip && !value.eq_ignore_ascii_case("none") {
+        warnings.push(format!("{name} is ignored: it must be gzip or none"));
+    }
+    is_gzip
+}
+
+/// Parses `key=value,key=value` with percent-encoding. The warning does not quote an entry, which may be a credential.
+fn pairs<T>(
+    (name, list): (String, String),
+    convert: impl Fn(String, String) -> Option<T>,
+    warnings: &mut Vec<String>,
+) -> Vec<T> {
+    let decoded =
+        |text: &str| Some(percent_decode_str(text.trim()).decode_utf8().ok()?.into_owned());
+    let entries = list.split(',').zip(1..).filter(|(entry, _)| !entry.trim().is_empty());
+    let parse = |(entry, number): (&str, u32)| {
+        let pair = entry.split_once('=').filter(|(key, _)| !key.trim().is_empty());
+        let pair = pair.and_then(|(key, value)| convert(decoded(key)?, decoded(value)?));
+        if pair.is_none() {
+            warnings
+                .push(format!("entry {number} of {name} is ignored: it is not a valid key=value"));
+        }
+        pair
+    };
+    entries.filter_map(parse).collect()
+}
+
+fn headers(warnings: &mut Vec<String>) -> HeaderMap {
+    let header =
+        |name, value| HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+    exporter_variable("HEADERS")
+        .into_iter()
+        .flat_map(|list| pairs(list, header, warnings))
+        .collect()
+}
+
+/// Returns the resource attributes of the variables, in increasing order of precedence.
+fn resource(warnings: &mut Vec<String>) -> Vec<(String, String)> {
+    let name = "OTEL_RESOURCE_ATTRIBUTES";
+    let listed = variable(name)
+        .map(|list| pairs((name.to_owned(), list), |key, value| Some((key, value)), warnings));
+    let service = variable("OTEL_SERVICE_NAME").map(|value| ("service.name".to_owned(), value));
+    listed.into_iter().flatten().chain(service).collect()
 }
 
 fn export_url(config: &TracingConfig) -> Result<Url, String> {

@@ -1,5 +1,8 @@
 //! An OTLP/HTTP collector that decodes exports with the official protocol definitions.
 
+use std::io::Read;
+
+use flate2::read::GzDecoder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -26,7 +29,12 @@ impl Collector {
         let mut spans = Vec::new();
         for seen in self.0.seen() {
             assert_eq!(seen.header("content-type").unwrap(), "application/x-protobuf");
-            for group in ExportTraceServiceRequest::decode(seen.body).unwrap().resource_spans {
+            let mut body = seen.body.to_vec();
+            if seen.header("content-encoding").is_some() {
+                body.clear();
+                GzDecoder::new(&seen.body[..]).read_to_end(&mut body).unwrap();
+            }
+            for group in ExportTraceServiceRequest::decode(&body[..]).unwrap().resource_spans {
                 let resource = attributes(&group.resource.unwrap().attributes);
                 let all = group.scope_spans.iter().flat_map(|scope| &scope.spans);
                 spans.extend(all.map(|span| as_json(span, &resource)));

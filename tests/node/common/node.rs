@@ -107,6 +107,10 @@ impl TestNode {
     /// Starts the process on the node's existing data directory and waits until it is ready.
     pub async fn boot(&mut self) {
         self.spawn();
+        self.until_ready().await;
+    }
+
+    pub async fn until_ready(&mut self) {
         until("the node is ready", async || {
             assert_eq!(self.ended(), None, "the node ended: {}", self.log());
             let answer = self.control("GET", "/ready").await.ok()?;
@@ -117,17 +121,24 @@ impl TestNode {
 
     /// Starts the process without waiting for readiness.
     pub fn spawn(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
         let mut command = self.command();
+        command.stderr(Stdio::piped());
+        self.spawn_as(command);
+    }
+
+    /// Like [`Self::spawn`], with a prepared command. The log is collected only if its standard error is piped.
+    pub fn spawn_as(&mut self, mut command: Command) {
+        assert!(self.child.is_none(), "it runs already");
         command.args(["start", "--config"]).arg(self.config_file()).envs(self.variables.clone());
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        let (errors, log) = (child.stderr.take().unwrap(), Arc::clone(&self.log));
-        std::thread::spawn(move || {
-            for line in BufReader::new(errors).lines().map_while(Result::ok) {
-                log.lock().unwrap().push(line);
-            }
-        });
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
+        if let Some(errors) = child.stderr.take() {
+            let log = Arc::clone(&self.log);
+            std::thread::spawn(move || {
+                for line in BufReader::new(errors).lines().map_while(Result::ok) {
+                    log.lock().unwrap().push(line);
+                }
+            });
+        }
         self.child = Some(child);
     }
 

@@ -1,6 +1,7 @@
 //! Changes to a node's setup before it starts.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -20,6 +21,11 @@ impl NodeSetup {
         std::fs::write(&self.config, config.to_string())
             .or_cannot("write the node's configuration")?;
         Ok(self)
+    }
+
+    /// The file that [`Self::log`] reads, for a wrapper that redirects the node's output.
+    pub(crate) fn log_file(&self) -> &Path {
+        &self.log
     }
 
     /// Starts the node through a wrapper that execs it. The command line is `words` followed by the node's own.

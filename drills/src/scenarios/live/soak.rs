@@ -8,10 +8,11 @@
 //! Memory and disk use are sampled before each fault and after each drain. They do not affect the verdict.
 
 mod faults;
+mod injecting;
+mod log_pipe;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -19,11 +20,11 @@ use ankusa_drills_check::{Invariant, Moment, judge_rows};
 use ankusa_drills_proxy::Proxy;
 use ankusa_drills_replay::Rng;
 use ankusa_drills_replay::control::Word;
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use self::faults::{Fault, HOUR_MS, KINDS};
+use self::faults::{HOUR_MS, KINDS};
+use self::log_pipe::LogPipe;
 use crate::disks::faults::Faults;
 use crate::harness::archive::BucketReader;
 use crate::harness::backup::{self, restored::Backup};
@@ -42,7 +43,7 @@ use crate::harness::usage::{PEAK_RSS, RSS, disk_bytes, file_bytes, memory_bytes}
 
 pub const DRILL: Drill = Drill {
     name: "soak",
-    what: "a node with all roles and backups runs under a steady load and a random mix of kills, stops, pauses, clock jumps, and disk and bucket faults: every drain satisfies all invariants, the last backup restores, and memory and disk use are reported over time",
+    what: "a node with all roles and backups runs under a steady load and a random mix of kills, stops, pauses, corrected clock jumps, a stalled log reader, idle connections under a descriptor limit, and disk and bucket faults: every drain satisfies all invariants, the last backup restores, and memory and disk use are reported over time",
     cycles_are: "faults",
     needs: Needs::S3Server,
     ci: None,
@@ -57,12 +58,13 @@ const SHORT_SLOT: Duration = Duration::from_secs(6);
 
 const DRAIN_EVERY: u64 = 6;
 
+/// The node's limit on file descriptors, and the part of it for table files.
+const OPEN_FILE_LIMIT: u32 = 640;
+const MAX_OPEN_FILES: u32 = 128;
+
 /// At most 400 requests per second.
 const CLIENTS: usize = 20;
 const PACE: Duration = Duration::from_millis(50);
-
-/// The duration of a fault, in milliseconds.
-const HOLD_MS: Range<u64> = 2_000..5_000;
 
 /// The clock advances this far after each drain, which expires the dedupe keys. Otherwise they would fill the store for
 /// three days, and hide any other growth.
@@ -78,6 +80,7 @@ struct Soak {
     rng: Rng,
     disk: Faults,
     proxy: Proxy,
+    log: LogPipe,
     scratch: Scratch,
     volume: PathBuf,
     began: Instant,
@@ -126,13 +129,20 @@ impl Soak {
         let plan = LoadPlan::with_repeats(seed).with_large_bodies();
         let archive = BucketReader::of_server(server)?;
         let mut stage = MixedStage::new(DRILL.name, plan, &scratch, &volume, archive).await?;
+        let pipe = scratch.path().join("log.pipe");
+        let log = LogPipe::new(&pipe, stage.setup.log_file().to_owned())
+            .or_cannot("create the log's pipe")?;
+        let script = format!(r#"ulimit -n {OPEN_FILE_LIMIT} && exec "$0" "$@" 2>"$LOG_PIPE""#);
         stage.setup = stage
             .setup
+            .through(["sh", "-c", &script])
+            .with_environment([("LOG_PIPE".into(), pipe.into())])
             .with_environment(disk.environment())
             .with_config(&server.config())?
             .with_config(&backup::on_request(&scratch.subdirectory("backups")?))?
             .with_config(&json!({
                 "backup": {"interval_ms": millis(slot.max(SHORT_SLOT))},
+                "queue": {"rocksdb": {"max_open_files": MAX_OPEN_FILES}},
                 "store": {"reopen_min_interval_ms": 1_000, "reopen_backoff_ms": 1_000},
                 "storage": {
                     "roll_bytes": 16 << 20,
@@ -151,6 +161,7 @@ impl Soak {
             rng: Rng::new(seed),
             disk,
             proxy,
+            log,
             scratch,
             volume,
             began: Instant::now(),
@@ -207,61 +218,6 @@ impl Soak {
         self.node_started = Instant::now();
         let node = self.stage.start(place).await?;
         node.ok_or_else(|| CannotInject(format!("{place}: the node does not start")))
-    }
-
-    /// Injects a fault and clears it. Returns the node, or its successor.
-    async fn inject(
-        &mut self,
-        mut node: Node,
-        fault: Fault,
-        place: &str,
-    ) -> Result<Node, CannotInject> {
-        let hold = sleep(Duration::from_millis(
-            HOLD_MS.start + self.rng.below(HOLD_MS.end - HOLD_MS.start),
-        ));
-        drop(self.proxy.take_seen());
-        match fault {
-            Fault::Kill => {
-                node.kill()?;
-                return self.start(place).await;
-            }
-            Fault::Stop => {
-                node.signal(Signal::TERM)?;
-                let status = node.ended(AGAIN_WITHIN).await?;
-                if !status.is_some_and(|status| status.success()) {
-                    let finding = format!("{place}: exit status {status:?}\n{}", node.log_tail());
-                    self.stage.report.violated_as("I11", finding);
-                }
-                drop(node);
-                return self.start(place).await;
-            }
-            Fault::Pause => {
-                node.signal(Signal::STOP)?;
-                hold.await;
-                node.signal(Signal::CONT)?;
-            }
-            Fault::Clock(jump_ms) => {
-                self.disk.set(Word::WallShiftMs, (self.shift_ms + jump_ms).cast_unsigned())?;
-                hold.await;
-                self.disk.set(Word::WallShiftMs, self.shift_ms.cast_unsigned())?;
-            }
-            Fault::Disk(words) => {
-                words.iter().try_for_each(|(word, value)| self.disk.set(*word, *value))?;
-                if words.iter().any(|(word, _)| *word == Word::FailRead) {
-                    // A backup reads files even if the queue is served from memory. It is expected to fail.
-                    let _ = tokio::time::timeout(SHORT_SLOT, backup::attempt(&node)).await;
-                }
-                hold.await;
-                words.iter().rev().try_for_each(|(word, _)| self.disk.set(*word, 0))?;
-            }
-            Fault::Bucket(fault) => {
-                self.proxy.break_by([fault.always()]);
-                hold.await;
-                self.proxy.heal();
-                self.bucket_requests_affected += self.proxy.take_seen().len();
-            }
-        }
-        Ok(node)
     }
 
     /// Waits until hooks are accepted. A node that has exited or accepts none is a violation, and is replaced.

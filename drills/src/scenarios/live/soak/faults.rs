@@ -12,7 +12,7 @@ const ENOSPC: u64 = libc::ENOSPC.unsigned_abs() as u64;
 pub(super) const HOUR_MS: i64 = 3_600_000;
 
 /// The number of kinds of fault.
-pub(super) const KINDS: u64 = 12;
+pub(super) const KINDS: u64 = 15;
 
 pub(super) enum Fault {
     /// SIGKILL and a restart.
@@ -23,6 +23,10 @@ pub(super) enum Fault {
     Pause,
     /// The wall clock jumps by this many milliseconds, and back.
     Clock(i64),
+    /// The reader of standard error stops reading.
+    StalledLog,
+    /// Silent connections, as many as the node has file descriptors.
+    Crowd,
     /// These words of the control page are set in order, and then cleared in reverse.
     Disk(Vec<(Word, u64)>),
     /// Every request to the archive's bucket.
@@ -46,6 +50,9 @@ pub(super) fn round(rng: &mut Rng) -> Vec<(&'static str, Fault)> {
         ("sigterm", Fault::Stop),
         ("pause", Fault::Pause),
         ("clock", Fault::Clock(if rng.coin() { -HOUR_MS } else { 2 * HOUR_MS })),
+        ("clock_year", Fault::Clock(365 * 24 * HOUR_MS)),
+        ("stalled_log", Fault::StalledLog),
+        ("crowd", Fault::Crowd),
         ("fsync_eio", Fault::Disk(vec![(SyncErrno, EIO), (FailSync, 1)])),
         ("write_eio", Fault::Disk(vec![(WriteErrno, EIO), (ShortWrite, 5), (FailWrite, 1)])),
         ("read_eio", Fault::Disk(vec![(ReadErrno, EIO), (Sticky, 1), (FailRead, 1)])),
