@@ -13,6 +13,7 @@ use ankusa_actors::model::dedupe::DedupeSpec;
 use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::forward::ForwardPolicy;
 use ankusa_actors::model::ids::is_name;
+use ankusa_actors::model::message::with_distinct_ids;
 use ankusa_actors::model::rate_limit::{LimitError, Limits};
 use ankusa_actors::model::sink_spec::{SinkSpec, SinkSpecError};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
@@ -248,9 +249,9 @@ impl SourceRules {
         let rate_limit = rate_limit.map_err(|error| format!("rate_limit.{error}"))?;
         // Only the id of an API-managed source is not a name: it contains a dot.
         let origin = if is_name(id) { Origin::Config } else { Origin::Api };
-        let sinks = spec.sinks.iter().enumerate().map(|(at, sink)| {
+        let sinks = with_distinct_ids(&spec.sinks).into_iter().enumerate().map(|(at, sink)| {
             let key = element("sinks", at);
-            self.sink(sink, origin, files.below(&key)).map_err(|error| format!("{key}.{error}"))
+            self.sink(&sink, origin, files.below(&key)).map_err(|error| format!("{key}.{error}"))
         });
         let sinks = sinks.collect::<Result<Vec<_>, String>>()?;
         let stored_headers = StoredHeaders::new(&self.store_headers, spec, &verifier);

@@ -1,10 +1,12 @@
 //! The queue message: the JSON document and the metadata that a broker sink publishes for a hook.
 
+mod distinct;
 mod document;
 mod error;
 
 use bytes::Bytes;
 
+pub use self::distinct::with_distinct_ids;
 use self::document::{Document, Payload};
 pub use self::error::{ErrorClass, PublishError, throttle_ms};
 use super::digest::sha256_hex;
@@ -34,7 +36,8 @@ pub struct Message {
     pub metadata: Vec<(&'static str, String)>,
     /// The hook's id.
     pub id: String,
-    /// `<id>` or `<id>:replay:<replay id>`, for `Nats-Msg-Id` and SQS's `MessageDeduplicationId`.
+    /// `<id>` or `<id>:replay:<replay id>`, for `Nats-Msg-Id` and SQS's `MessageDeduplicationId`. A sink that
+    /// [could collide](with_distinct_ids) with another appends `:to:<digest>`.
     pub delivery_id: String,
     /// Unix milliseconds.
     pub received_at_ms: u64,
@@ -110,7 +113,8 @@ impl Draft<'_> {
         let (body, metadata) = (document.to_json(), metadata(broker, &document));
         let id = envelope.id.as_str().to_owned();
         let delivery_id =
-            self.replay_id.map_or_else(|| id.clone(), |replay| format!("{id}:replay:{replay}"));
+            self.replay_id.map_or_else(|| id.clone(), |replay| format!("{id}:replay:{replay}"))
+                + &self.sink.id_suffix;
         let key_bytes = key.as_ref().map_or(0, String::len);
         let metadata_bytes = |each: usize| -> usize {
             metadata.iter().map(|(name, value)| name.len() + value.len() + each).sum()

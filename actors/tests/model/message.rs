@@ -2,8 +2,8 @@
 
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
 use ankusa_actors::model::ids::HookId;
-use ankusa_actors::model::message::{Draft, ErrorClass, throttle_ms};
-use ankusa_actors::model::sink_spec::BrokerSinkSpec;
+use ankusa_actors::model::message::{Draft, ErrorClass, throttle_ms, with_distinct_ids};
+use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkSpec};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -132,6 +132,62 @@ fn a_key_that_a_broker_would_change_is_replaced_by_its_digest() {
         let digest = format!("sha256:{}", ankusa_actors::model::digest::sha256_hex(key));
         assert_eq!(document["idempotency_key"], format!("default:demo:{digest}"));
     }
+}
+
+#[test]
+fn a_message_has_no_character_that_sqs_rejects() {
+    let text = "\0\u{b}\u{1f}\\\u{fffe}\u{ffff}\u{10ffff}";
+    let hook = Envelope {
+        content_type: Some(text.into()),
+        dedupe_key: Some("\u{ffff}".into()),
+        ..minimal()
+    };
+    let (sink, forwarded) =
+        (serde_json::from_value(fifo("a", "g")).unwrap(), [("x-a".into(), text.into())]);
+    let message = Draft { forwarded: &forwarded, ..draft(&sink, &hook) }.message(None).unwrap();
+    let body = str::from_utf8(&message.body).unwrap();
+    for sent in message.metadata.iter().map(|(_, value)| value.as_str()).chain([body]) {
+        assert!(!sent.contains(|c| matches!(c, ..' ' | '\u{fffe}' | '\u{ffff}')), "{sent:?}");
+    }
+    let document: Value = serde_json::from_str(body).unwrap();
+    assert_eq!([&document["headers"]["x-a"], &document["content_type"]], [text; 2]);
+}
+
+fn nats(subject: &str) -> Value {
+    json!({"type": "nats", "servers": ["n"], "subject": subject})
+}
+
+fn fifo(queue: &str, group: &str) -> Value {
+    json!({"type": "sqs", "queue_url": format!("https://sqs.us-east-1.amazonaws.com/1/{queue}.fifo"), "message_group_id": group})
+}
+
+/// Returns what each broker sink of a source appends to the hook's id.
+fn id_suffixes(sinks: Value) -> Vec<String> {
+    let (sinks, hook): (Vec<SinkSpec>, _) = (serde_json::from_value(sinks).unwrap(), minimal());
+    let suffix = |sink: SinkSpec| {
+        let SinkSpec::Broker(sink) = sink else { return None };
+        let message = draft(&sink, &hook).message(None).unwrap();
+        Some(message.delivery_id.strip_prefix(&message.id).unwrap().to_owned())
+    };
+    with_distinct_ids(&sinks).into_iter().filter_map(suffix).collect()
+}
+
+#[test]
+fn only_sinks_that_could_collide_get_distinct_ids_which_survive_a_change_of_the_list() {
+    let apart = json!([{"type": "log"}, nats("a"), fifo("a", "g"), fifo("b", "g")]);
+    assert_eq!(id_suffixes(apart), [""; 3]);
+
+    // The start of the SHA-256 of each subject or group.
+    let (a, b) = (":to:ca978112ca1bbdca", ":to:3e23e8160039594a");
+    assert_eq!(id_suffixes(json!([nats("a"), nats("b")])), [a, b]);
+    assert_eq!(id_suffixes(json!([fifo("q", "a"), fifo("q", "b")])), [a, b]);
+    let mut changed = nats("b");
+    (changed["name"], changed["enabled"]) = (json!("audit"), json!(false));
+    assert_eq!(id_suffixes(json!([changed, nats("a"), nats("c")]))[..2], [b, a]);
+
+    let twins = id_suffixes(json!([changed, nats("b"), nats("b")]));
+    assert!(twins[0] != twins[1] && twins[1] != twins[2], "{twins:?}");
+    assert_eq!(id_suffixes(json!([nats("b"), changed]))[1], twins[0]);
 }
 
 #[test]

@@ -13,6 +13,9 @@ use crate::model::envelope::VerificationTerm;
 use crate::model::idempotency::{dedupe_key, header_form};
 use crate::model::trace;
 
+/// The characters that XML excludes, apart from control characters.
+const NONCHARACTERS: [char; 2] = ['\u{fffe}', '\u{ffff}'];
+
 /// The way that a message carries the hook's body.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Payload<'a> {
@@ -107,6 +110,11 @@ impl<'a> Document<'a> {
     pub(super) fn to_json(&self) -> Vec<u8> {
         // Strings and numbers always serialize.
         let mut json = serde_json::to_string(self).unwrap_or_default();
+        // SQS rejects these two, and the serializer has escaped the control characters that it rejects. They can only
+        // occur in strings, where the escape has the same value.
+        if json.contains(NONCHARACTERS) {
+            json = json.replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff");
+        }
         // Base64 needs no escaping, so the body is encoded in place instead of passing through the serializer.
         if let Some(body) = self.inline {
             const MEMBER: &str = r#","body_base64":""#;
@@ -123,9 +131,8 @@ impl<'a> Document<'a> {
 /// Returns a key as text that every broker carries unchanged. Any other key is replaced by its digest, so that two keys
 /// never become equal.
 fn key_text(key: &[u8]) -> String {
-    let is_portable = |text: &String| {
-        !text.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'))
-    };
+    let is_portable =
+        |text: &String| !text.contains(|c: char| c.is_control() || NONCHARACTERS.contains(&c));
     let text = String::from_utf8(header_form(key).into_owned()).ok();
     text.filter(is_portable).unwrap_or_else(|| digest_form(key))
 }

@@ -59,6 +59,9 @@ pub struct BrokerSinkSpec {
     pub rate_limit: Option<SinkRateLimit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<SinkRetry>,
+    /// The end of each delivery id. Not a key: [`crate::model::message::with_distinct_ids`] derives it.
+    #[serde(skip)]
+    pub(crate) id_suffix: String,
 }
 
 /// A broker, by its `type`, with its own keys.
