@@ -620,7 +620,7 @@ sources:
         inline_max_bytes: 65536
         # Every broker: the connection is closed after this time without a message, in milliseconds. 0 keeps it open.
         idle_timeout_ms: 600000
-        # kafka, nats, rabbitmq, redis: the timeout of one attempt, in milliseconds, 1 to 600000. The others use timeout_ms.
+        # kafka, nats, rabbitmq, redis: the timeout of a confirmation, in milliseconds, 1 to 600000. The others use timeout_ms.
         publish_timeout_ms: 5000
       - type: nats
         # nats: every server, each host:port, nats://host:port or tls://host:port. Required.
@@ -668,7 +668,7 @@ sources:
         batch_max_entries: 10
         # Bytes per request. sqs: up to 1048576. google_pubsub: up to 7500000, which is its default.
         batch_max_bytes: 262144
-        # Messages that may wait for a request, 1 to 1000000. Further attempts are throttled.
+        # Messages that may wait for a request, 1 to 1000000. Further deliveries are deferred.
         batch_queue_max: 4096
         # The total size of those messages, > 0.
         batch_queue_max_bytes: 134217728

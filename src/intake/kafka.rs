@@ -4,7 +4,8 @@
 //! can fail permanently.
 //!
 //! A client that outlives its topic keeps prefetched records, and ignores the new topic's leaders because their epochs are
-//! lower. The clients are therefore replaced when the topic's identity changes.
+//! lower. The clients are therefore replaced when the topic's identity changes. They are also replaced when a call fails
+//! after a TLS file has changed.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -28,7 +29,7 @@ use tracing::warn;
 use super::describe::{Description, describe};
 use super::reader::Reader;
 use super::settings::{Partition, count, topic_settings};
-use crate::kafka::{self, Context, Detached, Failure, Producer, Record};
+use crate::kafka::{self, Context, Detached, Failure, Producer, Record, TlsFiles};
 
 /// The time limit of a request for the topic's metadata or settings.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +41,7 @@ struct Shared {
     topic: String,
     config: ClientConfig,
     producing: ClientConfig,
+    tls: Option<SinkTls>,
     timeout: Duration,
     clients: Mutex<Arc<Clients>>,
     /// The partition of the last query of positions. Its leader is the first to know of a new topic that gets records.
@@ -50,6 +52,7 @@ struct Shared {
 /// The clients of one incarnation of the topic.
 struct Clients {
     producer: Producer,
+    tls: TlsFiles,
     /// The consumer of the last read.
     reader: Mutex<Option<Reader>>,
     seen: Mutex<Seen>,
@@ -65,9 +68,14 @@ struct Seen {
 }
 
 impl Clients {
-    fn start(producing: &ClientConfig, seen: Seen) -> Result<Arc<Self>, Failure> {
+    fn start(
+        producing: &ClientConfig,
+        tls: Option<&SinkTls>,
+        seen: Seen,
+    ) -> Result<Arc<Self>, Failure> {
+        let tls = TlsFiles::now(tls);
         let producer = Producer::start(producing.clone(), Context::default())?;
-        Ok(Arc::new(Self { producer, reader: Mutex::default(), seen: Mutex::new(seen) }))
+        Ok(Arc::new(Self { producer, tls, reader: Mutex::default(), seen: Mutex::new(seen) }))
     }
 }
 
@@ -93,9 +101,10 @@ impl KafkaLog {
         producing.set("retries", "2").set("max.in.flight", "5");
         Ok(Self(Arc::new(Shared {
             topic: spec.topic.clone(),
-            clients: Mutex::new(Clients::start(&producing, Seen::default())?),
+            clients: Mutex::new(Clients::start(&producing, tls, Seen::default())?),
             config,
             producing,
+            tls: tls.cloned(),
             timeout,
             partition: AtomicU32::new(0),
             warned_of_unreported: Once::new(),
@@ -107,7 +116,8 @@ impl KafkaLog {
         call: impl FnOnce(&Shared) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, IntakeError> {
         let shared = Arc::clone(&self.0);
-        let result = tokio::task::spawn_blocking(move || call(&shared)).await;
+        let call = move || call(&shared).inspect_err(|_| shared.follow_tls_files());
+        let result = tokio::task::spawn_blocking(call).await;
         result.unwrap_or_else(|error| Err(Failure::local(error))).map_err(classify)
     }
 
@@ -133,6 +143,22 @@ impl KafkaLog {
 impl Shared {
     fn clients(&self) -> Arc<Clients> {
         Arc::clone(&lock(&self.clients))
+    }
+
+    fn follow_tls_files(&self) {
+        let clients = self.clients();
+        if !clients.tls.have_changed() {
+            return;
+        }
+        let seen = lock(&clients.seen);
+        // The new client knows no broker id yet.
+        let kept = Seen { identity: seen.identity.clone(), leader: None, ..*seen };
+        match Clients::start(&self.producing, self.tls.as_ref(), kept) {
+            Ok(started) => *lock(&self.clients) = started,
+            Err(Failure { reason, .. }) => {
+                warn!(reason, "cannot use the changed files of intake.kafka.tls")
+            }
+        }
     }
 
     fn failure(&self, error: &KafkaError) -> Failure {
@@ -188,8 +214,11 @@ impl Shared {
         let identity = Some(described.identity.clone());
         if seen.was_missing || (seen.identity.is_some() && seen.identity != identity) {
             // The new client knows no broker id yet.
-            *lock(&self.clients) =
-                Clients::start(&self.producing, Seen { identity, ..Seen::default() })?;
+            *lock(&self.clients) = Clients::start(
+                &self.producing,
+                self.tls.as_ref(),
+                Seen { identity, ..Seen::default() },
+            )?;
         } else {
             (seen.identity, seen.leader) = (identity, described.leaders.get(&partition).copied());
         }
@@ -203,7 +232,11 @@ impl IntakeLog for KafkaLog {
         let records = records.iter().map(|record| outgoing(partition, record));
         let clients = self.0.clients();
         let sent = clients.producer.send(&self.0.topic, records);
-        position(sent.wait().await.map_err(classify)?).map_err(classify)
+        let sent = sent.wait().await.inspect_err(|_| {
+            let shared = Arc::clone(&self.0);
+            tokio::task::spawn_blocking(move || shared.follow_tls_files());
+        });
+        sent.and_then(position).map_err(classify)
     }
 
     async fn positions(&self, partition: u32) -> Result<LogPositions, IntakeError> {

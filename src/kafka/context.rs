@@ -1,6 +1,7 @@
 //! The callbacks of a client. They remember why the brokers are unreachable, because a request reports only a timeout.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use ankusa_actors::model::phash2;
 use rdkafka::ClientContext;
@@ -11,6 +12,9 @@ use rdkafka::producer::Partitioner;
 use tracing::debug;
 
 use super::Guard;
+
+/// A longer throttle is cut short, so that a wrong value cannot stop a sink for days.
+const MAX_THROTTLE: Duration = Duration::from_secs(300);
 
 /// A failed request. The reason contains no secret.
 #[derive(Clone, Debug)]
@@ -48,6 +52,7 @@ pub(crate) struct Context {
     pub(super) guard: Option<Guard>,
     pub(super) partitioner: Option<Phash2>,
     causes: Mutex<Causes>,
+    throttled_until: Mutex<Option<Instant>>,
 }
 
 /// The errors since the last confirmed record.
@@ -70,6 +75,16 @@ impl Context {
 
     pub(super) fn causes(&self) -> MutexGuard<'_, Causes> {
         self.causes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The end of the latest throttle of any broker.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        *self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn throttle(&self, time: Duration) {
+        let mut until = self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner);
+        *until = until.max(Some(Instant::now() + time.min(MAX_THROTTLE)));
     }
 
     /// Describes an error of a request for `topic`.

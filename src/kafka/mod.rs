@@ -1,18 +1,22 @@
 //! The Kafka client that the Kafka sink and the intake log share: librdkafka, with its settings and its errors.
 
+mod callbacks;
 mod closing;
 mod context;
-mod guard;
 mod producer;
+mod tls_files;
 
 use ankusa_actors::model::sink_spec::SinkTls;
 use ankusa_actors::model::sink_spec::broker::{KafkaSasl, SaslMechanism};
 use rdkafka::ClientConfig;
+use rdkafka::client::Client;
+use rdkafka::config::FromClientConfigAndContext;
 
+pub(crate) use self::callbacks::Guard;
 pub(crate) use self::closing::{Detached, wait_for_closing};
 pub(crate) use self::context::{Context, Failure};
-pub(crate) use self::guard::Guard;
 pub(crate) use self::producer::{Producer, Record};
+pub(crate) use self::tls_files::TlsFiles;
 
 /// librdkafka's default limit of a batch of records, which is just below Kafka's default `max.message.bytes`.
 const MAX_BATCH_BYTES: usize = 1_000_000;
@@ -66,6 +70,23 @@ pub(crate) fn client_config(
         config.set("sasl.username", username).set("sasl.password", password.expose());
     }
     config
+}
+
+/// Starts a client's threads, which connect in the background and apply the guard of `context`. Reads the TLS files, so it
+/// may block.
+pub(crate) fn start<T: FromClientConfigAndContext<Context> + Send>(
+    mut config: ClientConfig,
+    context: Context,
+    client_of: fn(&T) -> &Client<Context>,
+) -> Result<Detached<T>, Failure> {
+    let guarded = context.guard.as_ref().and(config.get("bootstrap.servers")).map(str::to_owned);
+    if guarded.is_some() {
+        config.remove("bootstrap.servers");
+    }
+    let started = Detached::new(config.create_with_context(context).map_err(Failure::local)?);
+    callbacks::record_throttles(client_of(&started));
+    guarded.map_or(Ok(()), |brokers| callbacks::install_guard(client_of(&started), &brokers))?;
+    Ok(started)
 }
 
 /// Adds the settings of a producer whose records every in-sync replica must confirm.

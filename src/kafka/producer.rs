@@ -12,7 +12,7 @@ use rdkafka::{ClientConfig, Message};
 use tokio::sync::oneshot;
 
 use super::context::{Causes, Phash2};
-use super::{Context, Detached, Failure, guard};
+use super::{Context, Detached, Failure};
 
 pub(crate) struct Record<'a> {
     /// `None` lets the partitioner choose.
@@ -66,17 +66,9 @@ impl ProducerContext<Phash2> for Context {
 pub(crate) struct Producer(Detached<ThreadedProducer<Context, Phash2>>);
 
 impl Producer {
-    /// Starts the client's threads, which connect in the background. Reads the TLS files, so it may block.
-    pub(crate) fn start(mut config: ClientConfig, context: Context) -> Result<Self, Failure> {
-        let guarded =
-            context.guard.as_ref().and(config.get("bootstrap.servers")).map(str::to_owned);
-        if guarded.is_some() {
-            config.remove("bootstrap.servers");
-        }
-        let producer = config.create_with_context(context).map_err(Failure::local)?;
-        let producer = Self(Detached::new(producer));
-        guarded.map_or(Ok(()), |brokers| guard::install(producer.client(), &brokers))?;
-        Ok(producer)
+    /// See [`super::start`].
+    pub(crate) fn start(config: ClientConfig, context: Context) -> Result<Self, Failure> {
+        super::start(config, context, ThreadedProducer::client).map(Self)
     }
 
     pub(crate) fn client(&self) -> &Client<Context> {

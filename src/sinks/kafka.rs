@@ -4,22 +4,34 @@
 //! while its request is on the network, the client raises its producer epoch, so the broker rejects that request once it
 //! has stored a later one. A timed-out message therefore cannot overtake its lane, as long as the client is not replaced.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+mod topic;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, KafkaSpec, Partitioner};
-use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use async_trait::async_trait;
 use rdkafka::ClientConfig;
+use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::{Header, OwnedHeaders};
 use tokio::sync::RwLock;
+use tokio::task::spawn_blocking;
 
-use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
-use crate::kafka::{self, Context, Failure, Guard, Producer, Record};
+use self::topic::Topics;
+use super::broker::{Adapter, Client, Message, Network, Pace, PublishError, Published};
+use crate::kafka::{self, Context, Failure, Guard, Producer, Record, TlsFiles};
 
 /// The client reports an expired record up to a second late. Records expire this much before the sink's timeout, so that
 /// the attempt fails with the cause instead of a bare timeout.
 const EARLY_EXPIRY_MS: u64 = 1_200;
+
+/// A delivery is late if its hook was received more than this long ago, in milliseconds.
+const LATE_MS: u128 = 3_000;
+
+/// The time without a throttle after which a client may again have many records in flight.
+const QUOTA_CALM: Duration = Duration::from_secs(30);
 
 pub(super) fn adapter(
     spec: &KafkaSpec,
@@ -28,54 +40,63 @@ pub(super) fn adapter(
 ) -> Result<impl Adapter + use<>, SinkSpecError> {
     let brokers: Vec<String> = addresses.iter().map(Address::to_string).collect();
     let mut config = kafka::client_config(&brokers, network.tls_files(), spec.sasl.as_ref());
+    let topics = Topics::new(config.clone(), network.clone());
     let early_ms = EARLY_EXPIRY_MS.min(spec.publish_timeout_ms / 4);
     kafka::confirm_within(&mut config, spec.publish_timeout_ms - early_ms, spec.max_record_bytes);
     // librdkafka's own default is CRC32, which differs from the Java client's.
     config.set("enable.idempotence", "true").set("partitioner", "murmur2_random");
-    Ok(Kafka { config, partitioner: spec.partitioner, network })
+    Ok(Kafka { config, partitioner: spec.partitioner, network, topics })
 }
 
 struct Kafka {
     config: ClientConfig,
     partitioner: Partitioner,
     network: Network,
+    topics: Arc<Topics>,
+}
+
+fn context(network: &Network) -> Context {
+    let network = network.clone();
+    Context::default().guarded_by(network.is_guarded().then(|| -> Guard {
+        Box::new(move |address| network.check(address).map_err(|denied| denied.reason))
+    }))
 }
 
 #[async_trait]
 impl Adapter for Kafka {
     async fn connect(&self) -> Result<Box<dyn Client>, PublishError> {
-        let (config, network) = (self.config.clone(), self.network.clone());
-        let guard = network.is_guarded().then(|| -> Guard {
-            Box::new(move |address| network.check(address).map_err(|denied| denied.reason))
-        });
-        let context = Context::default().guarded_by(guard);
-        let context = context.with_phash2(self.partitioner == Partitioner::Phash2);
-        let tls = self.network.tls_files().cloned().unwrap_or_default();
-        let tls_modified = modified(&tls).await;
-        let producer = tokio::task::spawn_blocking(move || Producer::start(config, context));
-        let producer = producer.await.map_err(PublishError::transient)?.map_err(classify)?;
-        let (batching, is_outdated) = (RwLock::new(()), AtomicBool::new(false));
-        Ok(Box::new(KafkaClient { producer, batching, tls, tls_modified, is_outdated }))
+        let config = self.config.clone();
+        let context = context(&self.network).with_phash2(self.partitioner == Partitioner::Phash2);
+        let tls = self.network.tls_files().cloned();
+        let start = move || (TlsFiles::now(tls.as_ref()), Producer::start(config, context));
+        let (tls, producer) = spawn_blocking(start).await.map_err(PublishError::transient)?;
+        let producer = producer.map_err(classify)?;
+        let (batching, is_outdated, is_over_quota) = Default::default();
+        let topics = Arc::clone(&self.topics);
+        Ok(Box::new(KafkaClient { producer, topics, batching, tls, is_outdated, is_over_quota }))
     }
 }
 
 struct KafkaClient {
     producer: Producer,
+    topics: Arc<Topics>,
     /// Shared by the messages that may form a batch. A message that holds it exclusively is sent alone.
     batching: RwLock<()>,
-    tls: SinkTls,
-    tls_modified: Vec<Option<SystemTime>>,
+    tls: TlsFiles,
     /// A message failed after a TLS file had changed. Only a new client reads the files again.
     is_outdated: AtomicBool,
+    /// A record expired during a throttle. The broker may still store such a record, so that its repeat is a duplicate. The
+    /// client therefore sends one record at a time, which never waits behind a throttled one.
+    is_over_quota: AtomicBool,
 }
 
-async fn modified(SinkTls { ca_file, cert_file, key_file }: &SinkTls) -> Vec<Option<SystemTime>> {
-    let mut times = Vec::new();
-    for path in [ca_file, cert_file, key_file] {
-        let Some(path) = path else { continue };
-        times.push(tokio::fs::metadata(path).await.and_then(|file| file.modified()).ok());
-    }
-    times
+/// Returns a record's timestamp, where `None` is the current time. Kafka counts retention from the timestamp, so only a
+/// prompt delivery has the time of receipt. A time in the future, which a broker may reject, is replaced too.
+fn timestamp_ms(message: &Message) -> Option<i64> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
+    let is_replay = message.metadata.iter().any(|(name, _)| *name == "ankusa_replay_id");
+    let is_prompt = !is_replay && now_ms.abs_diff(message.received_at_ms.into()) <= LATE_MS;
+    i64::try_from(message.received_at_ms).ok().filter(|_| is_prompt)
 }
 
 impl KafkaClient {
@@ -89,9 +110,24 @@ impl KafkaClient {
             key: message.key.as_deref().map(str::as_bytes),
             value: &message.body,
             headers,
-            timestamp_ms: i64::try_from(message.received_at_ms).ok(),
+            timestamp_ms: timestamp_ms(message),
         };
-        self.producer.send(&message.destination, [record]).wait().await.map(drop)
+        let sent_at = Instant::now();
+        let sent = self.producer.send(&message.destination, [record]).wait().await;
+        match &sent {
+            Ok(_offset) => self.topics.check(&message.destination),
+            Err(Failure { code: RDKafkaErrorCode::MessageTimedOut, .. })
+                if self.throttled_until() > Some(sent_at) =>
+            {
+                self.is_over_quota.store(true, Ordering::Relaxed);
+            }
+            Err(_other) => {}
+        }
+        sent.map(drop)
+    }
+
+    fn throttled_until(&self) -> Option<Instant> {
+        self.producer.client().context().throttled_until()
     }
 }
 
@@ -106,10 +142,21 @@ impl Client for KafkaClient {
             let _alone = self.batching.write().await;
             sent = self.send(message).await;
         }
-        if sent.is_err() && modified(&self.tls).await != self.tls_modified {
+        if let Some(tls) = sent.is_err().then(|| self.tls.clone())
+            && spawn_blocking(move || tls.have_changed()).await.unwrap_or(false)
+        {
             self.is_outdated.store(true, Ordering::Relaxed);
         }
         sent.map_err(classify)
+    }
+
+    fn pace(&self) -> Pace {
+        let until = self.throttled_until();
+        if until.is_some_and(|until| until.elapsed() > QUOTA_CALM) {
+            self.is_over_quota.store(false, Ordering::Relaxed);
+        }
+        let max_inflight = if self.is_over_quota.load(Ordering::Relaxed) { 1 } else { usize::MAX };
+        Pace { max_inflight, paused_until: until.map(Into::into) }
     }
 
     fn is_closed(&self) -> bool {

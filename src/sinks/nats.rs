@@ -3,6 +3,8 @@
 //! A client has exactly one connection, to an address that the egress guard has permitted. It ignores the servers that a
 //! cluster announces. It never reconnects, because it would then send its buffered messages after their successors.
 
+mod stream;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -20,11 +22,19 @@ use async_trait::async_trait;
 use nkeys::KeyPair;
 use serde::Deserialize;
 use tokio::sync::broadcast;
+use tokio::time::sleep;
 
+use self::stream::Streams;
 use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
 
 /// The client gives up its connection after three unanswered pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The longest wait for a connection before one that starts with the TLS handshake is tried too.
+const TLS_FIRST_DELAY: Duration = Duration::from_secs(1);
+
+/// Part of the TLS error for a server that sent its greeting in plain text.
+const NOT_TLS: &str = "InvalidContentType";
 
 /// The client library keeps an entry for each request without a response, so it is replaced after this many.
 const MAX_UNANSWERED: usize = 10_000;
@@ -42,6 +52,7 @@ struct Nats {
     auth: NatsAuth,
     timeout: Duration,
     network: Network,
+    streams: Arc<Streams>,
 }
 
 pub(super) fn adapter(
@@ -52,7 +63,7 @@ pub(super) fn adapter(
     let auth = spec.auth.clone().unwrap_or_default();
     login(&auth, b"").map_err(|_| SinkSpecError::new("auth.nkey_seed", "is not an NKey seed"))?;
     let timeout = Duration::from_millis(spec.publish_timeout_ms);
-    Ok(Nats { servers, next: AtomicUsize::new(0), auth, timeout, network })
+    Ok(Nats { servers, next: AtomicUsize::new(0), auth, timeout, network, streams: Arc::default() })
 }
 
 /// Builds the credentials for a server's nonce.
@@ -94,7 +105,29 @@ impl Adapter for Nats {
 }
 
 impl Nats {
+    /// A server usually sends a greeting before the TLS handshake. One with `handshake_first`, or behind a proxy that
+    /// terminates TLS, waits for the handshake instead, and only its silence shows that.
     async fn open(&self, server: &Address, address: SocketAddr) -> Result<Connection, String> {
+        let tls_first = async {
+            sleep(TLS_FIRST_DELAY.min(self.timeout / 5)).await;
+            match self.handshake(server, address, true).await {
+                // The other connection is only slow.
+                Err(reason) if reason.contains(NOT_TLS) => std::future::pending().await,
+                opened => opened,
+            }
+        };
+        tokio::select! {
+            opened = self.handshake(server, address, false) => opened,
+            opened = tls_first, if self.network.tls_files().is_some() => opened,
+        }
+    }
+
+    async fn handshake(
+        &self,
+        server: &Address,
+        address: SocketAddr,
+        is_tls_first: bool,
+    ) -> Result<Connection, String> {
         let (auth, has_logged_in) = (self.auth.clone(), AtomicBool::new(false));
         // Reconnecting cannot be turned off, so its one attempt fails at the login.
         let options = ConnectOptions::with_auth_callback(move |nonce| {
@@ -124,12 +157,14 @@ impl Nats {
                 std::future::ready(())
             });
         let options = match self.network.tls_config().await {
+            Some(config) if is_tls_first => options.tls_first().tls_client_config(config),
             Some(config) => options.require_tls(true).tls_client_config(config),
             None => options.tls_optional(),
         };
         let client =
             options.connect(address.to_string()).await.map_err(|error| error.to_string())?;
-        Ok(Connection { client, denials, unanswered: AtomicUsize::new(0) })
+        let streams = Arc::clone(&self.streams);
+        Ok(Connection { client, denials, unanswered: AtomicUsize::new(0), streams })
     }
 }
 
@@ -138,6 +173,7 @@ struct Connection {
     /// The server's errors. It reports a missing permission on the connection, and never responds to the request.
     denials: broadcast::Sender<Arc<str>>,
     unanswered: AtomicUsize,
+    streams: Arc<Streams>,
 }
 
 #[async_trait]
@@ -154,7 +190,8 @@ impl Client for Connection {
         let denials = self.denials.subscribe();
         tokio::select! {
             response = self.client.send_request(subject.clone(), request) => match response {
-                Ok(response) => acknowledged(&response.payload, subject),
+                Ok(response) => acknowledged(&response.payload, subject)
+                    .map(|stream| self.streams.check(&self.client, stream)),
                 Err(error) => Err(self.failure(&error, subject)),
             },
             denial = self.denial(denials, subject) => Err(denial),
@@ -227,15 +264,16 @@ struct AckError {
     description: String,
 }
 
-/// Parses a response. Any subscriber of the subject can respond, so only a stream's name and sequence prove storage.
-fn acknowledged(response: &[u8], subject: &str) -> Published {
+/// Parses a response, and returns the stream's name. Any subscriber of the subject can respond, so only that name and a
+/// sequence prove storage.
+fn acknowledged(response: &[u8], subject: &str) -> Result<String, PublishError> {
     let ack: Ack = serde_json::from_slice(response).unwrap_or_default();
     let Some(AckError { code, err_code, description }) = ack.error else {
         if ack.stream.is_empty() || ack.seq == 0 {
             let reason = format!("no_stream: the response on {subject} is not from JetStream");
             return Err(PublishError::transient(reason));
         }
-        return Ok(());
+        return Ok(ack.stream);
     };
     let reason = format!("JetStream error {err_code}: {description}");
     Err(match code {

@@ -25,9 +25,16 @@ const HEADERS: [(&str, &str); 2] = [
 /// The data type of every attribute, and its transport type in the digest.
 const STRING: (&str, u8) = ("String", 1);
 
-/// The error codes after which temporary credentials are fetched again.
-const STALE_CREDENTIALS: [&str; 4] =
-    ["ExpiredToken", "InvalidClientTokenId", "InvalidAccessKeyId", "UnrecognizedClient"];
+/// The error codes after which credentials are fetched or read again.
+const STALE_CREDENTIALS: [&str; 7] = [
+    "ExpiredToken",
+    "InvalidClientTokenId",
+    "InvalidAccessKeyId",
+    "UnrecognizedClient",
+    "SignatureDoesNotMatch",
+    "InvalidSignature",
+    "AccessDenied",
+];
 
 struct Sqs {
     url: Url,

@@ -161,8 +161,9 @@ impl Publish {
     async fn attempt(&self, sink: &dyn Sink, delivery: &Delivery, claim: Option<&str>) -> Attempt {
         let started = Instant::now();
         let (sent, span) = spans::attempt(delivery, sink);
-        let call = AssertUnwindSafe(sink.attempt_with_claim(&sent, claim)).catch_unwind();
-        let ended = timeout_at(self.request.deadline, call).instrument(span.clone()).await;
+        let deadline = self.request.deadline;
+        let call = AssertUnwindSafe(sink.attempt_before(&sent, claim, deadline)).catch_unwind();
+        let ended = timeout_at(deadline, call).instrument(span.clone()).await;
         spans::attempted(
             &span,
             if let Ok(Ok((outcome, _))) = &ended { Some(outcome) } else { None },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, error, info, warn};
 
 use super::outbox::Outgoing;
@@ -74,8 +74,10 @@ impl Flight {
             let mut call = JoinSet::new();
             let (delivery, span) = spans::attempt(&delivery, &*sink);
             let delivery = delivery.into_owned();
-            call.spawn(async move { sink.deliver(&delivery).await }.instrument(span.clone()));
-            let outcome = match timeout(limit, call.join_next()).await {
+            let deadline = Instant::now() + limit;
+            let attempt = async move { sink.attempt_before(&delivery, None, deadline).await.0 };
+            call.spawn(attempt.instrument(span.clone()));
+            let outcome = match timeout_at(deadline, call.join_next()).await {
                 Ok(Some(Ok(outcome))) => outcome,
                 Ok(Some(Err(_)) | None) => Outcome::Retry("the sink panicked".to_owned()),
                 Err(_) => {
@@ -95,6 +97,12 @@ impl Flight {
         outcome: Outcome,
     ) -> Option<Duration> {
         let (target, attempt) = (args.sinks.get(index)?, *self.attempts.get(index)?);
+        if let Outcome::RetryAfter { ms, .. } = outcome
+            && target.sink.is_deferral(&outcome)
+        {
+            *self.attempts.get_mut(index)? = attempt.saturating_sub(1);
+            return Some(Duration::from_millis(ms));
+        }
         let (seq, kind, sink_id) = (self.seq, self.kind, target.id.as_str());
         let emit = |event| args.events.emit(&Event::Lifecycle(event));
         let update = |change: &dyn Fn(&mut LifecycleSinkStatus)| {

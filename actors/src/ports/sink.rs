@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::model::envelope::Envelope;
 use crate::model::sink_policy::SinkPolicy;
@@ -48,8 +49,8 @@ pub trait Sink: Send + Sync + 'static {
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome;
 
-    /// [`Sink::deliver`], and after a failure also the start of the receiver's response. Dispatch calls this method. The
-    /// response is stored for operators and never logged.
+    /// [`Sink::deliver`], and after a failure also the start of the receiver's response. The response
+    /// is stored for operators and never logged.
     async fn attempt(&self, delivery: &Delivery) -> (Outcome, Option<String>) {
         (self.deliver(delivery).await, None)
     }
@@ -63,6 +64,17 @@ pub trait Sink: Send + Sync + 'static {
         _claim: Option<&str>,
     ) -> (Outcome, Option<String>) {
         self.attempt(delivery).await
+    }
+
+    /// [`Sink::attempt_with_claim`] for a caller that drops the future at `deadline`. A sink with a queue of its own returns
+    /// a [deferral](Sink::is_deferral) before then if the delivery has spent its time in that queue.
+    async fn attempt_before(
+        &self,
+        delivery: &Delivery,
+        claim: Option<&str>,
+        _deadline: Instant,
+    ) -> (Outcome, Option<String>) {
+        self.attempt_with_claim(delivery, claim).await
     }
 
     /// The size of the largest body that is sent inline, or `None` for a sink that never uses claims.
@@ -95,5 +107,11 @@ pub trait Sink: Send + Sync + 'static {
     /// slows the sink, and does not count as a failure for its circuit breaker.
     fn is_throttle(&self, outcome: &Outcome) -> bool {
         matches!(outcome, Outcome::RetryAfter { .. })
+    }
+
+    /// Whether this [`Outcome::RetryAfter`] is a deferral: the delivery waited inside the node, and the receiver did not
+    /// fail it. A deferral is a throttle that does not use an attempt.
+    fn is_deferral(&self, _outcome: &Outcome) -> bool {
+        false
     }
 }

@@ -2,11 +2,21 @@
 //! timeout, forms batches, keeps lanes in order, and shares, replaces and closes clients.
 
 use async_trait::async_trait;
+use tokio::time::Instant;
 
 pub(in crate::sinks) use ankusa_actors::model::message::{ErrorClass, Message, PublishError};
 
 /// `Ok` means that the broker has confirmed the message.
 pub(in crate::sinks) type Published = Result<(), PublishError>;
+
+/// The limits that a broker currently imposes on a client. Messages wait for them in the publisher's queue.
+#[derive(Clone, Copy)]
+pub(in crate::sinks) struct Pace {
+    /// Requests in flight, at least 1.
+    pub(in crate::sinks) max_inflight: usize,
+    /// No request starts before this time.
+    pub(in crate::sinks) paused_until: Option<Instant>,
+}
 
 /// The validated settings of a connection. Building one must not connect, resolve a name or need a runtime.
 ///
@@ -40,6 +50,11 @@ pub(in crate::sinks) trait Client: Send + Sync + 'static {
             results.push(self.publish(message).await);
         }
         Ok(results)
+    }
+
+    /// Called before requests are started, and after each has ended.
+    fn pace(&self) -> Pace {
+        Pace { max_inflight: usize::MAX, paused_until: None }
     }
 
     /// Whether the connection is lost permanently, so that the next message needs a new client.

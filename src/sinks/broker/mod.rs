@@ -13,6 +13,7 @@ mod rotating;
 mod sink;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -24,7 +25,9 @@ use ankusa_actors::ports::{BrokerEvent, Clock, DispatchEvent, Event, Events};
 use serde_json::json;
 use url::Url;
 
-pub(super) use self::adapter::{Adapter, Client, ErrorClass, Message, PublishError, Published};
+pub(super) use self::adapter::{
+    Adapter, Client, ErrorClass, Message, Pace, PublishError, Published,
+};
 pub(super) use self::network::Network;
 use self::publisher::{Publisher, Settings};
 use self::rotating::RotatingAdapter;

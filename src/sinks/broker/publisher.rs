@@ -13,13 +13,14 @@ use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::broker::BatchLimits;
 use ankusa_actors::ports::BrokerEvent;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
 
 use super::queue::{Amount, Entry, Queue};
-use super::{Adapter, Client, Message, PublishError, Published, Reporter, request};
+use super::wait::{Progress, Wait, deferred};
+use super::{Adapter, Client, Message, Pace, PublishError, Published, Reporter, request};
 
 /// The shortest wait for a response before the connection is considered dead.
 const MIN_PATIENCE: Duration = Duration::from_secs(30);
@@ -31,7 +32,7 @@ pub(super) struct Settings {
     /// `host:port,...`, for logs and failure reasons.
     pub(super) servers: String,
     pub(super) limits: BatchLimits,
-    /// The timeout of an attempt.
+    /// The time that the broker has for a message.
     pub(super) timeout: Duration,
     pub(super) idle_timeout: Option<Duration>,
     pub(super) reporter: Reporter,
@@ -53,49 +54,40 @@ pub(super) struct Publisher {
     settings: Arc<Settings>,
     /// Unbounded, because each message belongs to an attempt, and the caller bounds those.
     mailbox: OnceLock<mpsc::UnboundedSender<Entry>>,
+    progress: watch::Sender<Progress>,
 }
 
 impl Publisher {
     pub(super) fn new(adapter: Arc<dyn Adapter>, settings: Settings) -> Self {
-        Self { adapter, settings: Arc::new(settings), mailbox: OnceLock::new() }
+        let (mailbox, progress) = Default::default();
+        Self { adapter, settings: Arc::new(settings), mailbox, progress }
     }
 
     pub(super) fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Publishes a message within the timeout. The future may be dropped at any time.
+    /// Publishes a message. `deadline` is the caller's, but the future may be dropped at any time.
     pub(super) async fn publish(
         &self,
         message: Message,
         tenant: &str,
         lane: Option<String>,
+        deadline: Option<Instant>,
     ) -> Published {
         let mailbox = self.mailbox.get_or_init(|| {
             let (sender, receiver) = mpsc::unbounded_channel();
             tokio::spawn(State::new(self).run(receiver));
             sender
         });
-        let (reply, replied) = oneshot::channel();
-        // A failed send drops `reply`, which is reported below.
-        let _ = mailbox.send(Entry {
-            message,
-            tenant: tenant.into(),
-            lane,
-            queued_at: Instant::now(),
-            reply,
-        });
-        let Settings { servers, timeout: limit, .. } = &*self.settings;
-        match timeout(*limit, replied).await {
-            Ok(Ok(published)) => published,
-            Ok(Err(_dropped)) => {
-                Err(PublishError::transient(format!("the client of {servers} failed")))
-            }
-            Err(_elapsed) => Err(PublishError::transient(format!(
-                "no confirmation from {servers} within {} ms",
-                limit.as_millis()
-            ))),
-        }
+        let ((reply, replied), (sent, was_sent)) = (oneshot::channel(), oneshot::channel());
+        let queued_at = Instant::now();
+        // A failed send drops `reply`, which the wait reports.
+        let _ =
+            mailbox.send(Entry { message, tenant: tenant.into(), lane, queued_at, sent, reply });
+        let (settings, progress) = (&*self.settings, &self.progress);
+        let wait = Wait { settings, progress, queued_at, sent: was_sent, reply: replied };
+        wait.until(deadline.unwrap_or(queued_at + settings.patience())).await
     }
 }
 
@@ -111,6 +103,7 @@ enum Done {
 struct State {
     adapter: Arc<dyn Adapter>,
     settings: Arc<Settings>,
+    progress: watch::Sender<Progress>,
     queue: Queue,
     /// The content of the queue according to the metrics.
     reported: Amount,
@@ -128,6 +121,7 @@ impl State {
         Self {
             adapter: Arc::clone(&publisher.adapter),
             settings: Arc::clone(&publisher.settings),
+            progress: publisher.progress.clone(),
             queue: Queue::new(publisher.settings.limits),
             reported: Amount::default(),
             client: None,
@@ -173,7 +167,7 @@ impl State {
             "batch_queue_full: too many messages are waiting for {}",
             self.settings.servers
         );
-        let _ = entry.reply.send(Err(PublishError::throttled(reason)));
+        let _ = entry.reply.send(Err(deferred(&reason)));
     }
 
     /// Starts whatever is due, and returns the time at which more will be due without any event.
@@ -188,7 +182,12 @@ impl State {
             return None;
         };
         let limits = self.settings.limits;
-        while self.requests.len() < limits.max_inflight
+        let Pace { max_inflight, paused_until } = client.pace();
+        if paused_until.is_some_and(|until| Instant::now() < until) {
+            self.progress.send_modify(|it| it.paused_until = paused_until);
+            return paused_until;
+        }
+        while self.requests.len() < limits.max_inflight.min(max_inflight)
             && let Some(front) = self.queue.front()
         {
             let linger_until = front.queued_at + Duration::from_millis(limits.linger_ms);
@@ -229,10 +228,10 @@ impl State {
             return;
         }
         let (client, settings) = (Arc::clone(client), Arc::clone(&self.settings));
+        let (progress, now) = (self.progress.clone(), Instant::now());
         let task = self.tasks.spawn(async move {
-            let sent =
-                timeout(settings.patience(), request::send(&*client, &settings, batch)).await;
-            if sent.is_ok() {
+            let request = request::send(&*client, &settings, batch, now, &progress);
+            if timeout(settings.patience(), request).await.is_ok() {
                 return Done::Sent;
             }
             let _ = timeout(settings.timeout, client.close()).await;
@@ -252,6 +251,9 @@ impl State {
         match done.map(|(_, done)| done) {
             Ok(Done::Connected(Ok(client))) => {
                 debug!(sink, %servers, "opened a broker client");
+                // The messages that have waited for the connection get the whole timeout.
+                let now = self.active_at;
+                self.progress.send_modify(|it| it.response = Some((now, now)));
                 self.client = Some(client.into());
                 self.report_clients(1);
             }

@@ -14,6 +14,8 @@ pub(super) struct Entry {
     pub(super) tenant: Arc<str>,
     pub(super) lane: Option<String>,
     pub(super) queued_at: Instant,
+    /// Receives the start of the message's request.
+    pub(super) sent: oneshot::Sender<Instant>,
     /// Closed once the attempt has ended. The message must then not be sent, because its lane may have moved on.
     pub(super) reply: oneshot::Sender<Published>,
 }

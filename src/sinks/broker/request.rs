@@ -3,23 +3,39 @@
 use std::ops::Range;
 
 use ankusa_actors::ports::BrokerEvent;
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::publisher::Settings;
 use super::queue::Entry;
+use super::wait::Progress;
 use super::{Client, ErrorClass, Message, PublishError, Published};
 
 /// A batch that the broker rejects as a whole is halved until the invalid message is alone. The splits are limited to
 /// about two such searches, so that a batch of invalid messages does not cost two requests for each.
-pub(super) async fn send(client: &dyn Client, settings: &Settings, batch: Vec<Entry>) {
-    let (messages, replies): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|entry| (entry.message, entry.reply)).unzip();
+pub(super) async fn send(
+    client: &dyn Client,
+    settings: &Settings,
+    batch: Vec<Entry>,
+    started_at: Instant,
+    progress: &watch::Sender<Progress>,
+) {
+    let start = |entry: Entry| {
+        let _ = entry.sent.send(started_at);
+        (entry.message, entry.reply)
+    };
+    let (messages, replies): (Vec<_>, Vec<_>) = batch.into_iter().map(start).unzip();
     let mut splits_left = 2 * (messages.len().next_power_of_two().ilog2() + 1);
     let mut replies = replies.into_iter();
     // The top of the stack is the earliest part, so messages are sent and answered in order.
     let mut parts = vec![Range { start: 0, end: messages.len() }];
     while let Some(range) = parts.pop() {
         let part = messages.get(range.clone()).unwrap_or_default();
-        let results = match publish(client, settings, part).await {
+        let published = publish(client, settings, part).await;
+        if is_response(&published) {
+            progress.send_modify(|it| it.response = Some((started_at, Instant::now())));
+        }
+        let results = match published {
             Ok(results) => results,
             Err(error) if error.class != ErrorClass::Permanent => vec![Err(error); part.len()],
             Err(error) if splits_left == 0 => {
@@ -38,6 +54,13 @@ pub(super) async fn send(client: &dyn Client, settings: &Settings, batch: Vec<En
             let _ = reply.send(result);
         }
     }
+}
+
+/// Whether the result shows that the broker is up.
+fn is_response(published: &Result<Vec<Published>, PublishError>) -> bool {
+    let is_rejection = |error: &PublishError| error.class != ErrorClass::Transient;
+    let is_result = |result: &Published| result.as_ref().err().is_none_or(is_rejection);
+    published.as_ref().map_or_else(is_rejection, |results| results.iter().any(is_result))
 }
 
 /// Returns exactly one result for each message.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Adapter, Client, ErrorClass, Message, PublishError, Published};
+use super::{Adapter, Client, ErrorClass, Message, Pace, PublishError, Published};
 use crate::credentials::Rotating;
 
 pub(super) struct RotatingAdapter {
@@ -64,6 +64,10 @@ impl Client for RotatingClient {
         };
         futures_util::future::join_all(errors.into_iter().map(|error| self.review(error))).await;
         published
+    }
+
+    fn pace(&self) -> Pace {
+        self.client.pace()
     }
 
     fn is_closed(&self) -> bool {

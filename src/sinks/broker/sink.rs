@@ -9,9 +9,11 @@ use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Broker, BrokerSinkSpec};
 use ankusa_actors::ports::{BrokerEvent, Delivery, Outcome, Sink};
 use async_trait::async_trait;
+use tokio::time::Instant;
 
 use super::publisher::Publisher;
-use super::{ErrorClass, Message, PublishError, Published};
+use super::wait::DEFERRED;
+use super::{ErrorClass, Message, PublishError};
 
 pub(in crate::sinks) struct BrokerSink {
     spec: BrokerSinkSpec,
@@ -51,10 +53,20 @@ impl BrokerSink {
         key.map(|key| format!("{}\n{key}", message.destination))
     }
 
-    async fn publish(&self, delivery: &Delivery, claim: Option<&str>) -> Published {
-        let message = self.draft(delivery).message(claim)?;
-        let lane = self.lane(&message);
-        self.publisher.publish(message, delivery.envelope.tenant(), lane).await
+    async fn publish(
+        &self,
+        delivery: &Delivery,
+        claim: Option<&str>,
+        deadline: Option<Instant>,
+    ) -> Outcome {
+        let published = async {
+            let message = self.draft(delivery).message(claim)?;
+            let lane = self.lane(&message);
+            self.publisher.publish(message, delivery.envelope.tenant(), lane, deadline).await
+        };
+        published
+            .await
+            .map_or_else(|error| self.outcome(&error, delivery.attempt), |()| Outcome::Ok)
     }
 
     fn outcome(&self, error: &PublishError, attempt: u32) -> Outcome {
@@ -90,7 +102,7 @@ impl Sink for BrokerSink {
     }
 
     async fn deliver(&self, delivery: &Delivery) -> Outcome {
-        self.attempt_with_claim(delivery, None).await.0
+        self.publish(delivery, None, None).await
     }
 
     async fn attempt_with_claim(
@@ -98,11 +110,21 @@ impl Sink for BrokerSink {
         delivery: &Delivery,
         claim: Option<&str>,
     ) -> (Outcome, Option<String>) {
-        let published = self.publish(delivery, claim).await;
-        (
-            published.map_or_else(|error| self.outcome(&error, delivery.attempt), |()| Outcome::Ok),
-            None,
-        )
+        (self.publish(delivery, claim, None).await, None)
+    }
+
+    async fn attempt_before(
+        &self,
+        delivery: &Delivery,
+        claim: Option<&str>,
+        deadline: Instant,
+    ) -> (Outcome, Option<String>) {
+        (self.publish(delivery, claim, Some(deadline)).await, None)
+    }
+
+    fn is_deferral(&self, outcome: &Outcome) -> bool {
+        let Outcome::RetryAfter { reason, .. } = outcome else { return false };
+        reason.split_once(": ").is_some_and(|(_kind, cause)| cause.starts_with(DEFERRED))
     }
 
     fn inline_max_bytes(&self) -> Option<usize> {

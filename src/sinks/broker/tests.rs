@@ -165,7 +165,7 @@ async fn a_client_that_never_responds_or_panics_is_closed_before_its_lane_contin
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenants_take_turns_in_a_batch_and_a_full_queue_throttles() {
+async fn tenants_take_turns_in_a_batch_and_a_full_queue_defers() {
     let keys =
         json!({"batch_max_entries": 3, "batch_max_inflight": 1, "batch_queue_tenant_max": 4});
     let mut rig = Rig::new(&keys);
@@ -173,9 +173,9 @@ async fn tenants_take_turns_in_a_batch_and_a_full_queue_throttles() {
     let (_, first) = rig.request().await.unwrap();
     let mut attempts: Vec<_> = (1..=5).map(|number| rig.deliver("a", number)).collect();
     rig.deliver("b", 11);
-    let Outcome::RetryAfter { ms: 1..=500, reason } = attempts.pop().unwrap().await.unwrap() else {
-        panic!()
-    };
+    let refused = attempts.pop().unwrap().await.unwrap();
+    assert!(rig.sink.is_deferral(&refused));
+    let Outcome::RetryAfter { ms: 1..=500, reason } = refused else { panic!() };
     assert!(reason.contains("batch_queue_full"), "{reason}");
 
     first.send(Ok(())).unwrap();
@@ -211,4 +211,45 @@ async fn a_configuration_error_is_permanent_counted_and_printable() {
         Outcome::Permanent("google_pubsub: no such \u{fffd}topic".into())
     );
     assert_eq!(rig.config_errors.0.load(SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_behind_a_working_broker_are_sent_or_deferred_and_those_behind_a_silent_one_fail()
+{
+    let mut rig = Rig::new(&json!({"ordering_key": "k", "batch": false}));
+    let attempts: Vec<_> = (0..10).map(|number| rig.deliver("a", number)).collect();
+    // The eighth request would start after 28 s, which leaves it less than the timeout.
+    for _ in 0..7 {
+        let (_, respond) = rig.request().await.unwrap();
+        sleep(Duration::from_secs(4)).await;
+        respond.send(Ok(())).unwrap();
+    }
+    assert!(rig.request().await.is_none());
+    let outcomes = futures_util::future::try_join_all(attempts).await.unwrap();
+    assert_eq!(outcomes[..7], vec![Outcome::Ok; 7]);
+    assert!(outcomes[7..].iter().all(|outcome| rig.sink.is_deferral(outcome)), "{outcomes:?}");
+
+    for attempt in [10, 11].map(|number| rig.deliver("a", number)) {
+        assert!(matches!(attempt.await.unwrap(), Outcome::Retry(_)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_responses_to_earlier_messages_extend_the_timeout_of_one_that_was_sent() {
+    let mut rig = Rig::new(&json!({"batch": false}));
+    let mut sent = Vec::new();
+    for number in 0..4 {
+        sent.push((rig.deliver("a", number), rig.request().await.unwrap().1));
+        sleep(Duration::from_millis(10)).await;
+    }
+    let [hanging, first, second, expired] = sent.try_into().unwrap();
+    for (attempt, respond) in [first, second] {
+        sleep(Duration::from_secs(4)).await;
+        respond.send(Ok(())).unwrap();
+        assert_eq!(attempt.await.unwrap(), Outcome::Ok);
+    }
+    assert!(hanging.0.is_finished());
+    assert!(matches!(hanging.0.await.unwrap(), Outcome::Retry(_)));
+    expired.1.send(Err(PublishError::transient("expired in the library's queue"))).unwrap();
+    assert!(rig.sink.is_deferral(&expired.0.await.unwrap()));
 }

@@ -51,6 +51,10 @@ pub(crate) enum AttemptResult {
     Parked {
         until_ms: u64,
     },
+    /// The sink returned a deferral: the row is due again after this wait, and has not used an attempt.
+    Deferred {
+        wait_ms: u64,
+    },
 }
 
 /// A job with its result.

@@ -94,6 +94,11 @@ impl OutcomeRules {
             let change = self.park(job.row, lane.is_some(), until_ms, BREAKER_OPEN);
             return Settled { claimed, lane, change };
         }
+        if let AttemptResult::Deferred { wait_ms } = end {
+            let until_ms = at_ms.saturating_add(wait_ms);
+            let change = self.park(job.row, lane.is_some(), until_ms, SINK_LIMITED);
+            return Settled { claimed, lane, change };
+        }
         let Some((next, reason)) = failure else {
             return Settled { claimed, lane, change: Change::Delivered };
         };
@@ -116,7 +121,9 @@ impl OutcomeRules {
         let attempt = done.job.row.attempts.saturating_add(1);
         let retry = done.job.target.policy.retry.over(self.retry);
         let (next, reason) = match &done.end {
-            AttemptResult::Returned(Outcome::Ok) | AttemptResult::Parked { .. } => return None,
+            AttemptResult::Returned(Outcome::Ok)
+            | AttemptResult::Parked { .. }
+            | AttemptResult::Deferred { .. } => return None,
             AttemptResult::Returned(Outcome::Permanent(reason)) => (Next::GiveUp, reason.clone()),
             AttemptResult::Returned(Outcome::RetryAfter { ms, reason }) => {
                 (retry.after_asked(attempt, unit, *ms), reason.clone())

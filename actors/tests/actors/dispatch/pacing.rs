@@ -143,3 +143,19 @@ async fn a_sink_has_its_own_retry_schedule_which_survives_a_restart() {
     assert_eq!((world.probe().times(), world.count(Field::Dead)), (vec![0, 7_200_000], 1));
     stop(node).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deferral_uses_no_attempt_and_does_not_open_the_breaker() {
+    let mut world = World::new(&[1]);
+    (world.dispatch.retry.max_attempts, world.dispatch.breaker_failures) = (1, 1);
+    let deferral = Outcome::RetryAfter { ms: 100, reason: "deferred".to_owned() };
+    world.probe().script.answer([deferral.clone(), deferral]);
+    let node = world.start().await;
+    world.send_many(&node, 0, "acme", 1).await;
+    secs(5).await;
+    let attempts = world.probe().attempts();
+    assert!(attempts.iter().all(|attempt| attempt.ends_with("#1")), "{attempts:?}");
+    assert_eq!((attempts.len(), limited(&world, "deferred"), world.hooks()), (3, 2, 0));
+    assert!(!world.events.lines().iter().any(|line| line.contains("BreakerMoved")));
+    stop(node).await;
+}

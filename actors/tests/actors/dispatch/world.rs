@@ -104,6 +104,10 @@ impl Sink for Probe {
         *self.policy.lock().unwrap()
     }
 
+    fn is_deferral(&self, outcome: &Outcome) -> bool {
+        matches!(outcome, Outcome::RetryAfter { reason, .. } if reason == "deferred")
+    }
+
     fn inline_max_bytes(&self) -> Option<usize> {
         *self.inline_max_bytes.lock().unwrap()
     }

@@ -19,6 +19,15 @@ use crate::spans;
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 impl AttemptResult {
+    fn of(sink: &dyn Sink, outcome: Outcome) -> Self {
+        if let Outcome::RetryAfter { ms, .. } = outcome
+            && sink.is_deferral(&outcome)
+        {
+            return Self::Deferred { wait_ms: ms };
+        }
+        Self::Returned(outcome)
+    }
+
     pub(super) fn answer(&self, sink: &dyn Sink) -> Answer {
         match self {
             Self::Returned(Outcome::Ok) => Answer::Ok,
@@ -28,6 +37,7 @@ impl AttemptResult {
             {
                 Answer::Throttled(Some(Duration::from_millis(*ms)))
             }
+            Self::Deferred { wait_ms } => Answer::Throttled(Some(Duration::from_millis(*wait_ms))),
             Self::Returned(outcome) if sink.is_throttle(outcome) => Answer::Throttled(None),
             Self::Returned(Outcome::RetryAfter { .. } | Outcome::Retry(_))
             | Self::TimedOut
@@ -36,11 +46,13 @@ impl AttemptResult {
         }
     }
 
-    fn result(&self) -> DeliveryResult {
+    /// `None` if no attempt was used.
+    fn result(&self) -> Option<DeliveryResult> {
         match self {
-            Self::Returned(Outcome::Ok) => DeliveryResult::Ok,
-            Self::TimedOut => DeliveryResult::Timeout,
-            Self::Returned(_) | Self::Panicked | Self::Parked { .. } => DeliveryResult::Error,
+            Self::Returned(Outcome::Ok) => Some(DeliveryResult::Ok),
+            Self::TimedOut => Some(DeliveryResult::Timeout),
+            Self::Returned(_) | Self::Panicked => Some(DeliveryResult::Error),
+            Self::Parked { .. } | Self::Deferred { .. } => None,
         }
     }
 }
@@ -68,11 +80,12 @@ async fn attempt(shared: &Arc<Shared>, started: Started<Job>) {
     let mut running_attempt =
         Attempt { shared: Arc::clone(shared), job: Some((job, permit)), begun, span: span.clone() };
     let deadline = begun + shared.attempt_timeout;
-    let mut answer = pin!(sink.attempt_with_claim(&delivery, claim.as_deref()).instrument(span));
+    let mut answer =
+        pin!(sink.attempt_before(&delivery, claim.as_deref(), deadline).instrument(span));
     let mut until = begun + STALLED_AFTER;
     let (end, response) = loop {
         match timeout_at(until.min(deadline), &mut answer).await {
-            Ok((outcome, response)) => break (AttemptResult::Returned(outcome), response),
+            Ok((outcome, response)) => break (AttemptResult::of(&*sink, outcome), response),
             Err(_elapsed) if Instant::now() >= deadline => break (AttemptResult::TimedOut, None),
             Err(_elapsed) => {
                 // At the limit of stalled attempts, keep the slot and try again later.
@@ -99,8 +112,11 @@ impl Attempt {
 
     fn report(&mut self, end: AttemptResult, response: Option<String>) {
         let Some((job, permit)) = self.job.take() else { return };
-        let (sink, result) = (job.target.sink.kind(), end.result());
-        let took = self.begun.elapsed();
+        let (sink, took) = (job.target.sink.kind(), self.begun.elapsed());
+        let Some(result) = end.result() else {
+            self.shared.emit_limited(&job.target, "deferred");
+            return self.shared.end(job, &permit, end, response, took);
+        };
         let outcome =
             if let AttemptResult::Returned(outcome) = &end { Some(outcome) } else { None };
         spans::attempted(&self.span, outcome);

@@ -1,14 +1,20 @@
-//! Applies the egress guard inside librdkafka, which resolves names itself and follows the addresses that brokers advertise.
+//! The callbacks of librdkafka that the Rust bindings cannot set.
 //!
-//! The check runs in the callback that replaces `connect(2)`, so it sees exactly the address that is used. The Rust
-//! bindings have no safe way to set that callback.
+//! * The egress guard replaces `connect(2)`, because librdkafka resolves names itself and follows the addresses that brokers
+//!   advertise. It therefore sees exactly the address that is used.
+//! * The throttles of a quota are recorded. A broker confirms a request that exceeds the quota, reports a time, and reads
+//!   nothing more from the connection for that long. librdkafka does not wait by itself.
 #![allow(unsafe_code, reason = "calls librdkafka's C interface")]
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
-use rdkafka::bindings::{rd_kafka_brokers_add, rd_kafka_conf, rd_kafka_conf_set_connect_cb};
+use rdkafka::bindings::{
+    rd_kafka_brokers_add, rd_kafka_conf, rd_kafka_conf_set_connect_cb,
+    rd_kafka_conf_set_throttle_cb, rd_kafka_t,
+};
 use rdkafka::client::Client;
 
 use super::{Context, Failure};
@@ -18,7 +24,7 @@ pub(crate) type Guard = Box<dyn Fn(IpAddr) -> Result<(), String> + Send + Sync>;
 
 /// Installs the guard of the client's context, and then adds the bootstrap `brokers`. The client must have been created
 /// without any, so that it has not connected yet.
-pub(super) fn install(client: &Client<Context>, brokers: &str) -> Result<(), Failure> {
+pub(super) fn install_guard(client: &Client<Context>, brokers: &str) -> Result<(), Failure> {
     let brokers = CString::new(brokers).map_err(Failure::local)?;
     let native = client.native_ptr();
     // SAFETY: `native` is valid while `client` is borrowed, and its configuration is ordinary heap memory. Only the threads
@@ -28,6 +34,29 @@ pub(super) fn install(client: &Client<Context>, brokers: &str) -> Result<(), Fai
         rd_kafka_brokers_add(native, brokers.as_ptr())
     };
     if added > 0 { Ok(()) } else { Err(Failure::local("no broker address is valid")) }
+}
+
+/// Makes a new client report throttles to its context.
+pub(super) fn record_throttles(client: &Client<Context>) {
+    let native = client.native_ptr();
+    // SAFETY: `native` is valid while `client` is borrowed, and its configuration is ordinary heap memory. The call stores
+    // one aligned pointer. A broker's thread only tests it for null, and then skips the report.
+    unsafe { rd_kafka_conf_set_throttle_cb(rd_kafka_conf(native).cast_mut(), Some(throttled)) };
+}
+
+/// Runs on the polling thread, before the delivery reports of the same response.
+unsafe extern "C" fn throttled(
+    _client: *mut rd_kafka_t,
+    _broker: *const c_char,
+    _broker_id: i32,
+    throttle_ms: c_int,
+    opaque: *mut c_void,
+) {
+    // SAFETY: the bindings set the opaque pointer to the client's context, which outlives the client's threads.
+    let context = unsafe { &*opaque.cast::<Context>() };
+    if let Ok(ms @ 1..) = u64::try_from(throttle_ms) {
+        context.throttle(Duration::from_millis(ms));
+    }
 }
 
 /// Starts a non-blocking connect, and returns 0 or an error number.

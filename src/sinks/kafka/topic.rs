@@ -1,0 +1,63 @@
+//! Warns about a topic that discards records before its retention ends.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rdkafka::ClientConfig;
+use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
+use tracing::{debug, warn};
+
+use crate::kafka::{self, Context, Failure};
+use crate::sinks::broker::Network;
+
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Topics {
+    config: ClientConfig,
+    network: Network,
+    /// Each topic is checked once, after its first confirmed record.
+    checked: Mutex<HashSet<String>>,
+    /// Each check starts a client, so they take turns.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Topics {
+    pub(super) fn new(config: ClientConfig, network: Network) -> Arc<Self> {
+        Arc::new(Self { config, network, checked: Mutex::default(), turn: Default::default() })
+    }
+
+    /// Starts the check in the background. A user without `DescribeConfigs` gets no warning.
+    pub(super) fn check(self: &Arc<Self>, topic: &str) {
+        if !self.checked.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned()) {
+            return;
+        }
+        let (topics, topic) = (Arc::clone(self), topic.to_owned());
+        tokio::spawn(async move {
+            match topics.is_compacted(&topic).await {
+                Ok(true) => warn!(
+                    topic,
+                    "the Kafka topic discards delivered hooks: it is compacted, so it keeps only the last record of each \
+                     key, and by default all hooks of a source have one key. Set its cleanup.policy to delete"
+                ),
+                Ok(false) => {}
+                Err(Failure { reason, .. }) => {
+                    debug!(topic, reason, "cannot read the settings of the topic")
+                }
+            }
+        });
+    }
+
+    async fn is_compacted(&self, topic: &str) -> Result<bool, Failure> {
+        let _turn = self.turn.lock().await;
+        let (config, context) = (self.config.clone(), super::context(&self.network));
+        let start = move || kafka::start(config, context, AdminClient::<Context>::inner);
+        let admin = tokio::task::spawn_blocking(start).await.map_err(Failure::local)??;
+        let options = AdminOptions::new().request_timeout(Some(DESCRIBE_TIMEOUT));
+        let described = admin.describe_configs([&ResourceSpecifier::Topic(topic)], &options).await;
+        Ok(described.map_err(Failure::local)?.iter().flatten().any(|settings| {
+            let policy = settings.get("cleanup.policy").and_then(|entry| entry.value.as_deref());
+            policy.is_some_and(|policy| policy.contains("compact"))
+        }))
+    }
+}

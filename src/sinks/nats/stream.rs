@@ -1,0 +1,86 @@
+//! Warns about the settings with which a stream discards messages that it has acknowledged.
+
+use std::collections::HashSet;
+use std::sync::{Mutex, PoisonError};
+
+use serde_json::Value;
+use tracing::{debug, warn};
+
+/// The streams that have been checked. Each is checked once, after its first acknowledgement.
+#[derive(Default)]
+pub(super) struct Streams(Mutex<HashSet<String>>);
+
+impl Streams {
+    /// Starts the check in the background. A user without the permission for it gets no warning.
+    pub(super) fn check(&self, client: &async_nats::Client, stream: String) {
+        if !self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(stream.clone()) {
+            return;
+        }
+        let client = client.clone();
+        tokio::spawn(async move {
+            match client.request(format!("$JS.API.STREAM.INFO.{stream}"), "".into()).await {
+                Ok(info) => {
+                    for problem in
+                        problems(&serde_json::from_slice(&info.payload).unwrap_or_default())
+                    {
+                        warn!(stream, "the JetStream stream discards delivered hooks: {problem}");
+                    }
+                }
+                Err(error) => debug!(stream, %error, "cannot read the settings of the stream"),
+            }
+        });
+    }
+}
+
+fn problems(info: &Value) -> Vec<&'static str> {
+    let config = &info["config"];
+    let has_limit = |key: &str| config[key].as_i64().is_some_and(|limit| limit > 0);
+    let all = [
+        (
+            config["retention"] == "interest" && info["state"]["consumer_count"] == 0,
+            "its retention is interest and it has no consumer, so it stores nothing. Create a durable consumer",
+        ),
+        (
+            has_limit("max_msgs_per_subject") && config["discard_new_per_subject"] != true,
+            "it keeps only the last max_msgs_per_subject messages, and all hooks of a sink have one subject. Remove \
+             that limit",
+        ),
+        (
+            (has_limit("max_msgs") || has_limit("max_bytes")) && config["discard"] == "old",
+            "at max_msgs or max_bytes it deletes the oldest messages, even unread ones. Set discard to new, so that \
+             hooks wait in the node",
+        ),
+        (
+            config["storage"] == "memory",
+            "its storage is memory, which a restart of its servers empties. Use file storage",
+        ),
+    ];
+    all.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_settings_that_discard_messages_are_problems() {
+        for (config, consumers, count) in [
+            (
+                json!({"retention": "limits", "max_msgs": -1, "discard": "old", "storage": "file"}),
+                0,
+                0,
+            ),
+            (json!({"retention": "interest"}), 0, 1),
+            (json!({"retention": "interest"}), 1, 0),
+            (json!({"max_msgs_per_subject": 1, "discard": "new"}), 0, 1),
+            (json!({"max_msgs_per_subject": 1, "discard_new_per_subject": true}), 0, 0),
+            (json!({"max_bytes": 1, "discard": "old", "storage": "memory"}), 0, 2),
+            (json!({"max_bytes": 1, "discard": "new"}), 0, 0),
+        ] {
+            let info = json!({"config": config, "state": {"consumer_count": consumers}});
+            assert_eq!(problems(&info).len(), count, "{info}");
+        }
+    }
+}
