@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ankusa_drills_brokers::{Broker, Message};
 use ankusa_sdk::decode_message;
 use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::common::node::merge;
 use crate::common::{Client, TestNode, request, until};
@@ -69,6 +70,39 @@ async fn receive_all(broker: &mut impl Broker, hooks: &[(String, Vec<u8>)]) -> V
     })
     .await;
     order
+}
+
+/// Forwards a port on `::1` to `upstream`, and returns its address.
+pub async fn over_ipv6(upstream: String) -> String {
+    let listener = TcpListener::bind("[::1]:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut server = TcpStream::connect(&upstream).await.unwrap();
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
+        }
+    });
+    address
+}
+
+/// Waits until the node has logged `text`.
+pub async fn logged(node: &TestNode, text: &str) {
+    until(text, async || node.log().contains(text).then_some(())).await;
+}
+
+/// Checks that a broker that deduplicates stores one message for each sink, hook and redelivery.
+pub async fn each_sink_stores_each_hook(broker: &mut impl Broker, sinks: &[Value]) {
+    let node = TestNode::start(json!({"sources": {"demo": {"sinks": sinks}}})).await;
+    // The pause keeps the hook in the store for its redelivery.
+    node.ctl(&["sinks", "pause", "--source", "demo"]).await;
+    let hooks = send(&node, 2).await;
+    let redelivered = node.ctl(&["hook", &hooks[0].0, "--redeliver"]).await;
+    assert_eq!(redelivered.code, Some(0), "{}", redelivered.err);
+    node.ctl(&["sinks", "resume", "--source", "demo"]).await;
+    node.drained().await;
+    assert_eq!(broker.receive().await.unwrap().len(), 3 * sinks.len());
 }
 
 /// Sends hooks one after another, and returns their ids and bodies.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::time::Duration;
 
 use ankusa_drills_brokers::{Broker, Kafka, KafkaOptions, KafkaSecurity};
 use futures_util::future::join_all;
@@ -14,7 +15,9 @@ use crate::contract;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_keeps_the_contract_of_a_broker_sink() {
-    contract::run(&mut Kafka::start().await.unwrap(), "topic missing does not exist").await;
+    let mut kafka = Kafka::start().await.unwrap();
+    contract::run(&mut kafka, "topic missing does not exist").await;
+    a_quota_delays_records_and_fails_no_attempt(&kafka).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,8 +28,10 @@ async fn kafka_partitions_authenticates_reports_errors_and_obeys_the_egress_guar
     let kafka = Kafka::start_with(&options).await.unwrap();
     tokio::join!(
         keys_select_partitions(&kafka),
+        a_late_record_has_the_current_time_and_compaction_is_a_warning(&kafka),
         every_login_works(&kafka),
         failed_logins_have_reasons(&kafka),
+        the_intake_log_reads_changed_tls_files(&kafka),
         only_the_oversized_message_of_a_batch_is_dead_lettered(&kafka),
         advertised_addresses_pass_the_guard(&kafka, decoy),
     );
@@ -59,7 +64,9 @@ async fn deliver(kafka: &Kafka, topic: &str, sinks: Vec<Value>) -> BTreeMap<Stri
     let records = kafka.records(topic).await.unwrap();
     for record in &records {
         let message: Value = serde_json::from_slice(&record.message.payload).unwrap();
-        assert_eq!(json!(record.timestamp_ms), message["received_at"]);
+        // A busy machine can make a delivery late.
+        let delay_ms = record.timestamp_ms.unwrap() - message["received_at"].as_i64().unwrap();
+        assert!(delay_ms == 0 || delay_ms > 3_000, "{delay_ms}");
     }
     records.into_iter().map(|record| (record.message.key.unwrap(), record.partition)).collect()
 }
@@ -74,6 +81,39 @@ async fn keys_select_partitions(kafka: &Kafka) {
     let expected =
         java.into_iter().chain(erlang).map(|(key, hash)| (key.to_owned(), (hash & i32::MAX) % 7));
     assert_eq!(deliver(kafka, "partitioned", sinks).await, expected.collect());
+}
+
+async fn a_late_record_has_the_current_time_and_compaction_is_a_warning(kafka: &Kafka) {
+    kafka.create_topic("late", 1, &[("cleanup.policy", "compact")]).await.unwrap();
+    let ipv6 = contract::over_ipv6(kafka.addresses().remove(0)).await;
+    let node = contract::node(sink(kafka, json!({"topic": "late", "brokers": [ipv6]}))).await;
+    node.ctl(&["sinks", "pause", "--source", "demo"]).await;
+    node.accepted(b"hook").await;
+    tokio::time::sleep(Duration::from_millis(3_100)).await;
+    node.ctl(&["sinks", "resume", "--source", "demo"]).await;
+    contract::logged(&node, "it is compacted").await;
+    let record = kafka.records("late").await.unwrap().remove(0);
+    let message: Value = serde_json::from_slice(&record.message.payload).unwrap();
+    assert!(record.timestamp_ms > message["received_at"].as_i64());
+}
+
+async fn a_quota_delays_records_and_fails_no_attempt(kafka: &Kafka) {
+    kafka.create_topic("quota", 1, &[]).await.unwrap();
+    let keys = json!({"topic": "quota", "publish_timeout_ms": 2_500, "inline_max_bytes": 500_000});
+    let node = contract::node(sink(kafka, keys)).await;
+    kafka.limit_producer("ankusa", 20_000.0).await.unwrap();
+    // Kafka allows the bytes of ten seconds together, and this message has those of fourteen.
+    node.accepted(&vec![b'x'; 210_000]).await;
+    node.drained().await;
+    let errors = async || {
+        let metrics = node.admin("/metrics").await.text();
+        let errors = metrics.lines().filter(|line| line.contains("result=\"error\""));
+        errors.map(str::to_owned).collect::<Vec<_>>()
+    };
+    let before = (errors().await, kafka.records("quota").await.unwrap().len());
+    node.accepted(b"hook").await;
+    node.drained().await;
+    assert_eq!((errors().await, kafka.records("quota").await.unwrap().len() - 1), before);
 }
 
 async fn every_login_works(kafka: &Kafka) {
@@ -129,6 +169,29 @@ async fn failed_logins_have_reasons(kafka: &Kafka) {
     fs::copy(security.ca_file, ca_file).unwrap();
     until("the sink has read the new file", async || kafka.records("renewed").await.unwrap().pop())
         .await;
+}
+
+async fn the_intake_log_reads_changed_tls_files(kafka: &Kafka) {
+    kafka.create_intake_topic("intake", 1).await.unwrap();
+    let mut node = TestNode::new(json!({
+        "wal": {"type": "dual"},
+        "intake": kafka.intake("intake", "node-a"),
+        "backup": {"enabled": true, "interval_ms": 3_600_000, "max_age_ms": 7_200_000},
+        "sources": {"demo": {"sinks": [{"type": "log"}]}},
+    }));
+    let (ca_file, bucket) = (node.path("ca.pem"), node.path("bucket"));
+    fs::write(&ca_file, Authority::new("another authority").pem).unwrap();
+    fs::create_dir(&bucket).unwrap();
+    let mut login = sasl(kafka, "plain", KafkaSecurity::WRITER, KafkaSecurity::PASSWORD);
+    login["tls"] = json!({"ca_file": ca_file});
+    let storage = json!({"type": "local", "local": {"root": bucket}});
+    node.configure(json!({"intake": {"kafka": login}, "storage": storage}));
+    node.spawn();
+    contract::logged(&node, "certificate verify failed").await;
+    fs::copy(kafka.security().ca_file, ca_file).unwrap();
+    let is_ready = async || node.control("GET", "/ready").await.ok().filter(|it| it.status == 200);
+    until("the node is ready", is_ready).await;
+    node.accepted(b"hook").await;
 }
 
 async fn only_the_oversized_message_of_a_batch_is_dead_lettered(kafka: &Kafka) {

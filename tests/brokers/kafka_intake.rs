@@ -100,7 +100,8 @@ async fn kafka_lets_a_replacement_deliver_every_hook_of_a_lost_host() {
         told.out
     };
     node.configure(login(KafkaSecurity::STRANGER));
-    assert!(check(&node).await.contains("permission denied for topic intake"));
+    let denied = check(&node).await;
+    assert!(denied.contains("permission denied for topic intake"), "{denied}");
     node.configure(login(KafkaSecurity::WRITER));
     assert!(check(&node).await.contains("topic intake does not exist"));
 

@@ -1,4 +1,5 @@
 use ankusa_drills_brokers::{Broker, Certificates, Nats, Relay};
+use async_nats::jetstream::{self, stream};
 use async_nats::{AuthError, ConnectOptions};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -8,8 +9,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
-    NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, ordered, sources,
-    start, with,
+    NOT_RETRIED, RETRIED, assert_delivers, assert_fails, assert_no_overtaking, ordered, post,
+    sources, start, with,
 };
 use crate::common::TestNode;
 use crate::common::node::run;
@@ -25,6 +26,11 @@ async fn the_sink_meets_the_contract() {
 async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     let mut nats = Nats::start().await.unwrap();
     let impostor = async_nats::connect(format!("127.0.0.1:{}", nats.port())).await.unwrap();
+    let subjects = vec!["unread".to_owned()];
+    let retention = stream::RetentionPolicy::Interest;
+    let unread =
+        stream::Config { name: "unread".into(), subjects, retention, ..Default::default() };
+    jetstream::new(impostor.clone()).create_stream(unread).await.unwrap();
     let mut requests = impostor.subscribe("core.in").await.unwrap();
     impostor.flush().await.unwrap();
     tokio::spawn(async move {
@@ -36,7 +42,15 @@ async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     stopped.stop().await;
     let servers = [stopped.port(), nats.port()].map(|port| format!("127.0.0.1:{port}"));
     let large = json!({"inline_max_bytes": 4 << 20, "max_message_bytes": 8 << 20});
+    let ipv6 = contract::over_ipv6(servers[1].clone()).await;
+    let dir = TempDir::new().unwrap();
+    let files = Certificates::create(dir.path()).unwrap();
+    let terminator = Relay::start(nats.port(), Some(&files)).await.unwrap();
+    let tls_first = json!({"servers": [format!("tls://localhost:{}", terminator.port())], "tls": {"ca_file": files.ca}});
     let node = start(json!({
+        "ipv6": with(nats.sink(), json!({"servers": [ipv6]})),
+        "tls_first": with(nats.sink(), tls_first),
+        "unread": with(nats.sink(), json!({"subject": "unread"})),
         "keyed": ordered(nats.sink()),
         "second_server": with(nats.sink(), json!({"servers": servers})),
         "core": with(nats.sink(), json!({"subject": "core.in"})),
@@ -47,11 +61,19 @@ async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     let (id, message) = assert_delivers(&node, &mut nats, "keyed").await;
     assert_eq!(message.metadata["Nats-Msg-Id"], id);
     assert_eq!(message.metadata["ankusa_ordering_key"], "order-7");
-    assert_delivers(&node, &mut nats, "second_server").await;
+    for source in ["second_server", "ipv6", "tls_first"] {
+        assert_delivers(&node, &mut nats, source).await;
+    }
+    post(&node, "unread", &[], b"").await;
+    contract::logged(&node, "its retention is interest and it has no consumer").await;
     assert_fails(&node, "core", b"", RETRIED, "not from JetStream").await;
     assert_fails(&node, "large", &vec![0; 500_000], NOT_RETRIED, "JetStream error 10054").await;
     assert_fails(&node, "large", &vec![0; 900_000], NOT_RETRIED, "max_payload_exceeded").await;
     assert_delivers(&node, &mut nats, "large").await;
+    assert_eq!(node.log().matches("discards delivered hooks").count(), 1);
+
+    let sinks = [nats.sink(), with(nats.sink(), json!({"subject": "hooks.audit"})), nats.sink()];
+    contract::each_sink_stores_each_hook(&mut nats, &sinks).await;
 }
 
 #[tokio::test]

@@ -18,12 +18,16 @@ async fn messages_are_signed_batched_verified_and_ordered() {
     responses_are_verified_and_classified(&mut sqs).await;
 
     sqs.use_queue("hooks.fifo").await.unwrap();
-    let node = start(json!({"keyed": ordered(sqs.sink()), "plain": sqs.sink()})).await;
+    let ipv6 = contract::over_ipv6(format!("127.0.0.1:{}", sqs.port())).await;
+    let plain = with(sqs.sink(), json!({"endpoint": format!("http://{ipv6}")}));
+    let node = start(json!({"keyed": ordered(sqs.sink()), "plain": plain})).await;
     let (id, message) = assert_delivers(&node, &mut sqs, "keyed").await;
     assert_eq!(message.key.as_deref(), Some("order-7"));
     assert_eq!(message.metadata["MessageDeduplicationId"], id);
     let (_, message) = assert_delivers(&node, &mut sqs, "plain").await;
     assert_eq!(message.key.as_deref(), Some("default/plain"));
+    let sinks = [sqs.sink(), with(sqs.sink(), json!({"message_group_id": "audit"}))];
+    contract::each_sink_stores_each_hook(&mut sqs, &sinks).await;
 
     let relay = Relay::start(sqs.port(), None).await.unwrap();
     let endpoint = format!("http://127.0.0.1:{}", relay.port());

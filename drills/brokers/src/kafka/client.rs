@@ -11,6 +11,8 @@ use rdkafka::message::{BorrowedMessage, Header, Headers, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
 use super::Kafka;
@@ -184,6 +186,31 @@ impl Kafka {
         let (admin, options) = (self.admin()?, admin_options());
         let deleted = admin.delete_records(&offsets, &options).await?;
         Ok(deleted.elements().iter().try_for_each(|partition| partition.error())?)
+    }
+
+    /// Sets the quota of the producers with this client id, in bytes per second.
+    ///
+    /// # Errors
+    /// The broker rejected the quota.
+    pub async fn limit_producer(&self, client_id: &str, rate: f64) -> Result<()> {
+        // The client library lacks this request: AlterClientQuotas, version 0, with one entry.
+        const HEADER: [u8; 10] = [0, 49, 0, 0, 0, 0, 0, 1, 0, 0];
+        const ONE: [u8; 4] = 1_u32.to_be_bytes();
+        let text = |text: &str| -> Result<Vec<u8>> {
+            Ok([&u16::try_from(text.len())?.to_be_bytes(), text.as_bytes()].concat())
+        };
+        let entity = [&ONE[..], &text("client-id")?, &text(client_id)?].concat();
+        let change = [&ONE[..], &text("producer_byte_rate")?, &rate.to_be_bytes(), &[0]].concat();
+        let request = [&HEADER[..], &ONE, &entity, &change, &[0]].concat();
+        let mut stream = TcpStream::connect(&self.addresses()[0]).await?;
+        stream.write_u32(u32::try_from(request.len())?).await?;
+        stream.write_all(&request).await?;
+        // The size, the correlation id, the throttle time and the number of entries precede the error code.
+        stream.read_exact(&mut [0; 16]).await?;
+        match stream.read_i16().await? {
+            0 => Ok(()),
+            code => Err(format!("Kafka rejected the quota with error {code}").into()),
+        }
     }
 
     /// Appends a record to a partition.

@@ -1,17 +1,19 @@
 //! Pauses, kills and restarts a real broker while a node publishes to it under load.
 //!
-//! An independent consumer must then find every acked hook with its exact bytes, and the first copy of each hook of a lane
-//! in order. The node must accept hooks throughout. Redis keeps no message for a subscriber, so the drill lets the
-//! subscriber catch up before it kills Redis.
+//! Each source has two sinks on the broker, of which one is ordered, and some hooks are replayed during the pause. An
+//! independent consumer must then find every acked hook and every replay from both sinks with its exact bytes, and the first
+//! copy of each hook of a lane in order. The node must accept hooks throughout. Redis keeps no message for a subscriber, so
+//! the drill lets the subscriber catch up before it kills Redis.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ankusa_drills_brokers::{Broker, Kafka, Nats, PubSub, RabbitMq, Redis, Sqs};
-use ankusa_drills_check::{Digest, Outcome, judge_lanes, judge_receipts};
+use ankusa_drills_check::{Delivery, Digest, Outcome, judge_lanes, judge_receipts};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -19,14 +21,14 @@ use tokio::time::sleep;
 use crate::harness::drill::{
     Broken, CannotInject, Ci, Drill, DrillOptions, Form, Needs, OrCannot, Report,
 };
-use crate::harness::load::{LANE_HEADER, Load, LoadPlan, ORDERED_SOURCE, SOURCES};
+use crate::harness::load::{LANE_HEADER, Load, LoadPlan, SOURCES};
 use crate::harness::node::Node;
 use crate::harness::scratch::Scratch;
 use crate::harness::stage::{AGAIN_WITHIN, Stage, on_a_runtime};
 
 pub const DRILL: Drill = Drill {
     name: "broker_faults",
-    what: "each broker is paused, killed and restarted under load: acks continue, every acked hook arrives with its exact bytes, and lanes keep their order",
+    what: "each broker is paused, killed and restarted under load: acks continue, every acked hook and replay arrives from two sinks with its exact bytes, and lanes keep their order",
     cycles_are: "brokers, in turn from the one that the seed selects (default: all six)",
     needs: Needs::Brokers,
     ci: Some(Ci { form: Form::cycles(1), budget_s: 45 }),
@@ -51,12 +53,21 @@ const PAUSE_MS: Range<u64> = 5_500..7_000;
 /// The time that a killed broker stays down, in milliseconds.
 const DOWN_MS: Range<u64> = 200..1_500;
 
+/// The number of hooks that are replayed.
+const REPLAYED: usize = 3;
+
 /// The fields of the queue message that the drill checks.
 #[derive(Deserialize)]
 struct QueueMessage {
     id: String,
     body_base64: String,
+    replay_id: Option<String>,
+    /// Only the ordered sink sets it.
+    ordering_key: Option<String>,
 }
+
+/// A message that must arrive: the hook's id, whether its sink is the ordered one, and whether it is a replay.
+type Receipt = (String, bool, bool);
 
 fn run(options: &DrillOptions) -> Result<Report, CannotInject> {
     on_a_runtime(async {
@@ -98,8 +109,10 @@ struct Round {
     name: &'static str,
     broker: Box<dyn Broker>,
     stage: Stage,
-    /// The ids of the hooks that the consumer has received.
-    received: BTreeSet<String>,
+    received: BTreeSet<Receipt>,
+    replayed: Vec<String>,
+    /// The messages that are not in the journal, which has the ordered sink's apart from replays.
+    others: Vec<Delivery>,
 }
 
 impl Round {
@@ -110,18 +123,20 @@ impl Round {
     ) -> Result<Self, CannotInject> {
         let mut stage = Stage::plain(DRILL.name, options, Scratch::in_memory()?).await?;
         let source = |id: &str| {
-            let mut sink = broker.sink();
-            if id == ORDERED_SOURCE {
-                sink["ordered"] = json!({"by": {"header": LANE_HEADER}});
+            let mut ordered = broker.sink();
+            ordered["ordered"] = json!({"by": {"header": LANE_HEADER}});
+            if name == "nats" {
+                ordered["subject"] = json!("hooks.ordered");
             }
-            (id.to_owned(), json!({"sinks": [sink]}))
+            (id.to_owned(), json!({"sinks": [broker.sink(), ordered]}))
         };
         stage.setup = stage.setup.clone().with_config(&json!({
             "node": {"roles": ["edge", "dispatch"]},
             "dispatch": {"retry": {"max_ms": 500, "max_attempts": 100_000}},
             "sources": Value::from_iter(SOURCES.map(|plan| source(plan.id))),
         }))?;
-        Ok(Self { name, broker, stage, received: BTreeSet::new() })
+        let (received, replayed, others) = Default::default();
+        Ok(Self { name, broker, stage, received, replayed, others })
     }
 
     async fn run(mut self) -> Result<Report, CannotInject> {
@@ -132,7 +147,9 @@ impl Round {
         self.await_arrivals("at the start").await?;
 
         self.broker.pause().await.or_cannot("pause the broker")?;
+        let earlier = self.acked();
         self.outage("while paused", &PAUSE_MS).await;
+        self.replay(&node, &earlier).await?;
         self.broker.resume().await.or_cannot("resume the broker")?;
         self.await_arrivals("after the pause").await?;
 
@@ -158,6 +175,30 @@ impl Round {
         self.stage.load(CLIENTS).paced(if self.name == "sqs" { SQS_PACE } else { PACE })
     }
 
+    fn acked(&self) -> BTreeSet<String> {
+        let id = |outcome| if let Outcome::Acked { id } = outcome { Some(id) } else { None };
+        self.stage.journal.answers().into_values().filter_map(id).collect()
+    }
+
+    /// Replays hooks that were accepted during the pause, and so are still stored. The broker gets each replay within its
+    /// deduplication window of the original.
+    async fn replay(
+        &mut self,
+        node: &Node,
+        earlier: &BTreeSet<String>,
+    ) -> Result<(), CannotInject> {
+        for id in (&self.acked() - earlier).into_iter().rev().take(REPLAYED) {
+            let answer = node.control(Method::POST, &format!("/v1/hooks/{id}/redeliver")).await;
+            let status = answer.or_cannot("replay a hook")?.status;
+            if !status.is_success() {
+                self.stage.report.violated_by(format!("{}: a replay got {status}", self.name));
+            }
+            self.replayed.push(id);
+        }
+        self.stage.report.count("replayed", self.replayed.len());
+        Ok(())
+    }
+
     /// Lets an outage last, and checks that the node accepts hooks meanwhile.
     async fn outage(&mut self, place: &str, lasting_ms: &Range<u64>) {
         let (began, lasting) = (Instant::now(), self.stage.draw_ms(lasting_ms));
@@ -174,37 +215,54 @@ impl Round {
         Ok(())
     }
 
-    /// Stops the load, and waits until the node has published and the consumer has received every acked hook.
+    /// Stops the load, and waits until the node has published and the consumer has received every acked hook and replay
+    /// from both sinks.
     async fn drain(&mut self, load: Load, node: &Node) -> Result<(), CannotInject> {
         load.stop().await;
         if !node.drain(AGAIN_WITHIN).await? {
             self.stage.report.violated_by(format!("{}: the queue does not drain", self.name));
         }
-        let answers = self.stage.journal.answers();
-        // The final check names the hooks that are still missing after the timeout.
-        let has_all = |received: &BTreeSet<String>| {
-            let is_missing =
-                |it: &Outcome| matches!(it, Outcome::Acked { id } if !received.contains(id));
-            !answers.values().any(is_missing)
-        };
-        self.consume_until(has_all).await.map(drop)
+        let hooks = self.acked().into_iter().map(|id| (id, false));
+        let expected: BTreeSet<Receipt> = hooks
+            .chain(self.replayed.iter().map(|id| (id.clone(), true)))
+            .flat_map(|(id, is_replay)| {
+                [false, true].map(|is_ordered| (id.clone(), is_ordered, is_replay))
+            })
+            .collect();
+        if !self.consume_until(|received| expected.is_subset(received)).await? {
+            let missing = &expected - &self.received;
+            let (name, count, first) = (self.name, missing.len(), missing.first());
+            let evidence = format!(
+                "{name}: {count} messages are missing; (id, ordered, replay) of the first: {first:?}"
+            );
+            self.stage.report.violated_by(evidence);
+        }
+        Ok(())
     }
 
-    /// Records messages in the journal until `is_done`. Returns false on timeout.
+    /// Records messages until `is_done`. Returns false on timeout.
     async fn consume_until(
         &mut self,
-        is_done: impl Fn(&BTreeSet<String>) -> bool,
+        is_done: impl Fn(&BTreeSet<Receipt>) -> bool,
     ) -> Result<bool, CannotInject> {
         let began = Instant::now();
         while !is_done(&self.received) && began.elapsed() < AGAIN_WITHIN {
             for message in self.broker.receive().await.or_cannot("consume from the broker")? {
                 let decoded = serde_json::from_slice::<QueueMessage>(&message.payload).ok();
                 // An undecodable message is recorded as a body that no client sent.
-                let (id, body) = decoded
-                    .and_then(|it| Some((it.id, BASE64_STANDARD.decode(it.body_base64).ok()?)))
-                    .unwrap_or(("undecodable".to_owned(), message.payload));
-                self.stage.journal.seen(&id, Digest::of(&body), |_| true);
-                self.received.insert(id);
+                let (receipt, body) = decoded
+                    .and_then(|it| {
+                        let receipt = (it.id, it.ordering_key.is_some(), it.replay_id.is_some());
+                        Some((receipt, BASE64_STANDARD.decode(it.body_base64).ok()?))
+                    })
+                    .unwrap_or((("undecodable".to_owned(), false, false), message.payload));
+                let (id, body) = (receipt.0.clone(), Digest::of(&body));
+                if let (_, true, false) = receipt {
+                    self.stage.journal.seen(&id, body, |_| true);
+                } else {
+                    self.others.push(Delivery { id, body, attempt: 1, accepted: true });
+                }
+                self.received.insert(receipt);
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -214,7 +272,9 @@ impl Round {
     fn judge(&mut self) {
         let Stage { journal, report, options, .. } = &mut self.stage;
         let (plan, mut deliveries) = (LoadPlan::new(options.seed), journal.deliveries());
-        let mut violations = judge_receipts(&journal.requests(&plan), &deliveries);
+        let requests = journal.requests(&plan);
+        let mut violations = judge_receipts(&requests, &deliveries);
+        violations.extend(judge_receipts(&requests, &self.others));
         deliveries.retain(|delivery| delivery.attempt == 1);
         violations.extend(judge_lanes(&journal.lane_requests(&plan), &deliveries));
         if let Some(broken) = Broken::by(violations) {
