@@ -16,12 +16,15 @@ use crate::model::archive::{Day, Index, Segment, SegmentName, SegmentRow, decode
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{ArchiveKey, META_ARCHIVE_RECONCILE, SegmentKey};
-use crate::model::restore::ArchiveSearch;
+use crate::model::restore::{ArchiveSearch, RestoreRecord};
 use crate::ports::KvError;
 use crate::queue::Survivor;
 use crate::store::scan;
 
 const CONCURRENT_REQUESTS: usize = 16;
+
+/// The newest days in which a start looks for another copy's segments. This store may have added one or two since.
+const LAST_DAYS: usize = 3;
 
 /// A hook of a segment.
 pub(crate) struct ArchivedHook {
@@ -119,6 +122,29 @@ impl Archive {
             }
         }
         Ok(self.oldest_first(unseen).await)
+    }
+
+    /// Whether another copy of the store has archived a hook from `next_seq` on, which this store had not used at its start.
+    pub(crate) async fn is_ahead_of(&self, next_seq: Seq) -> Result<bool, ArchiveError> {
+        let (lineage, mut days) = (self.lineage().await?, self.bucket.days().await?);
+        let (search, mut listed) = (ArchiveSearch::default(), Vec::new());
+        days.sort_unstable();
+        for day in days.into_iter().rev().take(LAST_DAYS) {
+            listed.extend(self.list_day(day, &search, &lineage).await?);
+        }
+        // Read after the listing and before the catalogue, so that this store's own segment is in one of the two.
+        let own = self.upload_in_progress()?.map(|name| name.key());
+        let searched = RestoreRecord::read(&self.store)?.search.unwrap_or_default().uncatalogued;
+        for Listed { name, .. } in listed {
+            let key = name.key();
+            if (next_seq.0..=MAX_PLAUSIBLE_SEQ).contains(&name.last.0)
+                && own.iter().chain(&searched).all(|known| *known != key)
+                && !self.is_catalogued(name.first, &key).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn list_day(

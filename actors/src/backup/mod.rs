@@ -45,7 +45,7 @@ pub use handle::{BackupHandle, BackupStatus, RunReport};
 pub use report::{Verification, list_backups, verification_report};
 pub(crate) use restored::descend_from;
 pub use restored::restore_order;
-pub(crate) use standing::rolled_back_to;
+pub(crate) use standing::{newest_ancestor, rolled_back_to};
 pub use target::{ListedBackup, Target};
 
 pub use crate::model::backup::{RestoredFrom, TargetName};

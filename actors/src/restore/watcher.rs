@@ -3,6 +3,9 @@
 //!
 //! The search continues for a week after it is complete, because the replaced host may still be archiving.
 //!
+//! A volume that was rolled back to a snapshot newer than its last backup is still current. Only the archive shows that it
+//! lacks hooks, so each start compares the two once.
+//!
 //! * **Owns:** `m:restore`.
 //! * **Talks to:** the store, the object store, the Writer, the Compactor and the audit trail.
 //! * **Supervised by:** `services`, one_for_one. A pass can be interrupted at any point; the next repeats at most one batch.
@@ -18,10 +21,11 @@ use tracing::{info, warn};
 
 use super::search::{Pass, Queue};
 use super::{Backup, LogFacts, begin};
-use crate::archive::ArchiveHandle;
+use crate::archive::{ArchiveError, ArchiveHandle};
 use crate::audit::AuditHandle;
-use crate::backup::{BackupHandle, RestoredFrom, rolled_back_to};
+use crate::backup::{BackupHandle, RestoredFrom, newest_ancestor, rolled_back_to};
 use crate::model::audit::Entry;
+use crate::model::backup::BackupId;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::digest::hex;
@@ -32,6 +36,7 @@ use crate::model::value_version::ValueVersion;
 use crate::ports::{Clock, KvError, Lane};
 use crate::queue::ReplayCommitter;
 use crate::sources::SourceTable;
+use crate::store::StoreHandle;
 use crate::supervision::{Crash, Slot, told_to_crash};
 
 const REPORT_ACTION: &str = "store.restore_report";
@@ -39,12 +44,17 @@ const REPORT_ACTION: &str = "store.restore_report";
 /// The interval at which the report is read, and the shortest one between two passes.
 const TICK: Duration = Duration::from_secs(5);
 
+/// The interval at which the comparison with the archive checks whether the store is known to be current.
+const UNTIL_CURRENT: Duration = Duration::from_millis(250);
+
 /// The interval between passes doubles while they find nothing, up to these limits.
 const MAX_WAIT: Duration = Duration::from_secs(600);
 const MAX_WAIT_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
 pub(crate) enum WatcherMsg {
     Tick,
+    /// Compare the archive with the last backup and the next seq that the store had at its start.
+    Compare(BackupId, Seq),
     /// Run a pass now, and reply at its end.
     Search(oneshot::Sender<()>),
     /// Panic, for a drill.
@@ -111,6 +121,13 @@ impl Actor for Watcher {
         // The report is final before the node serves requests. After a failure, the first tick repeats this.
         let _ = state.publish().await;
         myself.cast(WatcherMsg::Tick)?;
+        // In dual mode the log has the other copy's hooks.
+        let store = &state.args.committer.store;
+        if let (Ok(Some(id)), Ok(next_seq)) = (newest_ancestor(store), next_seq(store))
+            && !state.args.is_dual
+        {
+            myself.cast(WatcherMsg::Compare(id, next_seq))?;
+        }
         Ok(state)
     }
 
@@ -130,6 +147,11 @@ impl Actor for Watcher {
     }
 }
 
+fn next_seq(store: &StoreHandle) -> Result<Seq, KvError> {
+    let value = store.get(Cf::Default, META_NEXT_SEQ)?;
+    Ok(value.as_deref().and_then(read_u64).map_or(Seq::FIRST, Seq))
+}
+
 impl WatcherState {
     /// The store reports its own failures, and the next tick repeats the work.
     async fn receive(&mut self, message: WatcherMsg, myself: &ActorRef<WatcherMsg>) {
@@ -142,6 +164,17 @@ impl WatcherState {
                 let _ = self.publish().await;
                 myself.send_after(TICK, || WatcherMsg::Tick);
             }
+            WatcherMsg::Compare(id, next_seq) => {
+                let wait = match self.args.backup.is_current() {
+                    None => UNTIL_CURRENT,
+                    Some(true) if self.compare(id, next_seq).await.is_err() => {
+                        MAX_WAIT_AFTER_FAILURE
+                    }
+                    // A takeover starts the search of a store that is not current.
+                    Some(_) => return,
+                };
+                myself.send_after(wait, move || WatcherMsg::Compare(id, next_seq));
+            }
             WatcherMsg::Search(reply) => {
                 let _ = self.search().await;
                 let _ = self.publish().await;
@@ -153,15 +186,35 @@ impl WatcherState {
 
     /// Treats a store that the operator has made current like one that was restored from its last backup.
     async fn follow_rollback(&mut self) -> Result<(), KvError> {
-        let WatcherArgs { clock, committer, compactor, is_dual, .. } = &self.args;
-        let store = &committer.store;
+        let store = &self.args.committer.store;
         let Some(id) = rolled_back_to(store)? else { return Ok(()) };
-        if RestoreRecord::read(store)?.backup_id == Some(id.to_string()) {
+        // A record that is at least as new is of this rollback, or of a later one.
+        if RestoreRecord::read(store)?.backup_id >= Some(id.to_string()) {
             return Ok(());
         }
-        let next_seq = store.get(Cf::Default, META_NEXT_SEQ)?.as_deref().and_then(read_u64);
-        let (from, next_seq) = (Some(RestoredFrom::new(id)), next_seq.map_or(Seq::FIRST, Seq));
-        let backup = Backup { from, next_seq, was_logged: *is_dual };
+        self.begin_from(id, next_seq(store)?).await
+    }
+
+    /// Begins a search if the archive has hooks that the store lacked at its start.
+    async fn compare(&mut self, id: BackupId, next_seq: Seq) -> Result<(), ArchiveError> {
+        let WatcherArgs { clock, committer, compactor, .. } = &self.args;
+        let Some(archive) = compactor.as_ref().and_then(|it| it.archive()) else { return Ok(()) };
+        let search = RestoreRecord::read(&committer.store)?.search;
+        let is_searching = search.is_some_and(|it| it.is_active(clock.retention_ms()));
+        if !is_searching && archive.is_ahead_of(next_seq).await? {
+            warn!(
+                "the archive has hooks that this store lacks, as after a rollback of its volume; queueing them"
+            );
+            self.begin_from(id, next_seq).await?;
+            self.search().await?;
+        }
+        Ok(())
+    }
+
+    async fn begin_from(&mut self, id: BackupId, next_seq: Seq) -> Result<(), KvError> {
+        let WatcherArgs { clock, committer, compactor, is_dual, .. } = &self.args;
+        let store = &committer.store;
+        let backup = Backup { from: Some(RestoredFrom::new(id)), next_seq, was_logged: *is_dual };
         let (archive, mut batch) =
             (compactor.as_ref().and_then(|it| it.archive()), Batch::default());
         begin((store, archive), backup, clock.now_ms(), &mut batch).await?;

@@ -60,6 +60,26 @@ async fn they_are_queued_with_their_keys_before_newer_hooks_and_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_snapshot_that_is_newer_than_the_last_backup_gets_them_too() {
+    let a = Host::first().await;
+    a.archive("1").await;
+    let a = a.started().await;
+    secs(10).await;
+    assert_eq!(a.admin().restore_report(), None, "an ordinary start is no rollback");
+    let snapshot = a.backup().await;
+    a.archive("2 3").await;
+    a.bench.disk.cut_power();
+
+    let mut b = a.next("a").delivering();
+    b.bench.options.backup.clone_from(&a.bench.options.backup);
+    b.download(&snapshot).await;
+    let b = b.started().await;
+    secs(10).await;
+    assert_eq!(b.delivered().await, "1 2 3");
+    assert_eq!(b.report()["hooks_from_archive"], 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_chain_of_renamed_hosts_that_reused_seqs_is_delivered_in_order() {
     let a = Host::first().await;
     let backup = a.backup().await;

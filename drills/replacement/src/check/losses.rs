@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Check, SLACK_MS, Verdict};
-use crate::ledger::{At, Backup, Hook, Response};
+use crate::ledger::{At, Backup, Hook, Response, StoreId};
 use crate::load::Kind;
 
 impl Check<'_> {
@@ -67,7 +67,10 @@ impl Check<'_> {
         if self.first_backup_with(hook).is_some() {
             return Err("a backup contained it");
         }
-        if self.archived.contains(&number) {
+        // A store that began empty at the same time as another one, and lost the prefix to it, has no successor.
+        let is_in_backups =
+            ledger.backups.iter().any(|it| self.origin(it.store) == self.origin(hook.store));
+        if self.archived.contains(&number) && is_in_backups {
             return Err("the archive contains it");
         }
         if self.setup.is_dual {
@@ -96,6 +99,11 @@ impl Check<'_> {
         } else {
             Ok("exempt_lost_without_restore")
         }
+    }
+
+    /// The store that began empty, of which `store` is a copy.
+    fn origin(&self, store: StoreId) -> StoreId {
+        self.ledger.stores[store].parent.map_or(store, |(parent, _)| self.origin(parent))
     }
 
     fn is_in_window(&self, hook: &Hook) -> bool {
