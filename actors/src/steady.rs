@@ -2,16 +2,16 @@
 //!
 //! If rows followed a wall clock that is set back by an hour, every scheduled retry would wait an hour longer, and rows
 //! timestamped before the change would not be found. This clock instead advances at the rate of the monotonic clock, and
-//! follows the wall clock only forward, and only once the jump has settled.
+//! follows the wall clock only forward: immediately for rows, because an early retry loses nothing, and once the jump has
+//! settled for dedupe keys.
 //!
-//! It can therefore be far from the correct time. Times that people see pass through [`Clock::shown_ms`], and retention
-//! uses [`Clock::retention_ms`].
+//! It can therefore be far ahead of the correct time. Times that people see pass through [`Clock::shown_ms`].
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-use crate::ports::{Clock, latest_ms};
+use crate::ports::Clock;
 
 /// A smaller difference from the wall clock is not shown, so that a converted time does not change between readings.
 const IGNORED_MS: u64 = 1_000;
@@ -19,29 +19,44 @@ const IGNORED_MS: u64 = 1_000;
 /// Created with the tree, so that a restarted actor continues from the same time.
 pub struct SteadyClock {
     wall: Arc<dyn Clock>,
-    /// The latest wall-clock time adopted, and the instant at which it was read.
-    latest: Mutex<(u64, Instant)>,
+    now: Ratchet,
+    settled: Ratchet,
+}
+
+/// The latest wall-clock time adopted, and the instant at which it was read.
+struct Ratchet(Mutex<(u64, Instant)>);
+
+impl Ratchet {
+    fn at(wall_ms: u64) -> Self {
+        Self(Mutex::new((wall_ms, Instant::now())))
+    }
+
+    fn advance(&self, read_wall_ms: impl FnOnce() -> u64) -> u64 {
+        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (adopted_ms, at) = *latest;
+        let now = Instant::now();
+        let passed_ms = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
+        let (steady_ms, wall_ms) = (adopted_ms.saturating_add(passed_ms), read_wall_ms());
+        if wall_ms > steady_ms {
+            *latest = (wall_ms, now);
+        }
+        wall_ms.max(steady_ms)
+    }
 }
 
 impl SteadyClock {
     pub fn over(wall: Arc<dyn Clock>) -> Self {
-        let latest = Mutex::new((latest_ms(&*wall), Instant::now()));
-        Self { wall, latest }
+        Self { now: Ratchet::at(wall.now_ms()), settled: Ratchet::at(wall.settled_ms()), wall }
     }
 }
 
 impl Clock for SteadyClock {
     fn now_ms(&self) -> u64 {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let (shown_ms, at) = *latest;
-        let now = Instant::now();
-        let passed_ms = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
-        let steady_ms = shown_ms.saturating_add(passed_ms);
-        let wall_ms = self.wall.settled_ms();
-        if wall_ms > steady_ms {
-            *latest = (wall_ms, now);
-        }
-        wall_ms.max(steady_ms)
+        self.now.advance(|| self.wall.now_ms())
+    }
+
+    fn settled_ms(&self) -> u64 {
+        self.settled.advance(|| self.wall.settled_ms())
     }
 
     fn retention_ms(&self) -> u64 {

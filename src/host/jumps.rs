@@ -3,13 +3,15 @@
 //! A *jump* is a change of the wall clock that the monotonic clock does not share. A node cannot tell a fault from its
 //! correction, so the wall clock is *settled* only once it has run for [`SETTLES_AFTER`] without a jump.
 //!
-//! Each version of the time is kept as its offset from the monotonic clock.
+//! An unsettled jump is noted in a file, so that a restart does not settle it. Each version of the time is kept as its offset from the monotonic clock.
 
-use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
 use ankusa_actors::ports::{Clock, Event, Events};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -20,10 +22,14 @@ const SETTLES_AFTER: Duration = Duration::from_secs(3_600);
 const JUMP_MS: u64 = 2_000;
 
 /// A start this long after the store's last write may be the result of a wrong clock.
-const LONG_DOWNTIME_MS: u64 = 86_400_000;
+const LONG_DOWNTIME_MS: i64 = 86_400_000;
 
 /// The interval of the check, so that an idle node logs jumps too.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The file in the instance directory. It has three numbers: the wall-clock time of the jump, and the distances from the
+/// wall clock to the settled and to the lowest time.
+const NOTE: &str = "clock-jump";
 
 /// A wall clock whose jumps are logged, and settle.
 pub(crate) struct WatchedClock {
@@ -45,35 +51,70 @@ struct Offsets {
     settles_at: Option<Instant>,
 }
 
+impl Offsets {
+    /// Continues a noted jump. A long downtime also delays retention, because the host may have booted with a wrong clock.
+    fn at_start(wall: i64, instance: &Path) -> Self {
+        let note = fs::read_to_string(instance.join(NOTE)).unwrap_or_default();
+        let note: Vec<i64> = note.split_whitespace().map_while(|it| it.parse().ok()).collect();
+        let unsettled = |[settled, lowest]: [i64; 2], left| Self {
+            wall,
+            settled: wall.saturating_add(settled),
+            lowest: wall.saturating_add(lowest),
+            settles_at: Some(Instant::now() + left),
+        };
+        if let [at_ms, settled, lowest] = note[..]
+            && let Ok(age_ms) = u64::try_from(wall.saturating_sub(at_ms))
+            && let Some(left) = SETTLES_AFTER.checked_sub(Duration::from_millis(age_ms))
+        {
+            return unsettled([settled, lowest], left);
+        }
+        let written_ms = last_write_ms(&instance.join("store")).map_or(wall, signed);
+        if wall.saturating_sub(written_ms) > LONG_DOWNTIME_MS {
+            info!(
+                "the store was last written more than a day ago; in case the clock is wrong, that time counts toward retention only after an hour"
+            );
+            return unsettled([0, written_ms - wall], SETTLES_AFTER);
+        }
+        Self { wall, settled: wall, lowest: wall, settles_at: None }
+    }
+}
+
 impl WatchedClock {
-    /// Watches `wall` until the clock is dropped. Needs a runtime.
-    pub(crate) fn start(wall: Arc<dyn Clock>, events: Arc<dyn Events>) -> Arc<Self> {
-        let (origin, at) = (Instant::now(), signed(wall.now_ms()));
-        let offsets = Mutex::new(Offsets { wall: at, settled: at, lowest: at, settles_at: None });
-        let clock = Arc::new(Self { wall, events, origin, offsets });
-        let watched = Arc::downgrade(&clock);
-        tokio::spawn(async move {
-            while watched.upgrade().map(|clock| clock.settled_ms()).is_some() {
-                sleep(CHECK_EVERY).await;
-            }
-        });
+    /// Watches `wall` until the clock is dropped. Call it on a runtime, before the store in `instance` is opened.
+    pub(crate) fn start(
+        wall: Arc<dyn Clock>,
+        events: Arc<dyn Events>,
+        instance: &Path,
+    ) -> Arc<Self> {
+        let origin = Instant::now();
+        let offsets = Offsets::at_start(signed(wall.now_ms()), instance);
+        let noted = offsets.settles_at;
+        let clock = Arc::new(Self { wall, events, origin, offsets: Mutex::new(offsets) });
+        tokio::spawn(Self::watch(Arc::downgrade(&clock), instance.join(NOTE), noted));
         clock
     }
 
-    /// Delays deletions by age if the store was last written long ago, because the host may have booted with a wrong clock.
-    /// Call it before the store is opened.
-    pub(crate) fn compare_with_store(&self, store: &Path) {
-        let (now_ms, mut offsets) = self.read();
-        let downtime_ms = last_write_ms(store).map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
-        if downtime_ms > LONG_DOWNTIME_MS {
-            offsets.lowest = offsets.wall.saturating_sub(signed(downtime_ms));
-            offsets.settles_at = Some(Instant::now() + SETTLES_AFTER);
-            let hours = downtime_ms / 3_600_000;
-            info!(
-                hours,
-                "the store was last written long ago; in case the clock is wrong, that time counts toward retention only after an hour"
-            );
+    /// `noted` identifies the jump that the file describes.
+    async fn watch(clock: Weak<Self>, file: PathBuf, mut noted: Option<Instant>) {
+        while let Some((settles_at, note)) = clock.upgrade().map(|clock| clock.note()) {
+            if std::mem::replace(&mut noted, settles_at) != settles_at {
+                let file = file.clone();
+                // Without the file, the jump only settles at the next start.
+                let _ = spawn_blocking(move || match settles_at {
+                    Some(_) => fs::write(file, note),
+                    None => fs::remove_file(file),
+                })
+                .await;
+            }
+            sleep(CHECK_EVERY).await;
         }
+    }
+
+    fn note(&self) -> (Option<Instant>, String) {
+        let (now_ms, offsets) = self.read();
+        let [settled, lowest] =
+            [offsets.settled, offsets.lowest].map(|it| it.saturating_sub(offsets.wall));
+        (offsets.settles_at, format!("{now_ms} {settled} {lowest}\n"))
     }
 
     /// Returns the wall-clock time, and the offsets that include it.
@@ -92,7 +133,7 @@ impl WatchedClock {
         if by_ms.unsigned_abs() > JUMP_MS {
             warn!(
                 by_ms,
-                "the system clock jumped; retention and retries follow it once it has been stable for an hour"
+                "the system clock jumped; retention follows it once it has been stable for an hour"
             );
             self.events.emit(&Event::ClockJumped);
             offsets.settles_at = Some(now + SETTLES_AFTER);
@@ -131,7 +172,7 @@ fn signed(ms: u64) -> i64 {
 
 /// The newest modification time of the files in `store`, in Unix milliseconds.
 fn last_write_ms(store: &Path) -> Option<u64> {
-    let files = std::fs::read_dir(store).ok()?.flatten();
+    let files = fs::read_dir(store).ok()?.flatten();
     let newest = files.filter_map(|file| file.metadata().ok()?.modified().ok()).max()?;
     u64::try_from(newest.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
 }
@@ -145,9 +186,9 @@ mod tests {
     const START_MS: u64 = 1_700_000_000_000;
     const DAY_MS: i64 = 86_400_000;
 
-    fn watched() -> (Arc<SimClock>, Arc<JournalEvents>, Arc<WatchedClock>) {
+    fn watched(instance: &Path) -> (Arc<SimClock>, Arc<JournalEvents>, Arc<WatchedClock>) {
         let (wall, events) = (Arc::new(SimClock::at(START_MS)), Arc::new(JournalEvents::default()));
-        let clock = WatchedClock::start(Arc::clone(&wall) as _, Arc::clone(&events) as _);
+        let clock = WatchedClock::start(Arc::clone(&wall) as _, Arc::clone(&events) as _, instance);
         (wall, events, clock)
     }
 
@@ -159,7 +200,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_that_is_corrected_is_counted_and_leaves_no_trace() {
-        let (wall, events, clock) = watched();
+        let instance = tempfile::tempdir().unwrap();
+        let (wall, events, clock) = watched(instance.path());
         for by_ms in [30 * DAY_MS, -30 * DAY_MS, 1_000] {
             wall.step_ms(by_ms);
             sleep(Duration::from_secs(2)).await;
@@ -170,27 +212,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_settles_an_hour_after_the_last_one() {
-        let (wall, _, clock) = watched();
+    async fn a_jump_settles_an_hour_after_the_last_one_even_across_a_restart() {
+        let instance = tempfile::tempdir().unwrap();
+        let (wall, events, clock) = watched(instance.path());
         wall.step_ms(-5 * DAY_MS);
         assert_eq!(days(&clock), [-5, 0, -5]);
         sleep(SETTLES_AFTER / 2).await;
         wall.step_ms(8 * DAY_MS);
-        sleep(SETTLES_AFTER - CHECK_EVERY).await;
+        sleep(SETTLES_AFTER / 2).await;
+        drop(clock);
+        let clock = WatchedClock::start(wall, events, instance.path());
+        sleep(SETTLES_AFTER / 2 - CHECK_EVERY).await;
         assert_eq!(days(&clock), [3, 0, -5]);
-        sleep(2 * CHECK_EVERY).await;
+        sleep(3 * CHECK_EVERY).await;
         assert_eq!(days(&clock), [3, 3, 3]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_long_downtime_counts_toward_retention_after_an_hour() {
-        let store = tempfile::tempdir().unwrap();
-        let log = std::fs::File::create(store.path().join("000004.log")).unwrap();
+        let instance = tempfile::tempdir().unwrap();
+        fs::create_dir(instance.path().join("store")).unwrap();
+        let log = fs::File::create(instance.path().join("store/000004.log")).unwrap();
         for (down_ms, expected) in [(DAY_MS / 2, [0, 0, 0]), (9 * DAY_MS, [0, 0, -9])] {
-            let (_, _, clock) = watched();
             let written_ms = START_MS.saturating_add_signed(-down_ms);
             log.set_modified(UNIX_EPOCH + Duration::from_millis(written_ms)).unwrap();
-            clock.compare_with_store(store.path());
+            let (_, _, clock) = watched(instance.path());
             assert_eq!(days(&clock), expected);
             sleep(SETTLES_AFTER).await;
             assert_eq!(days(&clock), [0, 0, 0]);

@@ -135,8 +135,8 @@ pub(super) fn ports(
     cpu: HostCpu,
     metrics: &Arc<Metrics>,
 ) -> Ports {
-    let clock = WatchedClock::start(Arc::new(HostClock), Arc::clone(metrics) as _);
-    clock.compare_with_store(&config.instance_dir().join("store"));
+    let clock =
+        WatchedClock::start(Arc::new(HostClock), Arc::clone(metrics) as _, &config.instance_dir());
     Ports {
         cpu: Arc::new(cpu),
         engine: Arc::new(Upgrading::new(engine.with_events(Arc::clone(metrics) as _), config)),

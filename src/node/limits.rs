@@ -20,8 +20,8 @@ const OTHER_OUTGOING: usize = 192;
 /// The control socket, the admin port and the routes port each get this fraction of the listeners' descriptors ...
 const OPERATOR_SHARE: usize = 32;
 
-/// ... and at least this many.
-const OPERATOR_CONNECTIONS: usize = 8;
+/// ... and at least this many, which is more than the readers of live events can hold.
+const OPERATOR_CONNECTIONS: usize = 18;
 
 /// The claim gateway gets this fraction of the rest, if it shares the node with the ingest port.
 const CLAIMS_SHARE: usize = 4;
@@ -111,7 +111,7 @@ mod tests {
             (ingest, claims, operator)
         };
         let usual = [Role::Edge, Role::Dispatch];
-        assert_eq!(limits(&usual, 1_280), (80, 20, 8));
+        assert_eq!(limits(&usual, 1_280), (60, 15, 18));
         assert_eq!(limits(&usual, 4_096), (2_370, 592, 79));
         assert_eq!(limits(&usual, usize::MAX), (10_000, 10_000, 10_000));
         let with_claims = [Role::Edge, Role::Dispatch, Role::ClaimCheck];

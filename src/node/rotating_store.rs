@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::blob::environment::Environment;
 use crate::blob::gcs::GcsAuth;
 use crate::blob::transport::World;
 use crate::config::{Block, Config, NamedStore};
@@ -43,6 +44,10 @@ pub(super) fn wrap(
     Arc::new(RotatingStore(Rotating::new(store, files, rebuild, move |values| {
         let mut spec = spec.clone();
         spec.rotate(values);
+        // A profile can be empty for a moment while it is rewritten.
+        if spec.credentials(&Environment::of_process()).is_some_and(|it| it.source == "none") {
+            return Err("no credentials were found".to_owned());
+        }
         spec.open(&root, scope, &world).map_err(|error| error.to_string())
     })))
 }

@@ -108,7 +108,8 @@ impl Client for Connection {
         drop(channel);
         let (is_heard, advice) = match audience {
             Audience::Remote(peer) if peer.subscribers(name).await.unwrap_or(0) > 0 => {
-                (self.send(message).await.map(|_| true)?, "")
+                let is_heard = self.send(message).await? > 0 || self.forwards_to(&peer).await;
+                (is_heard, "")
             }
             Audience::Local(advice) => (self.send(message).await? > 0, advice),
             Audience::Remote(_) | Audience::Unknown => (false, ""),
@@ -140,6 +141,12 @@ impl Connection {
             }
             failure(&self.server.address, &error)
         })
+    }
+
+    /// After a failover or a broken link, a peer keeps its subscribers and no longer gets this server's messages.
+    async fn forwards_to(&self, peer: &Server) -> bool {
+        let mut peers = self.server.topology().await.peers.into_iter().flatten();
+        peers.any(|it| (&it.host, it.port) == (&peer.address.host, peer.address.port))
     }
 
     /// Publishes rarely, to find a subscriber on the sink's own server that only `PUBLISH` counts.

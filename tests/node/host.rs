@@ -71,7 +71,7 @@ async fn silent_connections_take_neither_the_stores_descriptors_nor_a_providers_
     let metrics = node.admin("/metrics").await.text();
     let evicted = r#"listener="ingest",reason="evicted"} "#;
     assert!(metrics.contains(evicted) && !metrics.contains(&format!("{evicted}0")));
-    assert!(metrics.contains(r#"name="http.max_connections"} 80"#));
+    assert!(metrics.contains(r#"name="http.max_connections"} 60"#));
     assert_eq!(node.stop().await, Some(0));
     assert!(!node.log().contains("Too many open files"), "{}", node.log());
 }

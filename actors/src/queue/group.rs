@@ -27,6 +27,10 @@ pub(super) struct GroupPlan {
     pub(super) first: Seq,
     /// The time at which its rows are due, and against which key expiry is checked.
     pub(super) at_ms: u64,
+    /// Dedupe keys that expire by this time are over.
+    pub(super) keys_ms: u64,
+    /// The start of a new key's lifetime. It is later than `keys_ms` until a forward jump of the clock has settled.
+    pub(super) ttl_from_ms: u64,
     pub(super) archive: bool,
     /// `tenants.max`.
     pub(super) max_tenants: u32,
@@ -190,7 +194,7 @@ impl Making<'_> {
         } else {
             keys.now(&claim.key, claim.held)
         };
-        if let Some(value) = held.live_at(self.plan.at_ms) {
+        if let Some(value) = held.live_at(self.plan.keys_ms) {
             let is_duplicate = !entry.origin.is_survivor() || value.original == claim.hook;
             return is_duplicate.then_some(Verdict::Repeats(value, seq));
         }
@@ -254,7 +258,7 @@ impl Making<'_> {
     fn take_key(&mut self, seq: Seq, tenant: TenantOrd, claim: KeyClaim, held: Held) {
         // Cannot fail: the bytes were encoded from a `DedupeKey`.
         let Some(key) = DedupeKey::decode(&claim.key) else { return };
-        let expires_at_ms = self.plan.at_ms.saturating_add(claim.ttl_ms);
+        let expires_at_ms = self.plan.ttl_from_ms.saturating_add(claim.ttl_ms);
         let value = DedupeValue { expires_at_ms, original: claim.hook };
         self.ops.take_key(tenant, key, value, held);
         if held == Held::Nothing {

@@ -125,7 +125,7 @@ impl DedupeSweeperState {
 
     async fn read(&self, from: Option<&(Vec<u8>, u64)>) -> Result<Chunk, KvError> {
         let DedupeSweeperArgs { config, clock, store, writer, .. } = &self.args;
-        let mut range = ExpiryKey::expired_by(clock.now_ms());
+        let mut range = ExpiryKey::expired_by(clock.settled_ms());
         if let Some((from, _)) = from {
             range.start.clone_from(from);
         }

@@ -192,6 +192,20 @@ async fn a_key_of_a_failed_group_is_given_up_and_one_it_had_replaced_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_outlives_a_jump_of_the_clock_until_that_has_settled() {
+    let bench = bench();
+    let node = bench.start().await;
+    acked(&bench, &node, "before", "first").await;
+    bench.clock.jump_ms(2 * i64::try_from(TTL_MS).unwrap());
+    acked(&bench, &node, "after", "first").await;
+    let is_kept =
+        async |key| matches!(send(&bench, &node, key, "again").await.1, CommitAnswer::Duplicate(_));
+    assert!(is_kept("before").await);
+    bench.clock.settle();
+    assert_eq!([is_kept("before").await, is_kept("after").await], [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_is_forgotten_when_its_time_is_over_and_a_retry_does_not_make_it_longer() {
     let mut bench = bench();
     // Prevent a sweep during the test.

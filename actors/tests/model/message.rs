@@ -176,6 +176,9 @@ fn id_suffixes(sinks: Value) -> Vec<String> {
 fn only_sinks_that_could_collide_get_distinct_ids_which_survive_a_change_of_the_list() {
     let apart = json!([{"type": "log"}, nats("a"), fifo("a", "g"), fifo("b", "g")]);
     assert_eq!(id_suffixes(apart), [""; 3]);
+    let mut elsewhere = nats("a");
+    elsewhere["servers"] = json!(["elsewhere.test:4222"]);
+    assert_eq!(id_suffixes(json!([nats("a"), elsewhere])), [""; 2]);
 
     // The start of the SHA-256 of each subject or group.
     let (a, b) = (":to:ca978112ca1bbdca", ":to:3e23e8160039594a");

@@ -28,6 +28,10 @@ impl Calls {
         u64::try_from(now.duration_since(self.since).as_millis()).unwrap_or(u64::MAX)
     }
 
+    pub(super) fn age(&self, now: Instant) -> Duration {
+        now.duration_since(self.since)
+    }
+
     /// Whether a request has ever begun.
     pub(super) fn is_used(&self) -> bool {
         self.is_used.load(Ordering::Relaxed)

@@ -54,7 +54,7 @@ impl Connections {
         self.tasks.len()
     }
 
-    /// Evicts idle connections, and returns their number.
+    /// Evicts idle connections, or else the oldest busy ones, and returns their number.
     ///
     /// Connections that never had a request go first. The others are spared while those are the majority, so that a flood
     /// of silent connections does not displace the pool of a load balancer.
@@ -70,6 +70,12 @@ impl Connections {
         let spares_used = unused.len() > used.len() || unused.iter().any(is_due);
         let mut victims = if spares_used { unused } else { used };
         victims.retain(is_due);
+        if victims.is_empty() && !spares_used {
+            // Busy connections take turns with those that wait. The response in progress announces the close.
+            let busy = self.open.iter().filter(|(_, open)| open.calls.idle_for(now).is_none());
+            victims
+                .extend(busy.map(|(id, open)| (Reverse(open.calls.age(now)), *id)).filter(is_due));
+        }
         victims.sort_unstable_by_key(|(idle, _)| *idle);
         victims.truncate(self.open.len().div_ceil(EVICTED_SHARE));
         for open in victims.iter().filter_map(|(_, id)| self.open.remove(id)) {
@@ -116,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_connections_are_evicted_first_then_the_longest_idle_and_never_a_busy_one() {
+    async fn silent_connections_are_evicted_first_then_the_longest_idle_then_a_busy_one() {
         let mut connections = Connections::default();
         let (busy, older, newer) =
             (open(&mut connections), open(&mut connections), open(&mut connections));
@@ -130,7 +136,7 @@ mod tests {
         sleep(MIN_IDLE).await;
         assert_eq!([(); 3].map(|()| connections.evict()), [1; 3]);
         assert!(silent.iter().all(|(_, closing)| *closing.borrow()));
-        for expected in [[false, true, false], [false, true, true], [false, true, true]] {
+        for expected in [[false, true, false], [false, true, true], [true, true, true]] {
             connections.evict();
             assert_eq!([&busy, &older, &newer].map(|(_, closing)| *closing.borrow()), expected);
         }

@@ -253,7 +253,7 @@ impl State {
                 debug!(sink, %servers, "opened a broker client");
                 // The messages that have waited for the connection get the whole timeout.
                 let now = self.active_at;
-                self.progress.send_modify(|it| it.response = Some((now, now)));
+                self.progress.send_modify(|it| it.responded(now, now));
                 self.client = Some(client.into());
                 self.report_clients(1);
             }

@@ -33,7 +33,7 @@ pub(super) async fn send(
         let part = messages.get(range.clone()).unwrap_or_default();
         let published = publish(client, settings, part).await;
         if is_response(&published) {
-            progress.send_modify(|it| it.response = Some((started_at, Instant::now())));
+            progress.send_modify(|it| it.responded(started_at, Instant::now()));
         }
         let results = match published {
             Ok(results) => results,

@@ -7,6 +7,7 @@
 //! The caller's deadline still bounds the wait. A message that has spent its time behind others is *deferred*: the attempt
 //! ends, and counts neither as a failure nor against `retry.max_attempts`.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
@@ -21,16 +22,40 @@ pub(super) const DEFERRED: &str = "deferred: ";
 /// A deferral is returned this long before the caller's deadline, so that the caller's timer does not fire first.
 const MARGIN: Duration = Duration::from_millis(50);
 
+/// Responses within this time of each other are remembered as one, up to this number.
+const RESOLUTION: Duration = Duration::from_millis(10);
+const MAX_RESPONSES: usize = 8_192;
+
 pub(super) fn deferred(reason: &str) -> PublishError {
     PublishError::throttled(format!("{DEFERRED}{reason}"))
 }
 
 /// The latest evidence that the broker is working.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Progress {
-    /// The start of a request, and the time of its response.
-    pub(super) response: Option<(Instant, Instant)>,
+    /// The start of a request and the time of its response, both ascending. A fast destination on the same connection must
+    /// not hide the responses of a slow one, so the latest alone is not enough.
+    responses: VecDeque<(Instant, Instant)>,
     pub(super) paused_until: Option<Instant>,
+}
+
+impl Progress {
+    pub(super) fn responded(&mut self, request_at: Instant, now: Instant) {
+        self.responses.truncate(self.responses.partition_point(|(at, _)| *at < request_at));
+        if self.responses.back().is_none_or(|(_, at)| now >= *at + RESOLUTION) {
+            self.responses.push_back((request_at, now));
+        }
+        if self.responses.len() > MAX_RESPONSES {
+            self.responses.pop_front();
+        }
+    }
+
+    /// The time of the last response to a request that was sent no later than `sent_at`.
+    fn last_response(&self, sent_at: Option<Instant>) -> Option<Instant> {
+        let ahead =
+            self.responses.partition_point(|(at, _)| sent_at.is_none_or(|sent| *at <= sent));
+        self.responses.get(ahead.checked_sub(1)?).map(|(_, at)| *at)
+    }
 }
 
 pub(super) struct Wait<'a> {
@@ -85,10 +110,25 @@ impl Wait<'_> {
     }
 
     fn timeout_start(&self, sent_at: Option<Instant>) -> Instant {
-        let Progress { response, paused_until } = *self.progress.borrow();
+        let progress = self.progress.borrow();
         // The responses to later requests must not hide one that hangs.
-        let ahead = response.filter(|(request_at, _)| sent_at.is_none_or(|at| *request_at <= at));
-        let times = [sent_at, ahead.map(|(_, at)| at), paused_until];
+        let times = [sent_at, progress.last_response(sent_at), progress.paused_until];
         times.into_iter().flatten().fold(self.queued_at, Instant::max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_responses_to_later_requests_neither_count_nor_hide_an_earlier_one() {
+        let (mut progress, start) = (Progress::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (request, response) in [(5, 6), (1, 7), (7, 8), (8, 9)] {
+            progress.responded(at(request), at(response));
+        }
+        let last = [Some(at(0)), Some(at(2)), None].map(|sent_at| progress.last_response(sent_at));
+        assert_eq!(last, [None, Some(at(7)), Some(at(9))]);
     }
 }

@@ -156,7 +156,8 @@ impl OutcomeRules {
 
     fn dead_letter(&self, job: Job, attempts: u32, at_ms: u64, reason: String) -> DeadLetter {
         let Job { claimed: _, lane: _, ticket: _, row, envelope, target, claim: _ } = job;
-        let error = Some(reason.clone());
+        // A clock that is behind must not make the dead letter look older than its hook.
+        let (at_ms, error) = (at_ms.max(envelope.received_at_ms), Some(reason.clone()));
         let row = DeliveryRow { state: RowState::Dead, attempts, at_ms, error, ..row };
         DeadLetter {
             row: row.encode(self.version),

@@ -18,7 +18,15 @@ use crate::model::keys::*;
 const AT_MS: u64 = 1_700_000_000_123;
 
 fn plan(max_tenants: u32) -> GroupPlan {
-    GroupPlan { first: Seq(7), at_ms: AT_MS, archive: false, max_tenants, synced_through: Seq(5) }
+    GroupPlan {
+        first: Seq(7),
+        at_ms: AT_MS,
+        keys_ms: AT_MS,
+        ttl_from_ms: AT_MS,
+        archive: false,
+        max_tenants,
+        synced_through: Seq(5),
+    }
 }
 
 fn no_tenants() -> Known {

@@ -27,6 +27,8 @@ fn plan(first: u64) -> GroupPlan {
     GroupPlan {
         first: Seq(first),
         at_ms: AT_MS,
+        keys_ms: AT_MS,
+        ttl_from_ms: AT_MS,
         archive: false,
         max_tenants: 9,
         synced_through: Seq(0),

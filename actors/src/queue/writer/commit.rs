@@ -57,9 +57,13 @@ impl WriterState {
     }
 
     pub(super) fn plan(&self, first: Seq) -> GroupPlan {
+        let clock = &self.args.clock;
+        let (now_ms, keys_ms) = (clock.now_ms(), clock.settled_ms());
         GroupPlan {
             first,
-            at_ms: self.args.ledger.stamp(self.args.clock.now_ms()),
+            at_ms: self.args.ledger.stamp(now_ms),
+            keys_ms,
+            ttl_from_ms: keys_ms.max(clock.shown_ms(now_ms)),
             archive: self.args.archive,
             max_tenants: self.args.tenants.max,
             synced_through: self.args.mark.get(),

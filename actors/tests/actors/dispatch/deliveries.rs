@@ -231,7 +231,7 @@ async fn rows_of_a_clock_that_was_a_month_ahead_are_due_at_the_next_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_set_forward_brings_retries_forward_once_it_has_settled() {
+async fn a_clock_that_is_set_forward_brings_retries_forward() {
     let world = World::new(&[1]);
     let node = world.start().await;
     world
@@ -242,9 +242,6 @@ async fn a_clock_that_is_set_forward_brings_retries_forward_once_it_has_settled(
     // The sink's own pause runs on the monotonic clock.
     secs(6).await;
     world.clock.jump_ms(3_600_000);
-    secs(2).await;
-    assert_eq!(world.probe().attempts(), ["one #1"]);
-    world.clock.settle();
     secs(2).await;
     assert_eq!(world.probe().attempts(), ["one #1", "one #2"]);
     stop(node).await;

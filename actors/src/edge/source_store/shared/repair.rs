@@ -47,7 +47,11 @@ fn is_behind(
     if stored.counter == known.counter {
         // A deletion, a rewrap and the writes of other programs can keep the counter. A deletion is the last of these.
         let is_deleted = stored.value.is_none() && stored.counter > 0;
-        return has_gone_back && !is_deleted && stored.value != known.value;
+        // The very revision that was deleted has returned, even if later writes hide that the version went back.
+        let entry = stored.value.as_deref().filter(|_| known.value.is_none());
+        let entry = entry.and_then(|it| serde_json::from_slice::<serde_json::Value>(it).ok());
+        let has_returned = entry.is_some_and(|entry| entry["revision"] == known.counter);
+        return has_returned || (has_gone_back && !is_deleted && stored.value != known.value);
     }
     // The entries of a refill have no counters. A deletion follows the revision that its counter names.
     let revision = || Some(shared_source::decode(name, stored.value.as_deref()?)?.0);
