@@ -45,7 +45,7 @@ const CLIENTS: usize = 4;
 const PACE: Duration = Duration::from_millis(40);
 
 /// The same for moto, whose time per request grows with the length of a FIFO queue.
-const SQS_PACE: Duration = Duration::from_millis(800);
+const SQS_PACE: Duration = Duration::from_millis(1_600);
 
 /// The duration of a pause, in milliseconds. It exceeds the sinks' timeout, so that attempts are abandoned.
 const PAUSE_MS: Range<u64> = 5_500..7_000;
