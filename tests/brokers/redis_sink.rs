@@ -15,6 +15,8 @@ use ankusa_node::host::HostClock;
 use ankusa_node::sinks::{self, Lookup, Outbound};
 use ankusa_sdk::decode_message;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use crate::common::node::run;
 use crate::common::{TestNode, until};
@@ -97,6 +99,25 @@ async fn a_subscriber_on_a_replica_gets_each_hook_once() {
     until("the stream", async || replica.command::<Option<String>>(&["GET", "key"]).await.unwrap())
         .await;
     assert_reaches_the_other_server(&mut primary, &mut replica).await;
+
+    // A replica that is detached keeps its subscriber, who receives nothing.
+    let (host, port) = ("127.0.0.1", replica.port());
+    let mut subscriber = TcpStream::connect((host, port)).await.unwrap();
+    let sink = with(primary.sink(), json!({"channel": "detached", "retry": {"max_attempts": 3}}));
+    subscriber.write_all(b"SUBSCRIBE detached\r\n").await.unwrap();
+    subscriber.readable().await.unwrap();
+    let node = contract::node(sink).await;
+    for dead in [0, 1] {
+        node.accepted(b"{}").await;
+        node.drained().await;
+        assert_eq!(node.counter("dead").await, dead);
+        replica.command::<()>(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
+        until("the replica is gone", async || {
+            let info = primary.command::<String>(&["INFO", "replication"]).await.unwrap();
+            info.contains("connected_slaves:0").then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

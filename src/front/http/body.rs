@@ -48,11 +48,20 @@ impl BodyMemory {
 struct Taken<'a> {
     memory: &'a BodyMemory,
     bytes: u64,
+    max_bytes: u64,
 }
 
-impl Taken<'_> {
+impl<'a> Taken<'a> {
+    /// A source that was added after the budget was set can have a higher `limit`. Its bodies count as at most half of the
+    /// budget, so that one of them does not lock out every other hook.
+    fn new(memory: &'a BodyMemory, limit: usize) -> Self {
+        let max_bytes =
+            if limit as u64 > memory.max_bytes { memory.max_bytes / 2 } else { u64::MAX };
+        Self { memory, bytes: 0, max_bytes }
+    }
+
     fn take(&mut self, bytes: usize) -> Result<(), NoBody> {
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        let bytes = (bytes as u64).min(self.max_bytes - self.bytes);
         let others = self.memory.used_bytes.inc_by(bytes).saturating_sub(self.bytes);
         self.bytes = self.bytes.saturating_add(bytes);
         if !self.memory.fits(self.bytes, others) {
@@ -74,11 +83,11 @@ pub(crate) async fn read(
     limit: usize,
     memory: &BodyMemory,
 ) -> Result<Bytes, NoBody> {
+    let mut taken = Taken::new(memory, limit);
     // Otherwise, in a burst, new bodies keep taking the memory that earlier ones need to finish, and almost none does.
-    if !memory.fits(body.size_hint().lower(), memory.used_bytes.get()) {
+    if !memory.fits(body.size_hint().lower().min(taken.max_bytes), memory.used_bytes.get()) {
         return Err(NoBody::NoRoom);
     }
-    let mut taken = Taken { memory, bytes: 0 };
     let declared = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let mut first = None;
     let mut whole = BytesMut::new();
@@ -110,7 +119,7 @@ mod tests {
     #[test]
     fn what_bodies_take_is_bounded_together_and_given_back() {
         let memory = BodyMemory::new(10, Gauge::default());
-        let taken = || Taken { memory: &memory, bytes: 0 };
+        let taken = || Taken::new(&memory, 10);
         let (mut one, mut other) = (taken(), taken());
         assert_eq!((one.take(6), memory.is_full()), (Ok(()), false));
         assert_eq!((other.take(4), memory.is_full()), (Ok(()), true));
@@ -121,5 +130,8 @@ mod tests {
         assert_eq!(one.take(1), Ok(()), "a body that is alone may exceed the budget");
         drop(one);
         assert_eq!(memory.used_bytes.get(), 0);
+
+        let (mut small, mut large) = (taken(), Taken::new(&memory, 50));
+        assert_eq!([small.take(1), large.take(50), small.take(4)], [Ok(()); 3]);
     }
 }

@@ -23,7 +23,10 @@ impl Streams {
                     for problem in
                         problems(&serde_json::from_slice(&info.payload).unwrap_or_default())
                     {
-                        warn!(stream, "the JetStream stream discards delivered hooks: {problem}");
+                        warn!(
+                            stream,
+                            "the JetStream stream can discard delivered hooks: {problem}"
+                        );
                     }
                 }
                 Err(error) => debug!(stream, %error, "cannot read the settings of the stream"),
@@ -39,6 +42,11 @@ fn problems(info: &Value) -> Vec<&'static str> {
         (
             config["retention"] == "interest" && info["state"]["consumer_count"] == 0,
             "its retention is interest and it has no consumer, so it stores nothing. Create a durable consumer",
+        ),
+        (
+            config["retention"] == "interest" && info["state"]["consumer_count"] != 0,
+            "its retention is interest, so it does not store a subject that no consumer's filter matches. Check that \
+             each sink's subject has a durable consumer",
         ),
         (
             has_limit("max_msgs_per_subject") && config["discard_new_per_subject"] != true,
@@ -73,7 +81,7 @@ mod tests {
                 0,
             ),
             (json!({"retention": "interest"}), 0, 1),
-            (json!({"retention": "interest"}), 1, 0),
+            (json!({"retention": "interest"}), 1, 1),
             (json!({"max_msgs_per_subject": 1, "discard": "new"}), 0, 1),
             (json!({"max_msgs_per_subject": 1, "discard_new_per_subject": true}), 0, 0),
             (json!({"max_bytes": 1, "discard": "old", "storage": "memory"}), 0, 2),
