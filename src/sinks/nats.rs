@@ -21,7 +21,7 @@ use async_nats::{
 use async_trait::async_trait;
 use nkeys::KeyPair;
 use serde::Deserialize;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 
 use self::stream::Streams;
@@ -29,6 +29,9 @@ use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
 
 /// The client gives up its connection after three unanswered pings.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The longest wait for an acknowledgement while others arrive. It is below the publisher's patience.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(28);
 
 /// The longest wait for a connection before one that starts with the TLS handshake is tried too.
 const TLS_FIRST_DELAY: Duration = Duration::from_secs(1);
@@ -147,8 +150,7 @@ impl Nats {
             .ping_interval(PING_INTERVAL)
             // Leaves time for a second server.
             .connection_timeout(self.timeout / if self.servers.len() > 1 { 2 } else { 1 })
-            // Messages on one connection stay in order, so the lane need not wait for a lost acknowledgement.
-            .request_timeout(Some(self.timeout * 2))
+            .request_timeout(Some(BACKLOG_TIMEOUT.max(self.timeout * 2)))
             .event_callback(move |event| {
                 if let Event::ServerError(ServerError::Other(text)) = event {
                     // Fails only if no publish is waiting.
@@ -164,7 +166,9 @@ impl Nats {
         let client =
             options.connect(address.to_string()).await.map_err(|error| error.to_string())?;
         let streams = Arc::clone(&self.streams);
-        Ok(Connection { client, denials, unanswered: AtomicUsize::new(0), streams })
+        let (unanswered, acks, silence) =
+            (AtomicUsize::new(0), watch::Sender::default(), self.timeout * 2);
+        Ok(Connection { client, denials, unanswered, acks, silence, streams })
     }
 }
 
@@ -173,6 +177,11 @@ struct Connection {
     /// The server's errors. It reports a missing permission on the connection, and never responds to the request.
     denials: broadcast::Sender<Arc<str>>,
     unanswered: AtomicUsize,
+    /// Changes with each acknowledgement.
+    acks: watch::Sender<()>,
+    /// The time without one after which a request ends. Messages on one connection stay in order, so the lane need not wait
+    /// for a lost acknowledgement.
+    silence: Duration,
     streams: Arc<Streams>,
 }
 
@@ -190,10 +199,14 @@ impl Client for Connection {
         let denials = self.denials.subscribe();
         tokio::select! {
             response = self.client.send_request(subject.clone(), request) => match response {
-                Ok(response) => acknowledged(&response.payload, subject)
-                    .map(|stream| self.streams.check(&self.client, stream)),
+                Ok(response) => {
+                    self.acks.send_replace(());
+                    acknowledged(&response.payload, subject)
+                        .map(|stream| self.streams.check(&self.client, stream))
+                }
                 Err(error) => Err(self.failure(&error, subject)),
             },
+            () = self.silent() => Err(self.failure(&RequestErrorKind::TimedOut.into(), subject)),
             denial = self.denial(denials, subject) => Err(denial),
         }
     }
@@ -205,6 +218,18 @@ impl Client for Connection {
 }
 
 impl Connection {
+    /// Completes after a full period without any acknowledgement.
+    async fn silent(&self) {
+        let mut acks = self.acks.subscribe();
+        loop {
+            acks.mark_unchanged();
+            sleep(self.silence).await;
+            if !acks.has_changed().unwrap_or(false) {
+                return;
+            }
+        }
+    }
+
     /// Waits for a permission error that affects `subject`.
     async fn denial(
         &self,

@@ -28,7 +28,7 @@ use socket2::{SockRef, Socket};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::broker::{Adapter, Client, Message, Network, PublishError, Published};
+use super::broker::{Adapter, Client, Message, Network, PublishError, Published, deferred};
 
 /// The heartbeat timeout of a URL that sets none, in seconds. The server's default takes minutes to detect a lost host.
 const HEARTBEAT_S: u16 = 20;
@@ -201,7 +201,10 @@ impl Client for Connection {
     }
 
     fn is_closed(&self) -> bool {
-        !self.amqp.status().connected() || self.channels.is_closed()
+        // A connection that has lost too many channels first finishes the messages in flight.
+        let unused = self.channels.available_permits() + self.lost.load(Ordering::Relaxed);
+        let is_idle = unused >= usize::from(self.amqp.configuration().channel_max());
+        !self.amqp.status().connected() || (self.channels.is_closed() && is_idle)
     }
 
     async fn close(&self) {
@@ -272,6 +275,9 @@ impl Connection {
     fn failure(&self, error: &lapin::Error) -> PublishError {
         if self.is_closed() {
             self.socket.reset();
+        }
+        if self.channels.is_closed() && matches!(error.kind(), ErrorKind::ChannelsLimitReached) {
+            return deferred("the connection has lost too many channels and is being replaced");
         }
         let reason = describe(error);
         if reply_code(error) == Some(PRECONDITION_FAILED) && reason.contains("message size") {

@@ -73,7 +73,8 @@ struct Channel {
     /// The end of the last search, and whether the audience has confirmed every message since.
     searched_at: Option<Instant>,
     is_confirmed: bool,
-    probed_at: Option<Instant>,
+    /// The time of the last probe, and the number of patterns on the sink's own server then.
+    probed: Option<(Instant, Option<u64>)>,
 }
 
 /// The location of a channel's subscribers.
@@ -149,14 +150,16 @@ impl Connection {
         peers.any(|it| (&it.host, it.port) == (&peer.address.host, peer.address.port))
     }
 
-    /// Publishes rarely, to find a subscriber on the sink's own server that only `PUBLISH` counts.
+    /// Publishes rarely, or after a new pattern subscription, to find a subscriber on the sink's own server that only `PUBLISH` counts.
     async fn probe(&self, channel: &mut Channel, message: &Message) -> Published {
-        if channel.probed_at.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
+        let patterns = self.server.patterns().await;
+        if channel.probed.is_none_or(|(at, then)| at.elapsed() >= PROBE_INTERVAL || patterns > then)
+        {
             if self.send(message).await? > 0 {
                 (channel.audience, channel.is_confirmed) = (Some(Audience::Local("")), true);
                 return Ok(());
             }
-            channel.probed_at = Some(Instant::now());
+            channel.probed = Some((Instant::now(), patterns));
         }
         Err(no_subscribers(&message.destination, UNCOUNTED))
     }

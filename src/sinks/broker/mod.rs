@@ -32,6 +32,8 @@ pub(super) use self::network::Network;
 use self::publisher::{Publisher, Settings};
 use self::rotating::RotatingAdapter;
 use self::sink::BrokerSink;
+#[cfg(feature = "rabbitmq")]
+pub(super) use self::wait::deferred;
 use super::outbound::Outbound;
 use crate::credentials::{CredentialFiles, Rebuild, Rotating, broker_with};
 

@@ -26,7 +26,7 @@ const MARGIN: Duration = Duration::from_millis(50);
 const RESOLUTION: Duration = Duration::from_millis(10);
 const MAX_RESPONSES: usize = 8_192;
 
-pub(super) fn deferred(reason: &str) -> PublishError {
+pub(in crate::sinks) fn deferred(reason: &str) -> PublishError {
     PublishError::throttled(format!("{DEFERRED}{reason}"))
 }
 

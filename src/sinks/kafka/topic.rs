@@ -42,7 +42,7 @@ impl Topics {
                 ),
                 Ok(false) => {}
                 Err(Failure { reason, .. }) => {
-                    debug!(topic, reason, "cannot read the settings of the topic")
+                    debug!(topic, reason, "cannot read the settings of the topic");
                 }
             }
         });
