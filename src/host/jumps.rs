@@ -88,14 +88,13 @@ impl WatchedClock {
     ) -> Arc<Self> {
         let origin = Instant::now();
         let offsets = Offsets::at_start(signed(wall.now_ms()), instance);
-        let noted = offsets.settles_at;
         let clock = Arc::new(Self { wall, events, origin, offsets: Mutex::new(offsets) });
-        tokio::spawn(Self::watch(Arc::downgrade(&clock), instance.join(NOTE), noted));
+        tokio::spawn(Self::watch(Arc::downgrade(&clock), instance.join(NOTE)));
         clock
     }
 
-    /// `noted` identifies the jump that the file describes.
-    async fn watch(clock: Weak<Self>, file: PathBuf, mut noted: Option<Instant>) {
+    async fn watch(clock: Weak<Self>, file: PathBuf) {
+        let mut noted = None;
         while let Some((settles_at, note)) = clock.upgrade().map(|clock| clock.note()) {
             if std::mem::replace(&mut noted, settles_at) != settles_at {
                 let file = file.clone();
@@ -114,7 +113,10 @@ impl WatchedClock {
         let (now_ms, offsets) = self.read();
         let [settled, lowest] =
             [offsets.settled, offsets.lowest].map(|it| it.saturating_sub(offsets.wall));
-        (offsets.settles_at, format!("{now_ms} {settled} {lowest}\n"))
+        let left = offsets.settles_at.map_or(SETTLES_AFTER, |at| at - Instant::now());
+        let at_ms =
+            u128::from(now_ms).saturating_sub(SETTLES_AFTER.saturating_sub(left).as_millis());
+        (offsets.settles_at, format!("{at_ms} {settled} {lowest}\n"))
     }
 
     /// Returns the wall-clock time, and the offsets that include it.
@@ -238,6 +240,8 @@ mod tests {
             log.set_modified(UNIX_EPOCH + Duration::from_millis(written_ms)).unwrap();
             let (_, _, clock) = watched(instance.path());
             assert_eq!(days(&clock), expected);
+            sleep(CHECK_EVERY).await;
+            assert_eq!(instance.path().join(NOTE).exists(), expected != [0; 3]);
             sleep(SETTLES_AFTER).await;
             assert_eq!(days(&clock), [0, 0, 0]);
         }

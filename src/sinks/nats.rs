@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use ankusa_actors::model::digest::sha256_hex;
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, Credential, NatsAuth, NatsSpec};
 use async_nats::client::{RequestError, RequestErrorKind};
@@ -189,9 +190,30 @@ struct Connection {
 impl Client for Connection {
     async fn publish(&self, message: &Message) -> Published {
         let subject = &message.destination;
+        // Only the server knows whether two subjects share a stream, so the suffix is used only after a collision.
+        if let Some((plain, digits)) = message.delivery_id.split_once(":to:")
+            && sha256_hex(subject.as_bytes()).starts_with(digits)
+        {
+            let Ack { stream, seq, duplicate, .. } = self.send(message, plain).await?;
+            if !duplicate || self.streams.has_subject(&self.client, (&stream, seq), subject).await {
+                return Ok(());
+            }
+        }
+        self.send(message, &message.delivery_id).await.map(drop)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.client.connection_state() != State::Connected
+            || self.unanswered.load(Relaxed) >= MAX_UNANSWERED
+    }
+}
+
+impl Connection {
+    async fn send(&self, message: &Message, id: &str) -> Result<Ack, PublishError> {
+        let subject = &message.destination;
         let value = |text: &str| text.parse::<HeaderValue>().map_err(PublishError::permanent);
         let mut headers = HeaderMap::new();
-        headers.insert(NATS_MESSAGE_ID, value(&message.delivery_id)?);
+        headers.insert(NATS_MESSAGE_ID, value(id)?);
         for (name, text) in &message.metadata {
             headers.insert(*name, value(text)?);
         }
@@ -202,7 +224,7 @@ impl Client for Connection {
                 Ok(response) => {
                     self.acks.send_replace(());
                     acknowledged(&response.payload, subject)
-                        .map(|stream| self.streams.check(&self.client, stream))
+                        .inspect(|ack| self.streams.check(&self.client, ack.stream.clone()))
                 }
                 Err(error) => Err(self.failure(&error, subject)),
             },
@@ -211,13 +233,6 @@ impl Client for Connection {
         }
     }
 
-    fn is_closed(&self) -> bool {
-        self.client.connection_state() != State::Connected
-            || self.unanswered.load(Relaxed) >= MAX_UNANSWERED
-    }
-}
-
-impl Connection {
     /// Completes after a full period without any acknowledgement.
     async fn silent(&self) {
         let mut acks = self.acks.subscribe();
@@ -278,6 +293,8 @@ impl Connection {
 struct Ack {
     stream: String,
     seq: u64,
+    /// The stream already has a message with this id, at `seq`.
+    duplicate: bool,
     error: Option<AckError>,
 }
 
@@ -289,16 +306,16 @@ struct AckError {
     description: String,
 }
 
-/// Parses a response, and returns the stream's name. Any subscriber of the subject can respond, so only that name and a
+/// Parses a response. Any subscriber of the subject can respond, so only a stream's name and a
 /// sequence prove storage.
-fn acknowledged(response: &[u8], subject: &str) -> Result<String, PublishError> {
-    let ack: Ack = serde_json::from_slice(response).unwrap_or_default();
-    let Some(AckError { code, err_code, description }) = ack.error else {
+fn acknowledged(response: &[u8], subject: &str) -> Result<Ack, PublishError> {
+    let mut ack: Ack = serde_json::from_slice(response).unwrap_or_default();
+    let Some(AckError { code, err_code, description }) = ack.error.take() else {
         if ack.stream.is_empty() || ack.seq == 0 {
             let reason = format!("no_stream: the response on {subject} is not from JetStream");
             return Err(PublishError::transient(reason));
         }
-        return Ok(ack.stream);
+        return Ok(ack);
     };
     let reason = format!("JetStream error {err_code}: {description}");
     Err(match code {

@@ -1,19 +1,49 @@
-//! Warns about the settings with which a stream discards messages that it has acknowledged.
+//! Queries a stream: for the subject of a message, and for settings with which it discards acknowledged messages.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use serde_json::Value;
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
-/// The streams that have been checked. Each is checked once, after its first acknowledgement.
+/// The server does not respond to a request that the user may not send.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
-pub(super) struct Streams(Mutex<HashSet<String>>);
+pub(super) struct Streams {
+    /// Each stream is checked once, after its first acknowledgement.
+    checked: Mutex<HashSet<String>>,
+    /// A read of a message got no response.
+    cannot_read: AtomicBool,
+}
 
 impl Streams {
+    /// Whether the message `seq` of `stream` is known to have this subject.
+    pub(super) async fn has_subject(
+        &self,
+        client: &async_nats::Client,
+        (stream, seq): (&str, u64),
+        subject: &str,
+    ) -> bool {
+        if self.cannot_read.load(Relaxed) {
+            return false;
+        }
+        let body = format!(r#"{{"seq":{seq}}}"#);
+        let read = client.request(format!("$JS.API.STREAM.MSG.GET.{stream}"), body.into());
+        let Ok(Ok(read)) = timeout(READ_TIMEOUT, read).await else {
+            self.cannot_read.store(true, Relaxed);
+            return false;
+        };
+        serde_json::from_slice::<Value>(&read.payload)
+            .is_ok_and(|it| it["message"]["subject"] == subject)
+    }
+
     /// Starts the check in the background. A user without the permission for it gets no warning.
     pub(super) fn check(&self, client: &async_nats::Client, stream: String) {
-        if !self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(stream.clone()) {
+        if !self.checked.lock().unwrap_or_else(PoisonError::into_inner).insert(stream.clone()) {
             return;
         }
         let client = client.clone();

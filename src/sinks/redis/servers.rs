@@ -80,11 +80,8 @@ impl Server {
             hello.get(name).is_some_and(|it| *it == Value::BulkString(text.into()))
         };
         let is_cluster = has("mode", "cluster");
-        let (command, parse): (_, fn(&str) -> Option<(&str, u16)>) = if is_cluster {
-            (["CLUSTER", "NODES"], cluster_node)
-        } else {
-            (["INFO", "replication"], replica)
-        };
+        let command = if is_cluster { ["CLUSTER", "NODES"] } else { ["INFO", "replication"] };
+        let parse = if is_cluster { cluster_node } else { replica };
         let listed = self.query::<String>(Cmd::new().arg(&command)).await.ok();
         let address = |(host, port): (&str, u16)| Address {
             host: host.to_owned(),

@@ -70,10 +70,17 @@ async fn only_an_acknowledgement_of_a_stream_confirms_a_message() {
     assert_fails(&node, "large", &vec![0; 500_000], NOT_RETRIED, "JetStream error 10054").await;
     assert_fails(&node, "large", &vec![0; 900_000], NOT_RETRIED, "max_payload_exceeded").await;
     assert_delivers(&node, &mut nats, "large").await;
-    assert_eq!(node.log().matches("discards delivered hooks").count(), 1);
+    assert_eq!(node.log().matches("can discard delivered hooks").count(), 1);
 
-    let sinks = [nats.sink(), with(nats.sink(), json!({"subject": "hooks.audit"})), nats.sink()];
+    let on = |subject| with(nats.sink(), json!({"subject": subject}));
+    let sinks = [nats.sink(), on("hooks.audit"), on("hooks.billing"), nats.sink()];
     contract::each_sink_stores_each_hook(&mut nats, &sinks).await;
+
+    // Sinks of different streams cannot collide, and keep the plain id.
+    let sinks = [nats.sink(), with(nats.sink(), json!({"subject": "unread"}))];
+    let node = TestNode::start(json!({"sources": {"apart": {"sinks": sinks}}})).await;
+    let (id, message) = assert_delivers(&node, &mut nats, "apart").await;
+    assert_eq!(message.metadata["Nats-Msg-Id"], id);
 }
 
 #[tokio::test]
