@@ -8,6 +8,7 @@ use ankusa_drills_check::{Dump, Evidence, Moment, Request, SeqHistory, judge, on
 use ankusa_drills_replay::{Disk, Mirror, NameRule, Op, Policy, Rng};
 
 use super::timeline::{Cut, Timeline};
+use super::wal_gap;
 use crate::harness::drill::{Broken, CannotInject, OrCannot};
 use crate::harness::node::store_below;
 use crate::harness::reader::{CannotRead, Reader};
@@ -184,6 +185,13 @@ impl Read {
     /// other policy can only tear the WAL's tail.
     fn of(reader: &Reader, store: &Path, policy: Policy) -> Self {
         match reader.dump(store) {
+            Ok(dump) if policy == Policy::PageReorder => match wal_gap::truncated_copy(store) {
+                Ok(None) => Self::Whole(dump),
+                Ok(Some(copy)) => reader
+                    .dump_to_damage(copy.path())
+                    .map_or_else(|error| Self::Refused(error.to_string()), Self::Damaged),
+                Err(error) => Self::Refused(error.to_string()),
+            },
             Ok(dump) => Self::Whole(dump),
             Err(CannotRead::Refused(error)) if policy == Policy::PageReorder => {
                 match reader.dump_to_damage(store) {

@@ -17,6 +17,7 @@ pub mod recorder;
 pub mod restarts;
 pub mod session;
 pub mod timeline;
+mod wal_gap;
 
 use std::time::Instant;
 

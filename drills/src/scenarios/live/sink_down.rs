@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::time::{Duration, SystemTime};
 
 use ankusa_drills_brokers::Broker;
 use ankusa_drills_check::Digest;
@@ -103,7 +104,10 @@ impl Outages {
         }
         self.stage.drain_and_judge(&node, place).await?;
 
+        sweeps(&node).await?;
+        self.stage.stop(node, place).await?;
         self.step_clock()?;
+        let Some(node) = self.stage.start(place).await? else { return Ok(()) };
         let is_empty = eventually(async || {
             Ok(node.status().await?["claims"]["leases"] == 0 && self.claims.packs().is_empty())
         });
@@ -114,8 +118,13 @@ impl Outages {
         Ok(())
     }
 
+    /// Lets days pass while the node is stopped. The store's last write moves too, or retention would wait for an hour.
     fn step_clock(&mut self) -> Result<(), CannotInject> {
         self.shift_ms += STEP_MS;
+        let written_at = SystemTime::now() + Duration::from_millis(self.shift_ms);
+        fs::File::open(self.stage.setup.store().join("IDENTITY"))
+            .and_then(|file| file.set_modified(written_at))
+            .or_cannot("change the time of a file")?;
         self.faults.set(Word::WallShiftMs, self.shift_ms)
     }
 
