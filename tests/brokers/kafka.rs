@@ -185,7 +185,9 @@ async fn the_intake_log_reads_changed_tls_files(kafka: &Kafka) {
     let mut login = sasl(kafka, "plain", KafkaSecurity::WRITER, KafkaSecurity::PASSWORD);
     login["tls"] = json!({"ca_file": ca_file});
     let storage = json!({"type": "local", "local": {"root": bucket}});
-    node.configure(json!({"intake": {"kafka": login}, "storage": storage}));
+    // The other parts of the test keep the broker busy.
+    let intake = json!({"kafka": login, "publish_timeout_ms": 10_000});
+    node.configure(json!({"intake": intake, "storage": storage}));
     node.spawn();
     contract::logged(&node, "certificate verify failed").await;
     fs::copy(kafka.security().ca_file, ca_file).unwrap();

@@ -80,11 +80,13 @@ fn manifest_path(node: &TestNode) -> PathBuf {
     node.path(&format!("primary/backup/{id}/manifest.json"))
 }
 
-fn flip_a_shared_file(root: &Path) {
-    let file = fs::read_dir(root.join("backup/sst")).unwrap().next().unwrap().unwrap().path();
-    let mut bytes = fs::read(&file).unwrap();
-    bytes[10] ^= 1;
-    fs::write(file, bytes).unwrap();
+/// Corrupts all of them, because some belong only to earlier backups.
+fn flip_shared_files(root: &Path) {
+    for file in fs::read_dir(root.join("backup/sst")).unwrap().map(|it| it.unwrap().path()) {
+        let mut bytes = fs::read(&file).unwrap();
+        bytes[10] ^= 1;
+        fs::write(file, bytes).unwrap();
+    }
 }
 
 async fn incarnation(node: &TestNode) -> Option<Vec<u8>> {
@@ -186,7 +188,7 @@ async fn a_corrupt_primary_falls_back_to_the_secondary() {
     let mut node = start(&worker, json!({"backup": {"secondary": store}})).await;
     send(&node, "one").await;
     back_up(&node).await;
-    flip_a_shared_file(&node.path("primary"));
+    flip_shared_files(&node.path("primary"));
     let verified = node.ctl(&["backup", "verify"]).await;
     assert!(
         verified.code == Some(1) && verified.err.contains("primary: checksum_mismatch"),
