@@ -116,7 +116,13 @@ impl KafkaLog {
         call: impl FnOnce(&Shared) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, IntakeError> {
         let shared = Arc::clone(&self.0);
-        let call = move || call(&shared).inspect_err(|_| shared.follow_tls_files());
+        let call = move || {
+            // Some calls have a client of their own, so they succeed while the producer still has the old files.
+            if !shared.clients().producer.client().context().is_working() {
+                shared.follow_tls_files();
+            }
+            call(&shared).inspect_err(|_| shared.follow_tls_files())
+        };
         let result = tokio::task::spawn_blocking(call).await;
         result.unwrap_or_else(|error| Err(Failure::local(error))).map_err(classify)
     }

@@ -60,6 +60,13 @@ pub(crate) struct Context {
 pub(super) struct Causes {
     pub(super) denied: Option<String>,
     connection: Option<String>,
+    has_confirmed: bool,
+}
+
+impl Causes {
+    pub(super) fn confirmed() -> Self {
+        Self { has_confirmed: true, ..Self::default() }
+    }
 }
 
 impl Context {
@@ -75,6 +82,12 @@ impl Context {
 
     pub(super) fn causes(&self) -> MutexGuard<'_, Causes> {
         self.causes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a record has been confirmed, and no connection has failed since.
+    pub(crate) fn is_working(&self) -> bool {
+        let causes = self.causes();
+        causes.has_confirmed && causes.connection.is_none()
     }
 
     /// The end of the latest throttle of any broker.

@@ -129,7 +129,7 @@ impl Confirmation<'_> {
         let reported = self.reported.await.unwrap_or(Err(KafkaError::Canceled));
         let context = self.client.context();
         if reported.is_ok() {
-            *context.causes() = Causes::default();
+            *context.causes() = Causes::confirmed();
         }
         reported.map_err(|error| match self.client.fatal_error() {
             Some((_, reason)) => Failure::local(reason),
