@@ -10,6 +10,7 @@ use super::bucket::Listed;
 use super::compactor::{Adopted, CompactorMsg, Obligation, obligations};
 use super::fetch::Deferred;
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
+use crate::backup::rolled_back_to;
 use crate::model::archive::{FormatError, Index, Segment, SegmentRow, is_same_node};
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
@@ -96,7 +97,8 @@ impl Archive {
         filter: &NodeFilter,
         report: &watch::Sender<ReconcileReport>,
     ) -> Result<(), ArchiveError> {
-        if self.active_search()?.is_some() {
+        // After a takeover the search may not have begun, and it skips the segments that are catalogued.
+        if self.active_search()?.is_some() || rolled_back_to(&self.store)?.is_some() {
             compactor.watcher.search().await;
         }
         let (lineage, days) = (self.lineage().await?, self.bucket.days().await?);

@@ -98,6 +98,12 @@ fn no_sequence_of_replacements_loses_a_hook() {
 }
 
 #[test]
+fn a_reconcile_right_after_a_take_over_hides_no_archived_hook() {
+    let sequence = Sequence::generate(3_425).only(&[0, 1, 6, 7, 13]);
+    assert_eq!(run(&sequence).0.findings, []);
+}
+
+#[test]
 fn a_seed_determines_its_journal() {
     for seed in 0..4 {
         let journal = || run(&Sequence::generate(seed)).1.enter().journal();
