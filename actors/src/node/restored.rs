@@ -174,7 +174,7 @@ impl Preparation<'_> {
         }
         let mut batch = Batch::default();
         let was_logged = is_logged(store)?;
-        let backup = Backup { from, next_seq: self.next_seq()?, was_logged };
+        let backup = Backup { from, next_seq: self.next_seq()?, was_logged, has_continued: false };
         restore::begin((store, archive), backup, self.clock.now_ms(), &mut batch).await?;
         if let Some((archive, node)) = archive.zip(archive_node) {
             archive.inherit_name(node, &mut batch);

@@ -65,12 +65,14 @@ pub(crate) struct Backup {
     pub(crate) next_seq: Seq,
     /// It was taken in dual mode.
     pub(crate) was_logged: bool,
+    /// The store has continued since, so another copy's hooks may have any of its seqs.
+    pub(crate) has_continued: bool,
 }
 
 /// Adds to `batch` the record of a new restore, which replaces the one in the backup.
 pub(crate) async fn begin(
     (store, archive): (&StoreHandle, Option<&Archive>),
-    Backup { from, next_seq, was_logged }: Backup,
+    Backup { from, next_seq, was_logged, has_continued }: Backup,
     now_ms: u64,
     batch: &mut Batch,
 ) -> Result<(), KvError> {
@@ -87,6 +89,9 @@ pub(crate) async fn begin(
     if let Some(archive) = archive {
         let seqs = archive.own_seqs(next_seq).await?;
         let search = record.search.insert(ArchiveSearch::new(backup_ms, now_ms, seqs));
+        if has_continued {
+            search.next_seq = Some(Seq::FIRST.0);
+        }
         unfinished.into_iter().for_each(|earlier| search.inherit(earlier));
     } else if unfinished.is_some_and(|search| !search.is_complete) {
         warn!(

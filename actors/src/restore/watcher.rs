@@ -214,7 +214,12 @@ impl WatcherState {
     async fn begin_from(&mut self, id: BackupId, next_seq: Seq) -> Result<(), KvError> {
         let WatcherArgs { clock, committer, compactor, is_dual, .. } = &self.args;
         let store = &committer.store;
-        let backup = Backup { from: Some(RestoredFrom::new(id)), next_seq, was_logged: *is_dual };
+        let backup = Backup {
+            from: Some(RestoredFrom::new(id)),
+            next_seq,
+            was_logged: *is_dual,
+            has_continued: true,
+        };
         let (archive, mut batch) =
             (compactor.as_ref().and_then(|it| it.archive()), Batch::default());
         begin((store, archive), backup, clock.now_ms(), &mut batch).await?;

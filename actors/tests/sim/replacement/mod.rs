@@ -99,7 +99,8 @@ fn no_sequence_of_replacements_loses_a_hook() {
 
 #[test]
 fn a_reconcile_right_after_a_take_over_hides_no_archived_hook() {
-    let sequence = Sequence::generate(3_425).only(&[0, 1, 6, 7, 13]);
+    // The other store has used the same seqs, and its clock was behind.
+    let sequence = Sequence::generate(3_425).only(&[0, 1, 2, 6, 7, 13]);
     assert_eq!(run(&sequence).0.findings, []);
 }
 
