@@ -72,6 +72,7 @@ impl Kv for Database {
 
 fn opened(busy: &StdArc<Busy>) -> Arc<SharedDb> {
     let db = SharedDb {
+        writes: Default::default(),
         opened: Mutex::new(None),
         notes: watch::Sender::default(),
         state: watch::channel(StoreState::CLOSED).0,
