@@ -72,6 +72,16 @@ effective=$(configuration "${backups[@]}" --set replicaCount=2)
 by_variables=$(render --set replicaCount=2,config.backup.enabled=true,secrets.ANKUSA_STORAGE_TYPE=s3)
 [[ $by_variables == *key_prefix:* && $by_variables != *roles:* ]] || fail "pods share the prefix of a store that variables select"
 
+# `helm template` has no cluster, so a copy of the chart takes the installed configuration from a value.
+cp -r "$chart" "$work/installed"
+sed -i 's/(lookup "v1" "ConfigMap" .*)/.Values.installed/' "$work/installed/templates/_helpers.tpl"
+config_map() { helm template test "$1" "${backups[@]}" --set "replicaCount=$2" --show-only templates/configmap.yaml "${@:3}"; }
+for before in 1 3; do
+  { echo installed: && config_map "$chart" "$before" | sed '1d; s/^/  /'; } >"$work/installed.yml"
+  [ "$(config_map "$work/installed" 1 --values "$work/installed.yml")" = "$(config_map "$chart" "$before")" ] ||
+    fail "going from $before pods to 1 changes the configuration of the first"
+done
+
 gateway=(--set 'config.node.roles={edge,dispatch,claim_check}')
 listeners=("${gateway[@]}" --set 'config.claim_check.auth.token=a-claims-token-for-a-test,config.routes.enabled=true')
 configuration "${listeners[@]}" >/dev/null
@@ -79,13 +89,26 @@ configuration "${listeners[@]}" >/dev/null
   fail "the claim gateway or the routes API has no port"
 configuration "${gateway[@]}" >/dev/null
 [[ $(render "${gateway[@]}") != *'name: claims'* ]] || fail "a claim gateway without credentials has a port"
+for open in config.claim_check.auth.allow_insecure=true secrets.ANKUSA_CLAIM_CHECK_TOKEN=; do
+  [[ $(render "${gateway[@]}" --set "$open") != *'name: claims'* ]] || fail "$open exposes an open claim gateway"
+done
+for token in secrets.ANKUSA_CLAIM_CHECK_TOKEN=a config.claim_check.auth.mode=token; do
+  [[ $(render "${gateway[@]}" --set "$token") == *'name: claims'* ]] || fail "$token leaves the claim gateway on loopback"
+done
 
 [[ $(render) != *'kind: Ingress'* ]] || fail "the Ingress is not optional"
 [[ $(render --values "$example" --set config.http.prefix=/in) == *'host: "hooks.example.com"'*'path: "/in"'* ]] ||
   fail "the Ingress does not follow http.prefix"
-for invalid in ingress.enabled=true ingress.hots=a replicaCount=many service.type=Public; do
+ingress=ingress.enabled=true,ingress.host=a
+[[ $(render --set "$ingress,ingress.annotations=null") == *'proxy-body-size: 25m'* ]] || fail "the Ingress has no body limit"
+[[ $(render --set "$ingress" --set-json 'ingress.annotations={"nginx.ingress.kubernetes.io/proxy-body-size": "0"}') != *25m* ]] ||
+  fail "the body limit of the Ingress cannot be changed"
+for invalid in ingress.enabled=true ingress.hots=a replicaCount=many service.type=Public tolerations.key=a \
+  "$ingress,config.http.prefix=/\${PREFIX}"; do
   ! render --set "$invalid" >/dev/null 2>&1 || fail "$invalid was accepted"
 done
+render --set-json 'tolerations={},env={},nodeSelector=[],affinity="",serviceMonitor.enabled="true"' >/dev/null 2>"$work/log" ||
+  fail "the schema rejects values that the templates accept: $(<"$work/log")"
 
 # Only an installation prints the notes, so a copy of the chart renders them as a manifest.
 cp -r "$chart" "$work/chart"
@@ -95,6 +118,7 @@ printed=$(notes --values "$example")
 [[ $printed == *https://hooks.example.com/webhooks/* && $printed != *WARNING* ]] || fail "the example's notes are wrong: $printed"
 [[ $(notes --set replicas=3,persistence.class=fast) == *'ignores these values: persistence.class, replicas'* ]] ||
   fail "unknown values cause no warning"
+[[ $(notes --set-string serviceMonitor.enabled=false) == *'which turns it on'* ]] || fail "a quoted false causes no warning"
 
 # Pods restart if their manifest changes.
 # shellcheck disable=SC2016 # The node expands the references.

@@ -49,9 +49,9 @@ ingress:
   className: ""
   # The name of the Secret with the host's certificate.
   tlsSecret: ""
-  # Providers do not retry a 413, and ingress-nginx allows only 1 MiB by default. Raise another controller's limit too.
-  annotations:
-    nginx.ingress.kubernetes.io/proxy-body-size: 25m
+  # Providers do not retry a 413, and ingress-nginx allows only 1 MiB by default. So the chart adds
+  # nginx.ingress.kubernetes.io/proxy-body-size: 25m unless it is set here. Raise another controller's limit too.
+  annotations: {}
 
 serviceAccount:
   # For example, the workload identity that grants access to the bucket.

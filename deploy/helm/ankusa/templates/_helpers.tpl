@@ -24,10 +24,20 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- dig "http" "prefix" "/webhooks" .Values.config | toString | trimSuffix "/" -}}
 {{- end -}}
 
+{{/* The names of the variables that the values set, separated by spaces. Those of an existingSecret are unknown. */}}
+{{- define "ankusa.variables" -}}
+{{- range $name, $value := .Values.secrets }}{{ if $value }} {{ $name }}{{ end }}{{ end -}}
+{{- range .Values.env }}{{ if or .value .valueFrom }} {{ .name }}{{ end }}{{ end -}}
+{{- end -}}
+
+{{/* The configuration in the cluster. It is empty at the installation, and without access to the cluster. */}}
+{{- define "ankusa.installedConfig" -}}
+{{- dig "data" "ankusa.yml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "ankusa.name" .)) -}}
+{{- end -}}
+
 {{/* Where pods could back up to one store without a `storage` section: "variables", "backup", or nothing. */}}
 {{- define "ankusa.sharedBackups" -}}
-{{- $variables := keys (.Values.secrets | default dict) -}}
-{{- range .Values.env }}{{ $variables = append $variables .name }}{{ end -}}
+{{- $variables := include "ankusa.variables" . | splitList " " -}}
 {{- $backup := .Values.config.backup | default dict -}}
 {{- if and (not .Values.config.storage) (or $backup.enabled (has "ANKUSA_BACKUP_ENABLED" $variables)) -}}
 {{- if has "ANKUSA_STORAGE_TYPE" $variables }}variables{{ else if or $backup.store $backup.secondary }}backup{{ end -}}
@@ -49,8 +59,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* The user's configuration over the per-pod defaults, and under the keys that the manifests depend on. */}}
 {{- define "ankusa.config" -}}
 {{- $config := dict "intake" (dict "node_id" "${POD_NAME}") -}}
-{{- /* A single pod without a `storage` section has always used the empty prefix, and must still find its backups there. */ -}}
-{{- $shared := ternary (include "ankusa.sharedBackups" .) "" (gt (int .Values.replicaCount) 1) -}}
+{{- /* A single pod without a `storage` section must still find its backups: at the empty prefix, unless it has had its own. */ -}}
+{{- $installed := (include "ankusa.installedConfig" . | fromYaml).storage | default dict -}}
+{{- $hasPrefix := or (gt (int .Values.replicaCount) 1) (eq (toString $installed.key_prefix) "${POD_NAME}/") -}}
+{{- $shared := ternary (include "ankusa.sharedBackups" .) "" $hasPrefix -}}
 {{- if or .Values.config.storage $shared -}}
 {{- $_ := set $config "storage" (dict "key_prefix" "${POD_NAME}/") -}}
 {{- end -}}
@@ -58,9 +70,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and (eq $shared "backup") (not (hasKey .Values.config "storage")) (not (hasKey .Values.config "archive")) -}}
 {{- $_ := set $config "node" (dict "roles" (list "edge" "dispatch")) -}}
 {{- end -}}
-{{- /* The gateway refuses to listen beyond loopback without credentials. */ -}}
+{{- /* The gateway leaves loopback only if it cannot start without credentials. */ -}}
 {{- $auth := (.Values.config.claim_check).auth | default dict -}}
-{{- if and (contains "claim_check" (toString (.Values.config.node).roles)) (or $auth.token $auth.tokens $auth.allow_insecure (eq (toString $auth.mode) "mtls")) -}}
+{{- $hasToken := or $auth.token $auth.tokens (include "ankusa.variables" . | splitList " " | has "ANKUSA_CLAIM_CHECK_TOKEN") -}}
+{{- $isProtected := and (or $hasToken (has $auth.mode (list "token" "mtls"))) (not $auth.allow_insecure) -}}
+{{- if and (contains "claim_check" (toString (.Values.config.node).roles)) $isProtected -}}
 {{- $_ := set $config "claim_check" (dict "ip" "0.0.0.0") -}}
 {{- end -}}
 {{- if (.Values.config.routes).enabled -}}

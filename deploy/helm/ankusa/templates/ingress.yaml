@@ -1,11 +1,15 @@
 {{- if (.Values.ingress).enabled }}
 {{- $host := required "ingress.host is required with ingress.enabled" .Values.ingress.host }}
+{{- $path := include "ankusa.prefix" . | default "/" }}
+{{- if contains "${" $path }}{{ fail "an Ingress cannot expand ${...}: write config.http.prefix as fixed text" }}{{ end }}
+{{- /* Not in values.yaml, because `helm upgrade --reuse-values` ignores new defaults. */}}
+{{- $defaults := dict "nginx.ingress.kubernetes.io/proxy-body-size" "25m" }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "ankusa.name" . }}
   labels: {{- include "ankusa.labels" . | nindent 4 }}
-  annotations: {{- toYaml .Values.ingress.annotations | nindent 4 }}
+  annotations: {{- mergeOverwrite $defaults (.Values.ingress.annotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ quote . }}
@@ -18,7 +22,7 @@ spec:
     - host: {{ quote $host }}
       http:
         paths:
-          - path: {{ include "ankusa.prefix" . | default "/" | quote }}
+          - path: {{ quote $path }}
             pathType: Prefix
             backend:
               service: {name: {{ include "ankusa.name" . }}, port: {name: ingest}}
