@@ -3,10 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ankusa_actors::ports::BlobScope;
 use clap::Args;
 
 use super::print_error;
 use crate::config::{Config, ConfigErrors, DEFAULT_PATH, EXIT_CONFIG, Environment, Needs};
+
+/// The end of the message for a reference to a variable that is not set.
+const UNSET: &str = "} is not set";
 
 /// The location of the configuration file.
 #[derive(Debug, Args)]
@@ -32,22 +36,51 @@ impl ConfigFile {
         Config::load_with_warnings(self.path(), &Environment::of_the_process()).map_err(invalid)
     }
 
-    /// Like [`Self::load`], for an offline command. It works without the secrets that the command does not use.
+    /// Like [`Self::load`], for an offline command. It works without the secrets that the command does not use. The
+    /// node may have overrides that this process lacks, so it prints the locations that the command will use.
     pub(super) fn load_for(&self, needs: Needs) -> Result<Config, ExitCode> {
         let loaded = Config::load_for(needs, self.path(), &Environment::of_the_process());
-        loaded.map(|(config, _warnings)| config).map_err(|errors| {
-            let lacks_variable = errors.to_string().contains("} is not set");
+        let (config, warnings) = loaded.map_err(|errors| {
+            let lacks_variable = errors.to_string().contains(UNSET);
             let code = invalid(errors);
             if lacks_variable {
                 print_error("note: --env-file FILE reads the node's variables from a file");
             }
             code
-        })
+        })?;
+        if let Some(unset) = warnings.iter().find(|warning| warning.ends_with(UNSET)) {
+            print_error(format_args!(
+                "warning: {unset}. This command does not need it, but the node's other variables may change the \
+                 locations below: pass them with --env-file FILE"
+            ));
+        }
+        print_locations(&config, needs);
+        Ok(config)
     }
 
     /// Loads only the keys that locate the node, which needs none of its secrets. Fails like [`Self::load`].
     pub(super) fn locate(&self) -> Result<Config, ExitCode> {
         Config::locate(self.path(), &Environment::of_the_process()).map_err(invalid)
+    }
+}
+
+/// Prints the node's store, and the object stores and the intake log that `needs` covers, to standard error.
+pub(super) fn print_locations(config: &Config, needs: Needs) {
+    let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+    if config.has_store() {
+        let store = absolute(config.instance_dir().join("store"));
+        print_error(format_args!("note: node's store: {}", store.display()));
+    }
+    let root = absolute(config.local_root());
+    for of in config.object_stores() {
+        if needs.covers(&of.key) && (needs != Needs::Backups || of.scope == BlobScope::Backup) {
+            let shown = of.store.shown(&root);
+            print_error(format_args!("note: {}: {shown}, key prefix {:?}", of.name, of.prefix));
+        }
+    }
+    if let Some(settings) = config.intake_settings().filter(|_| needs.covers("intake")) {
+        let topic = config.intake.topic();
+        print_error(format_args!("note: intake log: topic {topic}, node id {}", settings.node_id));
     }
 }
 

@@ -9,10 +9,13 @@ use std::path::Path;
 use std::process::Command;
 use std::str::Chars;
 
+use super::print_error;
 use crate::config;
 
 /// Holds the id of the process that has applied the file. The id survives the exec, and a child has another.
 const APPLIED: &str = "ANKUSA_ENV_FILE_APPLIED";
+
+const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
 /// Returns `Ok` only in the program that already has the variables.
 pub(super) fn apply(path: &Path) -> Result<(), String> {
@@ -20,54 +23,85 @@ pub(super) fn apply(path: &Path) -> Result<(), String> {
     if std::env::var(APPLIED).is_ok_and(|applied| applied == pid) {
         return Ok(());
     }
-    let variables = config::read(path).and_then(|text| parse(&text));
-    let variables = variables.map_err(|why| format!("--env-file {}: {why}", path.display()))?;
+    let about = |text: &str| format!("--env-file {}: {text}", path.display());
+    let mut warn = |text: String| print_error(format_args!("warning: {}", about(&text)));
+    let variables = config::read(path).and_then(|text| parse(&text, &mut warn));
+    let variables = variables.map_err(|why| about(&why))?;
     let failed = |error: std::io::Error| format!("--env-file: cannot set the variables: {error}");
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.args(std::env::args_os().skip(1)).envs(variables).env(APPLIED, pid);
     Err(failed(command.exec()))
 }
 
-/// The error quotes nothing, because the file holds secrets.
-fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
-    let text = text.replace("\r\n", "\n");
+/// The warnings and the error quote nothing, because the file holds secrets.
+fn parse(text: &str, warn: &mut impl FnMut(String)) -> Result<Vec<(String, String)>, String> {
     let (mut chars, mut variables) = (text.chars().peekable(), Vec::new());
     loop {
         while chars.next_if(|c| c.is_whitespace()).is_some() {}
         let start = chars.clone();
+        let about = |why: &str| {
+            let read = text.strip_suffix(&start.clone().collect::<String>()).unwrap_or_default();
+            format!("line {} {why}", read.replace("\r\n", "\n").split(LINE_ENDS).count())
+        };
         match chars.peek() {
             None => return Ok(variables),
-            Some('#' | ';') => while chars.next_if(|c| *c != '\n').is_some() {},
-            Some(_) => variables.push(assignment(&mut chars).map_err(|why| {
-                let lines_after = start.filter(|c| *c == '\n').count();
-                format!("line {} {why}", text.matches('\n').count() - lines_after + 1)
-            })?),
+            Some('#' | ';') => while chars.next_if(|c| !LINE_ENDS.contains(c)).is_some() {},
+            Some(_) => {
+                let variable = assignment(&mut chars, &mut |why: &str| warn(about(why)));
+                variables.extend(variable.map_err(about)?);
+            }
         }
     }
 }
 
-fn assignment(chars: &mut Peekable<Chars<'_>>) -> Result<(String, String), &'static str> {
-    let name: String = std::iter::from_fn(|| chars.next_if(|c| !matches!(c, '=' | '\n'))).collect();
-    let name = name.strip_prefix("export ").unwrap_or(&name).trim();
-    if chars.next() != Some('=') || !config::is_variable(name) {
-        return Err("must be NAME=VALUE");
+/// Returns `None` for a line that systemd skips too.
+fn assignment(
+    chars: &mut Peekable<Chars<'_>>,
+    warn: &mut impl FnMut(&str),
+) -> Result<Option<(String, String)>, &'static str> {
+    let in_name = |c: &char| *c != '=' && !LINE_ENDS.contains(c);
+    let written: String = std::iter::from_fn(|| chars.next_if(in_name)).collect();
+    let name = written.strip_prefix("export ").unwrap_or(&written).trim();
+    let value = if chars.next() == Some('=') { Some(value(chars, warn)?) } else { None };
+    let Some(value) = value.filter(|_| config::is_variable(name)) else {
+        warn("is skipped, because it is not NAME=VALUE");
+        return Ok(None);
+    };
+    if name != written.trim() {
+        warn(
+            "starts with `export`: this command uses the variable, but a systemd service does not",
+        );
     }
-    let mut value = String::new();
-    loop {
-        while chars.next_if(|c| matches!(c, ' ' | '\t')).is_some() {}
-        let Some(quote) = chars.next_if(|c| matches!(c, '"' | '\'')) else { break };
-        value.push_str(&quoted(chars, quote).ok_or("has a quotation mark that is never closed")?);
+    Ok(Some((name.to_owned(), value)))
+}
+
+fn value(
+    chars: &mut Peekable<Chars<'_>>,
+    warn: &mut impl FnMut(&str),
+) -> Result<String, &'static str> {
+    let (mut value, mut follows_space) = (String::new(), false);
+    while let Some(next) = chars.next_if(|c| matches!(c, ' ' | '\t' | '"' | '\'')) {
+        follows_space = next.is_whitespace();
+        if !follows_space {
+            let text = quoted(chars, next).ok_or("has a quotation mark that is never closed")?;
+            value.push_str(&text);
+        }
     }
     // The length without the trailing spaces.
     let mut length = value.len();
-    while let Some(next) = chars.next().filter(|c| *c != '\n') {
-        value.extend(if next == '\\' { chars.next().filter(|c| *c != '\n') } else { Some(next) });
-        if !matches!(next, ' ' | '\t') {
+    let in_line = |c: &char| !LINE_ENDS.contains(c);
+    while let Some(next) = chars.next().filter(in_line) {
+        if next == '#' && follows_space {
+            warn("has a # that is part of the value, as in systemd; put a comment on its own line");
+        }
+        value.extend(if next == '\\' { chars.next().filter(in_line) } else { Some(next) });
+        follows_space = matches!(next, ' ' | '\t');
+        if !follows_space {
             length = value.len();
         }
     }
     value.truncate(length);
-    Ok((name.to_owned(), value))
+    Ok(value)
 }
 
 /// Reads up to the closing `quote`. A backslash escapes only inside double quotes, as in a shell.
@@ -95,26 +129,36 @@ mod tests {
         for (line, value) in [
             ("A=", ""),
             ("  A = b c \r", "b c"),
+            ("# c\rA=b\r# d", "b"),
+            ("no value\nb-c='\nZ=2'\nA=b", "b"),
             ("export A=b=", "b="),
             ("A=$B #c'd\"", "$B #c'd\""),
             ("A=b\\\nc\\ ", "bc "),
             ("A=' b\\\n\"c' ", " b\\\n\"c"),
             (r#"A="b\"\$\n" 'c'"#, r#"b"$\nc"#),
         ] {
-            let parsed = parse(&format!("# it's a comment\n\n{line}\n; another\nZ=1"));
+            let parsed = parse(&format!("# it's a comment\n\n{line}\n; another\nZ=1"), &mut drop);
             let expected = [("A", value), ("Z", "1")].map(|(a, b)| (a.to_owned(), b.to_owned()));
             assert_eq!(parsed, Ok(expected.to_vec()), "{line}");
         }
     }
 
     #[test]
-    fn an_error_names_only_its_line() {
-        for (text, error) in [
-            ("A=b\n\nhunter2\nC=d", "line 3 must be NAME=VALUE"),
-            ("secret: hunter2==", "line 1 must be NAME=VALUE"),
+    fn a_warning_or_an_error_names_only_its_line() {
+        for (text, start) in [
+            ("A=b#c\r\n\r\nhunter2\r\nC='d #e'", "line 3 is skipped"),
+            ("secret: hunter2==", "line 1 is skipped"),
+            ("A=b\rexport C=hunter2", "line 2 starts with `export`"),
+            ("A=hunter2 # old", "line 1 has a #"),
+            ("A='hunter2' # old", "line 1 has a #"),
             ("A='b\nc'\nD=\"hunter2\n", "line 3 has a quotation mark that is never closed"),
         ] {
-            assert_eq!(parse(text), Err(error.to_owned()));
+            let mut messages = Vec::new();
+            let error = parse(text, &mut |warning: String| messages.push(warning)).err();
+            assert_eq!(error.is_some(), start.contains("quotation"), "{text}");
+            messages.extend(error);
+            let [message] = messages.as_slice() else { panic!("{text}: {messages:?}") };
+            assert!(message.starts_with(start) && !message.contains("hunter2"), "{message}");
         }
     }
 }

@@ -19,9 +19,11 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::arguments::print_locations;
 use super::output::Stdout;
 use super::salvage::{self, Output};
 use super::{ConfigFile, ctl, print_error};
+use crate::config::Needs;
 use crate::rocks::StoreReader;
 
 #[derive(Debug, Args)]
@@ -85,7 +87,10 @@ pub(super) fn run(args: &InspectArgs) -> ExitCode {
     let Some(path) = &args.path else {
         let file = ConfigFile { config: args.config.clone() };
         return match file.locate() {
-            Ok(config) => inspect_store(&config.instance_dir().join("store"), args),
+            Ok(config) => {
+                print_locations(&config, Needs::Store);
+                inspect_store(&config.instance_dir().join("store"), args)
+            }
             Err(code) => code,
         };
     };

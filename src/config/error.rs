@@ -60,8 +60,8 @@ impl ConfigErrors {
 pub(super) struct Findings {
     pub(super) errors: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
-    /// The keys that the command does not use and whose references cannot be expanded. Their errors are ignored.
-    pub(super) unexpanded: Vec<String>,
+    /// The references that cannot be expanded, in keys that the command does not use. Errors in those keys are ignored.
+    pub(super) unexpanded: Vec<ConfigError>,
 }
 
 impl Findings {
@@ -72,7 +72,7 @@ impl Findings {
     /// Takes the errors, if there are any.
     pub(super) fn check(&mut self) -> Result<(), ConfigErrors> {
         let mut errors = std::mem::take(&mut self.errors);
-        errors.retain(|error| !self.unexpanded.iter().any(|key| is_within(error.key(), key)));
+        errors.retain(|error| !self.unexpanded.iter().any(|it| is_within(error.key(), it.key())));
         ConfigErrors::none_of(errors)
     }
 }

@@ -170,4 +170,13 @@ mod tests {
             assert!(checked.is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn an_unused_key_that_cannot_be_omitted_reports_its_variable() {
+        let text = "sources: {a: {sinks: [{type: kafka, brokers: k.test, topic: t, \
+                    sasl: {mechanism: '${M}', username: u, password: p}}]}}";
+        let errors = Config::checked(Needs::Store, text, "test", &Environment::default()).err();
+        let expected = ConfigError::at("sources.a.sinks[0].sasl.mechanism", "${M} is not set");
+        assert_eq!(errors, Some(ConfigErrors::from(expected)));
+    }
 }

@@ -440,13 +440,15 @@ async fn a_folder_that_cannot_be_made_keeps_no_node_from_starting() {
     assert_eq!(said, told(19, "", &format!("{why}{advice}")));
 }
 
-/// Runs `blob-check`, and removes the log lines that name the source of credentials.
+/// Runs `blob-check`, and removes the lines that name the locations and the source of credentials.
 async fn blob_check(node: &TestNode) -> Told {
     let mut command = node.command();
     command.args(["blob-check", "--config"]).arg(node.config_file());
     let said = run(command).await;
-    let other_lines =
-        said.err.split_inclusive('\n').filter(|line| !line.contains("object store credentials"));
+    let other_lines = said
+        .err
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("note: ") && !line.contains("object store credentials"));
     Told { err: other_lines.collect(), ..said }
 }
 

@@ -37,7 +37,8 @@ const FILE: &str = "file";
 
 impl Config {
     /// Merges the layers and checks each key against the schema. Also returns the warnings about how the file and the
-    /// environment are written. [`Self::parse`] also runs the remaining checks.
+    /// environment are written, and about each reference that `needs` leaves unexpanded. [`Self::parse`] also runs the
+    /// remaining checks.
     pub(crate) fn parse_keys(
         text: &str,
         name: &str,
@@ -46,13 +47,13 @@ impl Config {
     ) -> Result<(Self, Vec<String>), ConfigErrors> {
         let mut file = yaml::parse(text, "").map_err(|text| ConfigError::at(name, text))?;
         let (references, errors) = interpolate::expand(&mut file, environment);
-        let (errors, unused): (Vec<_>, Vec<_>) =
+        let (errors, unexpanded): (Vec<_>, Vec<_>) =
             errors.into_iter().partition(|error| needs.covers(error.key()));
         ConfigErrors::none_of(errors)?;
         claim_check::nest_roots(&mut file);
         intake::rename_tls_flag(&mut file);
-        let unexpanded = unused.iter().map(|error| error.key().to_owned()).collect();
-        let mut findings = Findings { unexpanded, ..Findings::default() };
+        let warnings = unexpanded.iter().map(ToString::to_string).collect();
+        let mut findings = Findings { errors: Vec::new(), warnings, unexpanded };
         overridden::warn(&file, environment, &mut findings);
         let mut config = Self::layered(file, environment, &mut findings)?;
         environment.warn_about_ignored(text, config.storage.store.block.as_str(), &mut findings);
@@ -107,8 +108,11 @@ impl Config {
         let environment = environment.of_stores();
         ConfigErrors::none_of(stores::complete(&mut shaped, &environment))?;
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
-        let mut config =
-            Self::deserialize(&shaped).map_err(|error| at_path(&error, Some(&shaped)))?;
+        let mut config = Self::deserialize(&shaped).map_err(|error| {
+            // An unexpanded value that is invalid was omitted, and its key may be required.
+            let causes = ConfigErrors::none_of(findings.unexpanded.clone()).err();
+            causes.unwrap_or_else(|| ConfigErrors::from(at_path(&error, Some(&shaped))))
+        })?;
         // The layer of defaults lacks this optional section.
         if let Some(pull) = config.pull.as_mut().filter(|_| !has_client_auth) {
             pull.tls.client_auth = ClientAuth::Required;

@@ -21,18 +21,21 @@ async fn offline_commands_need_only_their_own_secrets_and_read_them_from_a_file(
     assert_eq!(node.ctl(&["backup", "now"]).await.code, Some(0));
     assert_eq!(node.stop().await, Some(0));
     fs::write(node.path("keys"), format!("# The key\nBACKUP_KEY=\"{KEY}\"\n")).unwrap();
+    let prefixed = format!("BACKUP_KEY={KEY}\nANKUSA_STORAGE_KEY_PREFIX=b/");
+    fs::write(node.path("prefixed"), prefixed).unwrap();
     fs::write(node.path("wrong"), format!("BACKUP_KEY: {KEY}\n")).unwrap();
 
     let shell = [("ANKUSA_CONFIG", "ankusa.yml")];
     for (line, code, error) in [
-        ("recount", 0, ""),
-        ("migrate --dry-run", 0, ""),
+        ("recount", 0, "is not set. This command does not need it"),
+        ("migrate --dry-run", 0, "/data/default/store\n"),
         ("blob-check", 0, ""),
         ("backup verify", 78, "${BACKUP_KEY} is not set\nnote: --env-file"),
-        ("backup verify --env-file keys", 0, ""),
+        ("backup verify --env-file keys", 0, "/segments, key prefix \"\"\n"),
+        ("restore --to other --env-file prefixed", 1, "/segments, key prefix \"b/\"\n"),
         ("--env-file keys restore --to restored", 0, ""),
         ("backup rehearse --env-file keys", 78, "${PROVIDER_SECRET} is not set"),
-        ("backup list --env-file wrong", 78, "--env-file wrong: line 1 must be NAME=VALUE"),
+        ("backup list --env-file wrong", 78, "--env-file wrong: line 1 is skipped"),
     ] {
         let result = ankusa(&node, &line.split(' ').collect::<Vec<_>>(), &shell).await;
         let is_explained = result.err.contains(error) && !result.err.contains(KEY);
