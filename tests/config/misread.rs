@@ -16,6 +16,11 @@ fn a_path_in_place_of_a_secret_is_reported() {
         ("./github", "/abc/8mWx+Tf0A="),
         ("file:///etc/ankusa/github", "abc/def"),
         ("secrets/github.key", "a.b.c"),
+        ("ankusa.secrets/provider-secret", "a-provider-secret"),
+        ("/Users/me/github", "/UsErs/8mWxTf0A"),
+        ("{file:/etc/ankusa/github}", "{8mWx:Tf0A}"),
+        ("$(cat /etc/ankusa/github)", "$(8mWxTf0A"),
+        ("`cat github`", "`8mWxTf0A"),
     ] {
         assert_warns("sources.a.verify.secret", verify, wrong, right);
     }

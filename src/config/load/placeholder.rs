@@ -47,13 +47,18 @@ pub(super) enum Placeholder {
     Field,
     #[error("looks like the path of a file: to use its contents, write ${{file:/absolute/path}}")]
     Path,
+    #[error(
+        "looks like a shell command, which is never run: to use a file's contents, write ${{file:/absolute/path}}"
+    )]
+    Command,
 }
 
 /// Adds an error for each of `warnings` that explains why the value of its key was rejected.
 pub(crate) fn add_causes(errors: &mut Vec<ConfigError>, warnings: &[String]) {
     for warning in warnings {
         let Some((key, text)) = warning.split_once(": ") else { continue };
-        let causes = [Placeholder::Field, Placeholder::Path].map(|cause| cause.to_string());
+        let causes = [Placeholder::Field, Placeholder::Path, Placeholder::Command]
+            .map(|cause| cause.to_string());
         let cause = causes.into_iter().find(|cause| text.starts_with(cause.as_str()));
         if errors.iter().any(|error| error.key() == key) {
             errors.extend(cause.map(|cause| ConfigError::at(key, cause)));
@@ -100,10 +105,14 @@ impl Placeholder {
                 && folded.chars().all(|c| matches!(c, '*' | 'x' | '.' | '•' | '…')));
         let quotes = ['"', '\'', '“', '”', '‘', '’'];
         let is_quoted = text.len() > 1 && text.starts_with(quotes) && text.ends_with(quotes);
+        let is_command = [("$(", ')'), ("`", '`')]
+            .iter()
+            .any(|(open, close)| bare.starts_with(*open) && bare.ends_with(*close));
         Self::in_text(text)
             .or(is_example.then_some(Self::Example))
             .or(is_quoted.then_some(Self::Quoted))
-            .or(is_path(text).then_some(Self::Path))
+            .or(is_command.then_some(Self::Command))
+            .or(is_path(bare).then_some(Self::Path))
     }
 }
 
@@ -111,19 +120,29 @@ fn is_field(name: &str) -> bool {
     FIELDS.split(' ').any(|field| field.eq_ignore_ascii_case(name))
 }
 
-/// Reads only the text, so that the API does not reveal which files exist. Base64 can start with a slash too, but rarely
-/// with a lowercase word between two.
+/// Reads only the text, so that the API does not reveal which files exist. Base64 can contain slashes too, but rarely a
+/// word next to them.
 fn is_path(text: &str) -> bool {
-    let path = ["file:", "@"].iter().find_map(|mark| text.strip_prefix(mark)).unwrap_or(text);
-    let is_word = |name: &str| name.len() >= 3 && name.bytes().all(|b| b.is_ascii_lowercase());
+    // A mistyped reference, such as {file:/path}.
+    if text.trim_start_matches(['$', '{']).starts_with("file:") {
+        return true;
+    }
+    let path = text.strip_prefix('@').unwrap_or(text);
+    let is_word = |name: &str| {
+        name.len() >= 3
+            && name.starts_with(|c: char| c.is_ascii_alphabetic())
+            && name.bytes().skip(1).all(|b| b.is_ascii_lowercase())
+    };
     let top = path.trim_start_matches('/').split_once('/').map(|(top, _)| top);
-    let is_rooted = top.is_some_and(|top| {
-        matches!(top, "." | ".." | "~") || (path.starts_with('/') && is_word(top))
+    let has_directory = top.is_some_and(|top| {
+        matches!(top, "." | ".." | "~")
+            || (path.starts_with('/') && is_word(top))
+            || ["secret", "token", "password"].iter().any(|word| path.contains(*word))
     });
     let has_extension = path.rsplit_once('.').is_some_and(|(_, extension)| {
         ["key", "pem", "json", "txt", "secret", "token"].contains(&extension)
     });
-    (is_rooted || has_extension)
+    (has_directory || has_extension)
         && path.bytes().all(|b| b.is_ascii_alphanumeric() || b"/._-~".contains(&b))
 }
 
