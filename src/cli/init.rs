@@ -18,6 +18,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
+use super::output::shell_word;
 use super::secret::{NO_RANDOMNESS, random_key, whsec};
 use super::{print, print_error};
 use crate::config::{Config, Environment, urls};
@@ -98,7 +99,7 @@ pub(super) struct InitArgs {
     #[arg(long, env = "ANKUSA_CONFIG", hide_env_values = true, value_name = "FILE")]
     #[arg(default_value = "ankusa.yml")]
     config: PathBuf,
-    /// The directory of the store. Default: ANKUSA_DATA_DIR, else /var/lib/ankusa for a file under /etc, else data next to the file
+    /// The directory of the store. Default: ANKUSA_DATA_DIR, else /var/lib/ankusa for a file under /etc, else data next to ankusa.yml, or NAME.data next to NAME.yml
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -128,14 +129,26 @@ fn write(args: &InitArgs) -> io::Result<String> {
     let provider = args.provider.as_deref().unwrap_or("standard_webhooks");
     let id = source_id(args.provider.as_deref().unwrap_or("demo"));
     let id = id.map_err(|_| io::Error::other(NO_RANDOMNESS))?;
-    let (id, path) = (id.as_str(), args.config.display());
+    let (id, path) = (id.as_str(), shell_word(args.config.display()));
     let preset = presets().find(|(name, _)| *name == provider).map(|(_, preset)| preset);
     // The variable would override any other directory at the start.
     let variable = std::env::var_os("ANKUSA_DATA_DIR").filter(|value| !value.is_empty());
-    let data_dir = args.data_dir.clone().or(variable.map(PathBuf::from));
-    let mut layout = Layout::new(&args.config, data_dir.as_deref())?;
+    let variable = variable.map(std::path::absolute).transpose()?;
+    let mut layout = Layout::new(&args.config, args.data_dir.as_deref().or(variable.as_deref()))?;
     let text = configuration(id, provider, preset.as_ref(), &mut layout);
     layout.create(&text.map_err(|_| io::Error::other(NO_RANDOMNESS))?)?;
+    if let Some(other) = variable.filter(|other| *other != layout.data_dir) {
+        print_error(format_args!(
+            "warning: ANKUSA_DATA_DIR overrides the file, so the node would use {} instead; unset it before the start",
+            other.display()
+        ));
+    }
+    if layout.data_dir.join("default/store").exists() {
+        print_error(
+            "warning: the data directory already has a store, which this node would open; for a separate node, change \
+             node.data_dir before the start",
+        );
+    }
     if !layout.has_room_for_socket() {
         print_error(
             "warning: the data directory's path is too long for the control socket, so `ankusa ctl` works only in the \

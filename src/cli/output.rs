@@ -28,6 +28,13 @@ fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Returns `text` as one word of a shell command, for commands that the user copies.
+pub(super) fn shell_word(text: impl Display) -> String {
+    let text = text.to_string();
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-+:@,".contains(c));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Writes `text` to standard output. A closed pipe (`| head`) fails without a message.
 pub(super) fn print(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();

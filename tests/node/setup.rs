@@ -66,8 +66,9 @@ async fn a_node_from_init_is_reached_from_any_directory_and_names_its_urls() {
         command.current_dir(node.path(directory)).envs(node.variables.clone()).args(args);
         run(command).await
     };
-    let written = in_directory(&node, "", &["init", "--config", "new.yml"]).await;
-    for text in [ingest.as_str(), console.as_str(), "/new.secrets/admin-token\n"] {
+    let written = in_directory(&node, "", &["init"]).await;
+    std::fs::rename(node.path("ankusa.yml"), node.path("new.yml")).unwrap();
+    for text in [ingest.as_str(), console.as_str(), "/ankusa.secrets/admin-token\n"] {
         assert!(written.out.contains(text), "{text}: {written:?}");
     }
     let text = std::fs::read_to_string(node.path("new.yml")).unwrap();
@@ -104,6 +105,21 @@ async fn init_writes_an_unusual_path_correctly_or_writes_nothing() {
     }
     assert_eq!(ankusa(&node, &["init", "--data-dir", "${HOME}"]).await.code, Some(1));
     assert!(!node.path("ankusa.yml").exists() && !node.path("ankusa.secrets").exists());
+}
+
+#[tokio::test]
+async fn init_warns_about_another_data_directory_or_store_and_quotes_its_commands() {
+    let node = TestNode::new(json!({}));
+    std::fs::create_dir_all(node.path("used/default/store")).unwrap();
+    for (file, data_dir, is_unusual) in [("a.yml", "new", false), ("it's.yml", "used", true)] {
+        let mut command = node.command();
+        command.current_dir(node.path("")).env("ANKUSA_DATA_DIR", "./new/");
+        command.args(["init", "--config", file, "--data-dir", data_dir]);
+        let written = run(command).await;
+        let found = ["ANKUSA_DATA_DIR", "already has a store"].map(|it| written.err.contains(it));
+        assert_eq!(found, [is_unusual; 2], "{written:?}");
+        assert_eq!(written.out.contains(r"start --config 'it'\''s.yml' &"), is_unusual);
+    }
 }
 
 #[tokio::test]

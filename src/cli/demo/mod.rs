@@ -6,6 +6,7 @@ mod worker;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
+use super::output::shell_word;
 use super::{print, print_error};
 use crate::config::{Config, ConfigErrors, EXIT_CONFIG, Environment};
 use crate::{node, telemetry};
@@ -61,7 +62,7 @@ fn config(worker: SocketAddr, environment: &Environment) -> Result<Config, Confi
 fn instructions(config: &Config, program: &str) -> String {
     let (hooks, admin) = (config.http.port, config.admin.port);
     // The other terminal may be in another directory.
-    let socket = config.control_socket();
+    let (socket, segments) = (config.control_socket(), config.local_root());
     let socket = std::path::absolute(&socket)
         .ok()
         .filter(|path| std::os::unix::net::SocketAddr::from_pathname(path).is_ok())
@@ -105,8 +106,9 @@ Then look inside, or kill this process with SIGKILL in the middle of a load and 
 
 "#,
         data = config.instance_dir().display(),
-        segments = config.local_root().display(),
-        socket = socket.display(),
+        program = shell_word(program),
+        segments = shell_word(std::path::absolute(&segments).unwrap_or(segments).display()),
+        socket = shell_word(socket.display()),
     )
 }
 
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn what_to_try_names_the_ports_and_the_socket_in_force() {
-        let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d")];
+        let moved = [("ANKUSA_HTTP_PORT", "5000"), ("ANKUSA_DATA_DIR", "/tmp/d e")];
         let worker = SocketAddr::from(([127, 0, 0, 1], 9));
         let text = instructions(&config(worker, &moved.into_iter().collect()).unwrap(), "ankusa");
         assert!(
@@ -135,8 +137,8 @@ mod tests {
                 "curl -i http://127.0.0.1:5000/webhooks/demo -d '{\"hello\":\"world\"}'\n"
             )
         );
-        assert!(text.contains("ankusa ctl --socket /tmp/d/default/control.sock tree\n"));
-        assert!(text.contains("ankusa send github --socket /tmp/d/default/control.sock\n"));
+        assert!(text.contains("ankusa ctl --socket '/tmp/d e/default/control.sock' tree\n"));
+        assert!(text.contains("ankusa send github --socket '/tmp/d e/default/control.sock'\n"));
         assert!(text.contains("Open the console: http://127.0.0.1:4002/ui\n"));
         assert!(text.contains("-hmac only-a-demo |"));
     }

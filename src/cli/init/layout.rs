@@ -106,8 +106,15 @@ fn is_of_service(config: &Path) -> bool {
     config.starts_with("/etc")
 }
 
+/// Two files in one directory get separate stores, except those of the service, which has only one.
 fn default_data_dir(config: &Path) -> PathBuf {
-    if is_of_service(config) { SYSTEM_DATA_DIR.into() } else { config.with_file_name("data") }
+    if is_of_service(config) {
+        SYSTEM_DATA_DIR.into()
+    } else if config.ends_with("ankusa.yml") {
+        config.with_file_name("data")
+    } else {
+        config.with_extension("data")
+    }
 }
 
 /// A dangling link exists too.
@@ -129,6 +136,7 @@ fn create_file(path: &Path, text: &str) -> io::Result<()> {
 fn the_data_is_next_to_the_file_except_for_a_service() {
     for (config, data_dir) in [
         ("/srv/hooks/ankusa.yml", "/srv/hooks/data"),
+        ("/srv/hooks/second.yml", "/srv/hooks/second.data"),
         ("/etcetera/ankusa.yml", "/etcetera/data"),
         ("/etc/ankusa/ankusa.yml", "/var/lib/ankusa"),
     ] {
