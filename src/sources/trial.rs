@@ -80,14 +80,21 @@ impl SourceRules {
         hook: &Envelope,
     ) -> Result<(Trial, Vec<String>), ConfigErrors> {
         source.retain(|key, _| SOURCE_KEYS.contains(&key.as_str()));
-        let sinks = source.get_mut("sinks").and_then(Value::as_array_mut).into_iter().flatten();
-        let sinks: Vec<_> = sinks.filter_map(Value::as_object_mut).collect();
+        let sinks = source.get_mut("sinks").and_then(Value::as_array_mut);
+        let sinks = sinks.map(Vec::as_mut_slice).unwrap_or_default();
         if sinks.len() > MAX_SINKS {
             let bound = format!("at most {MAX_SINKS} sinks in a trial");
             return Err(ConfigError::must("sinks", bound, sinks.len().to_string()).into());
         }
-        let (mut kinds, mut unknown) = (Vec::new(), Vec::new());
-        for (at, sink) in sinks.into_iter().enumerate() {
+        let (mut kinds, mut unknown, mut empty) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, sink) in sinks.iter_mut().enumerate() {
+            // The parser would drop it, and number the later sinks differently from the request.
+            if sink.is_null() {
+                *sink = json!({"type": "log", "enabled": false});
+                empty.push(at);
+                unknown.push(format!("sinks[{at}]: is empty and is skipped"));
+            }
+            let Some(sink) = sink.as_object_mut() else { continue };
             let texts = config::unknown_in_sink(sink);
             unknown.extend(texts.iter().map(|text| format!("sinks[{at}].{text}")));
             kinds.push(stand_in(sink));
@@ -105,7 +112,9 @@ impl SourceRules {
             .iter()
             .zip(&kinds)
             .map(|(sink, kind)| (sink.name(), kind.as_str(), sink.is_enabled()));
-        Ok((Trial::new(&selector, sinks, hook), warnings))
+        let mut trial = Trial::new(&selector, sinks, hook);
+        trial.sinks.retain(|sink| !empty.contains(&sink.index));
+        Ok((trial, warnings))
     }
 }
 

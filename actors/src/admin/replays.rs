@@ -1,10 +1,12 @@
 //! `/v1/replays`: creates, lists and changes replay jobs. `POST /v1/hooks/{id}/redeliver` replays one hook.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{Admin, AdminError};
 use crate::archive::{FoundHook, HookLocation};
-use crate::dispatch::SinkRef;
+use crate::dispatch::{SinkChoice, SinkRef};
 use crate::model::audit::Entry;
 use crate::model::filter::HookFilter;
 use crate::model::ids::HookId;
@@ -32,6 +34,9 @@ pub enum ReplayRequestError {
 /// The longest payload filter, in bytes of JSON. It is rewritten with every step of the job.
 const MAX_FILTER_BYTES: usize = 8_192;
 
+/// A valid request for a job, with its payload filter and its sink ids.
+type Request = (JobSpec, Option<Value>, Option<Vec<String>>);
+
 type Response<T = Value> = Result<T, ReplayRequestError>;
 
 impl Admin {
@@ -41,6 +46,21 @@ impl Admin {
     /// # Errors
     /// See [`ReplayRequestError`].
     pub async fn create_replay(&self, request: &Value) -> Response<(Value, bool)> {
+        let (spec, filter, sink_ids) = self.read_replay(request)?;
+        let Created { job, is_new } =
+            self.handles.replays.create_filtered(spec, filter, sink_ids).await?;
+        Ok((describe(JobView { job, waiting: None }), is_new))
+    }
+
+    /// Checks a request like [`Self::create_replay`], and creates nothing.
+    ///
+    /// # Errors
+    /// See [`ReplayRequestError`].
+    pub fn check_replay(&self, request: &Value) -> Response<()> {
+        self.read_replay(request).map(drop)
+    }
+
+    fn read_replay(&self, request: &Value) -> Response<Request> {
         self.must_dispatch()?;
         // With the role storage, the job's first step archives the backlog, so its range can end now.
         let lagging = self.archive().ok().filter(|_| self.writable_archive().is_err());
@@ -48,8 +68,11 @@ impl Admin {
         let delay_ms = config.map_or(0, |config| config.roll_ms.saturating_add(config.interval_ms));
         let mut request = request.clone();
         let payload_filter = take_payload_filter(&mut request)?;
-        self.index_sinks(&mut request)?;
-        let spec = JobSpec::parse(&request, self.handles.ingest.clock.now_ms(), delay_ms)?;
+        let sink_ids = self.resolve_sinks(&mut request)?;
+        let mut spec = JobSpec::parse(&request, self.handles.ingest.clock.now_ms(), delay_ms)?;
+        if sink_ids.is_some() {
+            spec.filter.sinks = None;
+        }
         match spec.kind {
             JobKind::Lifecycle if !self.handles.audit.publishes() => {
                 let message = "lifecycle requires lifecycle.sinks in the node's configuration";
@@ -59,37 +82,44 @@ impl Admin {
             JobKind::Quarantine => self.must_be_edge()?,
             JobKind::Archive => self.must_be_edge().and_then(|()| self.archive().map(drop))?,
         }
-        let Created { job, is_new } = match payload_filter {
-            Some(filter) => self.handles.replays.create_filtered(spec, filter).await?,
-            None => self.handles.replays.create(spec).await?,
-        };
-        Ok((describe(JobView { job, waiting: None }), is_new))
+        Ok((spec, payload_filter, sink_ids))
     }
 
-    /// Replaces each sink id in the field `sinks` by its index, which is the form that a job stores.
-    fn index_sinks(&self, request: &mut Value) -> Response<()> {
+    /// Returns the sorted ids of the sinks in the field `sinks`, unless it has only indexes. Leaves their indexes in the
+    /// field, so that it is validated like any other.
+    fn resolve_sinks(&self, request: &mut Value) -> Response<Option<Vec<String>>> {
         let source_id = request["source_id"].as_str().map(str::to_owned);
-        for sink in request.get_mut("sinks").and_then(Value::as_array_mut).into_iter().flatten() {
-            let Some(id) = sink.as_str() else { continue };
-            let source_id = source_id.as_deref().ok_or_else(|| {
-                InvalidField::new("sinks", "a sink's name requires source_id (ctl: --source)")
-            })?;
-            *sink = json!(self.sink_index("sinks", source_id, id)?);
+        let sinks = request.get_mut("sinks").and_then(Value::as_array_mut);
+        let Some(sinks) = sinks.filter(|sinks| sinks.iter().any(Value::is_string)) else {
+            return Ok(None);
+        };
+        let source_id = source_id.ok_or_else(|| {
+            InvalidField::new("sinks", "a sink's name requires source_id (ctl: --source)")
+        })?;
+        let mut ids = BTreeSet::new();
+        for sink in sinks {
+            let (index, id) = self.find_sink("sinks", &source_id, sink)?;
+            *sink = json!(index);
+            ids.insert(id);
         }
-        Ok(())
+        Ok(Some(ids.into_iter().collect()))
     }
 
-    /// Returns the index of a source's sink. An error is reported for the request's `field`.
-    fn sink_index(&self, field: &str, source_id: &str, id: &str) -> Response<u64> {
+    /// Returns the index and the id of a source's sink, given either. An error is reported for the request's `field`.
+    fn find_sink(&self, field: &str, source_id: &str, wanted: &Value) -> Response<(usize, String)> {
         let set = self.handles.sources.table().now();
         let why = match set.find(source_id) {
             Found::Source(source) => {
                 let sinks = SinkRef::all(source);
-                if let Some(sink) = sinks.clone().find(|sink| !id.is_empty() && sink.matches(id)) {
-                    return Ok(sink.index as u64);
+                let is_wanted = |sink: &SinkRef<'_>| match wanted.as_str() {
+                    Some(id) => !id.is_empty() && sink.matches(id),
+                    None => wanted.as_u64() == Some(sink.index as u64),
+                };
+                if let Some(sink) = sinks.clone().find(is_wanted) {
+                    return Ok((sink.index, sink.id()));
                 }
                 let ids: Vec<String> = sinks.map(|sink| sink.id()).collect();
-                format!("the source {source_id:?} has no sink {id:?}, only: {}", ids.join(", "))
+                format!("the source {source_id:?} has no sink {wanted}, only: {}", ids.join(", "))
             }
             Found::Unknown => format!("the source {source_id:?} does not exist"),
             Found::Unreadable => {
@@ -150,10 +180,10 @@ impl Admin {
         let replay_id = HookId::v7(ingest.clock.now_ms(), ingest.entropy.bits());
         let encoder = ReplayEncoder { replay_id, version: self.settings.value_version };
         let value = hook.encode(encoder.version).into();
-        let sink = sink_id.map(|id| self.sink_index("sink", &hook.source_id, id)).transpose()?;
-        let sinks = sink.as_ref().map(std::slice::from_ref);
-        let copy =
-            copy_of(encoder, &ingest.sources.now(), (hook, value), sinks).map_err(excluded)?;
+        let sink = sink_id.map(|id| self.find_sink("sink", &hook.source_id, &json!(id)));
+        let sink = sink.transpose()?.map(|(_, id)| SinkChoice::one(&id));
+        let copy = copy_of(encoder, &ingest.sources.now(), (hook, value), sink.as_ref())
+            .map_err(excluded)?;
         let deliveries = copy.rows();
         // The Writer commits the copy, so the row cannot share its batch.
         let detail = json!({"replay_id": replay_id.as_str(), "source_id": hook.source_id});

@@ -1,7 +1,8 @@
 //! Finds a hook in the bucket without the catalogue, in any node's segments.
 //!
 //! A segment is in the directory of its oldest hook's day and spans at most two days, so the hook is in a directory of its
-//! own day or the day before. Within a directory, segments are nearly in id order.
+//! own day or the day before. Within a directory, segments are nearly in id order, so a bisection almost always finds
+//! it. After a step of the clock or a release from the quarantine they are not, and only a read of every index does.
 //!
 //! Nodes with backups each have a key prefix, so the scan continues under the siblings of this node's.
 
@@ -9,14 +10,14 @@ mod page;
 
 use std::collections::BTreeMap;
 
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tracing::warn;
 
 use super::error::unless_unreadable;
 use super::fetch::Deferred;
 use super::{Archive, ArchiveError, FoundHook, HookLocation, blocking};
 use crate::model::archive::{Day, DayManifest, Directory, SegmentName, decode_hook};
-use crate::model::ids::HookId;
+use crate::model::ids::{HookId, Seq};
 use crate::ports::BlobError;
 
 /// Requests in flight together commit in any order. Segments with ids this close in time are searched too.
@@ -27,6 +28,16 @@ const MAX_NEIGHBOURS: usize = 32;
 
 /// Sibling prefixes that are searched concurrently.
 const CONCURRENT_SIBLINGS: usize = 8;
+
+/// Indexes that an exhaustive scan of a directory reads concurrently.
+const CONCURRENT_INDEXES: usize = 8;
+
+/// The method by which a scan searches each directory.
+#[derive(Clone, Copy)]
+pub(super) enum DayScan {
+    Bisection,
+    Exhaustive,
+}
 
 /// The result of reading one segment's index.
 enum Probe {
@@ -50,9 +61,13 @@ fn unless_forbidden<T: Default>(result: Result<T, ArchiveError>) -> Result<T, Ar
 }
 
 impl Archive {
-    pub(super) async fn scan_days(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+    pub(super) async fn scan_days(
+        &self,
+        id: HookId,
+        method: DayScan,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
         let mut errors = Deferred::default();
-        if let Some(Some(hook)) = errors.ok(self.scan_prefix(id).await) {
+        if let Some(Some(hook)) = errors.ok(self.scan_prefix(id, method).await) {
             return Ok(Some(hook));
         }
         if self.config.search_siblings
@@ -61,7 +76,7 @@ impl Archive {
             let mut scans = Vec::new();
             for bucket in siblings {
                 let sibling = Self { bucket, ..self.clone() };
-                scans.push(async move { sibling.scan_prefix(id).await });
+                scans.push(async move { sibling.scan_prefix(id, method).await });
             }
             let mut scans = stream::iter(scans).buffer_unordered(CONCURRENT_SIBLINGS);
             while let Some(result) = scans.next().await {
@@ -73,7 +88,11 @@ impl Archive {
         errors.not_found()
     }
 
-    async fn scan_prefix(&self, id: HookId) -> Result<Option<FoundHook>, ArchiveError> {
+    async fn scan_prefix(
+        &self,
+        id: HookId,
+        method: DayScan,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
         let day = Day::of_ms(id.at_ms());
         let mut errors = Deferred::default();
         // A manifest has no checksum and lags behind the segments, so it only decides where the search starts.
@@ -84,22 +103,72 @@ impl Archive {
                 let manifest = manifest.unwrap_or_else(|_| DayManifest::empty(&directory));
                 if manifest.excludes(id.as_str()) {
                     unlikely.push((directory, manifest));
-                } else if let Some(hook) = self.scan(&directory, &manifest, id, &mut errors).await?
+                } else if let Some(hook) =
+                    self.scan(&directory, &manifest, id, method, &mut errors).await?
                 {
                     return Ok(Some(hook));
                 }
             }
         }
         for (directory, manifest) in unlikely {
-            if let Some(hook) = self.scan(&directory, &manifest, id, &mut errors).await? {
+            if let Some(hook) = self.scan(&directory, &manifest, id, method, &mut errors).await? {
                 return Ok(Some(hook));
             }
         }
         errors.not_found()
     }
 
-    /// Bisects a directory by the highest id of each index, then searches outward.
     async fn scan(
+        &self,
+        directory: &Directory,
+        manifest: &DayManifest,
+        id: HookId,
+        method: DayScan,
+        errors: &mut Deferred,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
+        match method {
+            DayScan::Bisection => self.bisect(directory, manifest, id, errors).await,
+            DayScan::Exhaustive => self.read_all(directory, manifest, id, errors).await,
+        }
+    }
+
+    /// Reads the index of every segment that neither the manifest nor the catalogue, which was searched before, rules out.
+    async fn read_all(
+        &self,
+        directory: &Directory,
+        manifest: &DayManifest,
+        id: HookId,
+        errors: &mut Deferred,
+    ) -> Result<Option<FoundHook>, ArchiveError> {
+        let start_after =
+            manifest.excludes(id.as_str()).then(|| directory.key_after(Seq(manifest.last_seq)));
+        let mut segments = self.bucket.segments(&directory.prefix, start_after).await?;
+        let mut reads = FuturesUnordered::new();
+        loop {
+            while reads.len() < CONCURRENT_INDEXES
+                && let Some(segment) = segments.pop()
+            {
+                reads.push(self.read_uncatalogued(segment.name, id));
+            }
+            let Some(probe) = reads.next().await else { return Ok(None) };
+            if let Some(Probe::Found(hook)) = errors.ok(unless_unreadable(probe)?) {
+                return Ok(Some(*hook));
+            }
+        }
+    }
+
+    async fn read_uncatalogued(
+        &self,
+        name: SegmentName,
+        id: HookId,
+    ) -> Result<Probe, ArchiveError> {
+        let is_catalogued =
+            self.find_row(name.first, &name.key()).await.is_ok_and(|row| row.is_some());
+        if is_catalogued { Ok(Probe::Unknown) } else { self.read_index(&name, id).await }
+    }
+
+    /// Bisects a directory by the highest id of each index, then searches outward.
+    async fn bisect(
         &self,
         directory: &Directory,
         manifest: &DayManifest,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::catalogue::{END, SHARED_SLOTS};
+use super::day_scan::DayScan;
 use super::nearby::{Nearby, Table};
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::model::archive::{FORMAT, FormatError, SegmentRow};
@@ -27,11 +28,15 @@ pub const LOCAL_SEARCH_MAX_BYTES: u64 = 128 << 20;
 /// Time allowed for the catalogue lookup, and again for the day scan.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(60);
 
+/// Time allowed for the exhaustive day scan, with [`LocalSearch::Nearby`] and with [`LocalSearch::All`].
+const EXHAUSTIVE_DEADLINE: Duration = Duration::from_secs(10);
+const LONG_EXHAUSTIVE_DEADLINE: Duration = Duration::from_secs(420);
+
 /// Catalogue pages, and time, that the shortcut may use.
 const SHORTCUT_PAGES: usize = 2;
 const SHORTCUT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// The extent of the search in the local store.
+/// The extent of the search in the local store, and of the day scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalSearch {
     /// Up to [`LOCAL_SEARCH_MAX_BYTES`] around the id's time. Only a clock that stepped back puts a hook farther away.
@@ -61,7 +66,7 @@ pub enum Fetched {
     Found(Box<FoundHook>),
     /// The hook's bytes still exist, but its tenant has been erased, or is being erased.
     Gone,
-    /// `exhaustive` is false if the local store has more hooks than were searched.
+    /// `exhaustive` is false if the local store has more hooks, or the day more segments, than were searched.
     NotFound {
         exhaustive: bool,
     },
@@ -138,12 +143,24 @@ impl ArchiveHandle {
         if let Some(Some(hook)) = errors.ok(self.local(&mut local, id, limit).await) {
             return found(hook);
         }
-        if let Some(archive) = &self.archive
-            && let Some(Some(hook)) = errors.ok(with_deadline(archive.scan_days(id)).await)
-        {
-            return found(hook);
+        let mut exhaustive = local.exhausted;
+        if let Some(archive) = &self.archive {
+            let scan = |method| archive.scan_days(id, method);
+            if let Some(Some(hook)) = errors.ok(with_deadline(scan(DayScan::Bisection)).await) {
+                return found(hook);
+            }
+            let deadline = if search == LocalSearch::All {
+                LONG_EXHAUSTIVE_DEADLINE
+            } else {
+                EXHAUSTIVE_DEADLINE
+            };
+            let scanned = tokio::time::timeout(deadline, scan(DayScan::Exhaustive)).await;
+            exhaustive &= scanned.is_ok();
+            if let Some(hook) = scanned.ok().and_then(|result| errors.ok(result)).flatten() {
+                return found(hook);
+            }
         }
-        errors.not_found::<()>().map(|_| Fetched::NotFound { exhaustive: local.exhausted })
+        errors.not_found::<()>().map(|_| Fetched::NotFound { exhaustive })
     }
 
     /// Tries the likeliest catalogue rows. Errors are left to the complete search.

@@ -40,6 +40,17 @@ impl Archive {
         Ok(hooks)
     }
 
+    /// Returns a bound for the receive times in the catalogue if one is in the future, as after the clock has been set back.
+    pub(crate) async fn newest_future_ms(&self) -> Result<Option<u64>, ArchiveError> {
+        let (all, mut newest_ms, mut from) = (JobFilter::default(), 0_u64, Some(Seq::FIRST));
+        while let Some(start) = from {
+            let (rows, next) = self.overlapping(start, &all).await?;
+            let times = rows.iter().filter_map(|(_, row)| row.as_ref().ok()?.newest_ms());
+            (newest_ms, from) = (times.fold(newest_ms, u64::max), next);
+        }
+        Ok((newest_ms > self.clock.now_ms()).then_some(newest_ms + ID_SLACK_MS))
+    }
+
     /// Reads the first overlapping segment that starts at or after `start`; `None` if there is none. A failed read that
     /// a retry may repair counts as a defect of the segment only if `is_last_attempt`.
     ///

@@ -75,7 +75,7 @@ pub use pull::requests::{
     Budget, LeaseError, PullError, PullRequest, Pulled, QueueStatus, Received, Report, Verdict,
 };
 pub(crate) use rows::pauses::Pauses;
-pub(crate) use rows::sink_ref::{SinkRef, describe_sink};
+pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};
 pub use rows::stored::RowCursor;
 pub use state::{DispatchState, TENANTS_SHOWN};
 

@@ -253,6 +253,12 @@ impl PayloadScan {
         let mut rows: Vec<(Seq, Bytes)> = rows.collect();
         self.page.scanned_bytes += rows.iter().map(|(_, value)| value.len() as u64).sum::<u64>();
         let mut low = rows.last().filter(|_| page.more).map_or(start, |(seq, _)| *seq);
+        // Before the catalogue is read, so that a hook that has just lost its obligation is found in its segment.
+        if self.criteria.query.archived_only {
+            let keys = rows.iter().map(|(seq, _)| ArchiveKey(*seq).encode().to_vec()).collect();
+            let mut obligations = self.criteria.store.multi_get(Cf::Index, keys).await?.into_iter();
+            rows.retain(|_| obligations.next().flatten().is_some());
+        }
         if let Some(archive) = self.handle.archive().filter(|_| self.cursor.met_at.is_none()) {
             self.survey = archive.resurvey(std::mem::take(&mut self.survey)).await?;
             low = low.max(self.survey.archived_through.plus(1)).min(below);

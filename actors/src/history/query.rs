@@ -28,10 +28,12 @@ pub struct HistoryQuery {
     pub key: Option<String>,
     /// The outcome of the hook. One sink suffices, except for `delivered` and `filtered`.
     pub outcome: Option<Outcome>,
+    /// Omits the local hooks that will never be archived. Only a search in payloads applies it.
+    pub archived_only: bool,
 }
 
 impl HistoryQuery {
-    /// Applies every field but `outcome`.
+    /// Applies every field but `outcome` and `archived_only`.
     pub(crate) fn admits(&self, id: HookId, hook: &Summary<'_>) -> bool {
         let is =
             |wanted: &Option<String>, value| wanted.as_deref().is_none_or(|it| Some(it) == value);

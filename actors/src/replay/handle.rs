@@ -119,14 +119,15 @@ impl ReplayHandle {
         self.call(|reply| ReplayerMsg::Create(spec, self.audit.clone(), reply)).await
     }
 
-    /// Like [`Self::create`], for an archive job with a payload filter.
+    /// Like [`Self::create`], for a job that can have a payload filter and sink ids.
     pub(crate) async fn create_filtered(
         &self,
         spec: JobSpec,
-        filter: Value,
+        filter: Option<Value>,
+        sink_ids: Option<Vec<String>>,
     ) -> Result<Created, ReplayError> {
-        self.call(|reply| ReplayerMsg::CreateFiltered(spec, filter, self.audit.clone(), reply))
-            .await
+        let audit = self.audit.clone();
+        self.call(|reply| ReplayerMsg::CreateFiltered(spec, filter, sink_ids, audit, reply)).await
     }
 
     /// Durably changes a live job.

@@ -37,8 +37,8 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
             job.cursor = republish::start(args)?;
             job.counts.total = args.audit.status().rows;
         }
-        // Its first step counts the catalogue, in the background.
-        JobKind::Archive => {}
+        // Its first step corrects the bound and counts the catalogue, in the background.
+        JobKind::Archive => job.upto_ms = Some(job.created_at_ms),
     }
     Ok(())
 }

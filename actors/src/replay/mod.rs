@@ -55,8 +55,14 @@ pub enum ReplayerMsg {
     /// Collect the outcomes of deliveries, and advance the running jobs.
     Tick,
     Create(JobSpec, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
-    /// Create an archive job with a payload filter.
-    CreateFiltered(JobSpec, Value, Option<AuditHandle>, RpcReplyPort<Result<Created, ReplayError>>),
+    /// Create a job with a payload filter, or with sink ids.
+    CreateFiltered(
+        JobSpec,
+        Option<Value>,
+        Option<Vec<String>>,
+        Option<AuditHandle>,
+        RpcReplyPort<Result<Created, ReplayError>>,
+    ),
     Update(HookId, JobPatch, Option<AuditHandle>, RpcReplyPort<Result<ReplayJob, ReplayError>>),
     /// Delete the jobs that name this tenant or one of its sources. Replies with their number.
     Forget(String, RpcReplyPort<Result<u64, ReplayError>>),
@@ -122,10 +128,10 @@ impl Actor for Replayer {
         match message {
             ReplayerMsg::Tick => state.tick().await,
             ReplayerMsg::Create(spec, audit, reply) => {
-                drop(reply.send(state.create(spec, None, audit.as_ref()).await));
+                drop(reply.send(state.create(spec, None, None, audit.as_ref()).await));
             }
-            ReplayerMsg::CreateFiltered(spec, filter, audit, reply) => {
-                drop(reply.send(state.create(spec, Some(filter), audit.as_ref()).await));
+            ReplayerMsg::CreateFiltered(spec, filter, sink_ids, audit, reply) => {
+                drop(reply.send(state.create(spec, filter, sink_ids, audit.as_ref()).await));
             }
             ReplayerMsg::Update(id, patch, audit, reply) => {
                 drop(reply.send(state.update(id, patch, audit.as_ref()).await))

@@ -12,11 +12,12 @@ use tracing::error;
 use super::ReplayerArgs;
 use super::commit::{Blocked, Excluded, MAX_STEP_BYTES, Step, commit, source_of};
 use crate::archive::{Archive, ArchiveError, ArchiveHandle, Matcher, SelectedSegment};
+use crate::dispatch::{SinkChoice, SinkRef};
 use crate::model::archive::{Frame, decode_hook};
 use crate::model::envelope::Envelope;
 use crate::model::filter::HookFilter;
 use crate::model::ids::Seq;
-use crate::model::replay::{JobCursor, JobFilter, JobStatus, SkipReason};
+use crate::model::replay::{JobCursor, JobFilter, JobStatus, ReplayJob, SkipReason};
 use crate::queue::{ReplayEncoder, ReplayedHook, is_erased};
 use crate::sources::{Found, SourceSet};
 use crate::store::StoreHandle;
@@ -24,8 +25,8 @@ use crate::store::StoreHandle;
 /// The consecutive failed reads, one per second, after which a segment is skipped if the object store works otherwise.
 const MAX_FAILED_READS: u32 = 600;
 
-/// The job's total, if this is its first read, and the next segment.
-type Read = (Option<u64>, Option<SelectedSegment>);
+/// The job's total and its `upto_ms`, if this is its first read, and the next segment.
+type Read = (Option<(u64, Option<u64>)>, Option<SelectedSegment>);
 
 /// The offsets of the frames for which the job's payload filter is undecided. They are not selected.
 type Undecided = BTreeSet<u64>;
@@ -45,9 +46,14 @@ pub(crate) fn copy_of(
     encoder: ReplayEncoder,
     sources: &SourceSet,
     (hook, value): (&Envelope, Bytes),
-    sinks: Option<&[u64]>,
+    sinks: Option<&SinkChoice>,
 ) -> Result<ReplayedHook, Excluded> {
-    let copy = encoder.copy(hook, value, source_of(sources, hook)?, sinks);
+    let source = source_of(sources, hook)?;
+    let indexes: Option<Vec<u64>> = sinks.map(|sinks| {
+        let chosen = SinkRef::all(source).filter(|sink| sinks.includes(sink));
+        chosen.map(|sink| sink.index as u64).collect()
+    });
+    let copy = encoder.copy(hook, value, source, indexes.as_deref());
     if copy.rows() == 0 { Err(SkipReason::NoSink.into()) } else { Ok(copy) }
 }
 
@@ -72,10 +78,9 @@ impl SegmentReader {
         }
         if self.segment.is_none() && self.reading.is_empty() && step.job.state.is_live() {
             let compactor = args.has_compactor.then(|| args.archive.clone());
-            let (cursor, filter) = (step.job.cursor.clone(), step.job.filter.clone());
             // Not every later attempt, or the first failure after a long outage would skip a segment.
             let is_last_attempt = self.failed_reads % MAX_FAILED_READS == MAX_FAILED_READS - 1;
-            let read = read(archive.clone(), compactor, cursor, filter, is_last_attempt);
+            let read = read(archive.clone(), compactor, step.job.clone(), is_last_attempt);
             let (payload_filter, args) = (step.job.payload_filter(), args.clone());
             self.reading.spawn(async move {
                 let read = read.await?;
@@ -91,9 +96,9 @@ impl SegmentReader {
         Ok(())
     }
 
-    fn adopt(&mut self, args: &ReplayerArgs, (total, segment): Read, step: &mut Step) {
+    fn adopt(&mut self, args: &ReplayerArgs, (first, segment): Read, step: &mut Step) {
         let job = &mut step.job;
-        job.counts.total = total.unwrap_or(job.counts.total);
+        (job.counts.total, job.upto_ms) = first.unwrap_or((job.counts.total, job.upto_ms));
         let Some(SelectedSegment { first_seq, count, frames }) = segment else {
             return job.set_state(JobStatus::Done, args.clock.now_ms());
         };
@@ -120,11 +125,11 @@ impl SegmentReader {
 async fn read(
     archive: Archive,
     compactor: Option<ArchiveHandle>,
-    cursor: JobCursor,
-    filter: JobFilter,
+    mut job: ReplayJob,
     is_last_attempt: bool,
 ) -> Result<Read, ArchiveError> {
-    if let JobCursor::Segment { first_seq, offset } = cursor {
+    let filter = bounded_filter(&job);
+    if let JobCursor::Segment { first_seq, offset } = job.cursor {
         let start = first_seq.plus(offset.is_none().into());
         return Ok((None, archive.next_selected(start, &filter, is_last_attempt).await?));
     }
@@ -135,8 +140,23 @@ async fn read(
     {
         return Err(error);
     }
-    let total = archive.count_selected(&filter).await?;
-    Ok((Some(total), archive.next_selected(Seq::FIRST, &filter, is_last_attempt).await?))
+    if is_open_ended(&job) {
+        job.upto_ms = job.upto_ms.max(archive.newest_future_ms().await?);
+    }
+    let filter = bounded_filter(&job);
+    let first = (archive.count_selected(&filter).await?, job.upto_ms);
+    Ok((Some(first), archive.next_selected(Seq::FIRST, &filter, is_last_attempt).await?))
+}
+
+/// Whether the job's range had not ended when it was created.
+fn is_open_ended(job: &ReplayJob) -> bool {
+    job.filter.to.is_none_or(|to| to > job.created_at_ms)
+}
+
+/// Returns the job's filter. An open range ends at `upto_ms`, so that the job does not follow the hooks that arrive.
+fn bounded_filter(job: &ReplayJob) -> JobFilter {
+    let upto_ms = job.upto_ms.filter(|_| is_open_ended(job));
+    JobFilter { to: job.filter.to.into_iter().chain(upto_ms).min(), ..job.filter.clone() }
 }
 
 /// Deselects the frames for which the payload filter does not hold.
@@ -188,14 +208,14 @@ async fn send(
         bytes += frame.length();
         payloads.push(frame.payload.clone());
     }
-    let (sinks, store) = (step.job.filter.sinks.clone(), args.store.clone());
+    let (sinks, store) = (SinkChoice::of(&step.job), args.store.clone());
     let outcomes = commit(args, &step.job, payloads, move |encoder, sources, payload: Bytes| {
         let hook = decode_hook(&payload).map_err(|_| SkipReason::Unreadable)?;
         // After a failed read the Writer still rejects the copy.
         if is_erased(&store, &hook).unwrap_or(false) {
             return Err(SkipReason::TenantErased.into());
         }
-        Ok((hook.id, copy_of(encoder, sources, (&hook, payload), sinks.as_deref())?))
+        Ok((hook.id, copy_of(encoder, sources, (&hook, payload), sinks.as_ref())?))
     });
     let mut outcomes = outcomes.await?.into_iter();
     for (frame, is_selected) in rest {

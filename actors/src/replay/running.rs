@@ -89,25 +89,11 @@ impl ReplayerState {
         &mut self,
         spec: JobSpec,
         payload_filter: Option<Value>,
+        sink_ids: Option<Vec<String>>,
         audit: Option<&AuditHandle>,
     ) -> Result<Created, ReplayError> {
         self.tick_within(IDLE);
         self.refresh().await?;
-        let live: Vec<&ReplayJob> = self.jobs.iter().filter(|job| job.state.is_live()).collect();
-        let is_same = |job: &ReplayJob| {
-            job.kind == spec.kind
-                && job.filter == spec.filter
-                && job.payload_filter() == payload_filter
-        };
-        if let Some(job) = live.iter().find(|job| is_same(job)) {
-            // Its row may be that of an interrupted request, and not synced.
-            let job = (*job).clone();
-            self.jobs.save(job.clone(), true).await?;
-            return Ok(Created { job, is_new: false });
-        }
-        if live.len() >= MAX_LIVE_JOBS {
-            return Err(ReplayError::TooMany);
-        }
         // Ids increase, because they order the list of jobs.
         let now_ms = self.args.clock.now_ms();
         let id_ms = self.jobs.iter().next_back().map_or(0, |newest| newest.id.at_ms() + 1);
@@ -115,6 +101,21 @@ impl ReplayerState {
         let mut job = ReplayJob::new(id, spec, now_ms);
         if let Some(filter) = &payload_filter {
             job.set_payload_filter(filter);
+        }
+        if let Some(ids) = &sink_ids {
+            job.set_sink_ids(ids);
+        }
+        let live: Vec<&ReplayJob> = self.jobs.iter().filter(|job| job.state.is_live()).collect();
+        let is_same =
+            |other: &ReplayJob| other.kind == job.kind && other.selection() == job.selection();
+        if let Some(job) = live.iter().find(|other| is_same(other)) {
+            // Its row may be that of an interrupted request, and not synced.
+            let job = (*job).clone();
+            self.jobs.save(job.clone(), true).await?;
+            return Ok(Created { job, is_new: false });
+        }
+        if live.len() >= MAX_LIVE_JOBS {
+            return Err(ReplayError::TooMany);
         }
         kinds::prepare(&self.args, &mut job).await?;
         self.jobs.save_audited(job.clone(), true, audit).await?;

@@ -36,7 +36,7 @@ pub(super) struct HookArgs {
     /// With --redeliver, send it only to this sink: its name, or its type and position, such as http:0
     #[arg(long, value_name = "ID", requires = "redeliver")]
     sink: Option<String>,
-    /// Search every local hook, not only those near the id's time. Needed only after the clock stepped back
+    /// Search every local hook and every segment of the id's day. Needed only after the clock stepped back
     #[arg(long)]
     all_local: bool,
 }

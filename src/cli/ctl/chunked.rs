@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::super::print_error;
 use super::call::Call;
 use super::client::Client;
+use super::confirm::counted;
 use super::jobs::show;
 use super::warn_of_no_effect;
 
@@ -61,6 +62,13 @@ pub(super) async fn totals(
         if cursor.is_none() {
             if sums.values().max() == Some(&0) {
                 warn_of_no_effect(label, row);
+            }
+            if let Some(skipped @ 1..) = sums.get("skipped").copied() {
+                print_error(format_args!(
+                    "warning: {label}skipped {}: unreadable, or with --sink, of a sink that was renamed or removed; \
+                     see `ankusa ctl dlq list`",
+                    counted(skipped, row)
+                ));
             }
             response.insert(counts.to_owned(), json!(sums));
             return Ok(response);

@@ -5,15 +5,41 @@
 use std::collections::HashSet;
 
 use ankusa_actors::model::replay::JobKind;
+use hyper::StatusCode;
 use serde_json::Value;
 
+use super::super::http::read_body;
+use super::super::print_error;
 use super::call::{Call, with_query};
 use super::client::Client;
-use super::export;
 use super::named::known_sinks;
+use super::{export, render};
 
 /// Entries counted per request: the most that the node lists.
 const PAGE_ROWS: usize = 1_000;
+
+/// Fails if the node would reject this request for a job. Only warns if the node is unreachable or older, or if the token may
+/// not start a job.
+pub(super) async fn check(client: &Client, request: &Value) -> Result<(), String> {
+    let response = async {
+        let call = Call::post("/v1/replays?dry_run=true").body(request.clone());
+        read_body(call.send(client).await?).await.map_err(|error| error.to_string())
+    };
+    let why = match response.await {
+        Ok((status, _)) if status.is_success() => return Ok(()),
+        Ok((status, body)) => {
+            let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+            let is_rejected = [StatusCode::BAD_REQUEST, StatusCode::CONFLICT].contains(&status);
+            if is_rejected && error["field"] != "dry_run" {
+                return Err(render::refusal(status, &error));
+            }
+            render::refusal(status, &error)
+        }
+        Err(why) => why,
+    };
+    print_error(format_args!("warning: cannot check the request: {why}"));
+    Ok(())
+}
 
 /// Returns `None` for lifecycle events, which the node does not list.
 pub(super) async fn matches(client: &Client, selection: &Value) -> Result<Option<u64>, String> {
@@ -28,7 +54,11 @@ pub(super) async fn matches(client: &Client, selection: &Value) -> Result<Option
                 ("filter", "filter"),
             ];
             let given = names.map(|(name, field)| text(&selection[field]).map(|it| (name, it)));
-            export::count(client, given.into_iter().flatten().collect()).await.map(Some)
+            // Like the job, include the hooks from before a step of the clock.
+            let given =
+                given.into_iter().flatten().filter(|(name, it)| *name != "until" || it != "now");
+            let parameters = given.chain([("archived_only", "true".to_owned())]).collect();
+            export::count(client, parameters).await.map(Some)
         }
         Some(JobKind::Lifecycle) | None => Ok(None),
     }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use ankusa_actors::model::ids::HookId;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ use super::{chunked, count, warn_of_no_effect, with_newline};
 /// Dead letters deleted per request: the most that the node allows.
 const REQUEST_ROWS: u32 = 10_000;
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct DlqFilterArgs {
     /// Match only this source
     #[arg(long, value_name = "ID")]
@@ -67,7 +68,7 @@ pub(super) struct ReplayArgs {
     #[arg(long, value_name = "ID", value_parser = hook_id)]
     id: Option<HookId>,
     /// Match only this sink: its name, or its type and position, such as http:0
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     sink: Option<String>,
     /// Count the dead letters that match, and change nothing
     #[arg(long)]
@@ -86,14 +87,19 @@ impl DlqVerb {
 }
 
 impl ReplayArgs {
+    fn filter(&self) -> DlqFilterArgs {
+        let until = self.filter.until.and_then(TimeArg::unless_now);
+        DlqFilterArgs { until, ..self.filter.clone() }
+    }
+
     pub(super) fn target(&self, cursor: Option<String>) -> String {
         let id = self.id.map(|id| format!("&id={id}")).unwrap_or_default();
         let sink = self.sink.as_deref().map(|sink| format!("&sink={}", in_path(sink)));
-        self.filter.target("/v1/dlq/replay", None, cursor) + &id + &sink.unwrap_or_default()
+        self.filter().target("/v1/dlq/replay", None, cursor) + &id + &sink.unwrap_or_default()
     }
 
     pub(super) fn selection(&self) -> Value {
-        let mut selection = self.filter.selection();
+        let mut selection = self.filter().selection();
         selection["id"] = json!(self.id.map(|id| id.to_string()));
         selection["sinks"] = json!(self.sink.as_ref().map(|sink| [sink]));
         selection

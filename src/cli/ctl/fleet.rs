@@ -58,7 +58,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         call(list).await.show(json, Responses::dead_letters)
     } else if let Verb::Dlq(DlqVerb::Replay(args)) = verb {
         if args.dry_run {
-            return Ok(dry_run(nodes, &args.selection(), json).await);
+            return Ok(dry_run(nodes, &args.selection(), false, json).await);
         }
         let target = |cursor| args.target(cursor);
         let replay = async |node: &Client| {
@@ -80,7 +80,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         }
         let request = Value::Object(args.request());
         if args.job.confirm.is_dry_run() {
-            return Ok(dry_run(nodes, &request, json).await);
+            return Ok(dry_run(nodes, &request, true, json).await);
         }
         call(Call::post("/v1/replays").body(request)).await.show(json, Responses::sections)
     } else {
@@ -91,8 +91,11 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
     })
 }
 
-async fn dry_run(nodes: &[Client], selection: &Value, json: bool) -> ExitCode {
+async fn dry_run(nodes: &[Client], selection: &Value, is_job: bool, json: bool) -> ExitCode {
     let plan = async |node: &Client| {
+        if is_job {
+            count::check(node, selection).await?;
+        }
         let matched = count::matches(node, selection).await?;
         let fields = [("matched", json!(matched)), ("dry_run", json!(true))];
         Ok(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Object>())
@@ -102,8 +105,6 @@ async fn dry_run(nodes: &[Client], selection: &Value, json: bool) -> ExitCode {
 
 async fn retry(nodes: &[Client], args: &RetryArgs, json: bool) -> ExitCode {
     let retry = async |node: &Client| {
-        // A frozen node accepts connections, and would delay the result by the long timeout.
-        Call::get("/health").send(node).await?;
         let totals = deliveries::retry_totals(node, args, false, &format!("{node}: ")).await?;
         Ok(totals.unwrap_or_default())
     };
@@ -116,11 +117,8 @@ async fn retry(nodes: &[Client], args: &RetryArgs, json: bool) -> ExitCode {
 }
 
 async fn look_up<'a>(nodes: &'a [Client], args: &HookArgs) -> Responses<'a> {
-    let lookup = async |node: &Client| {
-        // A frozen node accepts connections, and would delay the result by the long timeout.
-        Call::get("/health").send(node).await?;
-        Call::get(args.target("")).timeout(LOOKUP_LIMIT).object(node).await
-    };
+    let lookup =
+        async |node: &Client| Call::get(args.target("")).timeout(LOOKUP_LIMIT).object(node).await;
     Responses::of(nodes, lookup).await
 }
 
@@ -170,7 +168,13 @@ impl<'a> Responses<'a> {
         nodes: &'a [Client],
         request: impl AsyncFn(&Client) -> Result<Object, String>,
     ) -> Self {
-        let results = join_all(nodes.iter().map(|node| request(node))).await;
+        let request = &request;
+        let results = join_all(nodes.iter().map(|node| async move {
+            // A frozen node accepts connections, and would delay the other results by a long timeout.
+            Call::get("/health").send(node).await?;
+            request(node).await
+        }));
+        let results = results.await;
         // Connection errors start with the URL.
         let without_url = |node: &Client, why: String| {
             why.strip_prefix(&format!("{node}: ")).map_or_else(|| why.clone(), str::to_owned)

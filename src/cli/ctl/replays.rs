@@ -71,8 +71,11 @@ pub(super) struct StartArgs {
     kind: String,
     #[command(flatten)]
     pub(super) job: JobArgs,
-    /// Send dead letters or archived hooks only to these sinks of --source: comma-separated names, or indexes from 0
-    #[arg(long, visible_alias = "sink", value_name = "SINKS", value_delimiter = ',')]
+    /// Send dead letters or archived hooks only to these sinks of --source: comma-separated names, or such as http:0
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    sink: Vec<String>,
+    /// Like --sink, but a number is an index from 0, and needs no --source
+    #[arg(long, value_name = "SINKS", value_delimiter = ',')]
     sinks: Vec<String>,
     /// Send only the archived hooks that match this filter, such as '{json.customer: cus_9}'
     #[arg(long, value_name = "FILTER")]
@@ -169,10 +172,10 @@ pub(super) async fn release(
 }
 
 impl StartArgs {
-    /// A number is an index, and anything else a sink id.
+    /// Returns indexes as numbers, and sink ids as strings. A sink's name can consist of digits.
     fn sinks(&self) -> Vec<Value> {
         let typed = |sink: &String| sink.parse::<u16>().map_or_else(|_| json!(sink), Value::from);
-        self.sinks.iter().map(typed).collect()
+        self.sinks.iter().map(typed).chain(self.sink.iter().map(|id| json!(id))).collect()
     }
 
     pub(super) fn named(&self) -> Named<'_> {
@@ -204,7 +207,10 @@ impl JobArgs {
         let is_archive = kind == JobKind::Archive.as_str();
         let (since, until) = if is_archive { ("from", "to") } else { ("since", "until") };
         // Only an archive job requires an end.
-        let end = self.until.map_or(json!(is_archive.then_some("now")), |time| json!(time.0));
+        let end = self
+            .until
+            .and_then(TimeArg::unless_now)
+            .map_or(json!(is_archive.then_some("now")), |time| json!(time.0));
         given([
             ("kind", json!(kind)),
             ("source_id", json!(self.source)),
@@ -226,6 +232,9 @@ async fn start(
     json: bool,
 ) -> Result<ExitCode, String> {
     let (is_forced, request) = (request.contains_key("force"), Value::Object(request));
+    if confirm.is_dry_run() {
+        count::check(client, &request).await?;
+    }
     // Only a forced release needs a confirmation, because it can deliver forgeries.
     if confirm.is_dry_run() || (is_forced && confirm.needs_plan()) {
         let risk = if is_forced { ", which delivers hooks that failed verification" } else { "" };

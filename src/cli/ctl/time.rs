@@ -16,6 +16,13 @@ static NOW_MS: LazyLock<u64> = LazyLock::new(|| HostClock.now_ms());
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TimeArg(pub(super) u64);
 
+impl TimeArg {
+    /// Returns `None` for `now`, as the end of a replay: the node's clock may be ahead of this one.
+    pub(super) fn unless_now(self) -> Option<Self> {
+        (self.0 != *NOW_MS).then_some(self)
+    }
+}
+
 impl FromStr for TimeArg {
     type Err = String;
 

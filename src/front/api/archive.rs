@@ -76,8 +76,9 @@ pub(super) async fn find(
             let mut body = json!({"error": "hook_not_found", "id": id.as_str()});
             if !exhaustive {
                 body["message"] = json!(format!(
-                    "only the {} MiB of local hooks nearest in time were searched; if the clock has stepped back, \
-                     repeat with all_local=true (ctl: --all-local)",
+                    "only the {} MiB of local hooks nearest in time were searched, or not every segment of the day; if \
+                     the clock has stepped back, repeat with all_local=true (ctl: --all-local), or first run \
+                     `ankusa ctl archive reconcile` for the node that received the hook",
                     LOCAL_SEARCH_MAX_BYTES >> 20
                 ));
             } else if api.admin.history_of(id).await.is_ok_and(|entry| entry.is_some()) {

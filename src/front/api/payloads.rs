@@ -51,8 +51,9 @@ pub(super) async fn search(
 async fn export(State(api): State<Api>, parts: Parts) -> Result<Response, Refusal> {
     // An export also has each hook's headers and history.
     api.authorizer.admit(&parts.uri, &parts.headers, "hooks:read")?;
-    let fields = Fields::read(parts.uri.query(), PARAMETERS)?;
-    let (query, limit) = (read_query(&fields)?, fields.limit(LIMIT, MAX_LIMIT)?);
+    let fields = Fields::read(parts.uri.query(), &[PARAMETERS, &["archived_only"][..]].concat())?;
+    let (mut query, limit) = (read_query(&fields)?, fields.limit(LIMIT, MAX_LIMIT)?);
+    query.archived_only = fields.read_as::<bool>("archived_only")?.unwrap_or(false);
     let admin = api.admin.clone();
     // One hook at a time: a tree of the entire page would be many times its size.
     let render = move |page: PayloadPage| {

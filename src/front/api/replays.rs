@@ -9,7 +9,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::archive::find;
@@ -27,19 +27,15 @@ type IdInPath = Result<Path<String>, PathRejection>;
 pub(super) fn routes() -> Table<Api> {
     let (job, hook) = ("/v1/replays/{id}", "/v1/hooks/{id}/redeliver");
     Table::new()
-        .row(POST, "/v1/replays", create, "replays:write", &[200, 202, 400, 409, 503])
+        .row(POST, "/v1/replays", create, "replays:write", &[200, 202, 204, 400, 409, 503])
         .row(GET, "/v1/replays", list, "replays:read", &[200, 400, 409, 503])
         .row(GET, job, show, "replays:read", &[200, 400, 404, 409, 503])
         .row(PATCH, job, update, "replays:write", &[200, 400, 404, 409, 503])
         .row(POST, hook, redeliver, "replays:write", &[202, 400, 404, 409, 410, 500, 502, 503])
 }
 
-async fn create(
-    State(api): State<Api>,
-    parts: Parts,
-    body: Body,
-) -> Result<(StatusCode, Json<Value>), Refusal> {
-    Fields::read(parts.uri.query(), &[])?;
+async fn create(State(api): State<Api>, parts: Parts, body: Body) -> Result<Response, Refusal> {
+    let dry_run = Fields::read(parts.uri.query(), &["dry_run"])?.read_as::<bool>("dry_run")?;
     let mut request = read(body).await?;
     if let Some(filter) = request.get_mut("filter").filter(|filter| !filter.is_null()) {
         // The job's counts reveal whether a payload matches.
@@ -48,8 +44,12 @@ async fn create(
             *filter = payloads::read_filter(text)?;
         }
     }
+    if dry_run == Some(true) {
+        api.admin.check_replay(&request).map_err(rejected)?;
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    }
     let (job, is_new) = api.admin.create_replay(&request).await.map_err(rejected)?;
-    Ok((if is_new { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(job)))
+    Ok((if is_new { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(job)).into_response())
 }
 
 async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<Value>, Refusal> {

@@ -16,7 +16,7 @@ use ractor::RpcReplyPort;
 
 use super::dlq::{DeadCursor, DeadFilter, Found, NoDeadCursor, find};
 use super::tally::ReplayReport;
-use crate::dispatch::rows::sink_ref::SinkRef;
+use crate::dispatch::rows::sink_ref::{SinkChoice, SinkRef};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
 use crate::model::envelope::Envelope;
@@ -80,7 +80,8 @@ pub struct ReplayChunk {
     pub id: HookId,
     /// Rows that are pending again.
     pub moved: u64,
-    /// Rows that are missing, or stay dead because they or their hooks cannot be read.
+    /// Rows that are missing, or stay dead because they or their hooks cannot be read. In a replay to one sink, also the
+    /// rows whose sink was renamed or removed.
     pub skipped: u64,
     /// `None` after the last chunk.
     pub next: Option<ReplayCursor>,
@@ -131,10 +132,9 @@ impl Replaying<'_> {
         let limit = if hook_id.is_some() { SEARCH_ROWS } else { CHUNK };
         let (mut found, next) = find(self.store, &filter, Direction::Forward, after, limit).await?;
         found.retain(|dead| hook_id.is_none_or(|id| id.as_str() == dead.hook_id));
-        if let Some(sink_id) = sink_id {
-            found = self.of_sinks(found, sink_id, None).await?;
-        }
+        let (found, unbound) = self.of_sinks(found, sink_id.map(SinkChoice::one)).await?;
         let mut revived = self.revive_all(id, &found).await?;
+        revived.chunk.skipped += unbound;
         revived.chunk.next = next.map(|after| ReplayCursor { id, until_ms, after });
         Ok(revived)
     }
@@ -170,9 +170,7 @@ impl Replaying<'_> {
                 }
             }
         }
-        if let Some(indexes) = job.filter.sinks.as_deref() {
-            selected = self.of_sinks(selected, "", Some(indexes)).await?;
-        }
+        let (selected, unbound) = self.of_sinks(selected, SinkChoice::of(job)).await?;
         let mut revived = self.revive_all(job.id, &selected).await?;
         if let Some(DeadCursor(key)) = after {
             job.cursor = JobCursor::After(key.encode().to_vec());
@@ -180,20 +178,22 @@ impl Replaying<'_> {
         job.counts.scanned += scanned as u64;
         job.counts.moved += revived.chunk.moved;
         job.counts.skip(SkipReason::Unreadable, revived.chunk.skipped);
+        job.counts.skip(SkipReason::NoSink, unbound);
         job.put(revived.ops.batch_mut());
         Ok(revived)
     }
 
-    /// Keeps the dead letters that would now be delivered to a sink that matches `id` and has one of the `indexes`.
+    /// Keeps the dead letters that would now be delivered to one of `sinks`. Also counts those whose source no longer has
+    /// their sink: it may have been renamed to one of `sinks`.
     async fn of_sinks(
         &self,
         found: Vec<Found>,
-        id: &str,
-        indexes: Option<&[u64]>,
-    ) -> Result<Vec<Found>, KvError> {
+        sinks: Option<SinkChoice>,
+    ) -> Result<(Vec<Found>, u64), KvError> {
+        let Some(sinks) = sinks else { return Ok((found, 0)) };
         let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
         let rows = self.store.multi_get(Cf::Deliveries, keys).await?;
-        let (sources, mut kept) = (self.sources.now(), Vec::new());
+        let (sources, mut kept, mut unbound) = (self.sources.now(), Vec::new(), 0);
         for (dead, row) in found.into_iter().zip(rows) {
             // The cursor must not pass a row whose sink is only unknown for now.
             if sources.is_loading
@@ -203,12 +203,12 @@ impl Replaying<'_> {
             }
             let Some(Ok(row)) = row.as_deref().map(DeliveryRow::decode) else { continue };
             let sink = SinkRef::of_row(&sources, &dead.source_id, RowSink::of(dead.key.sink, &row));
-            let is_wanted = sink.is_some_and(|sink| {
-                sink.matches(id) && indexes.is_none_or(|all| all.contains(&(sink.index as u64)))
-            });
+            let has_source = matches!(sources.find(&dead.source_id), FoundSource::Source(_));
+            unbound += u64::from(has_source && sink.is_none());
+            let is_wanted = sink.is_some_and(|sink| sinks.includes(&sink));
             kept.extend(is_wanted.then_some(dead));
         }
-        Ok(kept)
+        Ok((kept, unbound))
     }
 
     async fn revive_all(&self, id: HookId, found: &[Found]) -> Result<Revived, KvError> {

@@ -1,6 +1,7 @@
 //! Identifies sinks for operators. A *sink id* is the sink's name, or without one its type and position: `http:0`.
 
 use crate::model::ops::UNROUTED_SINK;
+use crate::model::replay::ReplayJob;
 use crate::model::sink_binding::RowSink;
 use crate::ports::Sink;
 use crate::sources::{Source, SourceSet};
@@ -41,6 +42,30 @@ impl<'a> SinkRef<'a> {
     /// gained a name, so that naming a sink does not end its pause.
     pub(crate) fn matches(&self, id: &str) -> bool {
         id.is_empty() || self.sink.name() == Some(id) || self.positional_id() == id
+    }
+}
+
+/// The sinks to which a replay sends. Ids are resolved at each use, because a reload can reorder the sinks.
+pub(crate) enum SinkChoice {
+    Ids(Vec<String>),
+    Indexes(Vec<u64>),
+}
+
+impl SinkChoice {
+    pub(crate) fn one(id: &str) -> Self {
+        Self::Ids(vec![id.to_owned()])
+    }
+
+    /// Returns `None` if the job sends to every sink.
+    pub(crate) fn of(job: &ReplayJob) -> Option<Self> {
+        job.sink_ids().map(Self::Ids).or_else(|| job.filter.sinks.clone().map(Self::Indexes))
+    }
+
+    pub(crate) fn includes(&self, sink: &SinkRef<'_>) -> bool {
+        match self {
+            Self::Ids(ids) => ids.iter().any(|id| sink.matches(id)),
+            Self::Indexes(indexes) => indexes.contains(&(sink.index as u64)),
+        }
     }
 }
 

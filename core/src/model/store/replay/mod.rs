@@ -16,6 +16,10 @@ pub use request::{InvalidField, JobPatch, JobSpec};
 /// The most jobs that are running or paused.
 pub const MAX_LIVE_JOBS: usize = 16;
 
+/// The keys of the entries of [`ReplayJob::unknown`] that hold a part of the selection as JSON text. No term has these bytes.
+const PAYLOAD_ENTRY: &[u8] = &[];
+const SINK_IDS_ENTRY: &[u8] = &[0];
+
 /// The origin of the hooks that a job sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobKind {
@@ -215,7 +219,7 @@ impl SkipReason {
             Self::UnknownSource => "the source no longer exists, or now belongs to another tenant",
             Self::SourceDisabled => "the source is disabled",
             Self::NoSink => {
-                "the source has no enabled sink with a selected index whose filter selects the hook"
+                "the source has no enabled, selected sink whose filter selects the hook, or the sink was renamed or removed"
             }
             Self::Unverified => "the hook still fails verification, and stays quarantined",
             Self::Handshake => "the request is a provider's endpoint check, and stays quarantined",
@@ -280,13 +284,14 @@ pub struct ReplayJob {
     pub updated_at_ms: u64,
     pub finished_at_ms: Option<u64>,
     pub cursor: JobCursor,
-    /// The time of the newest dead letter or quarantined hook when the job was created. It selects no later one.
+    /// The time of the newest dead letter or quarantined hook when the job was created. It selects no later one. For an
+    /// archive job it is the time of its creation, or of the newest archived hook if the clock has been set back.
     pub upto_ms: Option<u64>,
     pub counts: JobCounts,
     /// The cause of a failure or an automatic pause, or the last corrupt segment.
     pub error: Option<String>,
     /// Keys unknown to this release, as encoded `(key, value)` terms. They are preserved when the row is rewritten. The
-    /// entry with an empty key, which no term has, is the [payload filter](Self::payload_filter).
+    /// [payload filter](Self::payload_filter) and the [sink ids](Self::sink_ids) are entries too, under keys that no term has.
     pub unknown: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -313,17 +318,31 @@ impl ReplayJob {
 
     /// Restricts an archive job to the hooks that a filter in the sinks' grammar selects.
     pub fn set_payload_filter(&mut self, filter: &Value) {
-        self.unknown.retain(|(key, _)| !key.is_empty());
-        self.unknown.push((Vec::new(), filter.to_string().into_bytes()));
+        self.set_entry(PAYLOAD_ENTRY, filter);
     }
 
     /// Returns the filter in the sinks' grammar. One that is not JSON is `null`, which is not a valid filter.
     pub fn payload_filter(&self) -> Option<Value> {
-        self.payload_filter_text().map(|text| serde_json::from_slice(text).unwrap_or_default())
+        self.entry(PAYLOAD_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
     }
 
-    fn payload_filter_text(&self) -> Option<&[u8]> {
-        self.unknown.iter().find(|(key, _)| key.is_empty()).map(|(_, text)| text.as_slice())
+    /// Restricts a job to the sinks with these ids, wherever they are in their source's list at each step.
+    pub fn set_sink_ids(&mut self, ids: &[String]) {
+        self.set_entry(SINK_IDS_ENTRY, &json!(ids));
+    }
+
+    /// Returns the ids of the selected sinks. A corrupt list selects none.
+    pub fn sink_ids(&self) -> Option<Vec<String>> {
+        self.entry(SINK_IDS_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
+    }
+
+    fn set_entry(&mut self, entry: &[u8], value: &Value) {
+        self.unknown.retain(|(key, _)| key != entry);
+        self.unknown.push((entry.to_vec(), value.to_string().into_bytes()));
+    }
+
+    fn entry(&self, entry: &[u8]) -> Option<&[u8]> {
+        self.unknown.iter().find(|(key, _)| key == entry).map(|(_, text)| text.as_slice())
     }
 
     /// Returns everything that the job selects by, under the names of the request's fields.
@@ -331,6 +350,9 @@ impl ReplayJob {
         let mut selection = json!(self.filter);
         if let Some(filter) = self.payload_filter() {
             selection["filter"] = filter;
+        }
+        if let Some(ids) = self.sink_ids() {
+            selection["sinks"] = json!(ids);
         }
         selection
     }

@@ -52,8 +52,8 @@ pub struct JobPatch {
 }
 
 impl JobSpec {
-    /// Parses a request. An archive job must end at least `archive_delay_ms` before `now_ms`. An end in the future
-    /// means `now_ms`, so that a job never follows the hooks that arrive while it runs.
+    /// Parses a request. An archive job must end at least `archive_delay_ms` before `now_ms`. The end `now` is left
+    /// open: every job ends at the newest hook, and a repeated request then has the same filter.
     ///
     /// # Errors
     /// The first invalid field.
@@ -65,15 +65,18 @@ impl JobSpec {
             kind.ok_or_else(|| InvalidField::new("kind", format!("must be one of {kinds}")))?;
         fields.allow(&[&["kind", "rate", "max_lag_ms"][..], kind.filter_fields()].concat())?;
         let time = |name| fields.read(name, |value| time(value, now_ms));
+        let is_now = |name: &str| {
+            body[name].as_str().is_some_and(|text| text.trim().eq_ignore_ascii_case("now"))
+        };
         let id = fields.read("id", text)?;
-        let filter = JobFilter {
+        let mut filter = JobFilter {
             source_id: fields.read("source_id", text)?,
             id: id.map(|id| HookId::parse_typed(&id).map_or(id, |id| id.to_string())),
             tenant: fields.read("tenant", tenant)?,
             since: time("since")?,
-            until: time("until")?,
+            until: time("until")?.filter(|_| !is_now("until")),
             from: time("from")?,
-            to: time("to")?.map(|to| to.min(now_ms)),
+            to: time("to")?,
             sinks: fields.read("sinks", sinks)?,
             force: fields.read("force", flag)?.unwrap_or(false),
         };
@@ -85,7 +88,8 @@ impl JobSpec {
         }
         let (rate, max_lag_ms) = fields.pace()?;
         if kind == JobKind::Archive {
-            check_range(&filter, now_ms.saturating_sub(archive_delay_ms))?;
+            check_range(&filter, now_ms, now_ms.saturating_sub(archive_delay_ms))?;
+            filter.to = filter.to.filter(|_| !is_now("to"));
         }
         Ok(Self {
             kind,
@@ -112,10 +116,10 @@ impl JobPatch {
     }
 }
 
-fn check_range(filter: &JobFilter, latest_ms: u64) -> Result<(), InvalidField> {
+fn check_range(filter: &JobFilter, now_ms: u64, latest_ms: u64) -> Result<(), InvalidField> {
     let missing = |field| InvalidField::new(field, "is required for an archive replay");
     let from = filter.from.ok_or_else(|| missing("from"))?;
-    let to = filter.to.ok_or_else(|| missing("to"))?;
+    let to = filter.to.ok_or_else(|| missing("to"))?.min(now_ms);
     if to <= from {
         return Err(InvalidField::new("to", "must be after from, and from must be in the past"));
     }

@@ -1,6 +1,8 @@
 //! The stored form of a job: one term, a map with atom keys.
 
-use super::{JobCounts, JobCursor, JobFilter, JobKind, JobStatus, ReplayJob};
+use super::{
+    JobCounts, JobCursor, JobFilter, JobKind, JobStatus, PAYLOAD_ENTRY, ReplayJob, SINK_IDS_ENTRY,
+};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::etf::{EtfError, Reader, Term, TermWriter};
@@ -30,9 +32,10 @@ const KEYS: [&str; 19] = [
     "upto",
 ];
 
-/// The key of the payload filter, as JSON text. It is in the map `filter`, so a release that does not know it rejects the row
-/// instead of running the job without it.
+/// The keys of the payload filter and the sink ids, each as JSON text. They are in the map `filter`, so a release that does not
+/// know them rejects the row instead of running the job without them.
 const PAYLOAD: &str = "payload";
+const SINK_IDS: &str = "sink_ids";
 
 impl ReplayJob {
     /// Adds the job's row to `batch`.
@@ -43,14 +46,15 @@ impl ReplayJob {
     /// Encodes the row deterministically: the known keys in alphabetical order, then the unknown ones.
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, counts) = (Vec::with_capacity(512), &self.counts);
-        let unknown = || self.unknown.iter().filter(|(key, _)| !key.is_empty());
+        let is_term = |key: &[u8]| key != PAYLOAD_ENTRY && key != SINK_IDS_ENTRY;
+        let unknown = || self.unknown.iter().filter(|(key, _)| is_term(key));
         TermWriter::versioned(&mut out).map(KEYS.len() + unknown().count(), |map| {
             map.key("created_at").uint(self.created_at_ms);
             write_cursor(map.key("cursor"), &self.cursor);
             map.key("dead").uint(counts.dead);
             map.key("delivered").uint(counts.delivered);
             map.key("error").optional_text(self.error.as_deref());
-            write_filter(map.key("filter"), &self.filter, self.payload_filter_text());
+            write_filter(map.key("filter"), self);
             write_optional(map.key("finished_at"), self.finished_at_ms);
             map.key("id").text(self.id.as_str());
             map.key("kind").atom(self.kind.as_str());
@@ -90,8 +94,10 @@ impl ReplayJob {
         })?;
         let kind = required(&term, "kind", |kind| JobKind::parse(kind.as_atom()?))?;
         let filter = term.get("filter").ok_or(EtfError::MissingKey("filter"))?;
-        let payload = optional(filter, PAYLOAD, Term::as_binary)?;
-        unknown.extend(payload.map(|text| (Vec::new(), text.to_vec())));
+        for (key, entry) in [(PAYLOAD, PAYLOAD_ENTRY), (SINK_IDS, SINK_IDS_ENTRY)] {
+            let text = optional(filter, key, Term::as_binary)?;
+            unknown.extend(text.map(|text| (entry.to_vec(), text.to_vec())));
+        }
         let skipped_by = optional(&term, "skipped_by", |reasons| {
             let reasons = pairs(reasons)?.iter();
             reasons.map(|(reason, count)| Some((text(reason)?, count.as_u64()?))).collect()
@@ -157,11 +163,12 @@ fn read_cursor(term: &Term<'_>) -> Option<JobCursor> {
 }
 
 /// Writes only the fields that are set.
-fn write_filter(writer: &mut TermWriter<'_>, filter: &JobFilter, payload: Option<&[u8]>) {
-    let JobFilter { source_id, id, tenant, since, until, from, to, sinks, force } = filter;
+fn write_filter(writer: &mut TermWriter<'_>, job: &ReplayJob) {
+    let JobFilter { source_id, id, tenant, since, until, from, to, sinks, force } = &job.filter;
+    let (payload, sink_ids) = (job.entry(PAYLOAD_ENTRY), job.entry(SINK_IDS_ENTRY));
     let times = [since, until, from, to].map(Option::is_some);
     let others = [source_id.is_some(), id.is_some(), tenant.is_some(), sinks.is_some(), *force];
-    let fields = times.into_iter().chain(others).chain([payload.is_some()]);
+    let fields = times.into_iter().chain(others).chain([payload.is_some(), sink_ids.is_some()]);
     writer.map(fields.filter(|is_set| *is_set).count(), |map| {
         if *force {
             map.key("force").bool(true);
@@ -170,6 +177,7 @@ fn write_filter(writer: &mut TermWriter<'_>, filter: &JobFilter, payload: Option
         id.iter().for_each(|id| map.key("id").text(id));
         payload.iter().for_each(|text| map.key(PAYLOAD).binary(text));
         since.iter().for_each(|since| map.key("since").uint(*since));
+        sink_ids.iter().for_each(|text| map.key(SINK_IDS).binary(text));
         if let Some(sinks) = sinks {
             map.key("sinks").list(sinks.iter(), |writer, sink| writer.uint(*sink));
         }
@@ -183,7 +191,8 @@ fn write_filter(writer: &mut TermWriter<'_>, filter: &JobFilter, payload: Option
 /// Rejects an unknown field: ignoring it would replay more than was requested.
 fn read_filter(term: &Term<'_>, kind: JobKind) -> Result<JobFilter, EtfError> {
     let is_field = |key: &str| {
-        kind.filter_fields().contains(&key) || (kind == JobKind::Archive && key == PAYLOAD)
+        let field = if key == SINK_IDS { "sinks" } else { key };
+        kind.filter_fields().contains(&field) || (kind == JobKind::Archive && key == PAYLOAD)
     };
     let is_known =
         |(key, value): &(Term<'_>, Term<'_>)| is_nil(value) || key.as_atom().is_some_and(is_field);
