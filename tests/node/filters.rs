@@ -104,6 +104,10 @@ async fn filters_are_tried_on_a_stored_hook_without_any_effect() {
     let told = ["enabled: the sink is disabled", "type: must be one of", "filtre: unknown key"];
     assert!(told.iter().all(|text| odd.to_string().contains(text)), "{odd}");
 
+    let gap = tried("payloads", &json!({"sinks": [null, {"type": "log", "filtre": {}}]})).await;
+    assert_eq!((&gap["sinks"][0]["index"], &gap["sinks"][1]), (&json!(1), &Value::Null));
+    assert!(gap.to_string().contains("sinks[1].filtre: unknown key"), "{gap}");
+
     source["sinks"][0]["filter"] = json!({"json.ref": {"ends": "main"}});
     let invalid = tried("payloads", &source).await;
     assert_eq!(invalid["error"], "invalid_source");

@@ -149,6 +149,13 @@ async fn sinks_retries_and_dry_runs_cover_several_nodes() {
         let nodes = ctl(&a, &urls, args).await.value()["nodes"].take();
         assert_eq!([0, 1].map(|at| nodes[at]["result"][field].clone()), [0, 0], "{args:?}");
     }
+
+    b.signal(Signal::STOP);
+    let paused = ctl(&a, &urls, &["sinks", "pause", "--source", "demo"]).await;
+    b.signal(Signal::CONT);
+    assert!(paused.code == Some(1) && paused.out.contains(&urls[0]), "{paused:?}");
+    let table = b.ctl(&["sinks"]).await.out;
+    assert!(!table.contains("paused"), "the frozen node was not sent the request: {table}");
 }
 
 #[tokio::test]

@@ -49,13 +49,15 @@ fn a_job_is_written_and_read_as_the_golden_bytes() {
 
 /// Every release rejects an unknown key in `filter`, and preserves one outside it.
 #[test]
-fn a_payload_filter_is_stored_where_an_older_release_rejects_it() {
+fn a_payload_filter_and_sink_ids_are_stored_where_an_older_release_rejects_them() {
     let mut job = ReplayJob::decode(&golden("archive_in_segment")).unwrap();
     job.set_payload_filter(&json!({"json.n": 1}));
+    job.set_sink_ids(&["search".to_owned()]);
     let row = job.encode();
     let term = Term::decode(&row).unwrap();
-    let stored = term.get("filter").and_then(|filter| filter.get("payload")?.as_binary());
-    assert_eq!(stored, Some(&br#"{"json.n":1}"#[..]));
+    let stored = |key| term.get("filter").and_then(|filter| filter.get(key)?.as_binary());
+    assert_eq!(stored("payload"), Some(&br#"{"json.n":1}"#[..]));
+    assert_eq!(stored("sink_ids"), Some(&br#"["search"]"#[..]));
     assert_eq!(ReplayJob::decode(&row), Ok(job));
 }
 
@@ -84,9 +86,11 @@ fn a_request_is_normalized() {
 }
 
 #[test]
-fn an_archive_job_ends_no_later_than_its_creation() {
-    let request = json!({"kind": "archive", "from": 1, "to": NOW_MS + 1});
-    assert_eq!(JobSpec::parse(&request, NOW_MS, 0).unwrap().filter.to, Some(NOW_MS));
+fn the_end_now_is_left_open() {
+    let archive = json!({"kind": "archive", "from": 1, "to": "now"});
+    assert_eq!(JobSpec::parse(&archive, NOW_MS, 0).unwrap().filter.to, None);
+    assert_eq!(parse(&archive), Err("to".to_owned()));
+    assert_eq!(parse(&json!({"kind": "dlq", "until": "now"})).unwrap().filter.until, None);
 }
 
 #[test]

@@ -54,6 +54,19 @@ async fn every_replay_selects_a_sink_by_name_and_a_dry_run_counts() {
         let plan = ctl(&node, &format!("{line} --dry-run --json")).await;
         assert_eq!((&plan.value()["matched"], plan.err.as_str()), (&json!(matched), ""), "{line}");
     }
+    for (line, field) in [
+        ("replays start archive", "from"),
+        ("replays start dlq --tenant acme", "tenant"),
+        ("replays start dlq --source demo --sink serch", "sinks"),
+        // An index needs --sinks, because a name can consist of digits.
+        ("replays start dlq --source demo --sink 0", "sinks"),
+    ] {
+        let plan = ctl(&node, &format!("{line} --dry-run")).await;
+        assert!(plan.code == Some(1) && plan.err.contains(&format!("field={field}")), "{plan:?}");
+    }
+    assert_eq!(node.admin("/v1/replays").await.value(), json!({"replays": []}));
+    let now = ctl(&node, "replays start archive --from 1h --to now --dry-run --json").await;
+    assert_eq!(now.value()["to"], "now", "the node's clock decides");
     let (mut attempts, mut dead) = (2, 4);
     for (line, sent, copies) in [
         ("dlq replay --sink search".to_owned(), 2, 0),

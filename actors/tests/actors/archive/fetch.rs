@@ -67,6 +67,31 @@ async fn hooks_are_found_after_the_clock_stepped_back() {
         }
         rig.flush().await.unwrap();
     }
+    let without_catalogue = rig.beside("b").await;
+    for (id, body) in &hooks {
+        assert_eq!(without_catalogue.body(*id).await.as_ref(), Some(body));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_miss_reads_only_uncatalogued_indexes_and_reports_if_it_ran_out_of_time() {
+    let a = Rig::start(ArchiveConfig { roll_bytes: 1, interval_ms: 0, ..config() }).await;
+    let mut ids = Vec::new();
+    for _ in 0..100 {
+        a.bench.clock.step_ms(10_000);
+        ids.push(a.accept("body").await);
+    }
+    a.flush().await.unwrap();
+    let (b, missing) = (a.beside("b").await, HookId::v7(ids[50].at_ms() + 1, 0));
+    a.blob.slow(std::time::Duration::from_secs(1));
+    for (rig, search, exhaustive) in [
+        (&a, LocalSearch::Nearby, true),
+        (&b, LocalSearch::Nearby, false),
+        (&b, LocalSearch::All, true),
+    ] {
+        let fetched = rig.node.handles().archive.fetch(missing, search).await;
+        assert_eq!(fetched.unwrap(), Fetched::NotFound { exhaustive });
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -272,3 +272,22 @@ async fn the_archived_hooks_of_an_erased_tenant_are_skipped() {
         secs(600).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_search_can_omit_the_hooks_that_will_never_be_archived() {
+    let mut rig = Rig::start(config()).await;
+    rig.bench.settings.roles.storage = false;
+    let mut rig = rig.power_cycle().await;
+    commit(&rig, "A").await;
+    rig.bench.settings.roles.storage = true;
+    let rig = rig.power_cycle().await;
+    commit(&rig, "bC").await;
+    rig.flush().await.unwrap();
+    commit(&rig, "dE").await;
+    for (archived_only, expected) in [(false, 5), (true, 4)] {
+        let mut search = Search::default();
+        search.query.archived_only = archived_only;
+        let text = search.finish(&rig, 10).await.text();
+        assert_eq!((text.len(), text.contains('A')), (expected, !archived_only), "{text}");
+    }
+}

@@ -5,6 +5,7 @@ mod jobs;
 mod payloads;
 mod retention;
 mod seeded;
+mod selection;
 
 use std::sync::{Arc, Mutex};
 
