@@ -1,4 +1,4 @@
-//! Counts the writes that a backup must contain, so that an idle store needs none.
+//! Counts the writes that a backup must contain, so that an idle store needs no backup, and no new count of its backlog.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,9 +1,9 @@
 //! Counts the backlog of each sink on request, for `ctl sinks` and the gauges.
 //!
 //! A count reads every unfinished row. So that a large backlog costs a bounded share of a core, a slow count is reused
-//! for a multiple of its duration, and callers that cannot wait get the previous one.
+//! for a multiple of its duration, and callers that cannot wait get the previous one. An unchanged store is not read again.
 //!
-//! * **Owns:** the time of the next count. The last count survives a crash.
+//! * **Owns:** the time of the next count, and the store's writes at the last one. The last count survives a crash.
 //! * **Talks to:** the store.
 //! * **Supervised by:** `services`, one_for_one.
 
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::dispatch::inspect::backlog::Backlogs;
 use crate::ports::Clock;
-use crate::store::StoreHandle;
+use crate::store::{Changes, StoreHandle};
 use crate::supervision::{Crash, Slot, told_to_crash};
 
 /// A count that takes longer than this is slow.
@@ -67,6 +67,8 @@ pub struct BacklogCounterArgs {
 pub struct BacklogCounterState {
     args: BacklogCounterArgs,
     next_count: Instant,
+    /// Read before the last count that succeeded.
+    counted: Option<Changes>,
 }
 
 pub struct BacklogCounter;
@@ -81,7 +83,7 @@ impl Actor for BacklogCounter {
         _: ActorRef<BacklogCounterMsg>,
         args: BacklogCounterArgs,
     ) -> Result<BacklogCounterState, ActorProcessingErr> {
-        Ok(BacklogCounterState { args, next_count: Instant::now() })
+        Ok(BacklogCounterState { args, next_count: Instant::now(), counted: None })
     }
 
     async fn handle(
@@ -106,11 +108,18 @@ impl Actor for BacklogCounter {
 impl BacklogCounterState {
     async fn count(&mut self) {
         let BacklogCounterArgs { clock, store, handle } = &self.args;
-        let (began, now_ms) = (Instant::now(), clock.now_ms());
+        let (began, now_ms, changes) = (Instant::now(), clock.now_ms(), store.changes());
+        if self.counted == Some(changes) {
+            handle.last.send_modify(|last| {
+                last.iter_mut().for_each(|last| Arc::make_mut(last).counted_at_ms = now_ms);
+            });
+            return;
+        }
         // The store reports its own failures.
         if let Ok(counted) = store.read_snapshot(move |store| Backlogs::count(store, now_ms)).await
         {
             handle.last.send_replace(Some(Arc::new(counted)));
+            self.counted = Some(changes);
         }
         let took = began.elapsed();
         if took > SLOW {

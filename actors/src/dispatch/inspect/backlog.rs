@@ -36,7 +36,7 @@ impl Backlog {
 type StoredSink = (String, u16, Option<String>, Option<String>);
 
 /// The backlogs of a node at one moment.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Backlogs {
     /// Unix milliseconds.
     pub(crate) counted_at_ms: u64,

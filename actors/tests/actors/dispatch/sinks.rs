@@ -99,6 +99,28 @@ async fn a_retry_closes_the_breaker_and_the_health_shows_the_outage_and_the_reco
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_backlog_is_counted_again_only_after_a_write() {
+    let world = failing(&[1]);
+    let node = world.start().await;
+    let report = async || {
+        millis(10).await;
+        let before = world.disk.counts().reads;
+        let report = admin(&node).sink_report().await.unwrap();
+        (report.backlog.unwrap().rows, report.counted_at_ms, world.disk.counts().reads - before)
+    };
+    world.send_many(&node, 0, "acme", 3).await;
+    millis(100_500).await;
+    let (rows, counted_at_ms, reads) = report().await;
+    let (same_rows, confirmed_at_ms, fewer_reads) = report().await;
+    assert_eq!((rows, same_rows), (3, 3));
+    assert!(confirmed_at_ms > counted_at_ms);
+    assert!(fewer_reads < reads, "{fewer_reads} reads after {reads}");
+    world.send(&node, "later").await;
+    assert_eq!(report().await.0, 4);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pause_holds_one_sink_across_a_power_cut_without_using_attempts() {
     let world = World::new(&[2]);
     let node = world.start().await;
