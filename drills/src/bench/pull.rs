@@ -27,8 +27,8 @@ use super::{Bar, BenchOptions, BenchReport, Side, machine, median};
 use crate::harness::drill::{CannotInject, OrCannot};
 use crate::harness::http::Connection;
 use crate::harness::load::{KEY_HEADER, PATIENCE, PREFIX, sign};
-use crate::harness::ports;
 use crate::harness::sqs::{self, Client, Failure, SINK};
+use crate::harness::{ports, replays};
 
 const ROUNDS: usize = 4;
 const SECONDS: u64 = 5;
@@ -48,6 +48,9 @@ const LONG_POLL_S: u64 = 20;
 
 /// Each idle poll is renewed twice in this time.
 const IDLE_FOR: Duration = Duration::from_secs(2 * LONG_POLL_S);
+
+/// The node's last write after a load, the removal of a marker, happens within this many milliseconds.
+const LAST_WRITE_MS: u64 = 35_000;
 
 /// Timeout for filling the queue, for draining it, and for the compactions that follow.
 const WITHIN: Duration = Duration::from_mins(10);
@@ -247,9 +250,15 @@ fn idle(
         )));
     }
     let measure = async {
-        // Wait for the compactions of the load. A node that stays busy is measured anyway, and misses the threshold.
-        let began = Instant::now();
-        while cpu_percent(&node, Duration::from_secs(5)).await? > 10.0 && began.elapsed() < WITHIN {
+        // Wait for the compactions of the load, and for the count of its backlog. A node that stays busy is measured anyway,
+        // and misses the threshold.
+        let (began, written_ms) = (Instant::now(), replays::now_ms() + LAST_WRITE_MS);
+        while began.elapsed() < WITHIN {
+            let counted_ms = node.control("/v1/sinks").await?["backlog_counted_at"].as_u64();
+            let percent = cpu_percent(&node, Duration::from_secs(5)).await?;
+            if counted_ms > Some(written_ms) && percent <= 10.0 {
+                break;
+            }
         }
         cpu_percent(&node, IDLE_FOR).await
     };
