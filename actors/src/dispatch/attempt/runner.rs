@@ -48,6 +48,11 @@ impl Item for Job {
     fn policy(&self) -> SinkPolicy {
         self.target.policy
     }
+
+    /// The head of a lane does not, because live rows may be waiting behind it.
+    fn gives_way(&self) -> bool {
+        self.row.replay.is_some() && self.lane.is_none()
+    }
 }
 
 /// Values for the gauges.

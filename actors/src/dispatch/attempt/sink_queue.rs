@@ -1,4 +1,4 @@
-//! The claimed rows that wait for one sink. Tenants take turns. No I/O.
+//! The claimed rows that wait for one sink. Tenants take turns, and each one's live rows overtake its replayed ones. No I/O.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -7,6 +7,9 @@ use super::breaker::Candidate;
 use crate::dispatch::rows::inflight::Amount;
 use crate::model::ids::TenantOrd;
 use crate::model::sink_policy::SinkPolicy;
+
+/// The most later items that overtake one that gives way, so that a replay advances even if live rows saturate its sink.
+pub(super) const MAX_OVERTAKERS: u64 = 1_024;
 
 /// A row, as the scheduler sees it.
 pub(crate) trait Item {
@@ -17,6 +20,9 @@ pub(crate) trait Item {
 
     /// The settings of its sink.
     fn policy(&self) -> SinkPolicy;
+
+    /// Whether later items that do not give way may overtake it.
+    fn gives_way(&self) -> bool;
 }
 
 /// A tenant's turn, and the number of items left in it.
@@ -26,10 +32,13 @@ struct Turn {
     left: u32,
 }
 
-/// The queued items of one tenant, in order, and its number of items per turn.
+/// The queued items of one tenant, and its number of items per turn.
 #[derive(Debug)]
 struct OfTenant<T> {
-    items: VecDeque<T>,
+    /// Sorted by rank, and then by arrival.
+    items: VecDeque<(u64, T)>,
+    /// The rank of the next item that does not give way.
+    next_rank: u64,
     amount: Amount,
     weight: u32,
 }
@@ -56,16 +65,19 @@ impl<T: Item> SinkQueue<T> {
     }
 
     pub(super) fn items(&self) -> impl Iterator<Item = &T> {
-        self.by_tenant.values().flat_map(|of_tenant| &of_tenant.items)
+        self.by_tenant.values().flat_map(|of_tenant| &of_tenant.items).map(|(_, item)| item)
     }
 
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
         let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
             self.turns.push_back(Turn { tenant, left: weight });
-            OfTenant { items: VecDeque::new(), amount: Amount::default(), weight }
+            OfTenant { items: VecDeque::new(), next_rank: 0, amount: Amount::default(), weight }
         });
         of_tenant.amount.add(item.size());
-        of_tenant.items.push_back(item);
+        let rank = of_tenant.next_rank + if item.gives_way() { MAX_OVERTAKERS } else { 0 };
+        of_tenant.next_rank += u64::from(!item.gives_way());
+        let index = of_tenant.items.partition_point(|(other, _)| *other <= rank);
+        of_tenant.items.insert(index, (rank, item));
         self.len += 1;
     }
 
@@ -82,7 +94,7 @@ impl<T: Item> SinkQueue<T> {
     ) -> Option<(TenantOrd, T)> {
         let ranked = self.turns.iter().enumerate().flat_map(|(turn, &Turn { tenant, .. })| {
             let items = self.by_tenant.get(&tenant).into_iter().flat_map(|of| &of.items);
-            items.enumerate().map(move |(index, item)| (tenant, item.candidate(), turn, index))
+            items.enumerate().map(move |(index, (_, item))| (tenant, item.candidate(), turn, index))
         });
         let (_, _, turn, index) = ranked
             .filter(|(tenant, candidate, ..)| is_eligible(*tenant, *candidate))
@@ -94,7 +106,7 @@ impl<T: Item> SinkQueue<T> {
     fn remove(&mut self, turn: usize, index: usize) -> Option<(TenantOrd, T)> {
         let Turn { tenant, left } = self.turns.remove(turn)?;
         let of_tenant = self.by_tenant.get_mut(&tenant)?;
-        let item = of_tenant.items.remove(index)?;
+        let (_, item) = of_tenant.items.remove(index)?;
         of_tenant.amount.subtract(item.size());
         if of_tenant.items.is_empty() {
             self.by_tenant.remove(&tenant);
@@ -111,12 +123,12 @@ impl<T: Item> SinkQueue<T> {
     pub(super) fn extract<V>(&mut self, select: impl Fn(&T) -> Option<V>) -> Vec<(T, V)> {
         let mut extracted = Vec::new();
         self.by_tenant.retain(|_, of_tenant| {
-            for item in std::mem::take(&mut of_tenant.items) {
+            for (rank, item) in std::mem::take(&mut of_tenant.items) {
                 if let Some(value) = select(&item) {
                     of_tenant.amount.subtract(item.size());
                     extracted.push((item, value));
                 } else {
-                    of_tenant.items.push_back(item);
+                    of_tenant.items.push_back((rank, item));
                 }
             }
             !of_tenant.items.is_empty()

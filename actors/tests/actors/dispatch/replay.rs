@@ -65,6 +65,21 @@ async fn a_dead_letter_is_delivered_as_the_hook_it_was_with_the_id_of_the_replay
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_live_hook_overtakes_the_replayed_ones_that_wait_for_its_sink() {
+    let mut world = World::new(&[1]);
+    world.dispatch.sink_concurrency = Some(1);
+    let node = with_dead(&world, 3).await;
+    world.probe().script.slow(Duration::from_millis(500));
+    replay(&node, DeadFilter::default()).await;
+    millis(100).await;
+    world.send(&node, "live").await;
+    rest().await;
+    assert_eq!(world.probe().attempts()[3..], ["acme0 #1", "live #1", "acme1 #1", "acme2 #1"]);
+    is_empty(&world);
+    stop(node).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_what_the_filter_takes_is_replayed() {
     let (all, text) = (DeadFilter::default, |text: &str| Some(text.to_owned()));
     for (filter, expected) in [

@@ -1,11 +1,15 @@
 use super::*;
 use crate::dispatch::DispatchConfig;
 use crate::dispatch::attempt::breaker::Answer;
+use crate::dispatch::attempt::sink_queue::MAX_OVERTAKERS;
 use crate::dispatch::shares::PROGRESS_WINDOW;
 use crate::model::ids::Seq;
 use crate::model::sink_policy::SinkPolicy;
 
 type Q = Scheduler<&'static str, u32>;
+
+/// The first item that gives way.
+const REPLAYED: u32 = 1_000_000;
 
 /// An item is its own seq, and has failed once for each 10,000 in it.
 impl Item for u32 {
@@ -19,6 +23,10 @@ impl Item for u32 {
 
     fn policy(&self) -> SinkPolicy {
         SinkPolicy::default()
+    }
+
+    fn gives_way(&self) -> bool {
+        *self >= REPLAYED
     }
 }
 
@@ -64,6 +72,17 @@ fn started(scheduler: &mut Q, now: Instant) -> Vec<u32> {
 
 fn permit(tenant: TenantOrd) -> Permit {
     Permit { tenant, probe: None, limited_by: None, stalled: false, slow: false }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bounded_number_of_live_items_overtake_replayed_ones() {
+    let (mut scheduler, now) = (scheduler(2_000, 2_000, 100), Instant::now());
+    let last = u32::try_from(MAX_OVERTAKERS).unwrap();
+    for item in [REPLAYED, REPLAYED + 1].into_iter().chain(0..=last) {
+        scheduler.push(&"a", new(ONE, item), now);
+    }
+    let expected: Vec<u32> = (0..last).chain([REPLAYED, REPLAYED + 1, last]).collect();
+    assert_eq!(started(&mut scheduler, now), expected);
 }
 
 #[tokio::test(start_paused = true)]
