@@ -77,8 +77,9 @@ pub struct ReplayerArgs {
     pub(crate) has_compactor: bool,
     /// `http.max_body_bytes`.
     pub(crate) max_body_bytes: usize,
-    /// `dispatch.concurrency`.
+    /// `dispatch.concurrency` and `dispatch.max_inflight`.
     pub(crate) concurrency: usize,
+    pub(crate) max_inflight: usize,
     pub(crate) version: ValueVersion,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cpu: Arc<dyn Cpu>,

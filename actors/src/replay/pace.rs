@@ -3,6 +3,9 @@
 //! The lag of dispatch alone is a poor limit: it shows a backlog only after the job has built it, and never shows rows that
 //! wait in a lane. So a job also has a *window*: it may have as many deliveries waiting as dispatch handled for it during
 //! the last `max_lag_ms`. Its backlog then drains within that time.
+//!
+//! Live deliveries overtake only those that dispatch has claimed, because claims are in order of due time. So the windows
+//! together also stay well within its in-flight limit.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,11 +28,28 @@ const BURST_US: u64 = 150_000;
 /// The smallest window, in deliveries, unless `dispatch.concurrency` is larger.
 const MIN_WINDOW: u64 = 128;
 
+/// The windows of all jobs share `dispatch.max_inflight` divided by this.
+const INFLIGHT_DIVISOR: usize = 4;
+
 /// After this long without an outcome, the window is emptied: its deliveries may have been purged, or their outcomes lost.
 const STALLED: Duration = Duration::from_secs(30);
 
 /// The least number of dead and parked deliveries that pauses a job.
 const AUTO_PAUSE_FAILURES: u64 = 100;
+
+/// The limits of a job's window, in deliveries. If they conflict, `least` applies.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WindowLimits {
+    least: u64,
+    most: u64,
+}
+
+impl WindowLimits {
+    pub(super) fn new(concurrency: usize, max_inflight: usize, jobs: usize) -> Self {
+        let most = max_inflight / INFLIGHT_DIVISOR / jobs.max(1);
+        Self { least: MIN_WINDOW.max(concurrency as u64), most: most as u64 }
+    }
+}
 
 /// The pace of one job since it was started or resumed.
 #[derive(Debug)]
@@ -65,7 +85,7 @@ impl Pace {
         &mut self,
         job: &ReplayJob,
         load: &ReplayReport,
-        concurrency: usize,
+        limits: WindowLimits,
         now: Instant,
     ) -> Result<usize, ReplayWait> {
         let elapsed = now.saturating_duration_since(self.credited_at);
@@ -82,7 +102,7 @@ impl Pace {
         if now - self.progressed_at > STALLED {
             self.waiting = 0;
         }
-        let window = self.recent_sum.max(MIN_WINDOW).max(concurrency as u64);
+        let window = self.recent_sum.min(limits.most).max(limits.least);
         if load.lag_ms > job.max_lag_ms {
             Err(ReplayWait::Lag)
         } else if !load.has_capacity {

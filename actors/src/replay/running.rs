@@ -13,7 +13,7 @@ use super::commit::{Blocked, Step};
 use super::handle::{Created, ReplayError};
 use super::jobs::{Jobs, recorded_selection};
 use super::kinds::InProgress;
-use super::pace::Pace;
+use super::pace::{Pace, WindowLimits};
 use super::{ReplayerArgs, ReplayerMsg, kinds};
 use crate::audit::AuditHandle;
 use crate::dispatch::{ReplayOutcomes, ReplayReport};
@@ -261,9 +261,11 @@ impl ReplayerState {
 
     /// Takes one step of a job, if its pace allows.
     async fn advance(&mut self, job: ReplayJob, load: &ReplayReport) -> Result<(), ReplayError> {
+        let limits =
+            WindowLimits::new(self.args.concurrency, self.args.max_inflight, self.runs.len());
         let Some(run) = self.runs.get_mut(&job.id) else { return Ok(()) };
         let mut step = Step { job: job.clone(), limit: 0, deliveries: 0 };
-        let result = match run.pace.allowance(&job, load, self.args.concurrency, Instant::now()) {
+        let result = match run.pace.allowance(&job, load, limits, Instant::now()) {
             Ok(0) => return Ok(()),
             Ok(limit) => {
                 step.limit = limit;

@@ -429,6 +429,7 @@ impl Tree {
             has_compactor: self.writable_archive().is_some(),
             max_body_bytes: settings.ingest.max_body_bytes,
             concurrency: settings.dispatch.concurrency,
+            max_inflight: settings.dispatch.max_inflight,
             version: settings.value_version,
             clock: Arc::clone(&ports.clock),
             cpu: Arc::clone(&ports.cpu),

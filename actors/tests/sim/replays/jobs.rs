@@ -170,6 +170,25 @@ async fn a_job_waits_for_lagging_deliveries_and_builds_no_backlog_in_a_lane() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_saturates_its_sink_leaves_room_for_live_deliveries_and_finishes() {
+    let world = World::with(|bench| bench.settings.dispatch.max_inflight = 600).await;
+    let range = world.archive("b", &bodies("archived", 1_500)).await;
+    let sink = &world.sinks[PLAIN];
+    sink.slow(Duration::from_millis(50));
+    let id = world.start(&and(&range, json!({"rate": 100_000, "sinks": [PLAIN]}))).await;
+    for live in bodies("live", 50).chunks(1) {
+        let attempted = sink.deliveries().len();
+        world.send("b", OLD, live, 201).await;
+        millis(100).await;
+        let ahead = sink.deliveries()[attempted..].iter().position(|it| it.replay_id.is_none());
+        assert!(ahead.is_some_and(|ahead| ahead < 64), "{ahead:?} attempts ahead of {live:?}");
+        let moved = usize::try_from(counts(&world.job(&id))[0]).unwrap();
+        assert!(moved <= world.attempts(PLAIN, &id).len() + 600 / 4, "{}", world.job(&id));
+    }
+    assert_eq!(counts(&world.job(&id)), [1_500, 0, 1_500, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_pauses_itself_while_its_deliveries_are_dead_lettered_or_parked() {
     for failure in [Outcome::Permanent("no".to_owned()), Outcome::Retry("down".to_owned())] {
         let world = World::new().await;
