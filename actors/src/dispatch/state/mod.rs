@@ -293,7 +293,9 @@ impl DispatchState {
         done.retain(|done| inflight.is_current_claim(&done.job.claimed.key(), done.job.ticket));
         // Sort the keys: the store inserts a key fastest next to the previous one.
         done.sort_by_cached_key(|done| done.job.claimed.row());
-        for done in done.iter().filter(|done| done.end == AttemptResult::Returned(Outcome::Ok)) {
+        // Replayed rows are late by design, and their commits do not pass the batchers.
+        let live = done.iter().filter(|done| done.job.row.replay.is_none());
+        for done in live.filter(|done| done.end == AttemptResult::Returned(Outcome::Ok)) {
             let begun_ms = done.at_ms.saturating_sub(done.took_ms);
             self.pressure.delivered(begun_ms.saturating_sub(done.job.row.at_ms));
         }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use ankusa_actors::dispatch::ReplayStep;
+use ankusa_actors::dispatch::dlq::DeadFilter;
+use ankusa_actors::ports::Outcome;
 use ankusa_actors::queue::BatcherConfig;
 use tokio::time::Instant;
 
@@ -57,4 +60,25 @@ async fn a_sink_that_takes_its_time_is_no_reason_while_no_row_waits_for_it() {
     let mut world = World::new(&[1]);
     (world.busy_percent, world.dispatch.concurrency) = (100, 1_000);
     assert_eq!(longest_ack_ms_in(world, 50).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replayed_deliveries_that_are_behind_are_no_reason() {
+    let mut world = World::new(&[1, 1]);
+    world.busy_percent = 100;
+    let (node, replayed) = (world.start().await, &world.probes[1].script);
+    replayed.answer((0..2_000).map(|_| Outcome::Permanent("no".to_owned())));
+    world.send_many(&node, 1, "blue", 2_000).await;
+    secs(1).await;
+    replayed.slow(Duration::from_millis(5));
+    let mut step = ReplayStep { filter: DeadFilter::default(), cursor: None };
+    while let Some(next) = node.handles().dispatch.replay(step.clone()).await.unwrap().next {
+        step.cursor = Some(next);
+    }
+    for _ in 0..30 {
+        world.send_many(&node, 0, "acme", 100).await;
+        millis(10).await;
+        assert_eq!(world.snapshot(&node).linger, None);
+    }
+    stop(node).await;
 }
