@@ -20,10 +20,10 @@ mod copies;
 
 pub(super) type Family = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The rows of every column family.
+/// The rows of every column family. A copy shares each family until one side changes it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
-    families: [Family; Cf::ALL.len()],
+    families: [Arc<Family>; Cf::ALL.len()],
 }
 
 impl Image {
@@ -31,17 +31,21 @@ impl Image {
         &self.families[cf.index()]
     }
 
+    fn family_mut(&mut self, cf: Cf) -> &mut Family {
+        Arc::make_mut(&mut self.families[cf.index()])
+    }
+
     fn apply(&mut self, batch: &Batch) {
         for change in batch.changes() {
             match change {
                 Change::Put { cf, key, value } => {
-                    self.families[cf.index()].insert(key.to_vec(), value.to_vec());
+                    self.family_mut(cf).insert(key.to_vec(), value.to_vec());
                 }
                 Change::Delete { cf, key } => {
-                    self.families[cf.index()].remove(key);
+                    self.family_mut(cf).remove(key);
                 }
                 Change::Merge { cf, key, operand } => {
-                    let family = &mut self.families[cf.index()];
+                    let family = self.family_mut(cf);
                     let existing = family.get(key).map(Vec::as_slice);
                     let folded = counters::fold(existing, [operand]);
                     family.insert(key.to_vec(), folded.bytes);

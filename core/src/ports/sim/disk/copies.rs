@@ -35,7 +35,7 @@ impl SimDisk {
         };
         let mut state = self.state();
         if let Some(family) = state.durable.families.get_mut(usize::from_le_bytes(*index)) {
-            family.extend(std::iter::from_fn(|| next().zip(next())));
+            Arc::make_mut(family).extend(std::iter::from_fn(|| next().zip(next())));
         }
     }
 }
