@@ -116,6 +116,10 @@ impl Kv for TimedKv {
         self.kv.at_one_moment(look).await
     }
 
+    async fn undisturbed(&self, look: Look) -> Result<(), KvError> {
+        self.kv.undisturbed(look).await
+    }
+
     async fn stats(&self) -> Result<StoreStats, KvError> {
         self.kv.stats().await
     }
