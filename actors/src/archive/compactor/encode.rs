@@ -1,12 +1,19 @@
-//! Turns stored hooks into a segment and its index. CPU-bound: it runs off the runtime.
+//! Reads stored hooks into a segment and its index. It waits for the disk and is CPU-bound, so it runs off the runtime.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use super::backlog::Obligation;
 use crate::model::archive::{Day, Index, Location, SegmentWriter};
+use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
+use crate::model::keys::HookKey;
+use crate::ports::{KvError, Moment};
+
+/// The average size of one read. It is small so that hooks are still in the CPU's cache when they are copied.
+const CHUNK_BYTES: usize = 512 << 10;
 
 pub(super) struct Encoded {
     pub(super) first: Seq,
@@ -23,45 +30,56 @@ pub(super) struct Encoded {
 /// Hooks that are missing or undecodable, each with the reason.
 pub(super) type Unreadable = Vec<(Seq, &'static str)>;
 
-/// Encodes the longest prefix of `hooks` that was received within two consecutive days, which is as far as a day scan
-/// searches. Equal hooks give equal bytes.
-pub(super) fn encode(hooks: Vec<(Seq, Option<Vec<u8>>)>) -> Result<Encoded, Unreadable> {
-    let (mut readable, mut unreadable) = (Vec::with_capacity(hooks.len()), Vec::new());
-    for (seq, value) in hooks {
-        match value.map(Bytes::from).map(|value| (Envelope::decode_shared(&value), value)) {
-            Some((Ok(hook), value)) => readable.push((seq, hook.id, value)),
-            Some((Err(error), _)) => unreadable.push((seq, error.as_str())),
-            None => unreadable.push((seq, "missing")),
+/// Encodes the longest prefix of `pending` that was received within two consecutive days, which is as far as a day scan
+/// searches. Equal hooks give equal bytes. It needs no snapshot, because a hook with an obligation never changes.
+pub(super) fn encode(
+    store: &dyn Moment,
+    pending: &[Obligation],
+) -> Result<Result<Encoded, Unreadable>, KvError> {
+    let bytes: usize = pending.iter().map(|(_, value)| value.size as usize).sum();
+    let chunk_hooks = (pending.len() * CHUNK_BYTES / bytes.max(1)).max(1);
+    let mut writer = SegmentWriter::with_capacity(pending.len(), bytes);
+    let (mut entries, mut unreadable) = (Vec::with_capacity(pending.len()), Vec::new());
+    let mut days: Option<(Day, Day)> = None;
+    'hooks: for chunk in pending.chunks(chunk_hooks) {
+        for (&(seq, _), value) in chunk.iter().zip(read(store, chunk)?) {
+            let (id, value) = match identify(value) {
+                Ok(hook) => hook,
+                Err(reason) => {
+                    unreadable.push((seq, reason));
+                    continue;
+                }
+            };
+            let day = Day::of_ms(id.at_ms());
+            let (oldest, newest) = days.unwrap_or((day, day));
+            if newest.max(day).previous() > oldest.min(day) {
+                break 'hooks;
+            }
+            days = Some((oldest.min(day), newest.max(day)));
+            let (offset, length) = writer.push(&value);
+            entries.push((id.as_str().to_owned(), Location { offset, length, seq }));
         }
     }
-    let Some(&(first, first_id, _)) = readable.first().filter(|_| unreadable.is_empty()) else {
-        return Err(unreadable);
+    let seqs: BTreeSet<Seq> = entries.iter().map(|(_, at)| at.seq).collect();
+    let (Some(&first), Some(&last), Some((day, _))) =
+        (seqs.first(), seqs.last(), days.filter(|_| unreadable.is_empty()))
+    else {
+        return Ok(Err(unreadable));
     };
-    let payload_bytes = readable.iter().map(|(_, _, value)| value.len()).sum();
-    let mut writer = SegmentWriter::with_capacity(readable.len(), payload_bytes);
-    let mut entries = Vec::with_capacity(readable.len());
-    let day_of = |id: HookId| Day::of_ms(id.at_ms());
-    let (mut last, mut oldest, mut newest) = (first, day_of(first_id), day_of(first_id));
-    for (seq, id, value) in readable {
-        let day = day_of(id);
-        if newest.max(day).previous() > oldest.min(day) {
-            break;
-        }
-        (last, oldest, newest) = (seq, oldest.min(day), newest.max(day));
-        let (offset, length) = writer.push(&value);
-        entries.push((id.as_str().to_owned(), Location { offset, length, seq }));
-    }
-    let seqs = entries.iter().map(|(_, at)| at.seq).collect();
     let index = Index { entries: entries.into_iter().collect() };
     let (segment, sha256) = writer.finish();
-    Ok(Encoded {
-        first,
-        last,
-        seqs,
-        day: oldest,
-        segment,
-        sha256,
-        index_object: index.encode(),
-        index,
-    })
+    Ok(Ok(Encoded { first, last, seqs, day, segment, sha256, index_object: index.encode(), index }))
+}
+
+/// Returns the stored value of each hook.
+fn read(store: &dyn Moment, hooks: &[Obligation]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
+    let keys: Vec<_> = hooks.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
+    store.multi_get(Cf::Hooks, &keys)
+}
+
+/// Checks that a stored value is a hook, and returns it with its id.
+fn identify(value: Option<Vec<u8>>) -> Result<(HookId, Bytes), &'static str> {
+    let value = Bytes::from(value.ok_or("missing")?);
+    let id = Envelope::decode_shared(&value).map_err(|error| error.as_str())?.id;
+    Ok((id, value))
 }

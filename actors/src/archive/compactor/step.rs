@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tracing::{debug, error};
 
-use super::super::{ArchiveError, blocking};
+use super::super::ArchiveError;
 use super::CompactorState;
 use super::backlog::{Backlog, Obligation, obligations};
 use super::directory::OpenDirectory;
@@ -32,9 +32,6 @@ use crate::ports::{ArchiveEvent, BlobError, Lane};
 use crate::queue::reclaim;
 use crate::spans;
 use crate::store::Demand;
-
-/// Hooks read in one call of the store.
-const READ_HOOKS: usize = 4_096;
 
 /// The rule for a segment that is not full.
 #[derive(Clone, Copy, Debug)]
@@ -90,13 +87,13 @@ impl CompactorState {
             None if is_ready => self.backlog.pending.clone(),
             None => return Ok(Step::Idle),
         };
-        spans::run(spans::archive(), self.archive(&pending, retry)).await
+        spans::run(spans::archive(), self.archive(pending, retry)).await
     }
 
     /// Steps 2 to 7. `retry` is the name of an upload that was interrupted.
     async fn archive(
         &mut self,
-        pending: &[Obligation],
+        pending: Vec<Obligation>,
         retry: Option<SegmentName>,
     ) -> Result<Step, ArchiveError> {
         let store = &self.args.archive.store;
@@ -108,8 +105,7 @@ impl CompactorState {
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
-        let hooks = self.read_hooks(pending).await?;
-        let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
+        let encoded = store.read_live(move |store| encode(store, &pending)).await?;
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
             (Ok(encoded), None) => {
@@ -148,10 +144,12 @@ impl CompactorState {
         let mark = self.args.handle.mark.get();
         self.backlog.fill(&archive.store, mark, archive.config.roll_bytes).await?;
         if self.backlog.first() != self.oldest {
-            let first = self.read_hooks(self.backlog.pending.get(..1).unwrap_or_default()).await?;
-            let hook = first
-                .into_iter()
-                .find_map(|(_, value)| Envelope::decode_shared(&value?.into()).ok());
+            let key = self.backlog.first().map(|seq| HookKey(seq).encode().to_vec());
+            let value = match key {
+                Some(key) => archive.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten(),
+                None => None,
+            };
+            let hook = value.and_then(|value| Envelope::decode_shared(&value.into()).ok());
             let received_at_ms = hook.map(|hook| hook.received_at_ms);
             self.args
                 .handle
@@ -160,19 +158,6 @@ impl CompactorState {
             self.oldest = self.backlog.first();
         }
         Ok(())
-    }
-
-    async fn read_hooks(
-        &self,
-        pending: &[Obligation],
-    ) -> Result<Vec<(Seq, Option<Vec<u8>>)>, ArchiveError> {
-        let mut hooks = Vec::with_capacity(pending.len());
-        for chunk in pending.chunks(READ_HOOKS) {
-            let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
-            let values = self.args.archive.store.multi_get(Cf::Hooks, keys).await?;
-            hooks.extend(chunk.iter().map(|(seq, _)| *seq).zip(values));
-        }
-        Ok(hooks)
     }
 
     /// Drops the obligations of hooks that can never be archived, so that they do not block the rest.
