@@ -11,6 +11,7 @@ use crate::model::envelope::Envelope;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::HookKey;
 use crate::ports::{KvError, Moment};
+use crate::store::scan;
 
 /// The average size of one read. It is small so that hooks are still in the CPU's cache when they are copied.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -71,9 +72,18 @@ pub(super) fn encode(
     Ok(Ok(Encoded { first, last, seqs, day, segment, sha256, index_object: index.encode(), index }))
 }
 
-/// Returns the stored value of each hook.
+/// Returns the stored value of each hook. Their seqs are usually consecutive, and a scan is cheaper than point reads.
 fn read(store: &dyn Moment, hooks: &[Obligation]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
     let keys: Vec<_> = hooks.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
+    // If the scan's error concerns one of these hooks, the point reads hit it again.
+    if let [(first, _), .., (last, _)] = *hooks
+        && last.plus(1) == first.plus(hooks.len() as u64)
+        && let Ok(page) =
+            store.scan(scan(Cf::Hooks, HookKey::between(first, last.plus(1)), hooks.len()))
+        && page.pairs.iter().map(|(key, _)| key).eq(&keys)
+    {
+        return Ok(page.pairs.into_iter().map(|(_, value)| Some(value)).collect());
+    }
     store.multi_get(Cf::Hooks, &keys)
 }
 

@@ -192,6 +192,18 @@ async fn an_undecodable_hook_stays_local_and_does_not_block_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_missing_hook_does_not_shift_the_seqs_of_the_others() {
+    let rig = Rig::start(config()).await;
+    let ids = [rig.accept("one").await, rig.accept("two").await, rig.accept("three").await];
+    let mut batch = Batch::default();
+    batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
+    rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    assert_eq!(rig.flush().await.unwrap().hooks, 2);
+    assert_eq!((rig.ranges(), rig.bench.stored()), (vec![(1, 3)], vec![]));
+    assert_eq!(rig.body(ids[2]).await.unwrap(), "three");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_volume_continues_after_its_predecessor_and_catalogues_its_segments() {
     let old = Rig::start(config()).await;
     old.segment(["one", "two"]).await;
