@@ -1086,7 +1086,7 @@ storage:
   # slash, such as node-a/. Nodes that share a bucket need their own prefix or their own intake.node_id. A new prefix
   # applies to new segments only. Default "".
   key_prefix: ""
-  # A segment is written when its hooks reach this size, 1 to 536870912. The Compactor holds one copy in memory.
+  # A segment is written when its hooks reach this size, 1 to 536870912. The Compactor holds up to two in memory.
   # Default 16777216 (16 MiB).
   roll_bytes: 16777216
   # A partial segment is written after its first hook has waited this long, >= 0; 0 writes it at every tick. Default 30000.

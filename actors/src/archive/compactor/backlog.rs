@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::super::ArchiveError;
+use super::encode::{Encoded, encode};
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::keys::{ArchiveKey, ArchiveValue};
@@ -18,7 +19,7 @@ const MIN_HOOK_BYTES: u64 = 200;
 
 pub(in crate::archive) type Obligation = (Seq, ArchiveValue);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Backlog {
     /// In seq order.
     pub(super) pending: Vec<Obligation>,
@@ -27,6 +28,8 @@ pub(super) struct Backlog {
     read_through: Seq,
     /// When the first of `pending` was read.
     since: Option<Instant>,
+    /// The segment of `pending`, if it was encoded ahead. Only a full backlog has one, so `pending` cannot grow meanwhile.
+    pub(super) encoded: Option<Encoded>,
 }
 
 impl Backlog {
@@ -60,6 +63,29 @@ impl Backlog {
         Ok(())
     }
 
+    /// An empty backlog that continues after this one.
+    pub(super) fn successor(&self) -> Self {
+        Self { read_through: self.read_through, ..Self::default() }
+    }
+
+    /// Fills the backlog and encodes it. Returns `None` if it is not full, and after any failure: the step that reads these
+    /// obligations again reports it.
+    pub(super) async fn encode_ahead(
+        mut self,
+        store: StoreHandle,
+        mark: Seq,
+        roll_bytes: u64,
+    ) -> Option<Self> {
+        self.fill(&store, mark, roll_bytes).await.ok()?;
+        if !self.is_full(roll_bytes) {
+            return None;
+        }
+        let pending = self.pending.clone();
+        let encoded = store.read_live(move |store| encode(store, &pending)).await.ok()?;
+        self.encoded = Some(encoded.ok()?);
+        Some(self)
+    }
+
     pub(super) const fn is_full(&self, roll_bytes: u64) -> bool {
         self.bytes >= roll_bytes
     }
@@ -72,8 +98,9 @@ impl Backlog {
         self.pending.first().map(|(seq, _)| *seq)
     }
 
-    /// Forgets the obligations that have been cleared.
+    /// Forgets the obligations that have been cleared, and the segment that may contain their hooks.
     pub(super) fn remove(&mut self, is_cleared: impl Fn(Seq) -> bool) {
+        self.encoded = None;
         self.pending.retain(|(seq, _)| !is_cleared(*seq));
         self.bytes = self.pending.iter().map(|(_, value)| u64::from(value.size)).sum();
         self.since = self.since.filter(|_| !self.pending.is_empty());

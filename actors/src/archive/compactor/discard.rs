@@ -1,7 +1,7 @@
 //! Drops the archive obligations of a tenant that is being erased.
 //!
 //! The Compactor does this between two segments. Afterwards no segment in flight holds a hook of the tenant, and none can
-//! be planned.
+//! be planned. A segment that was encoded ahead is dropped.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -10,6 +10,9 @@
 //!
 //! While `m:archive_upload` is set, step 1 reads exactly the range that the key names. A retry therefore writes the same
 //! bytes under the same key, even after a power cut, and leaves no orphan.
+//!
+//! If another full segment waits, it is read and encoded while this one is written. That changes only memory: keys are
+//! chosen, objects written and obligations cleared for one segment at a time.
 
 use std::collections::BTreeSet;
 
@@ -105,13 +108,13 @@ impl CompactorState {
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
-        let encoded = store.read_live(move |store| encode(store, &pending)).await?;
+        let encoded = match self.backlog.encoded.take().filter(|_| retry.is_none()) {
+            Some(encoded) => Ok(encoded),
+            None => store.read_live(move |store| encode(store, &pending)).await?,
+        };
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
-            (Ok(encoded), None) => {
-                let name = self.begin_upload(&encoded).await?;
-                return self.write(&name, encoded).await;
-            }
+            (Ok(encoded), None) => return self.write_and_encode_next(encoded).await,
             (Ok(encoded), Some(name))
                 if (encoded.first, encoded.last) == (name.first, name.last) =>
             {
@@ -121,6 +124,23 @@ impl CompactorState {
             (Ok(_) | Err(_), _) => self.abandon_upload().await?,
         }
         Ok(Step::Replan)
+    }
+
+    /// Writes the segment of the backlog under a new key, and meanwhile encodes the next one.
+    async fn write_and_encode_next(&mut self, encoded: Encoded) -> Result<Step, ArchiveError> {
+        let (archive, mark) = (&self.args.archive, self.args.handle.mark.get());
+        let next = self.backlog.successor();
+        let next = next.encode_ahead(archive.store.clone(), mark, archive.config.roll_bytes);
+        let write = async {
+            let name = self.begin_upload(&encoded).await?;
+            self.write(&name, encoded).await
+        };
+        let (written, next) = tokio::join!(Box::pin(write), next);
+        // Obligations that remain, after a failure or at a change of day, must be written first.
+        if let Some(next) = next.filter(|_| self.backlog.pending.is_empty()) {
+            self.backlog = next;
+        }
+        written
     }
 
     /// Rereads the store after a start, a reopen or a failed write, and deletes hooks that an interrupted clear left.

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use ankusa_actors::archive::ArchiveConfig;
+use ankusa_actors::archive::compactor::CompactorMsg;
 use ankusa_actors::model::archive::DayManifest;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
-use ankusa_actors::model::ids::Seq;
+use ankusa_actors::model::ids::{Seq, TenantOrd};
 use ankusa_actors::model::keys::HookKey;
 use ankusa_actors::ports::sim::{BlobFault, Fault, SimOp};
 use ankusa_actors::ports::{BlobError, BlobVerb, Lane};
@@ -64,6 +65,46 @@ async fn a_segment_is_full_with_the_hook_that_reaches_roll_bytes_and_a_tick_writ
     assert_eq!(rig.ranges()[2..], [(4, 5), (6, 7), (8, 9)]);
     assert_eq!(rig.flush().await.unwrap().hooks, 1);
     assert_eq!((manifest(&rig).segments, manifest(&rig).last_seq), (6, 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_further_segment_is_read_during_an_upload() {
+    let rig = Rig::start(ArchiveConfig { roll_bytes: 1, interval_ms: 0, ..config() }).await;
+    let ids = [rig.accept("one").await, rig.accept("two").await, rig.accept("three").await];
+    rig.accept("four").await;
+    rig.blob.slow(Duration::from_secs(2));
+    // A deleted hook reaches the archive only if it has been read by then.
+    let delete_two = async {
+        secs(1).await;
+        let mut batch = Batch::default();
+        batch.delete(Cf::Hooks, &HookKey(Seq(2)).encode());
+        batch.delete(Cf::Hooks, &HookKey(Seq(3)).encode());
+        rig.node.handles().store.apply(batch, Lane::Background).await.unwrap();
+    };
+    tokio::join!(rig.flush(), delete_two).0.unwrap();
+    rig.blob.slow(Duration::ZERO);
+    assert_eq!(rig.ranges(), [(1, 1), (2, 2), (4, 4)]);
+    assert_eq!(rig.body(ids[1]).await.unwrap(), "two");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_was_read_ahead_overtakes_no_failed_upload_and_survives_no_erase() {
+    let rig = Rig::start(ArchiveConfig { roll_bytes: 1, interval_ms: 0, ..config() }).await;
+    for body in ["failed once", "kept", "erased", "last"] {
+        rig.accept(body).await;
+    }
+    rig.blob.fail(BlobFault::refuse(BlobVerb::PutIfAbsent, BlobError::Deadline));
+    rig.flush().await.unwrap_err();
+    let compactor = rig.node.handles().archive.slot().get().unwrap();
+    for through in [Seq(1), Seq(2)] {
+        let flush = |reply| CompactorMsg::Flush { through, reply };
+        compactor.call(flush, None).await.unwrap().unwrap().unwrap();
+    }
+    let (tenant, seqs) = (TenantOrd::FIRST, Seq(3)..=Seq(3));
+    let discard = |reply| CompactorMsg::Discard { tenant, seqs, reply };
+    compactor.call(discard, None).await.unwrap().unwrap().unwrap();
+    rig.flush().await.unwrap();
+    assert_eq!(rig.ranges(), [(1, 1), (2, 2), (4, 4)]);
 }
 
 #[tokio::test(start_paused = true)]
