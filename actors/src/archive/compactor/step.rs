@@ -10,13 +10,16 @@
 //!
 //! While `m:archive_upload` is set, step 1 reads exactly the range that the key names. A retry therefore writes the same
 //! bytes under the same key, even after a power cut, and leaves no orphan.
+//!
+//! If another full segment waits, it is read and encoded while this one is written. That changes only memory: keys are
+//! chosen, objects written and obligations cleared for one segment at a time.
 
 use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 use tracing::{debug, error};
 
-use super::super::{ArchiveError, blocking};
+use super::super::ArchiveError;
 use super::CompactorState;
 use super::backlog::{Backlog, Obligation, obligations};
 use super::directory::OpenDirectory;
@@ -32,9 +35,6 @@ use crate::ports::{ArchiveEvent, BlobError, Lane};
 use crate::queue::reclaim;
 use crate::spans;
 use crate::store::Demand;
-
-/// Hooks read in one call of the store.
-const READ_HOOKS: usize = 4_096;
 
 /// The rule for a segment that is not full.
 #[derive(Clone, Copy, Debug)]
@@ -90,13 +90,13 @@ impl CompactorState {
             None if is_ready => self.backlog.pending.clone(),
             None => return Ok(Step::Idle),
         };
-        spans::run(spans::archive(), self.archive(&pending, retry)).await
+        spans::run(spans::archive(), self.archive(pending, retry)).await
     }
 
     /// Steps 2 to 7. `retry` is the name of an upload that was interrupted.
     async fn archive(
         &mut self,
-        pending: &[Obligation],
+        pending: Vec<Obligation>,
         retry: Option<SegmentName>,
     ) -> Result<Step, ArchiveError> {
         let store = &self.args.archive.store;
@@ -108,14 +108,13 @@ impl CompactorState {
         if store.shared_volume.archive && !store.has_space_for(Demand::Segment(bytes)).await {
             return Err(ArchiveError::Interrupted("the store's volume has no space for a segment"));
         }
-        let hooks = self.read_hooks(pending).await?;
-        let encoded = blocking(&*self.args.archive.bucket.cpu, move || encode(hooks)).await?;
+        let encoded = match self.backlog.encoded.take().filter(|_| retry.is_none()) {
+            Some(encoded) => Ok(encoded),
+            None => store.read_live(move |store| encode(store, &pending)).await?,
+        };
         match (encoded, retry) {
             (Err(unreadable), _) if !unreadable.is_empty() => self.skip(&unreadable).await?,
-            (Ok(encoded), None) => {
-                let name = self.begin_upload(&encoded).await?;
-                return self.write(&name, encoded).await;
-            }
+            (Ok(encoded), None) => return self.write_and_encode_next(encoded).await,
             (Ok(encoded), Some(name))
                 if (encoded.first, encoded.last) == (name.first, name.last) =>
             {
@@ -125,6 +124,23 @@ impl CompactorState {
             (Ok(_) | Err(_), _) => self.abandon_upload().await?,
         }
         Ok(Step::Replan)
+    }
+
+    /// Writes the segment of the backlog under a new key, and meanwhile encodes the next one.
+    async fn write_and_encode_next(&mut self, encoded: Encoded) -> Result<Step, ArchiveError> {
+        let (archive, mark) = (&self.args.archive, self.args.handle.mark.get());
+        let next = self.backlog.successor();
+        let next = next.encode_ahead(archive.store.clone(), mark, archive.config.roll_bytes);
+        let write = async {
+            let name = self.begin_upload(&encoded).await?;
+            self.write(&name, encoded).await
+        };
+        let (written, next) = tokio::join!(Box::pin(write), next);
+        // Obligations that remain, after a failure or at a change of day, must be written first.
+        if let Some(next) = next.filter(|_| self.backlog.pending.is_empty()) {
+            self.backlog = next;
+        }
+        written
     }
 
     /// Rereads the store after a start, a reopen or a failed write, and deletes hooks that an interrupted clear left.
@@ -148,10 +164,12 @@ impl CompactorState {
         let mark = self.args.handle.mark.get();
         self.backlog.fill(&archive.store, mark, archive.config.roll_bytes).await?;
         if self.backlog.first() != self.oldest {
-            let first = self.read_hooks(self.backlog.pending.get(..1).unwrap_or_default()).await?;
-            let hook = first
-                .into_iter()
-                .find_map(|(_, value)| Envelope::decode_shared(&value?.into()).ok());
+            let key = self.backlog.first().map(|seq| HookKey(seq).encode().to_vec());
+            let value = match key {
+                Some(key) => archive.store.multi_get(Cf::Hooks, vec![key]).await?.pop().flatten(),
+                None => None,
+            };
+            let hook = value.and_then(|value| Envelope::decode_shared(&value.into()).ok());
             let received_at_ms = hook.map(|hook| hook.received_at_ms);
             self.args
                 .handle
@@ -160,19 +178,6 @@ impl CompactorState {
             self.oldest = self.backlog.first();
         }
         Ok(())
-    }
-
-    async fn read_hooks(
-        &self,
-        pending: &[Obligation],
-    ) -> Result<Vec<(Seq, Option<Vec<u8>>)>, ArchiveError> {
-        let mut hooks = Vec::with_capacity(pending.len());
-        for chunk in pending.chunks(READ_HOOKS) {
-            let keys = chunk.iter().map(|(seq, _)| HookKey(*seq).encode().to_vec()).collect();
-            let values = self.args.archive.store.multi_get(Cf::Hooks, keys).await?;
-            hooks.extend(chunk.iter().map(|(seq, _)| *seq).zip(values));
-        }
-        Ok(hooks)
     }
 
     /// Drops the obligations of hooks that can never be archived, so that they do not block the rest.
