@@ -216,6 +216,16 @@ impl Sink for HttpSink {
         self.send(delivery, false, &mut Contact::default()).await
     }
 
+    /// The default would box two more futures, and poll through them.
+    async fn attempt_before(
+        &self,
+        delivery: &Delivery,
+        _claim: Option<&str>,
+        _deadline: Instant,
+    ) -> (Outcome, Option<String>) {
+        self.send(delivery, false, &mut Contact::default()).await
+    }
+
     async fn attempt_for_history(
         &self,
         delivery: &Delivery,
