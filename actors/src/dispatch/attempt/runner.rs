@@ -322,6 +322,11 @@ impl Shared {
         let shown_ms = self.clock.shown_ms(at_ms);
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let target = Arc::clone(&job.target);
+        if end == AttemptResult::Returned(Outcome::Ok) && job.row.replay.is_none() {
+            let sink = target.sink.kind();
+            let latency_ms = shown_ms.saturating_sub(job.envelope.received_at_ms);
+            self.events.emit(&Event::Dispatch(DispatchEvent::Completed { sink, latency_ms }));
+        }
         let answer = end.answer(target.sink.as_ref());
         let observed = Observation { candidate: job.candidate(), answer, mark: self.mark.get() };
         let mut inner = self.inner();
@@ -501,13 +506,6 @@ impl Attempt {
         let outcome =
             if let AttemptResult::Returned(outcome) = &end { Some(outcome) } else { None };
         spans::attempted(&self.span, outcome);
-        if result == DeliveryResult::Ok && job.row.replay.is_none() {
-            let now_ms = self.shared.clock.shown_ms(self.shared.clock.now_ms());
-            let latency_ms = now_ms.saturating_sub(job.envelope.received_at_ms);
-            self.shared
-                .events
-                .emit(&Event::Dispatch(DispatchEvent::Completed { sink, latency_ms }));
-        }
         self.shared.end(job, &permit, end, response, took);
         self.shared.events.emit(&Event::Delivered { sink, result, took });
     }
