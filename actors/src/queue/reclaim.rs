@@ -37,8 +37,10 @@ const MAX_GAP: u64 = 16;
 /// A scan costs about as much as this many point reads.
 const LOOKUPS_A_SCAN: usize = 16;
 
-/// Keys read in one scan.
-const PAGE_ROWS: usize = 1_024;
+/// Keys read in one scan: one per hook, within these limits. The store reads a page of the smaller size on the caller's
+/// thread, so a batch of Dispatch does not wait for the blocking pool.
+const MIN_PAGE_ROWS: usize = 256;
+const MAX_PAGE_ROWS: usize = 1_024;
 
 /// Markers in the store, by hook.
 pub type Cleared = BTreeMap<Seq, BTreeSet<ClearedKey>>;
@@ -222,11 +224,11 @@ async fn keys_of<const SIZE: usize>(
     seqs: &BTreeSet<Seq>,
     lowest: fn(Seq) -> [u8; SIZE],
 ) -> Result<Vec<Vec<u8>>, KvError> {
-    let mut keys = Vec::new();
+    let (mut keys, rows) = (Vec::new(), seqs.len().clamp(MIN_PAGE_ROWS, MAX_PAGE_ROWS));
     for (first, last) in runs(seqs) {
         let mut start = Some(lowest(first).to_vec());
         while let Some(from) = start {
-            let page = store.scan(scan(cf, from..lowest(last.plus(1)).to_vec(), PAGE_ROWS)).await?;
+            let page = store.scan(scan(cf, from..lowest(last.plus(1)).to_vec(), rows)).await?;
             start = page.pairs.last().filter(|_| page.more).map(|(last, _)| after(last));
             keys.extend(page.pairs.into_iter().map(|(key, _)| key));
         }

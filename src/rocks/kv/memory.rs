@@ -10,7 +10,8 @@ use super::{Database, family};
 /// and each miss costs as much as the disk read that follows.
 const UNKNOWN_KEYS_MAX: usize = 4;
 
-/// Maximum rows of a scan that is first tried in memory on the caller's thread, such as the scan of a claim.
+/// Maximum rows of a scan that is first tried in memory on the caller's thread, such as the scans of a claim and of
+/// a batch of outcomes.
 const INLINE_ROWS_MAX: usize = 256;
 
 /// Maximum consecutive tombstones and old versions that such a scan skips before it falls back to the blocking pool.
