@@ -2,6 +2,7 @@
 //! configured headers. A later header replaces an earlier one of the same name, except that the hook's
 //! `content-encoding` is never replaced. With a `transform`, its rendered headers take the place of the provider's.
 
+use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -51,7 +52,7 @@ const OWN_HEADERS: usize = 17;
 const MAX_FORWARDED: usize = 256;
 
 /// The initial buffer capacity for a delivery's header values. The buffer grows if a key is long.
-const VALUE_BYTES: usize = 320;
+const VALUE_BYTES: usize = 448;
 
 /// Message framing headers. They belong to the connection and cannot be configured.
 const FRAMING: [&str; 9] = [
@@ -152,7 +153,8 @@ impl SinkHeaders {
             self.forward(delivery, &mut headers);
             (&hook.body, hook.content_type.clone())
         };
-        add_metadata(delivery, body, content_type, &mut headers);
+        let mut values = Values(BytesMut::with_capacity(VALUE_BYTES));
+        add_metadata(delivery, body, content_type, &mut values, &mut headers);
         if let Some(by) = &self.ordered
             && let Ok(key) =
                 HeaderValue::from_bytes(&header_form(&by.delivered_key(&delivery.envelope)))
@@ -169,7 +171,7 @@ impl SinkHeaders {
             }
         }
         if let Some(signer) = &self.signer {
-            sign(signer, hook, body, sent_ms / 1_000, &mut headers);
+            sign(signer, hook, body, sent_ms / 1_000, &mut values, &mut headers);
         }
         for (name, value) in &self.configured {
             if name != CONTENT_ENCODING || !headers.contains_key(name) {
@@ -259,10 +261,10 @@ fn add_metadata(
     delivery: &Delivery,
     body: &[u8],
     content_type: Option<Bytes>,
+    values: &mut Values,
     headers: &mut HeaderMap,
 ) {
     let envelope = &delivery.envelope;
-    let mut values = Values(BytesMut::with_capacity(VALUE_BYTES));
     let mut set = |name: &'static HeaderName, value: Option<HeaderValue>| {
         if let Some(value) = value {
             headers.insert(name, value);
@@ -284,18 +286,27 @@ fn add_metadata(
     set(&X_QUERY, query.and_then(|query| owned(query.to_string())));
     set(&X_DEDUPE_KEY, dedupe_key(envelope).and_then(|key| values.of(&header_form(key))));
     set(&X_REPLAY_ID, delivery.replay_id.as_ref().and_then(|id| values.of(id.as_bytes())));
-    set(&X_RECEIVED_AT, Some(envelope.received_at_ms.into()));
+    set(&X_RECEIVED_AT, values.number(envelope.received_at_ms));
     set(&X_BODY_SHA256, owned(sha256_hex(body)));
 }
 
 /// Adds the three Standard Webhooks headers.
-fn sign(signer: &Signer, envelope: &Envelope, body: &[u8], sent_s: u64, headers: &mut HeaderMap) {
+fn sign(
+    signer: &Signer,
+    envelope: &Envelope,
+    body: &[u8],
+    sent_s: u64,
+    values: &mut Values,
+    headers: &mut HeaderMap,
+) {
     let id = envelope.id.as_str();
-    let signature = owned(signer.sign(id, sent_s, body));
-    // Base64, spaces and a UUID are always valid header values. The worker would reject an unsigned request.
-    if let (Ok(id), Some(signature)) = (HeaderValue::from_str(id), signature) {
+    let signature = values.of(signer.sign(id, sent_s, body).as_bytes());
+    // Base64, spaces, digits and a UUID are always valid header values. The worker would reject an unsigned request.
+    if let (Some(id), Some(timestamp), Some(signature)) =
+        (values.of(id.as_bytes()), values.number(sent_s), signature)
+    {
         headers.insert(&WEBHOOK_ID, id);
-        headers.insert(&WEBHOOK_TIMESTAMP, sent_s.into());
+        headers.insert(&WEBHOOK_TIMESTAMP, timestamp);
         headers.insert(&WEBHOOK_SIGNATURE, signature);
     }
 }
@@ -311,6 +322,15 @@ struct Values(BytesMut);
 impl Values {
     fn of(&mut self, bytes: &[u8]) -> Option<HeaderValue> {
         self.0.extend_from_slice(bytes);
+        self.take()
+    }
+
+    fn number(&mut self, number: u64) -> Option<HeaderValue> {
+        write!(self.0, "{number}").ok()?;
+        self.take()
+    }
+
+    fn take(&mut self) -> Option<HeaderValue> {
         HeaderValue::from_maybe_shared(self.0.split().freeze()).ok()
     }
 }
