@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
 pub(super) struct Calls {
@@ -67,9 +68,10 @@ impl Call {
         Self(Arc::clone(calls))
     }
 
-    /// Ends the call when `response` completes.
-    pub(super) async fn until<F: Future>(self, response: F) -> F::Output {
-        response.await
+    /// Ends the call when `response` completes. An `async fn` would hold `response` twice, and hyper copies the result for
+    /// every request.
+    pub(super) fn until<F: Future>(self, response: F) -> impl Future<Output = F::Output> {
+        response.inspect(move |_| drop(self))
     }
 }
 
@@ -84,6 +86,13 @@ impl Drop for Call {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_call_holds_its_response_once() {
+        let response = std::future::ready([0_u8; 4_096]);
+        let call = Call::begin(&Arc::new(Calls::new())).until(response);
+        assert!(size_of_val(&call) < 2 * 4_096);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_idle_once_it_has_had_no_request_for_the_limit() {
