@@ -391,6 +391,31 @@ async fn what_will_never_be_accepted_is_4xx() {
 }
 
 #[tokio::test]
+async fn the_number_of_headers_is_limited_exactly() {
+    // `host` and `content-length` count too.
+    let with = |count: usize| request("POST", "/webhooks/demo", &vec![("x", "1"); count - 2], b"");
+    let one_too_many = |limit: usize| Row {
+        what: "one header too many",
+        config: json!({"http": {"max_headers": limit}}),
+        asked: with(limit + 1),
+        status: 431,
+        body: r#"{"error":"headers_too_large"}"#,
+        headers: CLOSE,
+        ..Row::default()
+    };
+    let at_the_default = Row {
+        what: "as many headers as the default allows",
+        asked: with(100),
+        status: 201,
+        body: r#"{"id":"<id>","status":"accepted"}"#,
+        headers: &[("ankusa-durability", "fsync")],
+        stored: 1,
+        ..Row::default()
+    };
+    check_all(vec![at_the_default, one_too_many(100), one_too_many(20)]).await;
+}
+
+#[tokio::test]
 async fn what_did_not_arrive_whole_is_400() {
     check_all(unread()).await;
 }

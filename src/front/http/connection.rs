@@ -33,6 +33,9 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Size of the buffer for protocol detection.
 const READ_AHEAD_BYTES: usize = 1_024;
 
+/// hyper's documented default for the number of headers in a request.
+const HYPER_MAX_HEADERS: usize = 100;
+
 /// Counts a connection as open until it is dropped.
 struct Open<'a>(&'a ListenerSeries);
 
@@ -123,12 +126,15 @@ fn http1_of(limits: &Limits, allows_half_close: bool) -> http1::Builder {
     http1
         .timer(TokioTimer::new())
         .header_read_timeout(limits.idle_timeout)
-        .max_headers(limits.max_headers)
         // The first limit bounds a head that arrives in pieces, the second a head that arrives in one read.
         .max_buf_size(limits.max_header_bytes)
         .max_header_size(limits.max_header_bytes)
         // A client that has closed its sending side may still be waiting for the response.
         .half_close(allows_half_close);
+    // With any explicit limit, hyper builds and copies two arrays of that length for every head.
+    if limits.max_headers != HYPER_MAX_HEADERS {
+        http1.max_headers(limits.max_headers);
+    }
     http1
 }
 
