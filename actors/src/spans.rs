@@ -159,13 +159,11 @@ pub(crate) fn attempt<'a>(delivery: &'a Delivery, sink: &dyn Sink) -> (Cow<'a, D
         return (Cow::Borrowed(delivery), Span::none());
     }
     let hook = &*delivery.envelope;
-    let parent = stored(hook);
     // Ingest has already decided against this trace.
-    if let Some(parent) = parent.as_ref().filter(|parent| !parent.is_sampled())
-        && trace::own_parent(&hook.headers).is_some()
-    {
-        return (with_parent(delivery, traceparent(parent)), Span::none());
+    if let Some(parent) = trace::own_parent(&hook.headers).filter(|it| it.ends_with("-00")) {
+        return (with_parent(delivery, Some(parent.into())), Span::none());
     }
+    let parent = stored(hook);
     let _parent = resume(parent.as_ref());
     let span = described(span!("ankusa.dispatch.attempt", otel.kind = "producer"), |span| {
         parent.into_iter().for_each(|parent| span.0.add_link(parent, Vec::new()));
