@@ -22,6 +22,9 @@ use crate::ports::{Delivery, Outcome, Sink};
 /// The `tracing` target of all spans.
 pub const TARGET: &str = "spans";
 
+/// A valid `traceparent`. All that the node writes have this layout.
+const ANY_PARENT: &[u8; 55] = b"00-11111111111111111111111111111111-1111111111111111-01";
+
 /// Process-wide, like the subscriber that receives the spans.
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
@@ -192,8 +195,7 @@ pub(crate) fn attempted(span: &Span, outcome: Option<&Outcome>) {
 
 /// Returns a delivery of the same size as the one that [`attempt`] will return, for a check against a broker's limit.
 pub(crate) fn sized(delivery: &Delivery) -> Cow<'_, Delivery> {
-    const ANY: &[u8] = b"00-11111111111111111111111111111111-1111111111111111-01";
-    with_parent(delivery, is_on().then_some(Bytes::from_static(ANY)))
+    with_parent(delivery, is_on().then_some(Bytes::from_static(ANY_PARENT)))
 }
 
 /// Replaces `traceparent` in the forwarded headers, which HTTP sends, and in the hook's, from which brokers take it.
@@ -214,8 +216,11 @@ fn with_parent(delivery: &Delivery, parent: Option<Bytes>) -> Cow<'_, Delivery> 
 }
 
 fn traceparent(context: &SpanContext) -> Option<Bytes> {
-    let (trace, span, flags) = (context.trace_id(), context.span_id(), context.is_sampled());
-    context.is_valid().then(|| format!("00-{trace}-{span}-0{}", u8::from(flags)).into())
+    let mut text = *ANY_PARENT;
+    hex::encode_to_slice(context.trace_id().to_bytes(), &mut text[3..35]).ok()?;
+    hex::encode_to_slice(context.span_id().to_bytes(), &mut text[36..52]).ok()?;
+    hex::encode_to_slice([u8::from(context.is_sampled())], &mut text[53..]).ok()?;
+    context.is_valid().then(|| Bytes::copy_from_slice(&text))
 }
 
 /// Parses a `traceparent` in the normal form of [`trace`].
@@ -226,4 +231,18 @@ fn parse(parent: &str, state: Option<String>) -> Option<SpanContext> {
     let flags = TraceFlags::default().with_sampled(fields.next()? == "01");
     let state = state.and_then(|state| state.parse().ok()).unwrap_or_default();
     Some(SpanContext::new(trace, span, flags, true, state))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_is_written_as_it_was_read() {
+        for flags in ["00", "01"] {
+            let parent = format!("00-0bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
+            assert_eq!(traceparent(&parse(&parent, None).unwrap()), Some(Bytes::from(parent)));
+        }
+        assert_eq!(traceparent(&SpanContext::NONE), None);
+    }
 }

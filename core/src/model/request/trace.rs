@@ -56,5 +56,6 @@ fn normalized(header: &str) -> Option<String> {
     {
         return None;
     }
-    Some(format!("00-{trace}-{span}-0{}", u8::from_str_radix(flags, 16).ok()? & 1))
+    let is_sampled = u8::from_str_radix(flags, 16).ok()? & 1 == 1;
+    Some(["00-", trace, "-", span, if is_sampled { "-01" } else { "-00" }].concat())
 }
