@@ -6,12 +6,16 @@
 //!   contain secrets, and never enter a span.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use opentelemetry::trace::{SpanContext, SpanRef, Status, TraceContextExt, get_active_span};
+use opentelemetry::global::BoxedTracer;
+use opentelemetry::trace::{
+    SpanBuilder, SpanContext, SpanKind, SpanRef, Status, TraceContextExt, get_active_span,
+};
 use opentelemetry::{Context, ContextGuard, KeyValue, SpanId, TraceFlags, TraceId};
 use tracing::{Instrument, Span};
 
@@ -28,9 +32,20 @@ const ANY_PARENT: &[u8; 55] = b"00-11111111111111111111111111111111-111111111111
 /// Process-wide, like the subscriber that receives the spans.
 static IS_ON: AtomicBool = AtomicBool::new(false);
 
+/// The tracer of the subscriber's OpenTelemetry layer, if it is known.
+static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
+
 /// Starts to create spans. The subscriber must have an OpenTelemetry layer that activates their contexts.
 pub fn turn_on() {
     IS_ON.store(true, Ordering::Relaxed);
+}
+
+/// Like [`turn_on`], but the spans of requests come directly from `tracer`, which must be that of the layer. Every request
+/// has a span, and the layer costs the same whether or not it is sampled.
+#[doc(hidden)]
+pub fn turn_on_with(tracer: BoxedTracer) {
+    TRACER.get_or_init(|| tracer);
+    turn_on();
 }
 
 fn is_on() -> bool {
@@ -102,9 +117,41 @@ pub fn ingest(headers: &[(Bytes, Bytes)]) -> Span {
     if !is_on() {
         return Span::none();
     }
-    let (parent, state) = trace::context(headers);
-    let _parent = resume(parent.and_then(|parent| parse(&parent, state)).as_ref());
+    let _parent = resume_provider(headers);
     span!("ankusa.ingest", otel.kind = "server")
+}
+
+fn resume_provider(headers: &[(Bytes, Bytes)]) -> Option<ContextGuard> {
+    let (parent, state) = trace::context(headers);
+    resume(parent.and_then(|parent| parse(&parent, state)).as_ref())
+}
+
+/// The span of [`ingest`]: in `context` after [`turn_on_with`], and otherwise in `span`.
+#[doc(hidden)]
+pub struct RequestSpan {
+    context: Option<Context>,
+    span: Span,
+}
+
+impl RequestSpan {
+    pub fn start(headers: &[(Bytes, Bytes)]) -> Self {
+        let Some(tracer) = TRACER.get() else {
+            return Self { context: None, span: ingest(headers) };
+        };
+        let _parent = resume_provider(headers);
+        let own = SpanBuilder::from_name("ankusa.ingest").with_kind(SpanKind::Server).start(tracer);
+        Self { context: Some(Context::new().with_span(own)), span: Span::none() }
+    }
+
+    /// Runs `work` in this span, which ends when the returned future is dropped.
+    pub fn around<F: Future + Unpin>(self, mut work: F) -> impl Future<Output = F::Output> {
+        let Self { context, span } = self;
+        let active = poll_fn(move |task| {
+            let _active = context.clone().map(Context::attach);
+            work.poll_unpin(task)
+        });
+        active.instrument(span)
+    }
 }
 
 pub(crate) fn verify() -> Span {

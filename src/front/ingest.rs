@@ -7,6 +7,7 @@
 mod openapi;
 
 use std::net::TcpListener;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::timeout;
-use tracing::{Instrument, warn};
+use tracing::warn;
 
 use super::http::body::{BodyMemory, NoBody, read};
 use super::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
@@ -218,7 +219,7 @@ impl Edge {
             return Ok(response);
         }
         let head = head(&parts, origin);
-        let span = spans::ingest(&head.headers);
+        let span = spans::RequestSpan::start(&head.headers);
         let answered = async {
             let outcome = match self.ingest.begin(&head) {
                 Ok(admitted) if self.body_memory.is_full() => {
@@ -231,7 +232,7 @@ impl Edge {
             spans::describe(|span| describe(span, &outcome));
             outcome
         };
-        answered.instrument(span).await
+        span.around(pin!(answered)).await
     }
 
     /// Rejects heads that the parser accepts but this node does not.

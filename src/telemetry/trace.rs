@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ankusa_actors::spans;
 use opentelemetry::KeyValue;
+use opentelemetry::global::BoxedTracer;
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::TelemetryResourceDetector;
@@ -19,6 +20,9 @@ use tracing_subscriber::filter::Targets;
 use super::logs;
 use crate::config::Config;
 use settings::Settings;
+
+/// The instrumentation scope of all spans.
+const SCOPE: &str = "ankusa";
 
 /// A running export of spans.
 pub(crate) struct Tracing {
@@ -35,7 +39,7 @@ impl Tracing {
         // Only spans pass the filter: a log event would become a span event, and may quote an error or a provider.
         let layer = started.as_ref().ok().and_then(Option::as_ref).map(|(provider, _)| {
             tracing_opentelemetry::layer()
-                .with_tracer(provider.tracer("ankusa"))
+                .with_tracer(provider.tracer(SCOPE))
                 .with_location(false)
                 .with_threads(false)
                 .with_target(false)
@@ -47,7 +51,7 @@ impl Tracing {
         warnings.iter().for_each(|warning| warn!("{warning}"));
         let (provider, Settings { endpoint, sampler, .. }) =
             started.inspect_err(|error| error!("tracing is off: {error}")).ok()??;
-        spans::turn_on();
+        spans::turn_on_with(BoxedTracer::new(Box::new(provider.tracer(SCOPE))));
         info!(%endpoint, ?sampler, "exporting traces");
         let flush_timeout = Duration::from_millis(config.tracing.flush_timeout_ms);
         Some(Self { provider, flush_timeout })
