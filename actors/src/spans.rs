@@ -6,12 +6,16 @@
 //!   contain secrets, and never enter a span.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use opentelemetry::trace::{SpanContext, SpanRef, Status, TraceContextExt, get_active_span};
+use opentelemetry::global::BoxedTracer;
+use opentelemetry::trace::{
+    SpanBuilder, SpanContext, SpanKind, SpanRef, Status, TraceContextExt, get_active_span,
+};
 use opentelemetry::{Context, ContextGuard, KeyValue, SpanId, TraceFlags, TraceId};
 use tracing::{Instrument, Span};
 
@@ -22,12 +26,26 @@ use crate::ports::{Delivery, Outcome, Sink};
 /// The `tracing` target of all spans.
 pub const TARGET: &str = "spans";
 
+/// A valid `traceparent`. All that the node writes have this layout.
+const ANY_PARENT: &[u8; 55] = b"00-11111111111111111111111111111111-1111111111111111-01";
+
 /// Process-wide, like the subscriber that receives the spans.
 static IS_ON: AtomicBool = AtomicBool::new(false);
+
+/// The tracer of the subscriber's OpenTelemetry layer, if it is known.
+static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
 
 /// Starts to create spans. The subscriber must have an OpenTelemetry layer that activates their contexts.
 pub fn turn_on() {
     IS_ON.store(true, Ordering::Relaxed);
+}
+
+/// Like [`turn_on`], but the spans of requests come directly from `tracer`, which must be that of the layer. Every request
+/// has a span, and the layer costs the same whether or not it is sampled.
+#[doc(hidden)]
+pub fn turn_on_with(tracer: BoxedTracer) {
+    TRACER.get_or_init(|| tracer);
+    turn_on();
 }
 
 fn is_on() -> bool {
@@ -99,9 +117,41 @@ pub fn ingest(headers: &[(Bytes, Bytes)]) -> Span {
     if !is_on() {
         return Span::none();
     }
-    let (parent, state) = trace::context(headers);
-    let _parent = resume(parent.and_then(|parent| parse(&parent, state)).as_ref());
+    let _parent = resume_provider(headers);
     span!("ankusa.ingest", otel.kind = "server")
+}
+
+fn resume_provider(headers: &[(Bytes, Bytes)]) -> Option<ContextGuard> {
+    let (parent, state) = trace::context(headers);
+    resume(parent.and_then(|parent| parse(&parent, state)).as_ref())
+}
+
+/// The span of [`ingest`]: in `context` after [`turn_on_with`], and otherwise in `span`.
+#[doc(hidden)]
+pub struct RequestSpan {
+    context: Option<Context>,
+    span: Span,
+}
+
+impl RequestSpan {
+    pub fn start(headers: &[(Bytes, Bytes)]) -> Self {
+        let Some(tracer) = TRACER.get() else {
+            return Self { context: None, span: ingest(headers) };
+        };
+        let _parent = resume_provider(headers);
+        let own = SpanBuilder::from_name("ankusa.ingest").with_kind(SpanKind::Server).start(tracer);
+        Self { context: Some(Context::new().with_span(own)), span: Span::none() }
+    }
+
+    /// Runs `work` in this span, which ends when the returned future is dropped.
+    pub fn around<F: Future + Unpin>(self, mut work: F) -> impl Future<Output = F::Output> {
+        let Self { context, span } = self;
+        let active = poll_fn(move |task| {
+            let _active = context.clone().map(Context::attach);
+            work.poll_unpin(task)
+        });
+        active.instrument(span)
+    }
 }
 
 pub(crate) fn verify() -> Span {
@@ -159,13 +209,11 @@ pub(crate) fn attempt<'a>(delivery: &'a Delivery, sink: &dyn Sink) -> (Cow<'a, D
         return (Cow::Borrowed(delivery), Span::none());
     }
     let hook = &*delivery.envelope;
-    let parent = stored(hook);
     // Ingest has already decided against this trace.
-    if let Some(parent) = parent.as_ref().filter(|parent| !parent.is_sampled())
-        && trace::own_parent(&hook.headers).is_some()
-    {
-        return (with_parent(delivery, traceparent(parent)), Span::none());
+    if let Some(parent) = trace::own_parent(&hook.headers).filter(|it| it.ends_with("-00")) {
+        return (with_parent(delivery, Some(parent.into())), Span::none());
     }
+    let parent = stored(hook);
     let _parent = resume(parent.as_ref());
     let span = described(span!("ankusa.dispatch.attempt", otel.kind = "producer"), |span| {
         parent.into_iter().for_each(|parent| span.0.add_link(parent, Vec::new()));
@@ -194,8 +242,7 @@ pub(crate) fn attempted(span: &Span, outcome: Option<&Outcome>) {
 
 /// Returns a delivery of the same size as the one that [`attempt`] will return, for a check against a broker's limit.
 pub(crate) fn sized(delivery: &Delivery) -> Cow<'_, Delivery> {
-    const ANY: &[u8] = b"00-11111111111111111111111111111111-1111111111111111-01";
-    with_parent(delivery, is_on().then_some(Bytes::from_static(ANY)))
+    with_parent(delivery, is_on().then_some(Bytes::from_static(ANY_PARENT)))
 }
 
 /// Replaces `traceparent` in the forwarded headers, which HTTP sends, and in the hook's, from which brokers take it.
@@ -216,8 +263,11 @@ fn with_parent(delivery: &Delivery, parent: Option<Bytes>) -> Cow<'_, Delivery> 
 }
 
 fn traceparent(context: &SpanContext) -> Option<Bytes> {
-    let (trace, span, flags) = (context.trace_id(), context.span_id(), context.is_sampled());
-    context.is_valid().then(|| format!("00-{trace}-{span}-0{}", u8::from(flags)).into())
+    let mut text = *ANY_PARENT;
+    hex::encode_to_slice(context.trace_id().to_bytes(), &mut text[3..35]).ok()?;
+    hex::encode_to_slice(context.span_id().to_bytes(), &mut text[36..52]).ok()?;
+    hex::encode_to_slice([u8::from(context.is_sampled())], &mut text[53..]).ok()?;
+    context.is_valid().then(|| Bytes::copy_from_slice(&text))
 }
 
 /// Parses a `traceparent` in the normal form of [`trace`].
@@ -228,4 +278,18 @@ fn parse(parent: &str, state: Option<String>) -> Option<SpanContext> {
     let flags = TraceFlags::default().with_sampled(fields.next()? == "01");
     let state = state.and_then(|state| state.parse().ok()).unwrap_or_default();
     Some(SpanContext::new(trace, span, flags, true, state))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_is_written_as_it_was_read() {
+        for flags in ["00", "01"] {
+            let parent = format!("00-0bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
+            assert_eq!(traceparent(&parse(&parent, None).unwrap()), Some(Bytes::from(parent)));
+        }
+        assert_eq!(traceparent(&SpanContext::NONE), None);
+    }
 }
