@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -51,7 +52,9 @@ pub(super) fn measure(
             "sinks": [{"type": "http", "url": url, "secret": SECRET}],
         }},
     });
-    let node = Node::start_with(directory, contender.program.as_deref(), settings)?;
+    let mut node = Node::start_with(directory, contender.program.as_deref(), settings)?;
+    // The instrumented node of scripts/build-pgo.sh writes its profile only at a normal exit.
+    node.process.stop_signal = Signal::TERM;
     on_this_thread(async {
         sink.serve()?;
         let settings = describe(&node, contender).await?;
