@@ -8,6 +8,7 @@ mod blob;
 mod brokers;
 mod clients;
 mod dedupe;
+mod endurance;
 mod erase;
 pub mod floor;
 mod growth;
@@ -42,7 +43,7 @@ pub struct Bench {
 }
 
 /// All benchmarks.
-pub const BENCHES: [Bench; 16] = [
+pub const BENCHES: [Bench; 17] = [
     Bench {
         name: "archive",
         what: "draining a backlog to the local disk compared with cp and fsync, its memory use, and fetching a hook by id from a large catalogue and a large store",
@@ -72,6 +73,11 @@ pub const BENCHES: [Bench; 16] = [
         name: "delivery",
         what: "the last part of `queue` only: whether HTTP delivery keeps up with 60% of the peak ack rate",
         run: queue::run_delivery,
+    },
+    Bench {
+        name: "endurance",
+        what: "the memory, descriptors, threads and disk space of one process over an hour at half its peak rate, with delivery, history, archive and backups",
+        run: endurance::run,
     },
     Bench {
         name: "erase",
@@ -142,7 +148,7 @@ pub struct BenchOptions {
     pub store_mib: Option<u64>,
     /// The directory for the stores, on the disk to measure. Unset: the working directory.
     pub directory: Option<PathBuf>,
-    /// Another `ankusa` binary, which `filters` also measures without a filter.
+    /// Another `ankusa` binary, which `filters` also measures without a filter, and `endurance` runs instead of its own.
     pub baseline: Option<PathBuf>,
 }
 

@@ -6,7 +6,7 @@
 
 mod chart;
 mod contender;
-mod node;
+pub(super) mod node;
 mod results;
 mod servers;
 mod table;

@@ -34,16 +34,11 @@ const OUTSTANDING: [&str; 4] = ["pending", "scheduled", "inflight", "archive_pen
 const DURABILITY: [&str; 4] =
     ["node.roles", "wal.type", "batcher.group_commit_delay_ms", "storage.type"];
 
-pub(super) fn measure(
-    contender: &Contender,
-    directory: &Path,
-    load: &Load,
-) -> Result<Measured, CannotInject> {
-    let full = contender.kind == Kind::Full;
-    let sink = Sink::bind()?;
-    let roles: &[&str] = if full { &["edge", "dispatch", "storage"] } else { &["edge"] };
-    let url = format!("http://127.0.0.1:{}/", sink.port);
-    let settings = json!({
+pub(in crate::bench) const ALL_ROLES: &[&str] = &["edge", "dispatch", "storage"];
+
+pub(in crate::bench) fn settings(roles: &[&str], sink_port: u16) -> Value {
+    let url = format!("http://127.0.0.1:{sink_port}/");
+    json!({
         "node": {"roles": roles},
         "egress": {"allow_http": true, "allow": ["127.0.0.1"]},
         "sources": {SOURCE: {
@@ -51,7 +46,17 @@ pub(super) fn measure(
             "dedupe": "github",
             "sinks": [{"type": "http", "url": url, "secret": SECRET}],
         }},
-    });
+    })
+}
+
+pub(super) fn measure(
+    contender: &Contender,
+    directory: &Path,
+    load: &Load,
+) -> Result<Measured, CannotInject> {
+    let full = contender.kind == Kind::Full;
+    let sink = Sink::bind()?;
+    let settings = settings(if full { ALL_ROLES } else { &["edge"] }, sink.port);
     let mut node = Node::start_with(directory, contender.program.as_deref(), settings)?;
     // The instrumented node of scripts/build-pgo.sh writes its profile only at a normal exit.
     node.process.stop_signal = Signal::TERM;
@@ -97,7 +102,7 @@ async fn describe(node: &Node, contender: &Contender) -> Result<String, CannotIn
 }
 
 /// Waits until every hook is delivered and archived.
-async fn drain(node: &Node) -> Result<(), CannotInject> {
+pub(in crate::bench) async fn drain(node: &Node) -> Result<(), CannotInject> {
     // Without the flush, the last partial segment would wait for `storage.roll_ms`.
     node.flush_archive().await?;
     let began = Instant::now();
