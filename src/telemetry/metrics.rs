@@ -82,7 +82,7 @@ pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
 pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
-pub(crate) use proxy_headers::ProxyHeaders;
+pub(crate) use proxy_headers::RejectedHeaders;
 use pull_port::PullPortSeries;
 use recovery::RecoverySeries;
 use reload::ReloadSeries;

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
-use super::proxy_headers::{LastHeaders, ProxyHeaders};
+use super::proxy_headers::{LastHeaders, RejectedHeaders};
 use super::series::Family;
 use super::series::count;
 
@@ -186,7 +186,7 @@ impl ListenerSeries {
         self.last_proxy_headers().accept(Instant::now());
     }
 
-    pub(crate) fn recent_proxy_headers(&self) -> ProxyHeaders {
+    pub(crate) fn recent_proxy_headers(&self) -> RejectedHeaders {
         self.last_proxy_headers().state(Instant::now())
     }
 

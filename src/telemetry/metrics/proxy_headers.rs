@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 /// A header counts for this long.
 const RECENT: Duration = Duration::from_secs(600);
 
-/// The recent headers of connections from trusted proxies.
+/// How many of the recent headers from trusted proxies were rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ProxyHeaders {
+pub(crate) enum RejectedHeaders {
     #[default]
-    NoneRejected,
-    SomeRejected,
-    AllRejected,
+    None,
+    Some,
+    All,
 }
 
 #[derive(Debug, Default)]
@@ -37,11 +37,11 @@ impl LastHeaders {
         self.rejected = Some(now);
     }
 
-    pub(super) fn state(&self, now: Instant) -> ProxyHeaders {
+    pub(super) fn state(&self, now: Instant) -> RejectedHeaders {
         match (is_recent(self.rejected, now), is_recent(self.accepted, now)) {
-            (false, _) => ProxyHeaders::NoneRejected,
-            (true, true) => ProxyHeaders::SomeRejected,
-            (true, false) => ProxyHeaders::AllRejected,
+            (false, _) => RejectedHeaders::None,
+            (true, true) => RejectedHeaders::Some,
+            (true, false) => RejectedHeaders::All,
         }
     }
 }
@@ -55,13 +55,13 @@ mod tests {
         let (mut last, start) = (LastHeaders::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         last.accept(at(0));
-        assert_eq!(last.state(at(0)), ProxyHeaders::NoneRejected);
+        assert_eq!(last.state(at(0)), RejectedHeaders::None);
         last.reject(at(1));
-        assert_eq!(last.state(at(1)), ProxyHeaders::AllRejected);
+        assert_eq!(last.state(at(1)), RejectedHeaders::All);
         last.accept(at(2));
         last.reject(at(500));
-        assert_eq!(last.state(at(601)), ProxyHeaders::SomeRejected);
-        assert_eq!(last.state(at(602)), ProxyHeaders::AllRejected);
-        assert_eq!(last.state(at(1_100)), ProxyHeaders::NoneRejected);
+        assert_eq!(last.state(at(601)), RejectedHeaders::Some);
+        assert_eq!(last.state(at(602)), RejectedHeaders::All);
+        assert_eq!(last.state(at(1_100)), RejectedHeaders::None);
     }
 }

@@ -35,7 +35,7 @@ impl Sink for Named {
 async fn set_sinks(world: &mut World, sinks: [(&'static str, usize); 2]) {
     let sinks = sinks
         .map(|(name, at)| Arc::new(Named(name, Arc::clone(&world.sinks[at]))) as Arc<dyn Sink>);
-    world.set_sources(&[OLD], |source| source.sinks = sinks.iter().cloned().collect());
+    world.set_sources(&[OLD], |source| source.sinks = sinks.to_vec());
     world.restart().await;
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::Severity::{Critical, Warning};
-use crate::telemetry::metrics::{ProxyHeaders, SourceHealth, SourceState};
+use crate::telemetry::metrics::{RejectedHeaders, SourceHealth, SourceState};
 
 /// Disk space is low below one part in this many.
 const LOW_DISK_PARTS: u64 = 10;
@@ -43,7 +43,7 @@ pub(super) struct Facts {
     pub(super) catch_up: Vec<CatchUpStatus>,
     pub(super) sinks: Vec<SinkStatus>,
     pub(super) has_reload_failed: bool,
-    pub(super) proxy_headers: ProxyHeaders,
+    pub(super) proxy_headers: RejectedHeaders,
     pub(super) rollback_check_error: Option<String>,
     pub(super) awaits_erase_markers: bool,
     /// Free and total bytes.
@@ -228,9 +228,9 @@ fn node(facts: &Facts, list: &mut List) {
 
 fn proxies(facts: &Facts, list: &mut List) {
     let (severity, which) = match facts.proxy_headers {
-        ProxyHeaders::NoneRejected => return,
-        ProxyHeaders::SomeRejected => (Warning, "Some connections"),
-        ProxyHeaders::AllRejected => (Critical, "Connections"),
+        RejectedHeaders::None => return,
+        RejectedHeaders::Some => (Warning, "Some connections"),
+        RejectedHeaders::All => (Critical, "Connections"),
     };
     let title = format!("{which} from trusted proxies have no valid PROXY protocol header");
     list.add(severity, "proxy_headers_rejected", title).detail(

@@ -6,7 +6,7 @@ use ankusa_actors::model::pull::PullPolicy;
 use serde_json::json;
 
 use super::rules::{Facts, Severity, items};
-use crate::telemetry::metrics::{ProxyHeaders, SourceHealth, SourceState};
+use crate::telemetry::metrics::{RejectedHeaders, SourceHealth, SourceState};
 
 fn healthy() -> Facts {
     Facts { now_ms: 100_000_000, ready: json!({"status": "ready"}), ..Facts::default() }
@@ -48,10 +48,9 @@ fn each_problem_has_an_item_and_critical_ones_come_first() {
 
 #[test]
 fn rejected_proxy_headers_are_critical_unless_others_are_valid() {
-    for (proxy_headers, severity) in [
-        (ProxyHeaders::SomeRejected, Severity::Warning),
-        (ProxyHeaders::AllRejected, Severity::Critical),
-    ] {
+    for (proxy_headers, severity) in
+        [(RejectedHeaders::Some, Severity::Warning), (RejectedHeaders::All, Severity::Critical)]
+    {
         let items = items(&Facts { proxy_headers, ..healthy() });
         let found: Vec<_> = items.iter().map(|it| (it.kind, it.severity)).collect();
         assert_eq!(found, [("proxy_headers_rejected", severity)]);
