@@ -57,7 +57,8 @@ impl Admin {
     /// # Errors
     /// See [`ReplayRequestError`].
     pub fn check_replay(&self, request: &Value) -> Response<()> {
-        self.read_replay(request).map(drop)
+        let (spec, filter, sink_ids) = self.read_replay(request)?;
+        Ok(self.handles.replays.check_room(spec, filter, sink_ids)?)
     }
 
     fn read_replay(&self, request: &Value) -> Response<Request> {

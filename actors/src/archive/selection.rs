@@ -1,12 +1,12 @@
 //! Reads the catalogued segments that hold the hooks of a replay job, one at a time and in slot order.
 
-use super::catalogue::END;
+use super::catalogue::{END, SHARED_SLOTS};
 use super::{Archive, ArchiveError, blocking};
 use crate::model::archive::{FormatError, Frame, Segment, SegmentRow, decode_hook};
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::keys::SegmentKey;
-use crate::model::replay::JobFilter;
+use crate::model::replay::ReplayJob;
 use crate::store::scan;
 
 /// The most that the time in a hook's id can differ from its receive time, in milliseconds.
@@ -15,13 +15,13 @@ pub(super) const ID_SLACK_MS: u64 = 1_000;
 /// Catalogue rows read at a time.
 const PAGE_ROWS: usize = 64;
 
-/// A segment whose id range overlaps the filter's time range.
+/// A segment that overlaps the job's range.
 pub(crate) struct SelectedSegment {
     /// Its slot in the catalogue.
     pub(crate) first_seq: Seq,
     /// The number of hooks according to the catalogue; 1 if its row is corrupt.
     pub(crate) count: u64,
-    /// The verified frames, each with whether the filter selects it, or the defect of the segment. A frame that cannot be
+    /// The verified frames, each with whether the job selects it, or the defect of the segment. A frame that cannot be
     /// decoded is selected, so that it is counted as skipped.
     pub(crate) frames: Result<Vec<(Frame, bool)>, ArchiveError>,
 }
@@ -29,26 +29,15 @@ pub(crate) struct SelectedSegment {
 type CatalogueRow = (Seq, Result<SegmentRow, ArchiveError>);
 
 impl Archive {
-    /// Returns the number of hooks in the segments that overlap the filter's time range.
-    pub(crate) async fn count_selected(&self, filter: &JobFilter) -> Result<u64, ArchiveError> {
+    /// Returns the number of hooks in the segments that overlap the job's range.
+    pub(crate) async fn count_selected(&self, job: &ReplayJob) -> Result<u64, ArchiveError> {
         let (mut hooks, mut from) = (0_u64, Some(Seq::FIRST));
         while let Some(start) = from {
-            let (rows, next) = self.overlapping(start, filter).await?;
+            let (rows, next) = self.overlapping(start, job).await?;
             let counts = rows.iter().map(|(_, row)| row.as_ref().map_or(1, |row| row.count));
             (hooks, from) = (counts.fold(hooks, u64::saturating_add), next);
         }
         Ok(hooks)
-    }
-
-    /// Returns a bound for the receive times in the catalogue if one is in the future, as after the clock has been set back.
-    pub(crate) async fn newest_future_ms(&self) -> Result<Option<u64>, ArchiveError> {
-        let (all, mut newest_ms, mut from) = (JobFilter::default(), 0_u64, Some(Seq::FIRST));
-        while let Some(start) = from {
-            let (rows, next) = self.overlapping(start, &all).await?;
-            let times = rows.iter().filter_map(|(_, row)| row.as_ref().ok()?.newest_ms());
-            (newest_ms, from) = (times.fold(newest_ms, u64::max), next);
-        }
-        Ok((newest_ms > self.clock.now_ms()).then_some(newest_ms + ID_SLACK_MS))
     }
 
     /// Reads the first overlapping segment that starts at or after `start`; `None` if there is none. A failed read that
@@ -59,16 +48,16 @@ impl Archive {
     pub(crate) async fn next_selected(
         &self,
         start: Seq,
-        filter: &JobFilter,
+        job: &ReplayJob,
         is_last_attempt: bool,
     ) -> Result<Option<SelectedSegment>, ArchiveError> {
         let mut from = Some(start.max(Seq::FIRST));
         while let Some(start) = from {
-            let (rows, next) = self.overlapping(start, filter).await?;
+            let (rows, next) = self.overlapping(start, job).await?;
             from = next;
             let Some((first_seq, row)) = rows.into_iter().next() else { continue };
             let (count, frames) = match row {
-                Ok(row) => match self.select(&row, filter).await {
+                Ok(row) => match self.select(first_seq, &row, job).await {
                     Err(error) if error.is_transient() && !is_last_attempt => return Err(error),
                     frames => (row.count, self.isolate(frames).await?),
                 },
@@ -83,7 +72,7 @@ impl Archive {
     async fn overlapping(
         &self,
         start: Seq,
-        filter: &JobFilter,
+        job: &ReplayJob,
     ) -> Result<(Vec<CatalogueRow>, Option<Seq>), ArchiveError> {
         let range = SegmentKey(start).encode().to_vec()..SegmentKey(END).encode().to_vec();
         let page = self.store.scan(scan(Cf::Archive, range, PAGE_ROWS)).await?;
@@ -92,7 +81,7 @@ impl Archive {
             let Some(SegmentKey(first_seq)) = SegmentKey::decode(key) else { continue };
             next = page.more.then(|| first_seq.plus(1));
             match SegmentRow::decode(value) {
-                Ok(row) if !overlaps(&row, filter) => {}
+                Ok(row) if !overlaps(job, first_seq, &row) => {}
                 row => {
                     let row = row.map_err(|why| ArchiveError::row(Cf::Archive, key, why));
                     rows.push((first_seq, row));
@@ -117,15 +106,28 @@ impl Archive {
 
     async fn select(
         &self,
+        slot: Seq,
         row: &SegmentRow,
-        filter: &JobFilter,
+        job: &ReplayJob,
     ) -> Result<Vec<(Frame, bool)>, ArchiveError> {
-        let (frames, filter) = (self.frames(row).await?, filter.clone());
+        let (frames, filter) = (self.frames(row).await?, job.filter.clone());
+        let [early_ms, late_ms] =
+            [row.first_seq, row.last_seq].map(|seq| latest_ms(job, slot, row, seq));
+        // Frames are in seq order, and only the index has their seqs.
+        let late_offset = if early_ms == late_ms {
+            None
+        } else {
+            let (index, last) = (self.bucket.index(&row.idx_key).await?, job.last_seq());
+            index.entries.values().filter(|at| Some(at.seq) > last).map(|at| at.offset).min()
+        };
         let with_verdict = move |frame: Frame| {
-            let received = filter.from.unwrap_or(0)..=filter.to.unwrap_or(u64::MAX);
-            let is_selected = decode_hook(&frame.payload).ok().is_none_or(|hook| {
-                received.contains(&hook.received_at_ms)
-                    && filter.matches(&hook.source_id, hook.id.as_str())
+            let is_late = late_offset.is_some_and(|offset| frame.offset >= offset);
+            let to_ms = if is_late { late_ms } else { early_ms };
+            let is_selected = to_ms.is_some_and(|to_ms| {
+                decode_hook(&frame.payload).ok().is_none_or(|hook| {
+                    (filter.from.unwrap_or(0)..=to_ms).contains(&hook.received_at_ms)
+                        && filter.matches(&hook.source_id, hook.id.as_str())
+                })
             });
             (frame, is_selected)
         };
@@ -133,9 +135,25 @@ impl Archive {
     }
 }
 
-fn overlaps(row: &SegmentRow, filter: &JobFilter) -> bool {
+/// Returns the latest receive time with which the job selects the hook `seq` of a segment; `None` if it is past the job's end.
+///
+/// A job with a last seq ends there, whatever the clock showed. The seqs in a shared slot are not this store's. A higher seq
+/// proves that a hook came later only if this store wrote the segment, because a replacement that starts without the bucket
+/// reuses seqs. In both cases the time of the job's creation decides.
+fn latest_ms(job: &ReplayJob, slot: Seq, row: &SegmentRow, seq: Seq) -> Option<u64> {
+    let to_ms = job.filter.to.unwrap_or(u64::MAX);
+    match job.last_seq().filter(|_| slot < SHARED_SLOTS) {
+        Some(last) if seq <= last => Some(to_ms),
+        // Only the Compactor that wrote a segment records its digest.
+        Some(_) if row.sha256.is_some() => None,
+        Some(_) | None => Some(to_ms.min(job.upto_ms.unwrap_or(u64::MAX))),
+    }
+}
+
+fn overlaps(job: &ReplayJob, slot: Seq, row: &SegmentRow) -> bool {
     let oldest_ms = HookId::parse(&row.min_id).map_or(0, |id| id.at_ms());
     let newest_ms = row.newest_ms().unwrap_or(u64::MAX);
-    oldest_ms.saturating_sub(ID_SLACK_MS) <= filter.to.unwrap_or(u64::MAX)
-        && newest_ms.saturating_add(ID_SLACK_MS) >= filter.from.unwrap_or(0)
+    latest_ms(job, slot, row, row.first_seq)
+        .is_some_and(|to_ms| oldest_ms.saturating_sub(ID_SLACK_MS) <= to_ms)
+        && newest_ms.saturating_add(ID_SLACK_MS) >= job.filter.from.unwrap_or(0)
 }

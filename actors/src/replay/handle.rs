@@ -13,7 +13,7 @@ use super::ReplayerMsg;
 use crate::audit::AuditHandle;
 use crate::dispatch::DispatchError;
 use crate::model::ids::HookId;
-use crate::model::replay::{JobPatch, JobSpec, JobStatus, ReplayJob};
+use crate::model::replay::{JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob};
 use crate::ports::{KvError, ReplayWait};
 use crate::supervision::Slot;
 
@@ -83,6 +83,36 @@ fn restarting() -> ReplayError {
     ReplayError::Unavailable("the Replayer is starting or restarting".to_owned())
 }
 
+pub(super) fn new_job(
+    id: HookId,
+    spec: JobSpec,
+    payload_filter: Option<Value>,
+    sink_ids: Option<Vec<String>>,
+    now_ms: u64,
+) -> ReplayJob {
+    let mut job = ReplayJob::new(id, spec, now_ms);
+    if let Some(filter) = &payload_filter {
+        job.set_payload_filter(filter);
+    }
+    if let Some(ids) = &sink_ids {
+        job.set_sink_ids(ids);
+    }
+    job
+}
+
+/// Returns the live job with the kind and filter of `new`. Fails if there is none, and no room for another.
+pub(super) fn find_same<'a>(
+    jobs: impl Iterator<Item = &'a ReplayJob>,
+    new: &ReplayJob,
+) -> Result<Option<&'a ReplayJob>, ReplayError> {
+    let live: Vec<&ReplayJob> = jobs.filter(|job| job.state.is_live()).collect();
+    let same = live.iter().find(|job| job.kind == new.kind && job.selection() == new.selection());
+    if same.is_none() && live.len() >= MAX_LIVE_JOBS {
+        return Err(ReplayError::TooMany);
+    }
+    Ok(same.copied())
+}
+
 impl ReplayHandle {
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.
     #[must_use]
@@ -128,6 +158,18 @@ impl ReplayHandle {
     ) -> Result<Created, ReplayError> {
         let audit = self.audit.clone();
         self.call(|reply| ReplayerMsg::CreateFiltered(spec, filter, sink_ids, audit, reply)).await
+    }
+
+    /// Fails if [`Self::create_filtered`] would exceed the limit on live jobs.
+    pub(crate) fn check_room(
+        &self,
+        spec: JobSpec,
+        filter: Option<Value>,
+        sink_ids: Option<Vec<String>>,
+    ) -> Result<(), ReplayError> {
+        let (views, new) = (self.list()?, new_job(HookId::v7(0, 0), spec, filter, sink_ids, 0));
+        find_same(views.iter().map(|view| &view.job), &new)?;
+        Ok(())
     }
 
     /// Durably changes a live job.

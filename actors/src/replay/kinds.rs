@@ -37,8 +37,12 @@ pub(super) async fn prepare(args: &ReplayerArgs, job: &mut ReplayJob) -> Result<
             job.cursor = republish::start(args)?;
             job.counts.total = args.audit.status().rows;
         }
-        // Its first step corrects the bound and counts the catalogue, in the background.
-        JobKind::Archive => job.upto_ms = Some(job.created_at_ms),
+        JobKind::Archive if job.filter.to.is_none_or(|to| to > job.created_at_ms) => {
+            job.upto_ms = Some(job.created_at_ms);
+            job.set_last_seq(args.archive.synced_through());
+        }
+        // The first step of an archive job counts the catalogue, in the background.
+        JobKind::Archive => {}
     }
     Ok(())
 }

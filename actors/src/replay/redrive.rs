@@ -17,7 +17,7 @@ use crate::model::archive::{Frame, decode_hook};
 use crate::model::envelope::Envelope;
 use crate::model::filter::HookFilter;
 use crate::model::ids::Seq;
-use crate::model::replay::{JobCursor, JobFilter, JobStatus, ReplayJob, SkipReason};
+use crate::model::replay::{JobCursor, JobStatus, ReplayJob, SkipReason};
 use crate::queue::{ReplayEncoder, ReplayedHook, is_erased};
 use crate::sources::{Found, SourceSet};
 use crate::store::StoreHandle;
@@ -25,8 +25,8 @@ use crate::store::StoreHandle;
 /// The consecutive failed reads, one per second, after which a segment is skipped if the object store works otherwise.
 const MAX_FAILED_READS: u32 = 600;
 
-/// The job's total and its `upto_ms`, if this is its first read, and the next segment.
-type Read = (Option<(u64, Option<u64>)>, Option<SelectedSegment>);
+/// The job's total, if this is its first read, and the next segment.
+type Read = (Option<u64>, Option<SelectedSegment>);
 
 /// The offsets of the frames for which the job's payload filter is undecided. They are not selected.
 type Undecided = BTreeSet<u64>;
@@ -96,9 +96,9 @@ impl SegmentReader {
         Ok(())
     }
 
-    fn adopt(&mut self, args: &ReplayerArgs, (first, segment): Read, step: &mut Step) {
+    fn adopt(&mut self, args: &ReplayerArgs, (total, segment): Read, step: &mut Step) {
         let job = &mut step.job;
-        (job.counts.total, job.upto_ms) = first.unwrap_or((job.counts.total, job.upto_ms));
+        job.counts.total = total.unwrap_or(job.counts.total);
         let Some(SelectedSegment { first_seq, count, frames }) = segment else {
             return job.set_state(JobStatus::Done, args.clock.now_ms());
         };
@@ -125,38 +125,22 @@ impl SegmentReader {
 async fn read(
     archive: Archive,
     compactor: Option<ArchiveHandle>,
-    mut job: ReplayJob,
+    job: ReplayJob,
     is_last_attempt: bool,
 ) -> Result<Read, ArchiveError> {
-    let filter = bounded_filter(&job);
     if let JobCursor::Segment { first_seq, offset } = job.cursor {
         let start = first_seq.plus(offset.is_none().into());
-        return Ok((None, archive.next_selected(start, &filter, is_last_attempt).await?));
+        return Ok((None, archive.next_selected(start, &job, is_last_attempt).await?));
     }
     if let Some(compactor) = compactor
         && let Err(error) = compactor.flush(&watch::Sender::default()).await
         // An object store that only fails writes does not block the replay of an older range.
-        && compactor.status().oldest_unarchived_ms <= filter.to
+        && (job.last_seq().is_some() || compactor.status().oldest_unarchived_ms <= job.filter.to)
     {
         return Err(error);
     }
-    if is_open_ended(&job) {
-        job.upto_ms = job.upto_ms.max(archive.newest_future_ms().await?);
-    }
-    let filter = bounded_filter(&job);
-    let first = (archive.count_selected(&filter).await?, job.upto_ms);
-    Ok((Some(first), archive.next_selected(Seq::FIRST, &filter, is_last_attempt).await?))
-}
-
-/// Whether the job's range had not ended when it was created.
-fn is_open_ended(job: &ReplayJob) -> bool {
-    job.filter.to.is_none_or(|to| to > job.created_at_ms)
-}
-
-/// Returns the job's filter. An open range ends at `upto_ms`, so that the job does not follow the hooks that arrive.
-fn bounded_filter(job: &ReplayJob) -> JobFilter {
-    let upto_ms = job.upto_ms.filter(|_| is_open_ended(job));
-    JobFilter { to: job.filter.to.into_iter().chain(upto_ms).min(), ..job.filter.clone() }
+    let total = archive.count_selected(&job).await?;
+    Ok((Some(total), archive.next_selected(Seq::FIRST, &job, is_last_attempt).await?))
 }
 
 /// Deselects the frames for which the payload filter does not hold.

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, info, warn};
 
 use super::commit::{Blocked, Step};
-use super::handle::{Created, ReplayError};
+use super::handle::{Created, ReplayError, find_same, new_job};
 use super::jobs::{Jobs, recorded_selection};
 use super::kinds::InProgress;
 use super::pace::{Pace, WindowLimits};
@@ -18,9 +18,7 @@ use super::{ReplayerArgs, ReplayerMsg, kinds};
 use crate::audit::AuditHandle;
 use crate::dispatch::{ReplayOutcomes, ReplayReport};
 use crate::model::ids::HookId;
-use crate::model::replay::{
-    JobCounts, JobPatch, JobSpec, JobStatus, MAX_LIVE_JOBS, ReplayJob, SkipReason,
-};
+use crate::model::replay::{JobCounts, JobPatch, JobSpec, JobStatus, ReplayJob, SkipReason};
 use crate::ports::{Event, ReplayEvent, ReplayWait};
 use crate::spans;
 
@@ -98,24 +96,12 @@ impl ReplayerState {
         let now_ms = self.args.clock.now_ms();
         let id_ms = self.jobs.iter().next_back().map_or(0, |newest| newest.id.at_ms() + 1);
         let id = HookId::v7(now_ms.max(id_ms), self.args.entropy.bits());
-        let mut job = ReplayJob::new(id, spec, now_ms);
-        if let Some(filter) = &payload_filter {
-            job.set_payload_filter(filter);
-        }
-        if let Some(ids) = &sink_ids {
-            job.set_sink_ids(ids);
-        }
-        let live: Vec<&ReplayJob> = self.jobs.iter().filter(|job| job.state.is_live()).collect();
-        let is_same =
-            |other: &ReplayJob| other.kind == job.kind && other.selection() == job.selection();
-        if let Some(job) = live.iter().find(|other| is_same(other)) {
+        let mut job = new_job(id, spec, payload_filter, sink_ids, now_ms);
+        let same = find_same(self.jobs.iter(), &job)?.cloned();
+        if let Some(job) = same {
             // Its row may be that of an interrupted request, and not synced.
-            let job = (*job).clone();
             self.jobs.save(job.clone(), true).await?;
             return Ok(Created { job, is_new: false });
-        }
-        if live.len() >= MAX_LIVE_JOBS {
-            return Err(ReplayError::TooMany);
         }
         kinds::prepare(&self.args, &mut job).await?;
         self.jobs.save_audited(job.clone(), true, audit).await?;

@@ -19,6 +19,7 @@ pub const MAX_LIVE_JOBS: usize = 16;
 /// The keys of the entries of [`ReplayJob::unknown`] that hold a part of the selection as JSON text. No term has these bytes.
 const PAYLOAD_ENTRY: &[u8] = &[];
 const SINK_IDS_ENTRY: &[u8] = &[0];
+const LAST_SEQ_ENTRY: &[u8] = &[1];
 
 /// The origin of the hooks that a job sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -285,13 +286,14 @@ pub struct ReplayJob {
     pub finished_at_ms: Option<u64>,
     pub cursor: JobCursor,
     /// The time of the newest dead letter or quarantined hook when the job was created. It selects no later one. For an
-    /// archive job it is the time of its creation, or of the newest archived hook if the clock has been set back.
+    /// archive job with a [last seq](Self::last_seq), the time of its creation: the end for hooks whose seqs are not comparable.
     pub upto_ms: Option<u64>,
     pub counts: JobCounts,
     /// The cause of a failure or an automatic pause, or the last corrupt segment.
     pub error: Option<String>,
     /// Keys unknown to this release, as encoded `(key, value)` terms. They are preserved when the row is rewritten. The
-    /// [payload filter](Self::payload_filter) and the [sink ids](Self::sink_ids) are entries too, under keys that no term has.
+    /// [payload filter](Self::payload_filter), the [sink ids](Self::sink_ids) and the [last seq](Self::last_seq) are entries too,
+    /// under keys that no term has.
     pub unknown: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -334,6 +336,16 @@ impl ReplayJob {
     /// Returns the ids of the selected sinks. A corrupt list selects none.
     pub fn sink_ids(&self) -> Option<Vec<String>> {
         self.entry(SINK_IDS_ENTRY).map(|text| serde_json::from_slice(text).unwrap_or_default())
+    }
+
+    /// Ends an archive job at this seq of the store.
+    pub fn set_last_seq(&mut self, seq: Seq) {
+        self.set_entry(LAST_SEQ_ENTRY, &json!(seq.0));
+    }
+
+    /// Returns the store's last committed seq at the creation of an archive job whose range had not ended by then.
+    pub fn last_seq(&self) -> Option<Seq> {
+        serde_json::from_slice(self.entry(LAST_SEQ_ENTRY)?).ok().map(Seq)
     }
 
     fn set_entry(&mut self, entry: &[u8], value: &Value) {

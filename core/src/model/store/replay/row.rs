@@ -1,7 +1,8 @@
 //! The stored form of a job: one term, a map with atom keys.
 
 use super::{
-    JobCounts, JobCursor, JobFilter, JobKind, JobStatus, PAYLOAD_ENTRY, ReplayJob, SINK_IDS_ENTRY,
+    JobCounts, JobCursor, JobFilter, JobKind, JobStatus, LAST_SEQ_ENTRY, PAYLOAD_ENTRY, ReplayJob,
+    SINK_IDS_ENTRY,
 };
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -32,10 +33,15 @@ const KEYS: [&str; 19] = [
     "upto",
 ];
 
-/// The keys of the payload filter and the sink ids, each as JSON text. They are in the map `filter`, so a release that does not
-/// know them rejects the row instead of running the job without them.
+/// The keys of the last seq, the payload filter and the sink ids, each as JSON text. They are in the map `filter`, so a release
+/// that does not know them rejects the row instead of running the job without them.
+const LAST_SEQ: &str = "last_seq";
 const PAYLOAD: &str = "payload";
 const SINK_IDS: &str = "sink_ids";
+
+/// Those keys, each with its entry in [`ReplayJob::unknown`].
+const ENTRIES: [(&str, &[u8]); 3] =
+    [(PAYLOAD, PAYLOAD_ENTRY), (SINK_IDS, SINK_IDS_ENTRY), (LAST_SEQ, LAST_SEQ_ENTRY)];
 
 impl ReplayJob {
     /// Adds the job's row to `batch`.
@@ -46,7 +52,7 @@ impl ReplayJob {
     /// Encodes the row deterministically: the known keys in alphabetical order, then the unknown ones.
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, counts) = (Vec::with_capacity(512), &self.counts);
-        let is_term = |key: &[u8]| key != PAYLOAD_ENTRY && key != SINK_IDS_ENTRY;
+        let is_term = |key: &[u8]| ENTRIES.iter().all(|(_, entry)| *entry != key);
         let unknown = || self.unknown.iter().filter(|(key, _)| is_term(key));
         TermWriter::versioned(&mut out).map(KEYS.len() + unknown().count(), |map| {
             map.key("created_at").uint(self.created_at_ms);
@@ -94,7 +100,7 @@ impl ReplayJob {
         })?;
         let kind = required(&term, "kind", |kind| JobKind::parse(kind.as_atom()?))?;
         let filter = term.get("filter").ok_or(EtfError::MissingKey("filter"))?;
-        for (key, entry) in [(PAYLOAD, PAYLOAD_ENTRY), (SINK_IDS, SINK_IDS_ENTRY)] {
+        for (key, entry) in ENTRIES {
             let text = optional(filter, key, Term::as_binary)?;
             unknown.extend(text.map(|text| (entry.to_vec(), text.to_vec())));
         }
@@ -165,16 +171,18 @@ fn read_cursor(term: &Term<'_>) -> Option<JobCursor> {
 /// Writes only the fields that are set.
 fn write_filter(writer: &mut TermWriter<'_>, job: &ReplayJob) {
     let JobFilter { source_id, id, tenant, since, until, from, to, sinks, force } = &job.filter;
-    let (payload, sink_ids) = (job.entry(PAYLOAD_ENTRY), job.entry(SINK_IDS_ENTRY));
+    let entries = ENTRIES.map(|(_, entry)| job.entry(entry));
+    let [payload, sink_ids, last_seq] = entries;
     let times = [since, until, from, to].map(Option::is_some);
     let others = [source_id.is_some(), id.is_some(), tenant.is_some(), sinks.is_some(), *force];
-    let fields = times.into_iter().chain(others).chain([payload.is_some(), sink_ids.is_some()]);
+    let fields = times.into_iter().chain(others).chain(entries.map(|text| text.is_some()));
     writer.map(fields.filter(|is_set| *is_set).count(), |map| {
         if *force {
             map.key("force").bool(true);
         }
         from.iter().for_each(|from| map.key("from").uint(*from));
         id.iter().for_each(|id| map.key("id").text(id));
+        last_seq.iter().for_each(|text| map.key(LAST_SEQ).binary(text));
         payload.iter().for_each(|text| map.key(PAYLOAD).binary(text));
         since.iter().for_each(|since| map.key("since").uint(*since));
         sink_ids.iter().for_each(|text| map.key(SINK_IDS).binary(text));
@@ -192,7 +200,8 @@ fn write_filter(writer: &mut TermWriter<'_>, job: &ReplayJob) {
 fn read_filter(term: &Term<'_>, kind: JobKind) -> Result<JobFilter, EtfError> {
     let is_field = |key: &str| {
         let field = if key == SINK_IDS { "sinks" } else { key };
-        kind.filter_fields().contains(&field) || (kind == JobKind::Archive && key == PAYLOAD)
+        kind.filter_fields().contains(&field)
+            || (kind == JobKind::Archive && matches!(key, PAYLOAD | LAST_SEQ))
     };
     let is_known =
         |(key, value): &(Term<'_>, Term<'_>)| is_nil(value) || key.as_atom().is_some_and(is_field);
