@@ -45,6 +45,8 @@ pub(super) struct Call {
     negative: Option<StatusCode>,
     /// Returns the exit code for a successful response that reports a problem.
     verdict: fn(&Value) -> Option<ExitCode>,
+    /// Sees the body of a 200, for a request whose usual status is another.
+    on_ok: fn(&[u8]),
 }
 
 impl Call {
@@ -58,6 +60,7 @@ impl Call {
             shape,
             negative: None,
             verdict: |_| None,
+            on_ok: |_| (),
         }
     }
 
@@ -89,6 +92,18 @@ impl Call {
         Self { verdict, ..self }
     }
 
+    pub(super) fn on_ok(self, on_ok: fn(&[u8])) -> Self {
+        Self { on_ok, ..self }
+    }
+
+    async fn read(&self, response: Response<Incoming>) -> Result<(StatusCode, Bytes), String> {
+        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
+        if status == StatusCode::OK {
+            (self.on_ok)(&body);
+        }
+        Ok((status, body))
+    }
+
     /// Sends the request and returns the response head.
     pub(super) async fn send(&self, client: &Client) -> Result<Response<Incoming>, String> {
         let request = Request::builder().method(&self.method).uri(&self.target);
@@ -105,8 +120,7 @@ impl Call {
 
     /// Sends the request and returns the response object or an error message.
     pub(super) async fn object(&self, client: &Client) -> Result<Map<String, Value>, String> {
-        let response = self.send(client).await?;
-        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
+        let (status, body) = self.read(self.send(client).await?).await?;
         if !status.is_success() {
             return Err(render::refusal(
                 status,
@@ -131,7 +145,7 @@ impl Call {
         if response.status() == StatusCode::OK && self.shape == Shape::Lines {
             return stream(response).await.map_err(|error| error.to_string());
         }
-        let (status, body) = read_body(response).await.map_err(|error| error.to_string())?;
+        let (status, body) = self.read(response).await?;
         let text = String::from_utf8_lossy(&body);
         let value = serde_json::from_str::<Value>(&text).ok();
         let is_result = status.is_success() || self.negative == Some(status);

@@ -10,6 +10,7 @@ use super::super::output::prompt;
 use super::super::{print, print_error};
 use super::client::Client;
 use super::render;
+use super::time::TimeArg;
 
 #[derive(Debug, Args)]
 pub(super) struct Confirm {
@@ -58,6 +59,15 @@ impl Confirm {
     /// A script is never asked: it has no terminal to show the question on, or none to read the reply from.
     pub(super) fn needs_plan(&self) -> bool {
         self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stderr().is_terminal())
+    }
+
+    /// Returns the end of a verb's range. One that asks ends before it counts, so that it spares what arrives during the question.
+    pub(super) fn end(&self, until: Option<TimeArg>) -> Option<TimeArg> {
+        if self.dry_run || !self.needs_plan() {
+            return until;
+        }
+        let now = TimeArg::now();
+        Some(until.filter(|until| until.0 < now.0).unwrap_or(now))
     }
 
     /// Prints the plan of a dry run, or asks for confirmation. Returns `None` if the verb may proceed.

@@ -18,27 +18,28 @@ use super::{export, render};
 /// Entries counted per request: the most that the node lists.
 const PAGE_ROWS: usize = 1_000;
 
-/// Fails if the node would reject this request for a job. Only warns if the node is unreachable or older, or if the token may
-/// not start a job.
-pub(super) async fn check(client: &Client, request: &Value) -> Result<(), String> {
+/// Warns if the node would reject this request for a job, or if the node is unreachable or older, or the token may not start a
+/// job. Scripts rely on a dry run exiting 0 in all of these cases.
+pub(super) async fn check(client: &Client, request: &Value) {
     let response = async {
         let call = Call::post("/v1/replays?dry_run=true").body(request.clone());
         read_body(call.send(client).await?).await.map_err(|error| error.to_string())
     };
     let why = match response.await {
-        Ok((status, _)) if status.is_success() => return Ok(()),
+        Ok((status, _)) if status.is_success() => return,
         Ok((status, body)) => {
             let error: Value = serde_json::from_slice(&body).unwrap_or_default();
             let is_rejected = [StatusCode::BAD_REQUEST, StatusCode::CONFLICT].contains(&status);
+            let why = render::refusal(status, &error);
             if is_rejected && error["field"] != "dry_run" {
-                return Err(render::refusal(status, &error));
+                print_error(format_args!("warning: the node at {client} would reject this: {why}"));
+                return;
             }
-            render::refusal(status, &error)
+            why
         }
         Err(why) => why,
     };
     print_error(format_args!("warning: cannot check the request: {why}"));
-    Ok(())
 }
 
 /// Returns `None` for lifecycle events, which the node does not list.

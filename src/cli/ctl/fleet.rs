@@ -82,7 +82,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         if args.job.confirm.is_dry_run() {
             return Ok(dry_run(nodes, &request, true, json).await);
         }
-        call(Call::post("/v1/replays").body(request)).await.show(json, Responses::sections)
+        call(super::replays::create(request)).await.show(json, Responses::sections)
     } else {
         usage(
             "this command takes one --url; only status, search, export, hook, sinks, retry, dlq list, dlq replay, \
@@ -94,7 +94,7 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
 async fn dry_run(nodes: &[Client], selection: &Value, is_job: bool, json: bool) -> ExitCode {
     let plan = async |node: &Client| {
         if is_job {
-            count::check(node, selection).await?;
+            count::check(node, selection).await;
         }
         let matched = count::matches(node, selection).await?;
         let fields = [("matched", json!(matched)), ("dry_run", json!(true))];

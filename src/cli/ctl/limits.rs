@@ -77,7 +77,7 @@ pub(super) enum QuarantineVerb {
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct QuarantineFilter {
     /// Match only this source
     #[arg(long, value_name = "ID")]
@@ -156,6 +156,8 @@ impl QuarantineVerb {
             }
             Self::Release(job) => release(client, job, json).await,
             Self::Purge { filter, confirm } => {
+                let filter =
+                    QuarantineFilter { until: confirm.end(filter.until), ..filter.clone() };
                 match confirm.check(client, json, async || filter.plan(client).await).await? {
                     Some(code) => Ok(code),
                     None => {

@@ -49,7 +49,9 @@ async fn plan(
         rows.insert(name.to_owned(), json!(rows_in_state));
     }
     let listed: Vec<String> = rows.iter().map(|(name, rows)| format!("{rows} {name}")).collect();
-    let action =
-        format!("permanently delete deliveries of tenant {tenant} ({})", listed.join(", "));
+    let action = format!(
+        "permanently delete deliveries of tenant {tenant} ({}) and any that reach these states meanwhile",
+        listed.join(", ")
+    );
     Ok(Plan::new(action, json!({"tenant_id": tenant, "matched": rows})))
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ankusa_actors::model::ids::HookId;
-use ankusa_actors::model::input::duration_ms;
+use ankusa_actors::model::input::{duration_ms, format_instant};
 use ankusa_actors::model::replay::{JobKind, SkipReason};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
@@ -75,8 +75,8 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     sink: Vec<String>,
     /// Like --sink, but a number is an index from 0, and needs no --source
-    #[arg(long, value_name = "SINKS", value_delimiter = ',')]
-    sinks: Vec<String>,
+    #[arg(long, value_name = "SINKS", value_delimiter = ',', value_parser = index_or_id)]
+    sinks: Vec<Value>,
     /// Send only the archived hooks that match this filter, such as '{json.customer: cus_9}'
     #[arg(long, value_name = "FILTER")]
     filter: Option<String>,
@@ -132,6 +132,16 @@ pub(super) fn hook_id(text: &str) -> Result<HookId, String> {
     id.ok_or_else(|| "a hook id is the UUIDv7 returned when the hook was accepted".to_owned())
 }
 
+fn index_or_id(text: &str) -> Result<Value, String> {
+    match text.parse::<u16>() {
+        Ok(index) => Ok(json!(index)),
+        Err(_) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Err("an index must be from 0 to 65535; for a name of digits, use --sink".to_owned())
+        }
+        Err(_) => Ok(json!(text)),
+    }
+}
+
 fn whole_rate(text: &str) -> Result<u64, String> {
     let rate = hook_rate(text)?;
     rate.to_string()
@@ -174,8 +184,7 @@ pub(super) async fn release(
 impl StartArgs {
     /// Returns indexes as numbers, and sink ids as strings. A sink's name can consist of digits.
     fn sinks(&self) -> Vec<Value> {
-        let typed = |sink: &String| sink.parse::<u16>().map_or_else(|_| json!(sink), Value::from);
-        self.sinks.iter().map(typed).chain(self.sink.iter().map(|id| json!(id))).collect()
+        self.sinks.iter().cloned().chain(self.sink.iter().map(|id| json!(id))).collect()
     }
 
     pub(super) fn named(&self) -> Named<'_> {
@@ -206,11 +215,14 @@ impl JobArgs {
     fn request(&self, kind: &str) -> Map<String, Value> {
         let is_archive = kind == JobKind::Archive.as_str();
         let (since, until) = if is_archive { ("from", "to") } else { ("since", "until") };
+        // Anyone can add hooks to the pen, so the end of a forced release must not move.
+        let end = if self.force {
+            self.confirm.end(self.until)
+        } else {
+            self.until.and_then(TimeArg::unless_now)
+        };
         // Only an archive job requires an end.
-        let end = self
-            .until
-            .and_then(TimeArg::unless_now)
-            .map_or(json!(is_archive.then_some("now")), |time| json!(time.0));
+        let end = end.map_or(json!(is_archive.then_some("now")), |time| json!(time.0));
         given([
             ("kind", json!(kind)),
             ("source_id", json!(self.source)),
@@ -233,7 +245,7 @@ async fn start(
 ) -> Result<ExitCode, String> {
     let (is_forced, request) = (request.contains_key("force"), Value::Object(request));
     if confirm.is_dry_run() {
-        count::check(client, &request).await?;
+        count::check(client, &request).await;
     }
     // Only a forced release needs a confirmation, because it can deliver forgeries.
     if confirm.is_dry_run() || (is_forced && confirm.needs_plan()) {
@@ -252,8 +264,24 @@ async fn start(
             return Ok(code);
         }
     }
-    let call = Call::post("/v1/replays").body(request);
+    let call = create(request);
     if watch { follow(client, call, json).await } else { call.show(client, json).await }
+}
+
+pub(super) fn create(request: Value) -> Call {
+    Call::post("/v1/replays").body(request).on_ok(warn_of_existing)
+}
+
+/// The node returns a live job with the same filter instead of a new one. No job extends past its creation.
+fn warn_of_existing(body: &[u8]) {
+    let job: Value = serde_json::from_slice(body).unwrap_or_default();
+    let ends = [&job["filter"]["to"], &job["filter"]["until"], &job["created_at"]];
+    let end = format_instant(ends.into_iter().filter_map(Value::as_u64).min().unwrap_or(0));
+    let [id, state] = ["id", "state"].map(|name| render::cell(&job[name]));
+    print_error(format_args!(
+        "warning: no job was started, because the existing job {id} has the same filter. It is {state}, and its range \
+         ends at {end}"
+    ));
 }
 
 async fn list(client: &Client, json: bool) -> Result<ExitCode, String> {

@@ -17,6 +17,10 @@ static NOW_MS: LazyLock<u64> = LazyLock::new(|| HostClock.now_ms());
 pub(super) struct TimeArg(pub(super) u64);
 
 impl TimeArg {
+    pub(super) fn now() -> Self {
+        Self(*NOW_MS)
+    }
+
     /// Returns `None` for `now`, as the end of a replay: the node's clock may be ahead of this one.
     pub(super) fn unless_now(self) -> Option<Self> {
         (self.0 != *NOW_MS).then_some(self)
