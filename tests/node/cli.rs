@@ -24,14 +24,18 @@ async fn ankusa(node: &TestNode, args: &[&str], environment: &[(&str, &str)]) ->
 
 /// Runs `ankusa` on a pseudo-terminal and types `reply`. Returns the exit code and the bytes that the terminal received.
 async fn on_terminal(node: &TestNode, args: &str, reply: &str) -> (Option<i32>, String) {
-    let line = format!("'{}' {args}", env!("CARGO_BIN_EXE_ankusa"));
-    let mut command = tokio::process::Command::new("script");
-    command.args(["-qec", &line, "/dev/null"]).env("ANKUSA_CONFIG", node.config_file());
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = spawn_on_terminal(node, args);
     let mut keyboard = child.stdin.take().unwrap();
     keyboard.write_all(reply.as_bytes()).await.unwrap();
     let output = in_time(args, child.wait_with_output()).await.unwrap();
     (output.status.code(), String::from_utf8(output.stdout).unwrap().replace("\r\n", "\n"))
+}
+
+fn spawn_on_terminal(node: &TestNode, args: &str) -> tokio::process::Child {
+    let line = format!("'{}' {args}", env!("CARGO_BIN_EXE_ankusa"));
+    let mut command = tokio::process::Command::new("script");
+    command.args(["-qec", &line, "/dev/null"]).env("ANKUSA_CONFIG", node.config_file());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
 }
 
 async fn edge_node() -> TestNode {

@@ -49,14 +49,16 @@ fn a_job_is_written_and_read_as_the_golden_bytes() {
 
 /// Every release rejects an unknown key in `filter`, and preserves one outside it.
 #[test]
-fn a_payload_filter_and_sink_ids_are_stored_where_an_older_release_rejects_them() {
+fn newer_parts_of_a_selection_are_stored_where_an_older_release_rejects_them() {
     let mut job = ReplayJob::decode(&golden("archive_in_segment")).unwrap();
     job.set_payload_filter(&json!({"json.n": 1}));
     job.set_sink_ids(&["search".to_owned()]);
+    job.set_last_seq(Seq(7));
     let row = job.encode();
     let term = Term::decode(&row).unwrap();
     let stored = |key| term.get("filter").and_then(|filter| filter.get(key)?.as_binary());
     assert_eq!(stored("payload"), Some(&br#"{"json.n":1}"#[..]));
+    assert_eq!((stored("last_seq"), job.last_seq()), (Some(&b"7"[..]), Some(Seq(7))));
     assert_eq!(stored("sink_ids"), Some(&br#"["search"]"#[..]));
     assert_eq!(ReplayJob::decode(&row), Ok(job));
 }

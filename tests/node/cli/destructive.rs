@@ -2,11 +2,12 @@
 
 use ankusa_actors::model::input::format_instant;
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-use super::on_terminal;
+use super::{on_terminal, spawn_on_terminal};
 use crate::common::node::sink;
 use crate::common::worker::{Answer, Worker};
-use crate::common::{Client, TestNode, until};
+use crate::common::{Client, TestNode, in_time, until};
 
 /// Starts a node with two dead letters and two quarantined hooks.
 async fn filled(worker: &Worker) -> TestNode {
@@ -119,5 +120,31 @@ async fn a_terminal_is_asked_first() {
         assert_eq!((exit, quarantined(&node).await.len()), (Some(code), left), "{screen}");
         let question = format!("1 quarantined hook, on the node at {}", node.socket().display());
         assert_eq!(screen.contains(&question), flags.is_empty(), "{screen}");
+    }
+}
+
+#[tokio::test]
+async fn what_arrives_during_the_question_is_spared() {
+    let worker = Worker::start(Answer::status(422)).await;
+    // The dead letters and the quarantined hooks that remain. A released hook becomes a dead letter.
+    for (line, dead, held) in [
+        ("dlq purge", 1, 3),
+        ("quarantine purge", 3, 1),
+        ("quarantine release --force --source pen", 5, 1),
+        ("quarantine release --force --source pen --until now", 5, 1),
+    ] {
+        let node = filled(&worker).await;
+        let mut child = spawn_on_terminal(&node, &format!("ctl {line}"));
+        let (mut keyboard, mut question) = (child.stdin.take().unwrap(), Vec::new());
+        let mut screen = BufReader::new(child.stdout.take().unwrap());
+        in_time(line, screen.read_until(b'?', &mut question)).await.unwrap();
+        node.accepted(b"{}").await;
+        until("it is dead", async || (node.counter("dead").await == 3).then_some(())).await;
+        assert_eq!(node.post("/webhooks/pen", b"{}").await.status, 202);
+        ctl(&node, "archive flush").await;
+        keyboard.write_all(b"y\n").await.unwrap();
+        assert!(in_time(line, child.wait()).await.unwrap().success(), "{line}");
+        assert_eq!(quarantined(&node).await.len(), held, "{line}");
+        until(line, async || (node.counter("dead").await == dead).then_some(())).await;
     }
 }

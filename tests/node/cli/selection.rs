@@ -62,8 +62,10 @@ async fn every_replay_selects_a_sink_by_name_and_a_dry_run_counts() {
         ("replays start dlq --source demo --sink 0", "sinks"),
     ] {
         let plan = ctl(&node, &format!("{line} --dry-run")).await;
-        assert!(plan.code == Some(1) && plan.err.contains(&format!("field={field}")), "{plan:?}");
+        let warning = format!("would reject this: invalid_filter (field={field}");
+        assert!(plan.code == Some(0) && plan.err.contains(&warning), "{plan:?}");
     }
+    assert_eq!(ctl(&node, "replays start dlq --sinks 70000").await.code, Some(2));
     assert_eq!(node.admin("/v1/replays").await.value(), json!({"replays": []}));
     let now = ctl(&node, "replays start archive --from 1h --to now --dry-run --json").await;
     assert_eq!(now.value()["to"], "now", "the node's clock decides");
@@ -84,6 +86,23 @@ async fn every_replay_selects_a_sink_by_name_and_a_dry_run_counts() {
         .await;
     }
     assert_eq!(billing.seen().len(), 2);
+}
+
+#[tokio::test]
+async fn a_repeated_request_names_the_existing_job_and_its_end() {
+    let worker = Worker::start(Answer::status(422)).await;
+    let (node, _) = filled(&worker, &worker).await;
+    // The job would take a minute.
+    for _ in 0..60 {
+        node.accepted(b"{}").await;
+    }
+    let line = "replays start archive --from 0 --rate 1 --json";
+    let job = ctl(&node, line).await.value();
+    ctl(&node, &format!("replays pause {}", job["id"].as_str().unwrap())).await;
+    let again = ctl(&node, line).await;
+    let end = format_instant(job["created_at"].as_u64().unwrap());
+    assert!(again.err.contains(&format!("It is paused, and its range ends at {end}")), "{again:?}");
+    assert_eq!((again.code, &again.value()["id"]), (Some(0), &job["id"]));
 }
 
 #[tokio::test]

@@ -218,6 +218,8 @@ async fn creation_is_idempotent_and_jobs_are_bounded() {
     let (again, is_new) = admin.create_replay(&and(&of(3), json!({"rate": 5}))).await.unwrap();
     assert_eq!((id(&again), is_new, &again["rate"]), (ids[3].as_str(), false, &json!(1_000)));
     assert_eq!(admin.create_replay(&of(16)).await, Err(ReplayError::TooMany.into()));
+    assert_eq!(admin.check_replay(&of(16)), Err(ReplayError::TooMany.into()));
+    assert_eq!(admin.check_replay(&of(3)), Ok(()));
 
     assert!(world.set_state(&ids[3], "cancelled").await["finished_at"].is_u64());
     let resumed = admin.update_replay(&ids[3], &json!({"state": "running"})).await;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use ankusa_actors::ports::sim::SimSink;
-use ankusa_actors::ports::{Delivery, Outcome, Sink};
+use ankusa_actors::ports::sim::{BlobFault, SimSink};
+use ankusa_actors::ports::{BlobError, BlobVerb, Delivery, Outcome, Sink};
 use async_trait::async_trait;
 use serde_json::json;
 
 use super::{OLD, World, bodies, counts};
-use crate::common::{HTTP, millis};
+use crate::common::{HTTP, millis, secs};
 
 struct Named(&'static str, Arc<SimSink>);
 
@@ -93,4 +93,35 @@ async fn an_open_archive_job_includes_the_hooks_from_before_a_step_back_of_the_c
     let past = json!({"kind": "archive", "from": 0, "to": world.now_ms()});
     assert_eq!(world.run(&past).await["moved"], 0);
     assert_eq!(world.run(&json!({"kind": "archive", "from": 0, "to": "now"})).await["moved"], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_archive_job_waits_for_the_bucket_after_a_step_back_of_the_clock() {
+    let world = World::new().await;
+    world.blob.fail(BlobFault::refuse(BlobVerb::PutIfAbsent, BlobError::Deadline).until_healed());
+    world.bench.clock.step_ms(10_000);
+    world.send("b", OLD, &bodies("ahead", 2), 201).await;
+    world.bench.clock.step_ms(-10_000);
+    let id = world.start(&json!({"kind": "archive", "from": 0, "to": "now"})).await;
+    secs(20).await;
+    world.blob.heal();
+    world.ended(&id).await;
+    assert_eq!(world.replayed(0, &id), bodies("ahead", 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_archive_job_omits_later_hooks_with_earlier_times() {
+    let world = World::new().await;
+    world.bench.clock.step_ms(600_000);
+    world.send("b", OLD, &bodies("ahead", 2), 201).await;
+    let id = world.start(&json!({"kind": "archive", "from": 0, "to": "now"})).await;
+    world.set_state(&id, "paused").await;
+    world.bench.clock.step_ms(-600_000);
+    // The first of these share a segment with the job's hooks.
+    for name in ["same", "next"] {
+        world.archive("b", &bodies(name, 2)).await;
+    }
+    world.set_state(&id, "running").await;
+    assert_eq!(world.ended(&id).await["scanned"], 4);
+    assert_eq!(world.replayed(0, &id), bodies("ahead", 2));
 }
