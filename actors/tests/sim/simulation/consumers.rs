@@ -17,23 +17,35 @@ use crate::common::millis;
 
 const CONSUMERS_PER_QUEUE: usize = 2;
 
-/// The running process, if there is one.
-pub type Endpoint = watch::Sender<Option<DispatchHandle>>;
+/// The running process, if there is one. Each consumer has its own channel, because a `watch` wakes its receivers in a
+/// random order.
+#[derive(Default)]
+pub struct Endpoint(Vec<watch::Sender<Option<DispatchHandle>>>);
+
+impl Endpoint {
+    pub fn set(&self, dispatch: Option<&DispatchHandle>) {
+        for consumer in &self.0 {
+            consumer.send_replace(dispatch.cloned());
+        }
+    }
+}
 
 pub fn sink_name(sink: usize) -> String {
     format!("queue-{sink}")
 }
 
 /// Starts the consumers of a plan that has pull sinks.
-pub fn start(plan: &Plan, judge: &Judge, moods: &Moods, endpoint: &Endpoint) {
+pub fn start(plan: &Plan, judge: &Judge, moods: &Moods, endpoint: &mut Endpoint) {
     let Some(lease_ms) = plan.settings.lease_ms else { return };
     let mut seeds = Chance(!plan.seed);
     for (discards, sink) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
         let queue = QueueName { source_id: unmatched(discards).to_owned(), sink: sink_name(sink) };
-        let (judge, moods, node) = (judge.clone(), moods.clone(), endpoint.subscribe());
-        let consumer = Consumer { judge, moods, node, queue, sink, lease_ms };
         for _ in 0..CONSUMERS_PER_QUEUE {
-            tokio::spawn(consumer.clone().poll(Chance(seeds.next())));
+            let (sender, node) = watch::channel(None);
+            endpoint.0.push(sender);
+            let (judge, moods, queue) = (judge.clone(), moods.clone(), queue.clone());
+            let consumer = Consumer { judge, moods, node, queue, sink, lease_ms };
+            tokio::spawn(consumer.poll(Chance(seeds.next())));
         }
     }
 }

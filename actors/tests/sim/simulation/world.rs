@@ -187,7 +187,7 @@ struct World {
 pub(super) async fn live(plan: &Plan) -> Story {
     let mut world = World::new(plan);
     world.start().await;
-    consumers::start(plan, &world.judge, &world.moods, &world.endpoint);
+    consumers::start(plan, &world.judge, &world.moods, &mut world.endpoint);
     for (ix, step) in plan.steps.iter().enumerate() {
         world.judge.note(&format!("step {ix}: {step:?}"));
         world.take(step).await;
@@ -430,7 +430,7 @@ impl World {
             }
             match self.try_start().await {
                 Ok(life) => {
-                    self.endpoint.send_replace(Some(life.node.handles().dispatch.clone()));
+                    self.endpoint.set(Some(&life.node.handles().dispatch));
                     self.life = Some(life);
                     return;
                 }
@@ -655,7 +655,7 @@ impl World {
 
     /// Breaks the process's connections and ignores anything that it still does.
     async fn end_of_process(&mut self) {
-        self.endpoint.send_replace(None);
+        self.endpoint.set(None);
         for (body, client) in &self.clients {
             if !client.is_finished() {
                 client.abort();
@@ -680,7 +680,7 @@ impl World {
         let Some(life) = self.life.take() else { return };
         let in_time = life.node.stop(Duration::from_secs(120)).await;
         self.judge.note(&format!("stopped in time: {in_time}"));
-        self.endpoint.send_replace(None);
+        self.endpoint.set(None);
         life.is_in.store(false, Ordering::Relaxed);
         sleep(Duration::from_millis(1)).await;
         self.bench.disk.kill();
