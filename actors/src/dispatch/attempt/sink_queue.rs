@@ -8,8 +8,9 @@ use crate::dispatch::rows::inflight::Amount;
 use crate::model::ids::TenantOrd;
 use crate::model::sink_policy::SinkPolicy;
 
-/// The most later items that overtake one that gives way, so that a replay advances even if live rows saturate its sink.
-pub(super) const MAX_OVERTAKERS: u64 = 1_024;
+/// The number of other items that start for each one that gives way, while both kinds wait. A replay therefore advances even
+/// if live rows saturate its sink.
+const OVERTAKERS: u64 = 4;
 
 /// A row, as the scheduler sees it.
 pub(crate) trait Item {
@@ -37,8 +38,8 @@ struct Turn {
 struct OfTenant<T> {
     /// Sorted by rank, and then by arrival.
     items: VecDeque<(u64, T)>,
-    /// The rank of the next item that does not give way.
-    next_rank: u64,
+    /// The ranks of the last items that do not and that do give way.
+    last_ranks: [u64; 2],
     amount: Amount,
     weight: u32,
 }
@@ -71,11 +72,19 @@ impl<T: Item> SinkQueue<T> {
     pub(super) fn push(&mut self, item: T, tenant: TenantOrd, weight: u32) {
         let of_tenant = self.by_tenant.entry(tenant).or_insert_with(|| {
             self.turns.push_back(Turn { tenant, left: weight });
-            OfTenant { items: VecDeque::new(), next_rank: 0, amount: Amount::default(), weight }
+            OfTenant {
+                items: VecDeque::new(),
+                last_ranks: [0; 2],
+                amount: Amount::default(),
+                weight,
+            }
         });
         of_tenant.amount.add(item.size());
-        let rank = of_tenant.next_rank + if item.gives_way() { MAX_OVERTAKERS } else { 0 };
-        of_tenant.next_rank += u64::from(!item.gives_way());
+        // Weighted fair queueing. A kind that had nothing waiting starts just before the first item, without saved-up turns.
+        let start = of_tenant.items.front().map_or(0, |(rank, _)| rank.saturating_sub(OVERTAKERS));
+        let last = &mut of_tenant.last_ranks[usize::from(item.gives_way())];
+        let rank = start.max(*last) + if item.gives_way() { OVERTAKERS } else { 1 };
+        *last = rank;
         let index = of_tenant.items.partition_point(|(other, _)| *other <= rank);
         of_tenant.items.insert(index, (rank, item));
         self.len += 1;

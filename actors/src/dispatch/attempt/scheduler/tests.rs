@@ -1,7 +1,6 @@
 use super::*;
 use crate::dispatch::DispatchConfig;
 use crate::dispatch::attempt::breaker::Answer;
-use crate::dispatch::attempt::sink_queue::MAX_OVERTAKERS;
 use crate::dispatch::shares::PROGRESS_WINDOW;
 use crate::model::ids::Seq;
 use crate::model::sink_policy::SinkPolicy;
@@ -75,14 +74,12 @@ fn permit(tenant: TenantOrd) -> Permit {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bounded_number_of_live_items_overtake_replayed_ones() {
+async fn live_items_overtake_replayed_ones_but_leave_them_every_fifth_turn() {
     let (mut scheduler, now) = (scheduler(2_000, 2_000, 100), Instant::now());
-    let last = u32::try_from(MAX_OVERTAKERS).unwrap();
-    for item in [REPLAYED, REPLAYED + 1].into_iter().chain(0..=last) {
+    for item in [REPLAYED, REPLAYED + 1].into_iter().chain(0..8) {
         scheduler.push(&"a", new(ONE, item), now);
     }
-    let expected: Vec<u32> = (0..last).chain([REPLAYED, REPLAYED + 1, last]).collect();
-    assert_eq!(started(&mut scheduler, now), expected);
+    assert_eq!(started(&mut scheduler, now), [0, 1, 2, REPLAYED, 3, 4, 5, 6, REPLAYED + 1, 7]);
 }
 
 #[tokio::test(start_paused = true)]
