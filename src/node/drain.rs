@@ -74,6 +74,7 @@ pub(crate) async fn run(
         () = node.gave_up() => Err("the supervision tree failed".to_owned()),
         delivered = deliver(&admin, is_all, is_listening) => delivered,
     };
+    log_expired(&admin).await;
     let remaining = admin.remaining().await.map_err(|error| error.to_string());
     let limit = node.stop_limit();
     node.stop(limit).await;
@@ -172,6 +173,15 @@ async fn in_queues(admin: &Admin) -> (Option<u64>, Option<u64>) {
     let sinks = admin.sink_report().await.unwrap_or_default().sinks;
     let counts = sinks.iter().filter_map(|sink| Some((sink.backlog?.rows, sink.queue()?.leases)));
     counts.reduce(|sum, it| (sum.0 + it.0, sum.1 + it.1)).unzip()
+}
+
+/// Logs the number of messages that have expired, because the result of the drain does not tell them from delivered ones.
+async fn log_expired(admin: &Admin) {
+    let sinks = admin.sink_states().await.unwrap_or_default();
+    let expired: u64 = sinks.iter().filter_map(|sink| Some(sink.queue()?.expired)).sum();
+    if expired > 0 {
+        warn!(expired, "messages of pull sinks expired undelivered during the drain");
+    }
 }
 
 /// Queues the quarantined hooks that the present secrets verify.

@@ -42,6 +42,8 @@ pub(super) struct Listing {
     pub(super) found: usize,
     /// The next page; `None` once the listing is complete.
     pub(super) cursor: Option<String>,
+    /// The failed requests for that page, not counting rate limits.
+    pub(super) failures: u32,
     missing: BTreeMap<String, Missing>,
     /// The time of each hook's latest successful redelivery.
     received: BTreeMap<String, u64>,
@@ -111,6 +113,7 @@ impl Listing {
             from_ms: known_ms.saturating_sub(OVERLAP_MS).max(oldest_ms).min(since_ms),
             found: 0,
             cursor: None,
+            failures: 0,
             missing: BTreeMap::new(),
             received: BTreeMap::new(),
             too_large: BTreeMap::new(),
@@ -136,6 +139,7 @@ impl Listing {
         rows: &Rows,
         is_lost: impl Fn(&ListedDelivery) -> bool,
     ) {
+        self.failures = 0;
         // GitHub does not promise that the times are in order.
         let newest_ms = page.deliveries.iter().map(|delivery| delivery.at_ms).max();
         let last_ms = page.deliveries.last().map(|delivery| delivery.at_ms);

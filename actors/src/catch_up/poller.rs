@@ -32,6 +32,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
+/// After this many failures of one page, the listing starts again, so that it finds newer hooks.
+const MAX_PAGE_FAILURES: u32 = 3;
+
 /// The number of hooks that the result of a run names.
 const HOOKS_SHOWN: usize = 1_000;
 
@@ -181,6 +184,8 @@ impl Poller {
     }
 
     pub(super) fn send(&mut self, args: &CatchUpArgs) {
+        // A run does not wait for a listing that is failing.
+        self.listing.take_if(|listing| listing.failures > 0 && self.queued.is_some());
         // If the read fails, no hook is due, and the listing reports the failure.
         self.erased_ms = erased_through(&args.store, &self.tenant).unwrap_or(Some(u64::MAX));
         let (guid, request) = match self.due().filter(|_| !self.wants_page()) {
@@ -267,16 +272,21 @@ impl Poller {
             }
             Err(error) => error,
         };
+        let options = self.running.as_ref().map(|run| run.options);
+        let listing = self.listing.take().filter(|_| !options.is_some_and(|it| it.is_dry_run));
         self.fail_runs(&RunError::GitHub(error.to_string()));
         // The hooks found so far can be requested, because their later deliveries were on the pages before them.
-        if let Some(mut listing) = self.listing.take() {
+        if let Some(mut listing) = listing {
             let next = listing.result(&self.rows);
             // The position is unchanged, so a later listing repeats a write that fails.
             if self.save(next, args).await.is_ok() {
                 listing.found = 0;
             }
+            listing.failures += u32::from(error != ApiError::RateLimited);
             // A cursor that GitHub rejects would never become valid.
-            self.listing = (!matches!(error, ApiError::Invalid(_))).then_some(listing);
+            let is_stuck =
+                matches!(error, ApiError::Invalid(_)) || listing.failures >= MAX_PAGE_FAILURES;
+            self.listing = (!is_stuck && options.is_none()).then_some(listing);
         }
         self.lists.fail(&self.source_id, error)
     }

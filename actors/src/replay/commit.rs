@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::ReplayerArgs;
 use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
@@ -17,6 +19,8 @@ pub(super) const MAX_STEP_BYTES: u64 = 2 << 20;
 /// One step of a job. A step that fails keeps the progress that it has recorded here.
 pub(super) struct Step {
     pub(super) job: ReplayJob,
+    /// The time at which the job was created or resumed.
+    pub(super) started: Instant,
     /// The most selected entries to handle.
     pub(super) limit: usize,
     /// The deliveries that the step has queued.

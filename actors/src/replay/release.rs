@@ -1,8 +1,7 @@
 //! The step of a quarantine job: verifies held hooks again, commits those that pass, and then deletes them from the pen.
 
-use std::time::Duration;
-
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::ReplayerArgs;
 use super::commit::{Blocked, Handled, MAX_STEP_BYTES, Step, commit, source_of};
@@ -44,7 +43,7 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
     let (force, max_body_bytes) = (step.job.filter.force, args.max_body_bytes);
     let (mut held, mut values, mut lacks_key) = (Vec::new(), Vec::new(), None);
     for (key, value) in read(args, selected).await? {
-        match if force { Ok(None) } else { verify_remotely(args, &value).await } {
+        match if force { Ok(None) } else { verify_remotely(args, &value, step.started).await } {
             Ok(remote) => values.push((value, remote)),
             // The step ends before this hook, so that each fetch advances the job.
             Err(blocked) => {
@@ -102,13 +101,18 @@ pub(super) async fn step(args: &ReplayerArgs, step: &mut Step) -> Result<(), Blo
 }
 
 /// Verifies a hook whose source fetches its keys. Returns `None` for any other hook.
-async fn verify_remotely(args: &ReplayerArgs, value: &Bytes) -> Result<Option<Verdict>, Blocked> {
+///
+/// The key may have been published after the hook arrived, so only a fetch since the job `started` shows that it is unknown.
+async fn verify_remotely(
+    args: &ReplayerArgs,
+    value: &Bytes,
+    started: Instant,
+) -> Result<Option<Verdict>, Blocked> {
     let sources = args.sources.now();
     let Ok(hook) = Envelope::decode_shared(value) else { return Ok(None) };
     let Ok(source) = source_of(&sources, &hook) else { return Ok(None) };
     let request = request_of(&hook);
-    let age = Duration::from_millis(args.clock.now_ms().saturating_sub(hook.received_at_ms));
-    match args.keys.verify(source, &request, hook.received_at_ms, age).await {
+    match args.keys.verify(source, &request, hook.received_at_ms, started.elapsed()).await {
         Ok(verdict) => Ok(verdict),
         // A forged certificate URL must not block the job. The hook stays in the pen.
         Err(NoKey::NotFound(_)) => Ok(Some(Err(Reason::NoMatch))),

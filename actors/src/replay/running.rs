@@ -32,6 +32,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The state of a running job that is safe to lose.
 struct Run {
+    started: Instant,
     pace: Pace,
     work: InProgress,
     next_step: Instant,
@@ -42,7 +43,7 @@ struct Run {
 impl Run {
     fn at(next_step: Instant) -> Self {
         let (pace, work) = (Pace::new(next_step), InProgress::default());
-        Self { pace, work, next_step, is_failing: false }
+        Self { started: Instant::now(), pace, work, next_step, is_failing: false }
     }
 }
 
@@ -265,7 +266,7 @@ impl ReplayerState {
         let limits =
             WindowLimits::new(self.args.concurrency, self.args.max_inflight, self.runs.len());
         let Some(run) = self.runs.get_mut(&job.id) else { return Ok(()) };
-        let mut step = Step { job: job.clone(), limit: 0, deliveries: 0 };
+        let mut step = Step { job: job.clone(), started: run.started, limit: 0, deliveries: 0 };
         let result = match run.pace.allowance(&job, load, limits, Instant::now()) {
             Ok(0) => return Ok(()),
             Ok(limit) => {

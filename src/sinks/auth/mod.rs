@@ -29,8 +29,8 @@ use crate::credentials::{CredentialFiles, Rebuild, Rotating, with_values};
 /// The statuses with which a worker rejects credentials.
 pub(super) const REJECTIONS: [u16; 2] = [401, 403];
 
-/// The least time between two replacements of rejected credentials, in milliseconds. A rejection can concern only one hook,
-/// and identity providers limit token requests.
+/// The time in which a rejected token is replaced at most three times, and temporary keys once, in milliseconds. A rejection
+/// can concern only one hook, and identity providers limit token requests.
 const REPLACEMENT_INTERVAL_MS: u64 = 60_000;
 
 /// The headers with which gateways and frameworks let a caller choose another method.
@@ -47,8 +47,8 @@ pub(super) struct Auth {
 /// What is built from one version of the credential files.
 struct Credentials {
     scheme: Scheme,
-    /// The last time that a 401 dropped a token, or a rejection dropped temporary keys.
-    dropped_at_ms: Mutex<Option<u64>>,
+    /// The last times that a 401 dropped a token, or a rejection dropped temporary keys, oldest first.
+    dropped_at_ms: Mutex<[Option<u64>; 3]>,
 }
 
 enum Scheme {
@@ -198,24 +198,24 @@ impl Auth {
         let mut dropped_at_ms = rejected.credentials.dropped_at_ms.lock().await;
         let now_ms = self.clock.now_ms();
         let is_old = |at_ms: u64| now_ms.abs_diff(at_ms) >= REPLACEMENT_INTERVAL_MS;
-        let may_drop = dropped_at_ms.is_none_or(is_old);
+        let [oldest, middle, newest] = *dropped_at_ms;
         match &rejected.credentials.scheme {
             Scheme::Bearer(bearer) => bearer.tokens.forget_if(|token| {
                 // Concurrent attempts get the same rejection, and must not drop each other's replacement.
                 if rejected.request.headers().get(AUTHORIZATION) != Some(&token.header) {
                     return false;
                 }
-                if status == 401 && may_drop {
-                    *dropped_at_ms = Some(now_ms);
+                if status == 401 && oldest.is_none_or(is_old) {
+                    *dropped_at_ms = [middle, newest, Some(now_ms)];
                     return true;
                 }
                 // A new token may have a permission that was granted since.
                 is_old(token.issued_at_ms)
             }),
             Scheme::Aws(signer) => {
-                if may_drop || signer.is_of_file() {
+                if newest.is_none_or(is_old) || signer.is_of_file() {
                     signer.forget().await;
-                    *dropped_at_ms = Some(now_ms);
+                    *dropped_at_ms = [middle, newest, Some(now_ms)];
                 }
             }
         }
@@ -241,7 +241,7 @@ impl Setup {
             SinkAuth::AwsSigv4(spec) => Scheme::Aws(aws::signer(spec, self)?),
             SinkAuth::GoogleIdToken(spec) => Scheme::Bearer(bearer::google(spec, self)?),
         };
-        Ok(Arc::new(Credentials { scheme, dropped_at_ms: Mutex::new(None) }))
+        Ok(Arc::new(Credentials { scheme, dropped_at_ms: Mutex::default() }))
     }
 }
 

@@ -55,6 +55,13 @@ impl ReplayTally {
         outcomes.parked += 1;
     }
 
+    /// Counts a row that expired in a pull queue.
+    pub(crate) fn expired(&mut self, row: &DeliveryRow) {
+        if let Some(replay) = &row.replay {
+            self.of(replay).handled += 1;
+        }
+    }
+
     pub(crate) fn dead(&mut self, dead: &DeadLetter) {
         if let Ok(DeliveryRow { replay: Some(replay), attempts, .. }) =
             DeliveryRow::decode(&dead.row)

@@ -213,6 +213,7 @@ impl DispatchState {
                 end.write(job.envelope.id, due.key.row(), ops.batch_mut());
             }
             debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
+            self.replays.expired(&job.row);
             expired.push((due.key.row(), ops.purge_due(&due.key, due.value), job.lane));
         }
         self.drop_empty(id, &tenants, &mut ops);

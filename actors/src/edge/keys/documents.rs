@@ -35,6 +35,8 @@ pub(super) struct Document {
     error: Option<NoKey>,
     /// The time of the next fetch that needs no request. A forbidden certificate is dropped then instead.
     due: Option<Instant>,
+    /// The start of the latest fetch that was not due, which a request must have caused.
+    requested: Instant,
 }
 
 /// Whether a certificate has verified a hook, and whether the store has recorded that.
@@ -66,6 +68,8 @@ impl SourceKeys {
     pub(super) fn record(&mut self, url: &KeyUrl, started: Instant, result: Result<KeySet, NoKey>) {
         let (known, proof) =
             self.find(url).map_or((None, Proof::None), |it| (it.keys.clone(), it.proof));
+        let retried = self.find(url).filter(|it| it.due.is_some_and(|at| at <= started));
+        let requested = retried.map_or(started, |it| it.requested);
         let (keys, error, delay) = match result {
             Ok(set) => {
                 (Some((Arc::new(set), started)), None, (!url.is_certificate()).then_some(REFRESH))
@@ -78,7 +82,8 @@ impl SourceKeys {
         self.documents.retain(|document| document.url != *url);
         if keys.is_some() || error.is_some() {
             let due = delay.map(|delay| Instant::now() + delay);
-            self.documents.insert(0, Document { url: url.clone(), keys, proof, error, due });
+            self.documents
+                .insert(0, Document { url: url.clone(), keys, proof, error, due, requested });
         }
         self.evict(false, MAX_FAILED);
         self.evict(true, MAX_DOCUMENTS);
@@ -99,9 +104,13 @@ impl SourceKeys {
     /// Drops the documents that are unused or have expired, and returns the URLs that are due.
     pub(super) fn sweep(&mut self, now: Instant, is_used: impl Fn(&KeyUrl) -> bool) -> Vec<KeyUrl> {
         let is_due = |document: &Document| document.due.is_some_and(|at| at <= now);
-        // A host may return 403 for every name that does not exist, so a retry of a forged name would never end.
-        let has_expired =
-            |it: &Document| is_due(it) && matches!(it.error, Some(NoKey::NotFound(_)));
+        // A host may return any error for a name that does not exist, so the retries of a forged name would never end.
+        let has_expired = |it: &Document| {
+            let may_be_forged =
+                it.url.is_certificate() && it.keys.is_none() && it.proof == Proof::None;
+            (may_be_forged && it.requested + REFRESH <= now)
+                || (is_due(it) && matches!(it.error, Some(NoKey::NotFound(_))))
+        };
         self.documents.retain(|document| is_used(&document.url) && !has_expired(document));
         self.documents.iter().filter(|it| is_due(it)).map(|it| it.url.clone()).collect()
     }

@@ -77,10 +77,10 @@ impl KeysHandle {
         });
     }
 
-    /// Verifies a request that arrived at the time `at_ms`, which is `age` ago, and fetches its key if necessary. Returns
+    /// Verifies a request that arrived at the time `at_ms`, and fetches its key if necessary. Returns
     /// `None` if the source's keys are in its configuration.
     ///
-    /// An unknown key is a failure only if a fetch that started after the arrival did not find it. A key of a key set can
+    /// An unknown key is a failure only if a fetch that started at most `age` ago did not find it. A key of a key set can
     /// change under its id, so a wrong signature is a failure only with such a fetch, or one in the last [`FETCH_INTERVAL`].
     pub(crate) async fn verify(
         &self,
