@@ -290,6 +290,20 @@ async fn a_drain_serves_the_queue_until_it_is_empty() {
 }
 
 #[tokio::test]
+async fn a_drain_logs_the_number_of_expired_messages() {
+    let mut node = started().await;
+    node.accepted(b"hook").await;
+    assert_eq!(node.stop().await, Some(0));
+    let sink = json!({"type": "pull", "name": "work", "expire_after_ms": 1_000});
+    node.configure(json!({"sources": {"demo": {"sinks": [sink]}}}));
+    let mut command = node.command();
+    command.args(["drain", "--config"]).arg(node.config_file());
+    let drained = run(command).await;
+    let line = drained.err.lines().find(|line| line.contains("expired undelivered during"));
+    assert!(line.is_some_and(|line| line.contains("expired=1")), "{drained:?}");
+}
+
+#[tokio::test]
 async fn with_tls_the_queue_url_has_https() {
     let (authority, mut node) = (Authority::new("authority"), prepared());
     let server = authority.sign("node");

@@ -40,7 +40,8 @@ struct Log {
     error: Option<ApiResponse>,
     /// The status of each request to redeliver this hook.
     refused: Option<(&'static str, u16)>,
-    is_last_page_broken: bool,
+    /// The status of each request for the oldest page.
+    last_page_error: Option<u16>,
 }
 
 struct GitHub {
@@ -76,8 +77,8 @@ impl GitHub {
         let (log, now) = (self.log(), format_instant(self.clock.now_ms()));
         let end = cursor.map_or(log.deliveries.len(), |cursor| cursor.parse().unwrap());
         let start = end.saturating_sub(PAGE);
-        if start == 0 && log.is_last_page_broken {
-            return ApiResponse { status: 422, ..ApiResponse::default() };
+        if let Some(status) = log.last_page_error.filter(|_| start == 0) {
+            return ApiResponse { status, ..ApiResponse::default() };
         }
         let date = format!("Mon, {} Nov 2023 {} GMT", &now[8..10], &now[11..19]);
         let link = format!("<https://github.test/?cursor={start}>; rel=\"next\"");
@@ -379,7 +380,7 @@ async fn a_refused_redelivery_is_reported_until_one_is_accepted() {
 #[tokio::test(start_paused = true)]
 async fn a_listing_that_fails_on_a_later_page_backs_off_and_its_hooks_are_requested() {
     let (bench, github) = setup();
-    github.log().is_last_page_broken = true;
+    github.log().last_page_error = Some(422);
     github.send_hooks(&[("oldest", 502), ("b", 201), ("c", 201), ("d", 201), ("newest", 502)]);
     github.skip_hours(1);
     let node = bench.start().await;
@@ -391,10 +392,33 @@ async fn a_listing_that_fails_on_a_later_page_backs_off_and_its_hooks_are_reques
     }
     assert_eq!(github.redelivered(), "newest");
     assert!(github.log().requests.len() < 40);
-    github.log().is_last_page_broken = false;
+    github.log().last_page_error = None;
     secs(NEXT_LISTING_S).await;
     assert_eq!(github.redelivered(), "newest oldest");
     assert_eq!(status(&bench, &node).state, CatchUpActivity::Ok);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_page_that_keeps_failing_blocks_neither_newer_hooks_nor_a_run() {
+    let (bench, github) = setup();
+    github.log().last_page_error = Some(502);
+    github.send_hooks(&[("oldest", 502), ("b", 201), ("c", 201), ("d", 201)]);
+    github.skip_hours(1);
+    let node = bench.start().await;
+    secs(10).await;
+    github.send_hooks(&[("by_run", 502)]);
+    let run = admin(&bench, &node).catch_up("src", RunOptions::default()).await;
+    assert!(matches!(run, Err(RunError::GitHub(_))));
+    secs(4).await;
+    assert_eq!(github.redelivered(), "by_run");
+    secs(60).await;
+    github.send_hooks(&[("later", 502)]);
+    secs(2 * NEXT_LISTING_S).await;
+    assert_eq!(github.redelivered(), "by_run later");
+    assert_eq!(status(&bench, &node).listed_at, None);
+    github.log().last_page_error = None;
+    secs(NEXT_LISTING_S).await;
+    assert_eq!(github.redelivered(), "by_run later oldest");
 }
 
 #[tokio::test(start_paused = true)]

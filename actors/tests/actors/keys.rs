@@ -302,6 +302,38 @@ async fn a_certificate_keeps_its_failure_whatever_other_requests_name() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failing_certificate_is_dropped_ten_minutes_after_its_last_request() {
+    let (bench, provider) = bench(sns(TOPIC));
+    provider.respond(302, String::new(), 0);
+    let node = bench.start().await;
+    for _ in 0..2 {
+        assert_eq!(message(&node, "version_1").await, 503);
+        seconds(455).await;
+        assert_eq!(node.handles().keys.failures().len(), 1);
+    }
+    seconds(200).await;
+    assert_eq!(node.handles().keys.failures().len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_fetches_a_key_that_was_published_after_its_hooks_arrived() {
+    let (mut bench, provider) = bench(jwt());
+    bench.settings.roles.dispatch = true;
+    provider.publish(0);
+    let node = bench.start().await;
+    for _ in 0..2 {
+        assert_eq!(token(&node, "ES256").await, 202);
+        seconds(11).await;
+    }
+    provider.publish(1);
+    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let (job, _) = admin.create_replay(&json!({"kind": "quarantine"})).await.unwrap();
+    seconds(60).await;
+    let job = admin.replay_job(job["id"].as_str().unwrap()).unwrap();
+    assert_eq!(json!([job["state"], job["moved"]]), json!(["done", 2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_fetch_decides_every_quarantined_token_with_an_unknown_key() {
     let (mut bench, provider) = bench(jwt());
     let mut verify = jwt();

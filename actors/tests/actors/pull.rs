@@ -384,6 +384,19 @@ async fn no_message_expires_during_a_pause_or_directly_after_it_or_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_does_not_wait_for_its_expired_messages() {
+    let rig = Rig::on(bench(source(PullPolicy { expire_after_ms: Some(2_000), ..POLICY }))).await;
+    // More than the job's first window.
+    for _ in 0..150 {
+        let never = report(Outcome::Permanent("no".to_owned()), 422, "");
+        rig.decide(&rig.leased().await, never).await.unwrap();
+    }
+    let (job, _) = rig.admin.create_replay(&json!({"kind": "dlq", "rate": 1_000})).await.unwrap();
+    secs(20).await;
+    assert_eq!(rig.admin.replay_job(job["id"].as_str().unwrap()).unwrap()["state"], "done");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_jump_of_the_clock_expires_no_message() {
     let policy = PullPolicy { expire_after_ms: Some(86_400_000), ..POLICY };
     let rig = Rig::on(bench(source(policy))).await;

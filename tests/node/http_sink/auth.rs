@@ -117,10 +117,12 @@ async fn a_403_is_retried_and_replaces_only_a_token_that_is_a_minute_old() {
 }
 
 #[tokio::test]
-async fn the_replacement_after_a_401_is_kept_for_a_minute() {
+async fn a_401_replaces_at_most_three_tokens_in_a_minute() {
     let (issuer, worker) = (issuer().await, Worker::start(Answer::status(401)).await);
     let (sink, elapsed) = timed(&spec(&worker, &oauth2(&issuer.url("/"))));
-    for (seconds, issued, sent) in [(0, 2, 2), (0, 2, 3), (59, 2, 4), (60, 3, 6), (61, 3, 7)] {
+    for (seconds, issued, sent) in
+        [(0, 2, 2), (0, 3, 4), (30, 4, 6), (59, 4, 7), (60, 5, 9), (61, 6, 11), (62, 6, 12)]
+    {
         elapsed.0.store(seconds, Ordering::SeqCst);
         assert_eq!(sink.deliver(&delivery(hook())).await, retry("worker answered 401"));
         assert_eq!((issuer.seen().len(), worker.seen().len()), (issued, sent), "{seconds}");
