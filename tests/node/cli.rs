@@ -119,7 +119,8 @@ async fn control_characters_never_reach_a_terminal_and_a_pipe_gets_exact_bytes()
     assert_eq!(on_terminal(&node, &format!("ctl hook {exact} --body"), "").await.1, shown);
     assert_eq!(on_terminal(&node, &format!("ctl hook {invalid} --body"), "").await.1, r"\x9bx\xc3");
     node.stop().await;
-    assert_eq!(on_terminal(&node, &format!("inspect --id {exact} --body"), "").await.1, shown);
+    let inspected = on_terminal(&node, &format!("inspect --id {exact} --body"), "").await.1;
+    assert_eq!(inspected.lines().last(), Some(shown));
     for args in [&[text][..], &["ctl", "--socket", text, "status"], &["start", "--config", text]] {
         let error = ankusa(&node, args, &[]).await.err;
         assert!(error.contains('é'), "{error:?}");

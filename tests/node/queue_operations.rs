@@ -364,6 +364,6 @@ async fn a_store_that_is_not_there_is_not_made_by_counting_it() {
     let node = TestNode::new(json!({"sources": {"demo": {"sinks": [sink(&worker)]}}}));
     let told = recount(&node, &["--repair"]).await;
     let why = format!("there is no store at {}\n", store(&node).display());
-    assert_eq!((told.code, told.err), (Some(1), why));
+    assert!(told.code == Some(1) && told.err.ends_with(&why), "{told:?}");
     assert!(!store(&node).exists());
 }

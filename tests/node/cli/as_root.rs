@@ -47,7 +47,7 @@ async fn new_files_go_to_the_user_of_the_node_and_other_files_keep_their_owner()
         }
     };
     check("recount", "data").await;
-    check("init --config new.yml", "new.secrets").await;
+    check("init --config new.yml --data-dir data", "new.secrets").await;
     assert_eq!(fs::metadata(node.path("new.yml")).unwrap().uid(), 65534);
     check("salvage --to new/store", "new").await;
     fs::create_dir(node.path("empty")).unwrap();
