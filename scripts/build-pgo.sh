@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Builds `ankusa`, with every broker, using profile-guided optimization, and prints the path of the binary. `make package`
-# and the Dockerfile call it.
+# Builds `ankusa`, with every broker, using profile-guided optimization, and prints the path of the binary.
 #
 #   scripts/build-pgo.sh [--profile NAME] [--plain-rocksdb] [--driver FILE] [instrument] [train] [optimize]
 #
@@ -44,7 +43,7 @@ profdata=$(command -v "llvm-profdata-$(rustc -vV | sed -n 's/^LLVM version: \([0
   profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 if [ ! -x "$profdata" ]; then
   say "adding llvm-tools with rustup"
-  rustup --quiet component add llvm-tools || die "llvm-profdata is missing: install the version that 'rustc -vV' names, or build with PGO=0"
+  rustup --quiet component add llvm-tools || die "llvm-profdata is missing: install the version that 'rustc -vV' names"
 fi
 
 # Selects the instrumented or the optimized RocksDB for the following builds.
