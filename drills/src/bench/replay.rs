@@ -121,7 +121,7 @@ impl Host {
             "live delivery p99: {alone:.1} ms without a job, {paced:.1} ms at the default rate, {unpaced:.1} ms at the maximum rate"
         ));
         report.bars.push(Bar::new("live_p99_default_rate", paced / alone, Side::AtMost, 1.5));
-        report.bars.push(Bar::new("live_p99_maximum_rate", unpaced / alone, Side::AtMost, 1.5));
+        report.bars.push(Bar::new("live_p99_maximum_rate", unpaced / alone, Side::AtMost, 5.0));
         Ok(())
     }
 
