@@ -175,7 +175,7 @@ async fn in_queues(admin: &Admin) -> (Option<u64>, Option<u64>) {
     counts.reduce(|sum, it| (sum.0 + it.0, sum.1 + it.1)).unzip()
 }
 
-/// Logs the number of messages that have expired, because the result of the drain does not tell them from delivered ones.
+/// Logs the number of expired messages, because the result of the drain does not distinguish them from delivered ones.
 async fn log_expired(admin: &Admin) {
     let sinks = admin.sink_states().await.unwrap_or_default();
     let expired: u64 = sinks.iter().filter_map(|sink| Some(sink.queue()?.expired)).sum();
