@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use crate::simulation::plan::Step;
 use crate::simulation::{Plan, Story, run, shrink};
@@ -20,6 +21,9 @@ const SEEDS: Range<u64> = 0..50;
 
 /// The maximum number of plans to shrink when many seeds fail: each costs hundreds of runs.
 const MAX_SHRUNK: usize = 3;
+
+/// The time after which shrinking starts no more runs. A run with an undelivered hook simulates hours.
+const SHRINK_TIME: Duration = Duration::from_secs(120);
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
@@ -49,7 +53,8 @@ fn aloud(plan: &Plan) {
 
 /// Shrinks a failed plan, saves it and returns a report.
 fn report(plan: &Plan, story: &Story) -> String {
-    let smallest = shrink(plan.clone(), fails);
+    let began = Instant::now();
+    let smallest = shrink(plan.clone(), |plan| began.elapsed() < SHRINK_TIME && fails(plan));
     let again = run(&smallest);
     let kind = if plan.settings.lease_ms.is_some() { "pull-" } else { "" };
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{kind}{}.plan", plan.seed));
@@ -97,6 +102,9 @@ fn every_promise_is_kept_whatever_happens() {
             if failed.len() <= MAX_SHRUNK {
                 println!("{}", report(&plan, &story));
             }
+            if variable("ANKUSA_SEEDS").is_none() {
+                break;
+            }
         }
     }
     println!(
@@ -129,6 +137,9 @@ fn pull_consumers_receive_every_hook_in_lane_order() {
             failed.push(seed);
             if failed.len() <= MAX_SHRUNK {
                 println!("{}", report(&plan, &story));
+            }
+            if variable("ANKUSA_SEEDS").is_none() {
+                break;
             }
         }
     }

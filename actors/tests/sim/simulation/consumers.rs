@@ -34,7 +34,7 @@ pub fn sink_name(sink: usize) -> String {
     format!("queue-{sink}")
 }
 
-/// Starts the consumers of a plan that has pull sinks.
+/// Starts the consumers of a plan that has pull sinks. They reach only the processes that start later.
 pub fn start(plan: &Plan, judge: &Judge, moods: &Moods, endpoint: &mut Endpoint) {
     let Some(lease_ms) = plan.settings.lease_ms else { return };
     let mut seeds = Chance(!plan.seed);

@@ -186,8 +186,8 @@ struct World {
 
 pub(super) async fn live(plan: &Plan) -> Story {
     let mut world = World::new(plan);
-    world.start().await;
     consumers::start(plan, &world.judge, &world.moods, &mut world.endpoint);
+    world.start().await;
     for (ix, step) in plan.steps.iter().enumerate() {
         world.judge.note(&format!("step {ix}: {step:?}"));
         world.take(step).await;
