@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use ankusa_actors::ports::BlobScope;
 use clap::Args;
 
-use super::print_error;
+use super::{env_file, print_error};
 use crate::config::{Config, ConfigErrors, DEFAULT_PATH, EXIT_CONFIG, Environment, Needs};
 
 /// The end of the message for a reference to a variable that is not set.
@@ -48,7 +48,9 @@ impl ConfigFile {
             }
             code
         })?;
-        if let Some(unset) = warnings.iter().find(|warning| warning.ends_with(UNSET)) {
+        if let Some(warning) = env_file::unapplied_warning(self.path()) {
+            print_error(format_args!("warning: {warning}"));
+        } else if let Some(unset) = warnings.iter().find(|warning| warning.ends_with(UNSET)) {
             print_error(format_args!(
                 "warning: {unset}. This command does not need it, but the node's other variables may change the \
                  locations below: pass them with --env-file FILE"

@@ -3,17 +3,22 @@
 //! Libraries and `secrets.kek_provider` read the process's own environment, which cannot be changed safely. So the
 //! program executes itself again with the variables.
 
+use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::str::Chars;
 
+use super::output::shell_word;
 use super::print_error;
 use crate::config;
 
 /// Holds the id of the process that has applied the file. The id survives the exec, and a child has another.
 const APPLIED: &str = "ANKUSA_ENV_FILE_APPLIED";
+
+/// The name of the packaged service's `EnvironmentFile`.
+const SERVICE_FILE: &str = "environment";
 
 const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
@@ -31,6 +36,31 @@ pub(super) fn apply(path: &Path) -> Result<(), String> {
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.args(std::env::args_os().skip(1)).envs(variables).env(APPLIED, pid);
     Err(failed(command.exec()))
+}
+
+/// Returns a warning if the service's file, which is next to the configuration, may set variables that this process lacks.
+pub(super) fn unapplied_warning(config_file: &Path) -> Option<String> {
+    let path = config_file.with_file_name(SERVICE_FILE);
+    if std::env::var_os(APPLIED).is_some() || !path.is_file() {
+        return None;
+    }
+    let problem = match config::read(&path).and_then(|text| parse(&text, &mut drop)) {
+        Ok(variables) => {
+            // The last assignment applies.
+            let mut variables: BTreeMap<String, String> = variables.into_iter().collect();
+            variables.retain(|name, value| std::env::var(name).ok().as_ref() != Some(&*value));
+            if variables.is_empty() {
+                return None;
+            }
+            "sets variables that this command lacks".to_owned()
+        }
+        Err(why) => why,
+    };
+    Some(format!(
+        "{}: {problem}. If the service reads that file, the locations below may be another node's: pass --env-file {}",
+        path.display(),
+        shell_word(path.display())
+    ))
 }
 
 /// The warnings and the error quote nothing, because the file holds secrets.

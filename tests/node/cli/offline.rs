@@ -45,3 +45,21 @@ async fn offline_commands_need_only_their_own_secrets_and_read_them_from_a_file(
     let result = ankusa(&node, &["backup", "verify", "--env-file", "keys"], &stale).await;
     assert_eq!(result.code, Some(0), "{result:?}");
 }
+
+#[tokio::test]
+async fn a_restore_warns_if_it_lacks_the_variables_of_the_service() {
+    let node = TestNode::new(json!({"backup": {"enabled": true}}));
+    node.config_file();
+    let prefixed = "ANKUSA_STORAGE_KEY_PREFIX=b/\n";
+    for (text, line, prefix, warns) in [
+        ("#NAME=\n", "restore", "", false),
+        (prefixed, "restore", "", true),
+        (prefixed, "restore", "b/", false),
+        (prefixed, "restore --env-file environment", "", false),
+    ] {
+        fs::write(node.path("environment"), text).unwrap();
+        let shell = [("ANKUSA_CONFIG", "ankusa.yml"), ("ANKUSA_STORAGE_KEY_PREFIX", prefix)];
+        let result = ankusa(&node, &line.split(' ').collect::<Vec<_>>(), &shell).await;
+        assert_eq!(result.err.contains("pass --env-file environment"), warns, "{line}: {result:?}");
+    }
+}
