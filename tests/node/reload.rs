@@ -280,6 +280,30 @@ async fn a_reload_does_not_send_pending_deliveries_to_another_sink() {
 }
 
 #[tokio::test]
+async fn a_reload_warns_if_it_redirects_dead_letters() {
+    let down = Worker::start(worker::Answer::status(500)).await;
+    let up = Worker::start(worker::Answer::status(200)).await;
+    let sinks = |first: &Value, second: &Value| json!({"sources": {"demo": {"sinks": [first, second]}}, "dispatch": {"retry": {"max_attempts": 1}}});
+    let (mut search, mut billing) = (sink(&down), sink(&up));
+    let mut node = TestNode::start(sinks(&search, &billing)).await;
+    node.accepted(b"dead").await;
+    until("only a dead letter is left", async || {
+        let queue = node.control("GET", "/v1/queue").await.unwrap().value();
+        let counts =
+            ["pending", "scheduled", "inflight", "dead"].map(|it| queue["queue"][it].as_u64());
+        (counts == [0_u64, 0, 0, 1].map(Some)).then_some(())
+    })
+    .await;
+    search["name"] = json!("search");
+    billing["name"] = json!("billing");
+    let warning = "redirects dead letters of the previous sinks[0]";
+    for (change, warns) in [(sinks(&search, &billing), false), (sinks(&billing, &search), true)] {
+        let reloaded = reload(&mut node, change).await;
+        assert_eq!((reloaded.status, reloaded.text().contains(warning)), (200, warns));
+    }
+}
+
+#[tokio::test]
 async fn an_unchanged_source_keeps_its_open_circuit_breaker() {
     let down = Worker::start(worker::Answer::status(500)).await;
     let mut node = TestNode::start(json!({

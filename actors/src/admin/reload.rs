@@ -1,9 +1,18 @@
 //! The actors' part of a configuration reload: the configured sources and rate limits.
 
 use super::{Admin, AdminError};
+use crate::dispatch::dlq::{DeadFilter, find};
 use crate::edge::RateLimitsConfig;
+use crate::model::cf::Cf;
+use crate::model::delivery::DeliveryRow;
+use crate::model::sink_binding::RowSink;
 use crate::model::sink_change::SinkChange;
+use crate::ports::Direction;
 use crate::sources::Sources;
+
+/// The most pages of dead letters that a change of sinks examines, and the rows in each.
+const DEAD_PAGES: usize = 64;
+const DEAD_PAGE_ROWS: usize = 512;
 
 /// An effect that a change to a source's sinks has on its deliveries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,10 +42,52 @@ impl Admin {
         }
         if change.may_redirect_rows() {
             // Any tenant may have rows: the source may be shared, or may have had another owner.
-            return self.effects_on_rows(self.tenants_with_rows().await?, source_id, change).await;
+            let tenants = self.tenants_with_rows().await?;
+            let mut effects = self.effects_on_rows(tenants, source_id, change).await?;
+            // Nothing is delivered before a replay, so the change can still be undone.
+            let warning = self.dead_letter_warning(source_id, change).await?;
+            effects.extend(warning.map(|text| SinkEffect { text, misdelivers: false }));
+            return Ok(effects);
         }
         let warnings = change.possible_warnings().into_iter();
         Ok(warnings.map(|text| SinkEffect { text, misdelivers: false }).collect())
+    }
+
+    /// Returns a warning if a replay after `change` would send dead letters to another sink. Reads the oldest first, because
+    /// only those from before their sink was named are affected.
+    pub(super) async fn dead_letter_warning(
+        &self,
+        source_id: &str,
+        change: SinkChange<'_>,
+    ) -> Result<Option<String>, AdminError> {
+        if !change.may_redirect_rows() {
+            return Ok(None);
+        }
+        let filter = DeadFilter { source_id: Some(source_id.to_owned()), ..DeadFilter::default() };
+        let (store, mut after) = (&self.handles.store, None);
+        for _ in 0..DEAD_PAGES {
+            let (found, next) =
+                find(store, &filter, Direction::Forward, after, DEAD_PAGE_ROWS).await?;
+            let keys = found.iter().map(|dead| dead.key.row().encode().to_vec()).collect();
+            let rows = store.multi_get(Cf::Deliveries, keys).await?;
+            for (dead, row) in found.iter().zip(rows) {
+                let Some(Ok(row)) = row.as_deref().map(DeliveryRow::decode) else { continue };
+                if change.redirects(RowSink::of(dead.key.sink, &row)) {
+                    return Ok(Some(format!(
+                        "this change redirects dead letters of the previous sinks[{}] to a different sink, because they \
+                         are bound by position; replay them only while the list is as it was when they were accepted",
+                        dead.key.sink
+                    )));
+                }
+            }
+            if next.is_none() {
+                return Ok(None);
+            }
+            after = next;
+        }
+        let text =
+            "this change may redirect dead letters of unnamed sinks; there are too many to check";
+        Ok(Some(text.to_owned()))
     }
 
     /// Replaces the configured sources and rate limits. They survive the restart of any actor. A source that is the same
