@@ -119,6 +119,10 @@ printed=$(notes --values "$example")
 [[ $(notes --set replicas=3,persistence.class=fast) == *'ignores these values: persistence.class, replicas'* ]] ||
   fail "unknown values cause no warning"
 [[ $(notes --set-string serviceMonitor.enabled=false) == *'which turns it on'* ]] || fail "a quoted false causes no warning"
+for fixed in config.storage.key_prefix secrets.ANKUSA_STORAGE_KEY_PREFIX; do
+  [[ $(notes --set "replicaCount=2,config.backup.enabled=true,$fixed=prod/") == *'the same key prefix'* ]] ||
+    fail "a fixed $fixed causes no warning"
+done
 
 # Pods restart if their manifest changes.
 # shellcheck disable=SC2016 # The node expands the references.
