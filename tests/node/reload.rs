@@ -280,7 +280,7 @@ async fn a_reload_does_not_send_pending_deliveries_to_another_sink() {
 }
 
 #[tokio::test]
-async fn a_reload_warns_if_it_redirects_dead_letters() {
+async fn a_reload_warns_if_it_redirects_dead_letters_or_a_pause() {
     let down = Worker::start(worker::Answer::status(500)).await;
     let up = Worker::start(worker::Answer::status(200)).await;
     let sinks = |first: &Value, second: &Value| json!({"sources": {"demo": {"sinks": [first, second]}}, "dispatch": {"retry": {"max_attempts": 1}}});
@@ -294,12 +294,16 @@ async fn a_reload_warns_if_it_redirects_dead_letters() {
         (counts == [0_u64, 0, 0, 1].map(Some)).then_some(())
     })
     .await;
+    let paused = node.control("POST", "/v1/sinks/pause?source_id=demo&sink=http:1").await;
+    assert_eq!(paused.unwrap().status, 200);
     search["name"] = json!("search");
     billing["name"] = json!("billing");
-    let warning = "redirects dead letters of the previous sinks[0]";
+    let warnings =
+        ["redirects dead letters of the previous sinks[0]", "the pause from the previous sinks[1]"];
     for (change, warns) in [(sinks(&search, &billing), false), (sinks(&billing, &search), true)] {
         let reloaded = reload(&mut node, change).await;
-        assert_eq!((reloaded.status, reloaded.text().contains(warning)), (200, warns));
+        let found = warnings.map(|warning| reloaded.text().contains(warning));
+        assert_eq!((reloaded.status, found), (200, [warns; 2]));
     }
 }
 

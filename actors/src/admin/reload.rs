@@ -2,6 +2,7 @@
 
 use super::{Admin, AdminError};
 use crate::dispatch::dlq::{DeadFilter, find};
+use crate::dispatch::{Pauses, SinkChoice, SinkRef};
 use crate::edge::RateLimitsConfig;
 use crate::model::cf::Cf;
 use crate::model::delivery::DeliveryRow;
@@ -44,25 +45,59 @@ impl Admin {
             // Any tenant may have rows: the source may be shared, or may have had another owner.
             let tenants = self.tenants_with_rows().await?;
             let mut effects = self.effects_on_rows(tenants, source_id, change).await?;
-            // Nothing is delivered before a replay, so the change can still be undone.
-            let warning = self.dead_letter_warning(source_id, change).await?;
-            effects.extend(warning.map(|text| SinkEffect { text, misdelivers: false }));
+            // A rejection would also prevent the change that undoes a swap.
+            let warnings = self.position_warnings(source_id, change).await?;
+            effects
+                .extend(warnings.into_iter().map(|text| SinkEffect { text, misdelivers: false }));
             return Ok(effects);
         }
         let warnings = change.possible_warnings().into_iter();
         Ok(warnings.map(|text| SinkEffect { text, misdelivers: false }).collect())
     }
 
+    /// Returns warnings for the dead letters, pauses and jobs that `change` moves to another sink.
+    pub(super) async fn position_warnings(
+        &self,
+        source_id: &str,
+        change: SinkChange<'_>,
+    ) -> Result<Vec<String>, AdminError> {
+        if !change.may_redirect_rows() {
+            return Ok(Vec::new());
+        }
+        let mut warnings = Vec::from_iter(self.dead_letter_warning(source_id, change).await?);
+        let pauses = Pauses::read(&self.handles.store).await?;
+        let mut jobs = self.handles.replays.list().unwrap_or_default();
+        jobs.retain(|it| {
+            it.job.state.is_live()
+                && it.job.filter.source_id.as_deref().is_none_or(|id| id == source_id)
+        });
+        let set = self.handles.sources.table().now();
+        let Some(source) = set.sources.get(source_id) else { return Ok(warnings) };
+        for (index, sink) in (0..).zip(SinkRef::all(source)) {
+            if !change.redirects(RowSink { index, module: Some(sink.sink.module()), name: None }) {
+                continue;
+            }
+            let pause = pauses.has_position_of(&sink).then(|| "the pause".to_owned());
+            let jobs = jobs.iter().filter(|it| {
+                SinkChoice::of(&it.job).is_some_and(|sinks| sinks.has_position_of(&sink))
+            });
+            for what in jobs.map(|it| format!("the replay job {}", it.job.id)).chain(pause) {
+                warnings.push(format!(
+                    "this change moves {what} from the previous sinks[{index}] to a different sink, because it is \
+                     bound by position; end it, and start it again with the sink's name"
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
     /// Returns a warning if a replay after `change` would send dead letters to another sink. Reads the oldest first, because
     /// only those from before their sink was named are affected.
-    pub(super) async fn dead_letter_warning(
+    async fn dead_letter_warning(
         &self,
         source_id: &str,
         change: SinkChange<'_>,
     ) -> Result<Option<String>, AdminError> {
-        if !change.may_redirect_rows() {
-            return Ok(None);
-        }
         let filter = DeadFilter { source_id: Some(source_id.to_owned()), ..DeadFilter::default() };
         let (store, mut after) = (&self.handles.store, None);
         for _ in 0..DEAD_PAGES {

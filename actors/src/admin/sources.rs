@@ -95,9 +95,9 @@ impl Admin {
         let unchecked = self.add_rows_of_peers(name, &mut rows).await.err();
         let unchecked = unchecked
             .map(|why| format!("the pending deliveries of other nodes were not checked: {why}"));
-        let dead = self.dead_letter_warning(&name.source_id(), change).await?;
+        let moved = self.position_warnings(&name.source_id(), change).await?;
         let pending = rows.effects(change).into_iter().map(|effect| effect.text);
-        Ok(pending.chain(dead).chain(unchecked).collect())
+        Ok(pending.chain(moved).chain(unchecked).collect())
     }
 
     /// Reads the unfinished rows of a source, and returns the effect of `change` on each group that it affects.

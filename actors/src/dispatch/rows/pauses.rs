@@ -57,6 +57,12 @@ impl Pauses {
         active.map(|(_, pause)| pause.at_ms).min()
     }
 
+    /// Whether the sink has a pause from the time when it had no name.
+    pub(crate) fn has_position_of(&self, sink: &SinkRef<'_>) -> bool {
+        let position = sink.positional_id();
+        self.of_source(&sink.source.id).any(|(id, pause)| !pause.is_resuming && *id == position)
+    }
+
     /// Whether a pause that has ended may have parked the rows of this source and sink.
     pub(crate) fn is_resuming(&self, source_id: &str, sink: Option<SinkRef<'_>>) -> bool {
         self.of_source(source_id)

@@ -34,7 +34,7 @@ impl<'a> SinkRef<'a> {
         self.sink.name().map_or_else(|| self.positional_id(), str::to_owned)
     }
 
-    fn positional_id(&self) -> String {
+    pub(crate) fn positional_id(&self) -> String {
         format!("{}:{}", self.sink.kind(), self.index)
     }
 
@@ -59,6 +59,14 @@ impl SinkChoice {
     /// Returns `None` if the job sends to every sink.
     pub(crate) fn of(job: &ReplayJob) -> Option<Self> {
         job.sink_ids().map(Self::Ids).or_else(|| job.filter.sinks.clone().map(Self::Indexes))
+    }
+
+    /// Whether the sink is chosen by its position instead of its name.
+    pub(crate) fn has_position_of(&self, sink: &SinkRef<'_>) -> bool {
+        match self {
+            Self::Ids(ids) => ids.contains(&sink.positional_id()),
+            Self::Indexes(_) => self.includes(sink),
+        }
     }
 
     pub(crate) fn includes(&self, sink: &SinkRef<'_>) -> bool {
