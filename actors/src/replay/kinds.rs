@@ -7,10 +7,11 @@ use super::jobs::Jobs;
 use super::redrive::SegmentReader;
 use super::republish::{self, Republisher};
 use super::{ReplayerArgs, release};
-use crate::dispatch::DlqSize;
 use crate::dispatch::dlq::{DeadFilter, find};
+use crate::dispatch::{DlqSize, SinkRef};
 use crate::model::replay::{JobKind, JobStatus, ReplayJob};
 use crate::ports::{Direction, KvError};
+use crate::sources::Found;
 
 /// The work that a job has in progress between two steps. It is safe to lose.
 #[derive(Default)]
@@ -64,6 +65,9 @@ pub(super) async fn step(
 ) -> Result<(), Blocked> {
     let (state, why) = match (step.job.kind, args.archive.archive()) {
         _ if !step.job.has_valid_cursor() => (JobStatus::Failed, "the stored cursor is invalid"),
+        _ if has_lost_a_sink(args, &step.job) => {
+            (JobStatus::Paused, "paused automatically: a selected sink was renamed or removed")
+        }
         (JobKind::Dlq, _) => return revive(args, jobs, step).await,
         (JobKind::Archive | JobKind::Quarantine, _) if !args.has_edge => {
             (JobStatus::Paused, "paused automatically: this kind of job requires the role edge")
@@ -81,6 +85,16 @@ pub(super) async fn step(
     step.job.set_state(state, args.clock.now_ms());
     step.job.error = Some(why.to_owned());
     Ok(())
+}
+
+/// Whether the job's source lacks one of the selected sinks, so that the job would skip all remaining hooks for it.
+fn has_lost_a_sink(args: &ReplayerArgs, job: &ReplayJob) -> bool {
+    let (Some(ids), Some(source_id)) = (job.sink_ids(), &job.filter.source_id) else {
+        return false;
+    };
+    let sources = args.sources.now();
+    let Found::Source(source) = sources.find(source_id) else { return false };
+    !ids.iter().all(|id| SinkRef::all(source).any(|sink| sink.matches(id)))
 }
 
 /// Has Dispatch revive the next dead letters, and store the job with them.

@@ -40,7 +40,7 @@ async fn set_sinks(world: &mut World, sinks: [(&'static str, usize); 2]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_follows_its_sink_to_another_position() {
+async fn a_job_pauses_without_its_sink_and_follows_it_to_another_position() {
     for mut request in [json!({"kind": "dlq"}), json!({"kind": "archive", "from": 0, "to": "now"})]
     {
         let mut world = World::new().await;
@@ -50,6 +50,11 @@ async fn a_job_follows_its_sink_to_another_position() {
         request["sinks"] = json!(["http:1", "search", 1]);
         let id = world.start(&request).await;
         assert_eq!(world.set_state(&id, "paused").await["filter"]["sinks"], json!(["search"]));
+        set_sinks(&mut world, [("billing", 0), ("renamed", 1)]).await;
+        world.set_state(&id, "running").await;
+        secs(5).await;
+        let job = world.admin().replay_job(&id).unwrap();
+        assert_eq!((&job["state"], &job["skipped"]), (&json!("paused"), &json!(0)));
         set_sinks(&mut world, [("search", 1), ("billing", 0)]).await;
         world.set_state(&id, "running").await;
         world.ended(&id).await;
