@@ -157,9 +157,8 @@ pub(super) async fn run(client: &Client, verb: &DlqVerb, json: bool) -> Result<E
             }
         }
         DlqVerb::Purge { filter, confirm } => {
-            // The count is taken later, so it needs no end, and without one it can use the node's total.
             let bounded = DlqFilterArgs { until: confirm.end(filter.until), ..filter.clone() };
-            match confirm.check(client, json, async || plan(client, filter).await).await? {
+            match confirm.check(client, json, async || plan(client, &bounded).await).await? {
                 Some(code) => Ok(code),
                 None => purge(client, &bounded, json).await,
             }
