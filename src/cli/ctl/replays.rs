@@ -1,5 +1,6 @@
 //! `ankusa ctl replays`, and `ctl quarantine release`, which starts a job and waits for it.
 
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -265,7 +266,16 @@ async fn start(
         }
     }
     let call = create(request);
-    if watch { follow(client, call, json).await } else { call.show(client, json).await }
+    if watch {
+        return follow(client, call, json).await;
+    }
+    let code = call.show(client, json).await?;
+    if !json && code == ExitCode::SUCCESS && io::stderr().is_terminal() {
+        print_error(
+            "note: to see whether the job matches anything, run: ankusa ctl replays show ID --watch",
+        );
+    }
+    Ok(code)
 }
 
 pub(super) fn create(request: Value) -> Call {
