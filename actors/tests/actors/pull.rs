@@ -368,6 +368,19 @@ async fn a_message_expires_unless_it_is_leased() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_messages_of_one_second_expire_together() {
+    let rig = Rig::on(bench(source(PullPolicy { expire_after_ms: Some(2_000), ..POLICY }))).await;
+    let mut counts = Vec::new();
+    for _ in 0..60 {
+        rig.send("acme", &["a"]).await;
+        millis(100).await;
+        counts.push(rig.status().await.expired);
+    }
+    counts.dedup();
+    assert!((2..=10).contains(&counts.len()), "{counts:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_message_expires_during_a_pause_or_directly_after_it_or_a_restart() {
     let rig = Rig::on(bench(source(PullPolicy { expire_after_ms: Some(60_000), ..POLICY }))).await;
     let sinks = SinkSelection { source_id: "src".to_owned(), sink_id: "jobs".to_owned() };

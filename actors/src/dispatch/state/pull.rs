@@ -37,6 +37,9 @@ const CHUNK: (usize, usize) = (256, MAX_HOOK_BYTES);
 /// The longest time between two checks of a queue for expired messages.
 const EXPIRY_CHECK_MS: u64 = 60_000;
 
+/// Expiry times are rounded up to a multiple of this. A check reads a chunk of hooks, which is too much for every message.
+const EXPIRY_STEP_MS: u64 = 1_000;
+
 /// The time that consumers get after a start or a pause, before any message expires.
 const EXPIRY_GRACE: Duration = Duration::from_secs(3_600);
 
@@ -203,7 +206,8 @@ impl DispatchState {
         let end = End { ending: Ending::Expired, at_ms: self.clock.shown_ms(now_ms) };
         let retention_ms = self.clock.retention_ms();
         for (due, job) in self.load_jobs(id, dues, &mut ops).await? {
-            let left_ms = job.row.at_ms.saturating_add(after_ms).saturating_sub(retention_ms);
+            let steps = job.row.at_ms.saturating_add(after_ms).div_ceil(EXPIRY_STEP_MS);
+            let left_ms = steps.saturating_mul(EXPIRY_STEP_MS).saturating_sub(retention_ms);
             if left_ms > 0 {
                 next_ms = next_ms.min(now_ms.saturating_add(left_ms));
                 self.pull.visible.get_mut(&id).into_iter().for_each(|it| it.add(due.key));
