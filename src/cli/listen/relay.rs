@@ -84,6 +84,17 @@ impl Breaker {
         !self.has_delivered && self.misdirected >= BREAKER_HOOKS
     }
 
+    /// Returns the most messages in flight. Until the worker has accepted a hook, each of them may become a dead letter.
+    fn limit(&self, concurrency: usize) -> usize {
+        if self.pause().is_some() {
+            1
+        } else if self.has_delivered {
+            concurrency
+        } else {
+            concurrency.min(BREAKER_HOOKS.saturating_sub(self.misdirected))
+        }
+    }
+
     /// Returns the pause before the next receive, or `None` if the breaker is closed.
     fn pause(&self) -> Option<Duration> {
         (self.failed.len() >= BREAKER_HOOKS).then(|| backoff(self.probes))
@@ -109,7 +120,7 @@ impl Relay<'_> {
                 break false;
             }
             let pause = breaker.pause();
-            let limit = if pause.is_some() { 1 } else { usize::from(self.args.concurrency) };
+            let limit = breaker.limit(usize::from(self.args.concurrency));
             let free = limit.saturating_sub(in_flight.len());
             if free == 0 {
                 breaker.record(in_flight.next().await.flatten());
@@ -295,6 +306,16 @@ mod tests {
             (1..5).for_each(|id| record(&mut breaker, id, 404));
             assert_eq!(breaker.is_misdirected(), is_misdirected, "{first}");
         }
+    }
+
+    #[test]
+    fn at_most_five_hooks_can_be_misdirected_at_any_concurrency() {
+        let mut breaker = Breaker::default();
+        assert_eq!((breaker.limit(2), breaker.limit(100)), (2, 5));
+        (0..4).for_each(|id| record(&mut breaker, id, 404));
+        assert_eq!(breaker.limit(100), 1);
+        record(&mut breaker, 4, 200);
+        assert_eq!(breaker.limit(100), 100);
     }
 
     #[test]
