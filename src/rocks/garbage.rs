@@ -5,6 +5,11 @@ use rocksdb::{DB, LiveFile};
 
 use super::stats;
 
+/// Each flush with a body creates a blob file, which no compaction merges. Bodies are relocated once there are this many
+/// files more than one per `BLOB_FILE_BYTES_MIN` of the column family.
+const SPARE_BLOB_FILES: u64 = 64;
+const BLOB_FILE_BYTES_MIN: u64 = 256 << 10;
+
 /// The state of the database, which determines how eagerly space is reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
@@ -40,6 +45,7 @@ pub(super) enum Payoff {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Garbage {
     pub(super) table_bytes: u64,
+    pub(super) blob_files: u64,
     pub(super) blob_bytes: u64,
     /// The part of `blob_bytes` that no table refers to any more.
     pub(super) dead_blob_bytes: u64,
@@ -56,6 +62,7 @@ impl Garbage {
         let deletes = property("rocksdb.num-deletes-active-mem-table");
         let puts = property("rocksdb.num-entries-active-mem-table").saturating_sub(deletes);
         let mut garbage = Self {
+            blob_files: property("rocksdb.num-blob-files"),
             blob_bytes: property("rocksdb.live-blob-file-size"),
             dead_blob_bytes: property("rocksdb.live-blob-file-garbage-size"),
             // While deliveries keep up, each delete in the memtable covers a put in the same memtable.
@@ -93,14 +100,15 @@ impl Garbage {
         }
     }
 
-    /// The payoff of copying the remaining bodies out of partly deleted blob files. That also rewrites every table.
+    /// The payoff of copying the remaining bodies out of partly deleted or small blob files. That also rewrites every table.
     pub(super) fn relocation_payoff(&self, load: Load) -> Payoff {
-        let is_at_least = |share: u64| {
-            self.dead_blob_bytes
-                >= load.min_bytes().max((self.table_bytes + self.blob_bytes) / share)
-        };
+        let bytes = self.table_bytes + self.blob_bytes;
+        let is_at_least = |share: u64| self.dead_blob_bytes >= load.min_bytes().max(bytes / share);
         match load {
             _ if is_at_least(2) => Payoff::Certain,
+            _ if self.blob_files > SPARE_BLOB_FILES + bytes / BLOB_FILE_BYTES_MIN => {
+                Payoff::Uncertain
+            }
             Load::Quiet if is_at_least(6) => Payoff::Uncertain,
             Load::LowSpace if is_at_least(16) => Payoff::Uncertain,
             Load::Busy | Load::Quiet | Load::LowSpace => Payoff::None,
@@ -130,7 +138,7 @@ mod tests {
         ] {
             let (table_bytes, blob_bytes) = (table_mib * MIB, blob_mib * MIB);
             let garbage =
-                Garbage { table_bytes, blob_bytes, dead_blob_bytes: 0, rows: 1_000, tombstones };
+                Garbage { table_bytes, blob_bytes, rows: 1_000, tombstones, ..Garbage::default() };
             let found = LOADS.map(|load| garbage.compaction_payoff(has_bodies, load));
             assert_eq!(found, payoffs, "{garbage:?}");
         }

@@ -26,6 +26,7 @@ mod room;
 mod salvage;
 mod scrub;
 mod sizing;
+mod small_files;
 mod stats;
 mod threads;
 mod tombstones;

@@ -213,7 +213,7 @@ impl RocksOptions {
                 options.set_compression_type(DBCompressionType::None);
             }
         }
-        if matches!(cf, Cf::Index | Cf::Deliveries | Cf::Audit) {
+        if has_small_rows(cf) {
             // A flush spans every kind of row, so it is merged with the entire base level. With RocksDB's defaults (a 256
             // MiB level, 64 MiB files), that rewrites a backlog of ten million rows repeatedly. A small base level absorbs
             // the flush, and its small files then move down individually.
@@ -246,6 +246,15 @@ impl RocksOptions {
         }
         tables
     }
+}
+
+const fn has_small_rows(cf: Cf) -> bool {
+    matches!(cf, Cf::Index | Cf::Deliveries | Cf::Audit)
+}
+
+/// Returns the size at which a compaction into the base level of `cf` starts a new table file.
+pub(super) fn table_file_bytes(cf: Cf, sizing: Sizing) -> u64 {
+    sizing.file_bytes(if has_small_rows(cf) { SMALL_ROWS_FILE_BYTES } else { FILE_BYTES })
 }
 
 /// Enables memtable insert hints per key tag. Keys of several kinds are interleaved, and most kinds arrive in key order, so

@@ -1,11 +1,12 @@
-//! Returns the disk space of deleted hooks.
+//! Returns the disk space of deleted hooks, and merges small files.
 //!
 //! RocksDB frees space only when new writes trigger a flush or a compaction, and after a drain or on a full disk there are
 //! none. A periodic check therefore starts them:
 //!
 //! 1. A flush of all column families, so that RocksDB deletes the WAL.
 //! 2. A compaction of the files with tombstones. It also deletes every blob file whose hooks are all gone.
-//! 3. A relocation of the bodies that remain in partly deleted blob files, such as dead letters.
+//! 3. A relocation of the bodies that remain in partly deleted blob files, such as dead letters, or in many small ones.
+//! 4. A merge of [small table files](super::small_files).
 //!
 //! Each step runs only if it fits in the free space. Its failure has the same effect as that of a flush or a compaction
 //! that RocksDB started itself, and closing the database cancels it.
@@ -17,15 +18,15 @@ use std::time::{Duration, Instant};
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::ports::{Event, Events, StoreEvent};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, DB};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, LiveFile};
 use tracing::{debug, error, warn};
 
 use super::error::class_of;
 use super::garbage::{Garbage, Load, Payoff};
-use super::options::{Compaction, RocksOptions};
+use super::options::{Compaction, RocksOptions, table_file_bytes};
 use super::room::{self, Volume};
 use super::sizing::Sizing;
-use super::stats;
+use super::{small_files, stats};
 
 /// The column families that shrink when hooks or history are deleted, and whether they hold bodies.
 const FAMILIES: [(Cf, bool); 5] = [
@@ -120,6 +121,13 @@ impl Reclaimer {
                 garbage = Garbage::of(db, cf, &files, load);
             }
         }
+        // Universal compaction merges files regardless of their keys.
+        if allows_uncertain && self.options.compaction == Compaction::Level {
+            let sizing = Sizing::of_volume(volume.usage.room.total_bytes);
+            for cf in Cf::ALL {
+                ran_uncertain |= self.merge_small_files(db, cf, &files, sizing);
+            }
+        }
         if ran_uncertain {
             self.last_uncertain = Some((Instant::now(), started.elapsed()));
         }
@@ -191,7 +199,7 @@ impl Reclaimer {
     fn relocate_bodies(&self, db: &DB, cf: Cf, garbage: &Garbage) {
         let Some((volume, spare_bytes)) = self.space_to_compact(db, cf, garbage) else { return };
         let Some(family) = db.cf_handle(cf.name()) else { return };
-        let files = stats::property(db, cf, "rocksdb.num-blob-files").unwrap_or(0).max(1);
+        let files = garbage.blob_files.max(1);
         let budget = spare_bytes / RELOCATION_SHARE;
         let count = if garbage.blob_bytes.saturating_sub(garbage.dead_blob_bytes) <= budget {
             files
@@ -213,6 +221,20 @@ impl Reclaimer {
             // An option takes effect even if the call then fails to write the options file.
             relocated.and(set_cutoff(0.0))
         });
+    }
+
+    /// Step 4. Returns whether it ran.
+    fn merge_small_files(&self, db: &DB, cf: Cf, files: &[LiveFile], sizing: Sizing) -> bool {
+        let of_family = files.iter().filter(|file| file.column_family_name == cf.name());
+        let Some((first, last)) = small_files::mergeable(of_family, table_file_bytes(cf, sizing))
+        else {
+            return false;
+        };
+        let fits = self.space_to_compact(db, cf, &Garbage::of(db, cf, files, Load::Busy)).is_some();
+        if fits {
+            self.step(db, "merge", || self.compact(db, cf, Some(first), Some(last)));
+        }
+        fits
     }
 
     fn compact(

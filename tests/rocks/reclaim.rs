@@ -100,6 +100,35 @@ async fn the_wal_of_hooks_that_were_never_flushed_is_deleted() {
     engine.close(kv).await;
 }
 
+/// Flushes 100 rows one at a time, as backups do, and checks that their files are merged.
+async fn merges(cf: Cf, row_bytes: u64, extension: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    let engine = RocksEngine::new(&store, RocksOptions::default());
+    let (kv, rows) = (engine.open().await.unwrap(), 0..100_u64);
+    for row in rows.clone() {
+        let mut batch = Batch::default();
+        batch.put_shared(cf, &row.to_be_bytes(), value(row, row_bytes));
+        kv.apply(batch, Lane::Commit).await.unwrap();
+        kv.checkpoint().await.unwrap();
+    }
+    let files = || {
+        let paths = fs::read_dir(&store).unwrap().flatten().map(|file| file.path());
+        paths.filter(|path| path.extension().is_some_and(|it| it == extension)).count()
+    };
+    until("the files are merged", async || files() <= 64).await;
+    for row in rows {
+        let stored = kv.get(cf, &row.to_be_bytes()).unwrap();
+        assert!(stored.as_deref() == Some(&*value(row, row_bytes)), "row {row}");
+    }
+    engine.close(kv).await;
+}
+
+#[tokio::test]
+async fn the_small_files_of_frequent_backups_are_merged() {
+    tokio::join!(merges(Cf::Archive, 512, "sst"), merges(Cf::Hooks, 4 << 10, "blob"));
+}
+
 #[tokio::test]
 async fn a_corrupt_table_stops_writes_once_and_other_column_families_are_still_reclaimed() {
     let dir = tempfile::tempdir().unwrap();
