@@ -14,6 +14,8 @@ const MAX_ALTERNATES: u32 = 1_000;
 pub(super) struct OpenDirectory {
     pub(super) directory: Directory,
     pub(super) manifest: DayManifest,
+    /// The last segment has no index. It must stay the last, because verification reports any other without one as a defect.
+    ends_unfinished: bool,
 }
 
 impl OpenDirectory {
@@ -24,22 +26,23 @@ impl OpenDirectory {
         directory: Directory,
     ) -> Result<Self, ArchiveError> {
         let (mut manifest, tail) = archive.bucket.manifest_and_tail(&directory).await?;
+        let mut ends_unfinished = false;
         for segment in tail {
-            let index =
-                unless_unreadable(archive.bucket.index(&segment.name.index_key()).await)?.ok();
-            let ids = index.as_ref().and_then(Index::id_range);
+            let index = unless_unreadable(archive.bucket.index(&segment.name.index_key()).await)?;
+            ends_unfinished = index.as_ref().is_err_and(ArchiveError::is_missing);
+            let ids = index.as_ref().ok().and_then(Index::id_range);
             manifest.add(&segment.name, segment.bytes.unwrap_or(0), ids);
         }
-        Ok(Self { directory, manifest })
+        Ok(Self { directory, manifest, ends_unfinished })
     }
 
-    /// Whether a segment of `day` that starts at `first` keeps this directory in seq order.
+    /// Whether a segment of `day` that starts at `first` may be appended. That keeps this directory in seq order.
     pub(super) fn accepts(&self, day: Day, first: Seq) -> bool {
-        self.directory.day == day && self.manifest.last_seq < first.0
+        self.directory.day == day && self.manifest.last_seq < first.0 && !self.ends_unfinished
     }
 
     /// Opens the node's directory of `day`. If another store with the same node name has written `first` or later seqs
-    /// there, opens the first alternate directory that is free.
+    /// there, or an upload was abandoned, opens the first alternate directory that is free.
     pub(super) async fn choose(
         archive: &Archive,
         day: Day,
@@ -51,8 +54,16 @@ impl OpenDirectory {
             if open.accepts(day, first) {
                 return Ok(open);
             }
+            let directory = open.directory.prefix;
+            if open.ends_unfinished {
+                warn!(
+                    directory,
+                    "an upload in this archive directory did not finish; using an alternate directory"
+                );
+                continue;
+            }
             warn!(
-                directory = open.directory.prefix,
+                directory,
                 "another store has archived these seqs under this node's name; using an alternate directory. \
                  If that store is still running, give each node its own intake.node_id"
             );

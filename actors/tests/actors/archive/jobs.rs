@@ -167,6 +167,19 @@ async fn an_unfinished_upload_is_not_a_defect_and_a_broken_listing_is_an_error()
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_unfinished_upload_of_a_lost_host_does_not_become_a_defect() {
+    let old = Rig::start(ArchiveConfig { interval_ms: 0, ..config() }).await;
+    old.accept("one").await;
+    old.blob.fail(down(BlobVerb::Put));
+    old.flush().await.unwrap_err();
+    old.blob.heal();
+    let new = old.beside("a").await;
+    new.segment(["two"]).await;
+    let report = verify(&new, None).await;
+    assert_eq!((report.hooks, report.incomplete, report.bad), (1, 1, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_object_in_cold_storage_ends_neither_a_reconcile_nor_a_verification() {
     let a = Rig::start(config()).await;
     for body in ["1", "2", "3"] {
