@@ -5,10 +5,10 @@ use rocksdb::{DB, LiveFile};
 
 use super::stats;
 
-/// Each flush with a body creates a blob file, which no compaction merges. Bodies are relocated once there are this many
-/// files more than one per `BLOB_FILE_BYTES_MIN` of the column family.
+/// Each flush with a body creates a blob file, which no compaction merges. A column family may have this many, plus one for
+/// each `BYTES_PER_BLOB_FILE` of its size.
 const SPARE_BLOB_FILES: u64 = 64;
-const BLOB_FILE_BYTES_MIN: u64 = 256 << 10;
+const BYTES_PER_BLOB_FILE: u64 = 256 << 10;
 
 /// The state of the database, which determines how eagerly space is reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +83,16 @@ impl Garbage {
         u64::try_from(part).unwrap_or(bytes).min(bytes)
     }
 
+    pub(super) const fn live_blob_bytes(&self) -> u64 {
+        self.blob_bytes.saturating_sub(self.dead_blob_bytes)
+    }
+
+    /// Whether there are enough small blob files to pay for rewriting the column family.
+    pub(super) const fn has_small_blob_files(&self) -> bool {
+        self.blob_files
+            > SPARE_BLOB_FILES + (self.table_bytes + self.blob_bytes) / BYTES_PER_BLOB_FILE
+    }
+
     /// The payoff of compacting the tombstones away. That rewrites tables, but no blob file.
     pub(super) fn compaction_payoff(&self, has_bodies: bool, load: Load) -> Payoff {
         let bytes = self.table_bytes + self.blob_bytes;
@@ -100,15 +110,12 @@ impl Garbage {
         }
     }
 
-    /// The payoff of copying the remaining bodies out of partly deleted or small blob files. That also rewrites every table.
+    /// The payoff of copying the remaining bodies out of partly deleted blob files. That also rewrites every table.
     pub(super) fn relocation_payoff(&self, load: Load) -> Payoff {
         let bytes = self.table_bytes + self.blob_bytes;
         let is_at_least = |share: u64| self.dead_blob_bytes >= load.min_bytes().max(bytes / share);
         match load {
             _ if is_at_least(2) => Payoff::Certain,
-            _ if self.blob_files > SPARE_BLOB_FILES + bytes / BLOB_FILE_BYTES_MIN => {
-                Payoff::Uncertain
-            }
             Load::Quiet if is_at_least(6) => Payoff::Uncertain,
             Load::LowSpace if is_at_least(16) => Payoff::Uncertain,
             Load::Busy | Load::Quiet | Load::LowSpace => Payoff::None,

@@ -5,8 +5,8 @@
 //!
 //! 1. A flush of all column families, so that RocksDB deletes the WAL.
 //! 2. A compaction of the files with tombstones. It also deletes every blob file whose hooks are all gone.
-//! 3. A relocation of the bodies that remain in partly deleted blob files, such as dead letters, or in many small ones.
-//! 4. A merge of [small table files](super::small_files).
+//! 3. A relocation of the bodies that remain in partly deleted blob files, such as dead letters.
+//! 4. A merge of small blob files, or of [small table files](super::small_files).
 //!
 //! Each step runs only if it fits in the free space. Its failure has the same effect as that of a flush or a compaction
 //! that RocksDB started itself, and closing the database cancels it.
@@ -21,12 +21,12 @@ use ankusa_actors::ports::{Event, Events, StoreEvent};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, LiveFile};
 use tracing::{debug, error, warn};
 
-use super::error::class_of;
+use super::error::{class_of, kv_error};
 use super::garbage::{Garbage, Load, Payoff};
 use super::options::{Compaction, RocksOptions, table_file_bytes};
 use super::room::{self, Volume};
 use super::sizing::Sizing;
-use super::{small_files, stats};
+use super::{scrub, small_files, stats};
 
 /// The column families that shrink when hooks or history are deleted, and whether they hold bodies.
 const FAMILIES: [(Cf, bool); 5] = [
@@ -201,7 +201,7 @@ impl Reclaimer {
         let Some(family) = db.cf_handle(cf.name()) else { return };
         let files = garbage.blob_files.max(1);
         let budget = spare_bytes / RELOCATION_SHARE;
-        let count = if garbage.blob_bytes.saturating_sub(garbage.dead_blob_bytes) <= budget {
+        let count = if garbage.live_blob_bytes() <= budget {
             files
         } else if volume.largest_blob_bytes <= spare_bytes {
             (budget / volume.largest_blob_bytes.max(1)).max(1)
@@ -226,15 +226,22 @@ impl Reclaimer {
     /// Step 4. Returns whether it ran.
     fn merge_small_files(&self, db: &DB, cf: Cf, files: &[LiveFile], sizing: Sizing) -> bool {
         let of_family = files.iter().filter(|file| file.column_family_name == cf.name());
-        let Some((first, last)) = small_files::mergeable(of_family, table_file_bytes(cf, sizing))
-        else {
+        let tables = small_files::mergeable(of_family, table_file_bytes(cf, sizing));
+        let garbage = Garbage::of(db, cf, files, Load::Busy);
+        if tables.is_none() && !garbage.has_small_blob_files() {
             return false;
-        };
-        let fits = self.space_to_compact(db, cf, &Garbage::of(db, cf, files, Load::Busy)).is_some();
-        if fits {
-            self.step(db, "merge", || self.compact(db, cf, Some(first), Some(last)));
         }
-        fits
+        let Some((_, spare_bytes)) = self.space_to_compact(db, cf, &garbage) else { return false };
+        // A relocation of only the oldest blob files might not reduce their number.
+        if garbage.has_small_blob_files()
+            && garbage.live_blob_bytes() <= spare_bytes / RELOCATION_SHARE
+        {
+            self.relocate_bodies(db, cf, &garbage);
+            return true;
+        }
+        let Some((first, last)) = tables else { return false };
+        self.step(db, "merge", || self.compact(db, cf, Some(first), Some(last)));
+        true
     }
 
     fn compact(
@@ -255,9 +262,12 @@ impl Reclaimer {
         }
         // The call reports no result, but a flush returns the error that has stopped the database.
         flush(db, cf).inspect_err(|error| {
-            if class_of(error.as_ref()) == FailureClass::Corruption {
+            let error = kv_error("compaction", error.clone());
+            // The error may be that of an earlier compaction, and one in a blob file names no file.
+            let is_own = error.class == FailureClass::Corruption && errors_before == 0;
+            if let Some(cf) = scrub::corrupt_family(db, &error).or(is_own.then_some(cf)) {
                 self.exclude(cf);
-                error!(family = cf.name(), %error, "a corrupt file prevents reclaiming disk space in this column family");
+                error!(family = cf.name(), error = %error.detail, "a corrupt file prevents reclaiming disk space in this column family");
             }
         })
     }
