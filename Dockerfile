@@ -5,6 +5,7 @@
 #   docker run -p 4000:4000 -p 127.0.0.1:4002:4002 -v ankusa:/var/lib/ankusa \
 #     --ulimit nofile=65536 --stop-timeout 90 -e ANKUSA_ADMIN_IP=0.0.0.0 -e ANKUSA_ADMIN_TOKEN ankusa
 #
+# `--build-arg PGO=0` builds without profile-guided optimization, in less than half the time.
 # `--target drills` adds the crash drills and their fault injector.
 
 FROM rust:1.95-bookworm AS sources
@@ -14,20 +15,26 @@ ENV ANKUSA_CACHE=/cache \
     CARGO_PROFILE_RELEASE_DEBUG=false
 COPY Cargo.toml ./
 COPY scripts/setup.sh scripts/
-RUN scripts/setup.sh --brokers
+RUN scripts/setup.sh --brokers && rustup component add llvm-tools
 COPY . .
 
 # The cache mounts (BuildKit) keep the crates, RocksDB and the compiled dependencies between builds. COPY keeps the times of
 # the files, so without `touch`, cargo could take the cached build of another checkout for this one.
 FROM sources AS build
 ARG ANKUSA_COMMIT
+ARG PGO=1
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,target=/cache,sharing=locked \
     find . -name '*.rs' -exec touch {} + \
-    && rocksdb="$(scripts/build-rocksdb.sh)" \
-    && eval "$rocksdb" \
-    && cargo build --release --locked -p ankusa-node --features brokers \
-    && install -D --strip -t /out /cache/target/release/ankusa
+    && if [ "$PGO" = 0 ]; then \
+        rocksdb="$(scripts/build-rocksdb.sh)" \
+        && eval "$rocksdb" \
+        && cargo build --release --locked -p ankusa-node --features brokers \
+        && install -D --strip -t /out /cache/target/release/ankusa; \
+    else \
+        scripts/build-pgo.sh \
+        && install -D --strip -t /out /cache/target/pgo/ankusa-release/ankusa; \
+    fi
 
 FROM build AS build-drills
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \

@@ -16,6 +16,8 @@ PARTS ?= 1
 RUST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores > 4 ? cores : 4)))
 # `make install` writes to $(PREFIX)/bin.
 PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
+# `make package PGO=0` builds without profile-guided optimization, in less than half the time.
+PGO ?= 1
 
 # Prefix for cargo commands that selects the prebuilt RocksDB. Two steps, so that `eval` cannot hide a failing script.
 with_rocksdb = rocksdb="$$(scripts/build-rocksdb.sh)" && eval "$$rocksdb" &&
@@ -58,10 +60,15 @@ install: ## build the node with every broker, and install it in ~/.cargo/bin (PR
 	@$(with_rocksdb) $(build_release)
 	install -D --strip "$(target)/release/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
 
-package: ## build a Debian package and a tarball, and print their paths
+package: ## build a Debian package and a tarball, and print their paths (PGO=0)
 	@scripts/setup.sh --package
+ifeq ($(PGO),0)
 	@$(with_rocksdb) $(build_release)
 	@scripts/package.sh "$(target)/release/ankusa" "$(target)/package"
+else
+	@scripts/build-pgo.sh
+	@scripts/package.sh "$(target)/pgo/ankusa-release/ankusa" "$(target)/package"
+endif
 
 test: ## run the full test suite
 	@scripts/setup.sh --test

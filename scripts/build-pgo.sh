@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds `ankusa`, with every broker, using profile-guided optimization, and prints the path of the binary.
+# Builds `ankusa`, with every broker, using profile-guided optimization, and prints the path of the binary. `make package`
+# and the Dockerfile call it.
 #
 #   scripts/build-pgo.sh [--profile NAME] [--plain-rocksdb] [--driver FILE] [instrument] [train] [optimize]
 #
@@ -31,6 +32,11 @@ while [ $# -gt 0 ]; do
 done
 [ ${#steps[@]} -gt 0 ] || steps=(instrument train_if_changed optimize)
 
+if [ "$plain_rocksdb" = 0 ] && "${CXX:-g++}" --version | grep -qi clang; then
+  say "RocksDB is built without a profile, which needs g++"
+  plain_rocksdb=1
+fi
+
 # A target directory of its own, because another RocksDB would make ordinary builds compile again.
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/pgo")
 export CARGO_TARGET_DIR CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_RELEASE_DEBUG=false
@@ -43,7 +49,7 @@ profdata=$(command -v "llvm-profdata-$(rustc -vV | sed -n 's/^LLVM version: \([0
   profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 if [ ! -x "$profdata" ]; then
   say "adding llvm-tools with rustup"
-  rustup --quiet component add llvm-tools || die "llvm-profdata is missing: install the version that 'rustc -vV' names"
+  rustup --quiet component add llvm-tools || die "llvm-profdata is missing: install the version that 'rustc -vV' names, or build with PGO=0"
 fi
 
 # Selects the instrumented or the optimized RocksDB for the following builds.
@@ -84,15 +90,23 @@ train() {
   fi
   say "training"
   rm -rf "$work/counts"
-  "$driver" bench peers --node "$work/instrumented" --only ack,full --sizes 1,16,256 --rounds 1 --seconds 15 \
-    --no-long-run --report >/dev/null
+  data=$(mktemp -d /var/tmp/ankusa-pgo.XXXXXX)
+  trap 'rm -rf "$data"' EXIT
+  "$driver" bench peers --node "$work/instrumented" --dir "$data" --only ack,full --sizes 1,16,256 --rounds 1 --seconds 15 \
+    --no-long-run --report >/dev/null || die "the training failed; PGO=0 builds without it"
   [ -n "$(find "$work/counts" -name '*.profraw' -size +0)" ] || die "the node wrote no counts: it must be stopped, not killed"
   # --sparse omits the functions that never ran, such as those of TLS and the brokers, so that they do not count as cold.
   "$profdata" merge --sparse --output "$work/ankusa.profdata.tmp" "$work/counts"
   mv "$work/ankusa.profdata.tmp" "$work/ankusa.profdata"
 }
 
-train_if_changed() { [ "$work/ankusa.profdata" -nt "$work/instrumented" ] || train; }
+# RocksDB's counts are in its cache, which can be deleted separately.
+has_rocksdb_counts() {
+  use_rocksdb instrumented
+  [ "$plain_rocksdb" = 1 ] || [ -f "$ROCKSDB_LIB_DIR/../work/unity0.gcda" ]
+}
+
+train_if_changed() { { [ "$work/ankusa.profdata" -nt "$work/instrumented" ] && has_rocksdb_counts; } || train; }
 
 optimize() {
   [ -f "$work/ankusa.profdata" ] || die "there is no profile: run the step train"
