@@ -103,7 +103,7 @@ train() {
 # RocksDB's counts are in its cache, which can be deleted separately.
 has_rocksdb_counts() {
   use_rocksdb instrumented
-  [ "$plain_rocksdb" = 1 ] || [ -f "$ROCKSDB_LIB_DIR/../work/unity0.gcda" ]
+  [ "$plain_rocksdb" = 1 ] || compgen -G "$ROCKSDB_LIB_DIR/../*/unity0.gcda" >/dev/null
 }
 
 train_if_changed() { { [ "$work/ankusa.profdata" -nt "$work/instrumented" ] && has_rocksdb_counts; } || train; }
