@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# Builds librocksdb.a once a machine, from the very sources the `librocksdb-sys` crate vendors, and prints the
-# environment that makes cargo link it. Plain cargo works without this script; it only takes five times as long.
+# Provides RocksDB once per machine, and prints the environment that makes cargo link it.
 #
-#   env="$(scripts/build-rocksdb.sh)" && eval "$env"
+#   env="$(scripts/build-rocksdb.sh [MODE])" && eval "$env"
 #
-# The crate compiles 343 C++ files one by one (27 to 39 CPU-minutes). The same files, included by 24 "unity" files, need
-# 7 to 23. The result is kept in ${ANKUSA_CACHE:-~/.cache/ankusa}, in a folder named after everything it depends on.
+#   (no mode)                 the library of releases: the sources that `librocksdb-sys` vendors, optimized and static
+#   dev                       the library that is ready soonest, for the demo and the tests: one that is cached, or else
+#                             conda-forge's build of the same version, or else the same sources at -O1
+#   instrumented, optimized   the two libraries of scripts/build-pgo.sh
 #
-# The argument `instrumented` or `optimized` selects one of the two libraries of scripts/build-pgo.sh.
+# Plain cargo works without this script, but compiles 343 C++ files one by one. Here a few "unity" files include them, so
+# that each header is parsed a few times only. Libraries are kept in ${ANKUSA_CACHE:-~/.cache/ankusa}, in directories named
+# after everything that they depend on.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,13 +20,14 @@ mode=${1:-}
 
 # Ends the script without a library. Cargo can build only the plain one.
 leave_to_cargo() {
-  [ -z "$mode" ] || { say "$1"; exit 1; }
+  [ "${mode:-dev}" = dev ] || { say "$1"; exit 1; }
   say "$1; cargo will build RocksDB by itself"
+  echo 'unset ROCKSDB_LIB_DIR ROCKSDB_STATIC'
   exit 0
 }
 
 chunks=24
-# A unity file needs 1.1 GB at its peak (g++ 12); a machine short of memory compiles fewer at a time.
+# The peak of one unity file with g++ 12, and a margin. A machine short of memory compiles fewer at a time.
 chunk_memory_kb=1500000
 cxx=${CXX:-g++}
 flags=(-std=c++20 -O3 -fPIC -ffunction-sections -fdata-sections -w -include cstdint
@@ -48,6 +52,7 @@ if [ -z "$sys_dir" ] || [ ! -f "$sys_dir/rocksdb_lib_sources.txt" ]; then
   leave_to_cargo "the locked librocksdb-sys crate has no vendored sources"
 fi
 
+# shellcheck disable=SC2317 # xargs calls it
 compile() {
   "$cxx" "${flags[@]}" -I"$sys_dir/rocksdb/include" -I"$sys_dir/rocksdb" -I"$sys_dir" \
     -I"$lz4_dir/liblz4/lib" -I"$lz4_dir/liblz4" -I"$zstd_dir/zstd/lib" -c "$1" -o "${1%.cc}.o"
@@ -87,15 +92,68 @@ build() {
   ar crs "$out/librocksdb.a.tmp" "$out"/*.o && mv "$out/librocksdb.a.tmp" "$out/librocksdb.a" && rm "$out"/*.o
 }
 
+# Installs conda-forge's shared library in $prebuilt, if a conda client is installed and the library runs on this machine.
+# It has no hardware CRC32C and needs its own libstdc++, so it is never shipped.
+install_prebuilt() {
+  local client log=$cache/rocksdb-conda.log
+  # `conda` and `micromamba` are often shell functions, whose set-up exports the path of the program.
+  client=$(type -P micromamba "${MAMBA_EXE:-}" mamba conda "${CONDA_EXE:-}" | head -n 1)
+  [ -n "$client" ] || return 1
+  say "installing RocksDB $version from conda-forge with $(basename "$client")"
+  rm -rf "$prebuilt"
+  # The linker gets a directory without conda's zlib, zstd and LZ4, which would replace those that cargo builds.
+  if timeout --foreground 300 "$client" create --quiet --yes --prefix "$prebuilt" --override-channels --channel conda-forge \
+    "rocksdb==$version=*_default" </dev/null &&
+    mkdir "$prebuilt/link" && ln -s ../lib/{librocksdb.so,libstdc++.so,libgcc_s.so.1} "$prebuilt/link" &&
+    cc -x c - -o "$prebuilt/probe" -L "$prebuilt/link" -lrocksdb -lstdc++ -Xlinker -rpath -Xlinker "$prebuilt/lib" \
+      <<<'void *rocksdb_options_create(void); int main(void) { return !rocksdb_options_create(); }' &&
+    "$prebuilt/probe"; then
+    touch "$prebuilt/complete"
+    return
+  fi >"$log" 2>&1
+  rm -rf "$prebuilt"
+  say "that failed (see $log), so RocksDB is compiled instead"
+  return 1
+}
+
+# Sets $work and $out for the current flags. g++ identifies a function in a profile by the paths of its source and object.
+# The instrumented and the optimized build therefore share one directory, into which the instrumented library also writes
+# the profile.
+select_directories() {
+  local key profiled=${mode#dev}
+  key=$( { basename "$sys_dir"; printf '%s\n' "${flags[@]}" "$chunks" ${profiled:+"$sys_dir" "$cache"}; "$cxx" --version | head -n 1; } |
+    sha256sum | cut -c1-16)
+  work=$cache/rocksdb-$key/work
+  out=$cache/rocksdb-$key${profiled:+/$profiled}
+}
+
+# Prints the environment and ends the script, if a library for this mode is cached. The order keeps the choice of `dev`
+# stable when the release library is built later: another library makes cargo compile the node again.
+finish_if_cached() {
+  local directory
+  if [ "$mode" = dev ] && [ -f "$prebuilt/complete" ]; then
+    printf 'export ROCKSDB_LIB_DIR=%q; unset ROCKSDB_STATIC\n' "$prebuilt/link"
+    exit
+  fi
+  for directory in "$out" "$release"; do
+    [ -f "$directory/librocksdb.a" ] || continue
+    printf 'export ROCKSDB_LIB_DIR=%q ROCKSDB_STATIC=1\n' "$directory"
+    exit
+  done
+}
+
 cache=$(realpath -m "${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}")
-# g++ identifies a function in a profile by the paths of its source and object. The instrumented and the optimized build
-# therefore share one directory, into which the instrumented library also writes the profile.
-key=$( { basename "$sys_dir"; printf '%s\n' "${flags[@]}" "$chunks" ${mode:+"$sys_dir" "$cache"}; "$cxx" --version | head -n 1; } |
-  sha256sum | cut -c1-16)
-work=$cache/rocksdb-$key/work
-out=$cache/rocksdb-$key${mode:+/$mode}
+# The crate's version ends with that of RocksDB: librocksdb-sys-0.19.0+11.8.1.
+version=${sys_dir##*+}
+prebuilt=$cache/rocksdb-$version-conda
+select_directories
+release=$out
 case $mode in
   '') ;;
+  dev)
+    chunks=6 chunk_memory_kb=2500000 flags=("${flags[@]/#-O3/-O1}")
+    select_directories
+    ;;
   instrumented) flags+=(-fprofile-generate -fprofile-update=atomic) ;;
   optimized)
     # Functions that the training never ran are optimized as usual, instead of for size. The correction accepts the
@@ -103,16 +161,18 @@ case $mode in
     flags+=(-fprofile-use -fprofile-partial-training -fprofile-correction)
     [ -f "$work/unity0.gcda" ] || { say "there is no profile in $work: run 'scripts/build-pgo.sh train'"; exit 1; }
     ;;
-  *) say "unknown argument $mode; valid arguments are instrumented and optimized"; exit 1 ;;
+  *) say "unknown argument $mode; valid arguments are dev, instrumented and optimized"; exit 1 ;;
 esac
-if [ ! -f "$out/librocksdb.a" ]; then
-  mkdir -p "$cache"
-  exec 9>"$cache/rocksdb.lock"
-  flock --nonblock 9 || { say "another build of it is running; waiting for that"; flock 9; }
-fi
-if [ ! -f "$out/librocksdb.a" ]; then
-  say "compiling $(basename "$sys_dir")${mode:+, $mode,} once for this machine and user (7 to 23 CPU-minutes, then cached)"
+
+finish_if_cached
+mkdir -p "$cache"
+exec 9>"$cache/rocksdb.lock"
+flock --nonblock 9 || { say "another build of it is running; waiting for that"; flock 9; }
+finish_if_cached
+if [ "$mode" != dev ] || ! install_prebuilt; then
+  say "compiling RocksDB $version${mode:+ ($mode)} once for this machine and user, which takes some minutes"
   build || leave_to_cargo "the unity build failed"
   say "done: $(du -h "$out/librocksdb.a" | cut -f1)"
 fi
-printf 'export ROCKSDB_LIB_DIR=%q ROCKSDB_STATIC=1\n' "$out"
+finish_if_cached
+exit 1

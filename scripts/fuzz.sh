@@ -37,7 +37,7 @@ export RUSTFLAGS="-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares"
 # The targets depend on ankusa-node, which links RocksDB.
-if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
+if [ -z "${ROCKSDB_STATIC:-}" ]; then
   rocksdb=$(scripts/build-rocksdb.sh)
   eval "$rocksdb"
 fi
