@@ -1,4 +1,4 @@
-# Each target installs the packages that a Debian or Ubuntu machine with only rustup lacks (see scripts/setup.sh), builds
+# Each target installs the packages that a Debian or Ubuntu machine with only rustup lacks (see scripts/setup.sh), provides
 # RocksDB once per machine (scripts/build-rocksdb.sh), then calls cargo. CARGO_TARGET_DIR is respected.
 
 SHELL := bash
@@ -12,15 +12,15 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 SEED ?= $(shell date -u +%Y%m%d)
 # Splits the canaries into this many parts and runs the one that SEED selects. By default all canaries run.
 PARTS ?= 1
-# Tests that run concurrently: one per core, but at least four, because many only wait for a process or a timer.
-RUST_TEST_THREADS ?= $(shell cores=$$(nproc); echo $$((cores > 4 ? cores : 4)))
 # `make install` writes to $(PREFIX)/bin.
 PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
 # `make package PGO=0` builds without profile-guided optimization, in less than half the time.
 PGO ?= 1
 
-# Prefix for cargo commands that selects the prebuilt RocksDB. Two steps, so that `eval` cannot hide a failing script.
+# Prefixes for cargo commands that select a RocksDB: that of releases, or the one that is ready soonest. Two steps, so that
+# `eval` cannot hide a failing script.
 with_rocksdb = rocksdb="$$(scripts/build-rocksdb.sh)" && eval "$$rocksdb" &&
+with_dev_rocksdb = rocksdb="$$(scripts/build-rocksdb.sh dev)" && eval "$$rocksdb" &&
 target = $${CARGO_TARGET_DIR:-target}
 
 # Builds the binaries and the drills' shim with the dependency features of `cargo test`, so that both share one build.
@@ -32,8 +32,6 @@ build_debug = cargo build --lib --bins --test tidy
 # Excluding the drills leaves out the broker clients. `cuts` is a test target that needs almost nothing else.
 build_demo = cargo build --workspace --exclude ankusa-drills --bin ankusa --test cuts
 
-test_interleavings = cargo test --features ankusa-actors/shuttle --test interleavings
-
 with_canaries = --features ankusa-drills/canaries
 canary_dir = $(target)/with-canaries
 
@@ -43,8 +41,10 @@ canary_seeds = $$(($(SEED) * 1000))..$$(($(SEED) * 1000 + 300))
 
 # The installed binary is stripped, so debug information would only cost time.
 build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked -p ankusa-node --features brokers
+# With one code generation unit, which packages keep, the largest crate is compiled on one core.
+on_every_core = --config profile.release.package.ankusa-node.codegen-units=16
 
-.PHONY: help run install package test check fmt tidy lint features shellcheck drills deep drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-clients test-drills servers check fmt tidy lint features shellcheck drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
@@ -52,12 +52,12 @@ help: ## list the targets
 
 run: ## run a demo node and worker on local disk, and print three curl commands to try
 	@scripts/setup.sh --demo
-	@$(with_rocksdb) $(build_demo)
+	@$(with_dev_rocksdb) $(build_demo)
 	@exec "$(target)/debug/ankusa" demo
 
 install: ## build the node with every broker, and install it in ~/.cargo/bin (PREFIX=)
 	@scripts/setup.sh --brokers
-	@$(with_rocksdb) $(build_release)
+	@$(with_rocksdb) $(build_release) $(on_every_core)
 	install -D --strip "$(target)/release/ankusa" "$(DESTDIR)$(PREFIX)/bin/ankusa"
 
 package: ## build a Debian package and a tarball, and print their paths (PGO=0)
@@ -70,30 +70,18 @@ else
 	@scripts/package.sh "$(target)/pgo/ankusa-release/ankusa" "$(target)/package"
 endif
 
-test: ## run the full test suite
-	@scripts/setup.sh --test
-	@$(with_rocksdb) RUST_TEST_THREADS=$(RUST_TEST_THREADS) cargo test
-	@# The published Python client and the OpenAPI checker, against the binary that `cargo test` built. They leave a core
-	@# idle, on which the next step compiles.
-	@$(with_rocksdb) { nice $(test_interleavings) --quiet --no-run & }; tests/clients/run.sh "$(target)/debug/ankusa"; wait $$!
-	@# boto3, sqs-consumer and the AWS SDK for Java against the pull port.
-	tests/clients/sqs.sh "$(target)/debug/ankusa"
-	@# The credentials of HTTP sinks against oidc-provider, botocore and google-auth.
-	tests/clients/auth.sh "$(target)/debug/ankusa"
-	@# Shared-memory code under thousands of thread schedules. Only the actors package is compiled again.
-	@$(with_rocksdb) $(test_interleavings) interleavings
-	@# The web console: ESLint, the type checker, and Chromium against the same binary.
-	tests/console/run.sh "$(target)/debug/ankusa"
-	tests/deploy/configurations.sh "$(target)/debug/ankusa"
-	tests/deploy/manual.sh
-	tests/deploy/commit.sh
-	@# Filters against jq and templates against Jinja2, on GitHub's example payloads.
-	tests/oracles/run.sh "$(target)/debug/ankusa"
-	@# Catch-up against a fake GitHub that its OpenAPI description checks.
-	tests/github/run.sh "$(target)/debug/ankusa"
-	@# The manual: its workers with their linters, the tutorial, and the everyday incidents of the runbook.
-	tests/manual/workers.sh "$(target)/debug/ankusa"
-	tests/manual/runbook.sh "$(target)/debug/ankusa"
+test: ## run the node's tests, and print the time of each step
+	@scripts/test.sh node
+
+test-clients: ## test with third-party clients, Chromium and the example workers
+	@scripts/test.sh clients
+
+test-drills: ## test the code of the drills and benchmarks
+	@scripts/test.sh drills
+
+servers: ## install the servers that drills and benchmarks start
+	@scripts/setup.sh --servers
+	@scripts/test-tools.sh python kafka >/dev/null
 
 check: fmt tidy features shellcheck lint ## check formatting, repository rules, features, shell scripts and clippy; warnings are errors
 
@@ -117,15 +105,18 @@ shellcheck:
 
 lint:
 	@scripts/setup.sh --check
-	@$(with_rocksdb) cargo clippy --all-targets -- -D warnings
+	@$(with_dev_rocksdb) cargo clippy --all-targets -- -D warnings
 	@# The default features: no broker, and nothing that only the tests enable.
-	@$(with_rocksdb) cargo clippy -p ankusa-node -- -D warnings
+	@$(with_dev_rocksdb) cargo clippy -p ankusa-node -- -D warnings
 
-deep: drills-long three-brokers smoke fuzz-smoke semver canaries ## run everything too slow for CI: long drills, a Kafka cluster, dedupe bench, fuzzing, semver, canaries (hours)
+deep: interleavings drills-long three-brokers smoke fuzz-smoke semver canaries ## run everything too slow for CI: interleavings, long drills, a Kafka cluster, dedupe bench, fuzzing, semver, canaries (hours)
+
+interleavings: ## run the shared-memory code under thousands of thread schedules
+	@scripts/setup.sh --brokers
+	@$(with_rocksdb) cargo test --features ankusa-actors/shuttle --test interleavings interleavings
 
 # Exit code 2 means that this machine cannot inject the fault; the drill prints the reason.
-drills-long: ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
-	@scripts/setup.sh --servers
+drills-long: servers ## run every crash drill at its default length, and 1000 more simulation seeds (SEED=)
 	@$(with_rocksdb) ANKUSA_SEEDS=$(long_seeds) cargo test --test sim -- seeds:: replacement::
 	@$(with_rocksdb) $(build_debug)
 	@drills="$(target)/debug/ankusa-drills"; \
@@ -136,8 +127,7 @@ drills-long: ## run every crash drill at its default length, and 1000 more simul
 		"$$drills" run "$$drill" --seed $(SEED) </dev/null || { test $$? = 2; echo "== SKIPPED: $$drill"; }; \
 	done
 
-three-brokers: ## test the intake log on a cluster of three Kafka brokers
-	@scripts/setup.sh --servers
+three-brokers: servers ## test the intake log on a cluster of three Kafka brokers
 	@$(with_rocksdb) cargo test --test brokers -- --ignored --test-threads 1 three_brokers
 
 fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds per target
@@ -148,15 +138,13 @@ semver: ## compare the libraries with the last release, using cargo-semver-check
 	@scripts/setup.sh --brokers
 	@$(with_rocksdb) scripts/semver.sh
 
-drills: ## run the short form of every crash drill, in at most 25 minutes (SEED=)
-	@scripts/setup.sh --servers
-	@$(with_rocksdb) $(build_debug)
+drills: servers ## run the short form of every crash drill, in at most 25 minutes (SEED=)
+	@$(with_dev_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" ci --seed $(SEED)
 
 # One build can break every rule, and ANKUSA_CANARY selects which. `ankusa-drills canaries` lists the drill that must detect
 # each. The binaries are moved out of debug/, where the next normal build links its own again without compiling them.
-canaries: ## break one rule at a time, and check that a drill or the simulation detects each
-	@scripts/setup.sh --servers
+canaries: servers ## break one rule at a time, and check that a drill or the simulation detects each
 	@$(with_rocksdb) $(build_debug) --test sim $(with_canaries)
 	@rm -rf "$(canary_dir)" && mkdir "$(canary_dir)"
 	@mv "$(target)"/debug/{ankusa,ankusa-drills,libankusa_drills_shim.so} "$(canary_dir)"
@@ -174,8 +162,7 @@ canaries: ## break one rule at a time, and check that a drill or the simulation 
 		fi; \
 	done <"$(canary_dir)/list"
 
-bench: ## benchmark ingest, alternating between the machine's baselines and the node
-	@scripts/setup.sh --servers
+bench: servers ## benchmark ingest, alternating between the machine's baselines and the node
 	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench ingest
 
 bench-peers: ## benchmark the node against Redis, PostgreSQL and Restate (ARGS=)
@@ -183,7 +170,6 @@ bench-peers: ## benchmark the node against Redis, PostgreSQL and Restate (ARGS=)
 	@$(with_rocksdb) cargo run --release -p ankusa-drills -- bench peers $(ARGS)
 
 # A debug build on a shared disk: this checks that the benchmark completes; its timings are not meaningful.
-smoke: ## run the dedupe benchmark with 1 million keys instead of 100 million
-	@scripts/setup.sh --servers
+smoke: servers ## run the dedupe benchmark with 1 million keys instead of 100 million
 	@$(with_rocksdb) $(build_debug)
 	"$(target)/debug/ankusa-drills" bench dedupe --keys 1000000 --report --dir "$(target)"

@@ -2,17 +2,15 @@
 # Installs the packages needed to build the node on a Debian or Ubuntu machine that has only rustup. Prints nothing if
 # none is missing, and otherwise logs what it installs. Without permission to install, it fails and names the packages.
 #
-#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--check] [--peers]
+#   scripts/setup.sh [--demo] [--brokers] [--package] [--servers] [--test] [--clients] [--check] [--peers]
 #
 #   --demo    also curl and openssl, for the demo's example requests (optional)
 #   --brokers also OpenSSL's headers, for the Cargo feature `kafka`
 #   --package also those, and the tools that build a Debian package
-#   --servers also those headers, and the servers that tests and drills start: NATS, RabbitMQ, Redis, HAProxy, Java with Apache
-#             Kafka (scripts/kafka.sh), and the S3 servers. Debian enables a system service for each of its packages;
-#             the tests do not use those services
-#   --test    also all that, and the other test dependencies: Erlang (an independent codec for the stored terms), Python, Node.js,
-#             a JDK and Go (for third-party clients and the example workers), Chromium, Prometheus, third-party object stores
-#             (scripts/{gcs-servers,azurite}.sh), and SQS clients (scripts/sqs-clients.sh)
+#   --servers also those headers, the servers that tests and drills start (NATS, RabbitMQ, Redis, HAProxy), and Java and Python for
+#             those of scripts/test-tools.sh. Debian enables a system service for each server; the tests do not use those services
+#   --test    also all that, Erlang (an independent codec for the stored terms), Node.js and Prometheus, for `make test`
+#   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go and Chromium, for `make test-clients`
 #   --check   also OpenSSL's headers, rustfmt, clippy and ShellCheck, for `make check`
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
 #             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
@@ -26,7 +24,7 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_checks=0 for_peers=0
+for_demo=0 for_brokers=0 for_package=0 for_servers=0 for_tests=0 for_clients=0 for_checks=0 for_peers=0
 for option in "$@"; do
   case $option in
     --demo) for_demo=1 ;;
@@ -34,9 +32,10 @@ for option in "$@"; do
     --package) for_brokers=1 for_package=1 ;;
     --servers) for_brokers=1 for_servers=1 ;;
     --test) for_brokers=1 for_package=1 for_servers=1 for_tests=1 ;;
+    --clients) for_brokers=1 for_clients=1 ;;
     --check) for_brokers=1 for_checks=1 ;;
     --peers) for_brokers=1 for_peers=1 ;;
-    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --check and --peers" ;;
+    *) die "unknown option $option; valid options are --demo, --brokers, --package, --servers, --test, --clients, --check and --peers" ;;
   esac
 done
 
@@ -101,18 +100,23 @@ look() {
       PATH=$PATH:/usr/sbin have "$server" || required+=("$server")
     done
     have java || required+=(default-jre-headless)
-    have curl || required+=(curl ca-certificates)
   fi
-  [ "$for_servers" = 0 ] || python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
+  if [ "$for_servers$for_clients" != 00 ]; then
+    have curl || required+=(curl ca-certificates)
+    have jq || required+=(jq)
+    python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
+  fi
   if [ "$for_peers" = 1 ]; then
     have redis-server && have redis-cli || required+=(redis-server redis-tools)
     have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || required+=(postgresql)
   fi
-  [ "$for_tests$for_peers" = 00 ] || { have node && have npm; } || required+=(nodejs npm)
-  [ "$for_tests" = 0 ] || { have go && have gofmt; } || required+=(golang-go)
-  [ "$for_tests" = 0 ] || have javac || required+=(default-jdk-headless)
-  [ "$for_tests" = 0 ] || have jq || required+=(jq)
-  [ "$for_tests" = 0 ] || have chromium || required+=(chromium)
+  [ "$for_tests$for_clients$for_peers" = 000 ] || { have node && have npm; } || required+=(nodejs npm)
+  if [ "$for_clients" = 1 ]; then
+    have go && have gofmt || required+=(golang-go)
+    have javac || required+=(default-jdk-headless)
+    have chromium || required+=(chromium)
+    have openssl || required+=(openssl)
+  fi
   [ "$for_tests" = 0 ] || { have prometheus && have promtool; } || required+=(prometheus)
   [ "$for_demo" = 0 ] || have curl || wanted+=(curl)
   [ "$for_demo" = 0 ] || have openssl || wanted+=(openssl)
@@ -179,17 +183,6 @@ if [ "$for_checks" = 1 ] && ! { cargo fmt --version && cargo clippy --version; }
   rustup --quiet component add rustfmt clippy || die "rustup could not add rustfmt and clippy"
 fi
 
-if [ "$for_servers" = 1 ]; then
-  scripts/kafka.sh || die "Apache Kafka could not be installed (see above)"
-  scripts/s3-servers.sh || die "the S3 servers of the tests could not be installed (see above)"
-fi
-
 if [ "$for_peers" = 1 ]; then
   scripts/restate.sh || say "Restate could not be installed (see above); the benchmark will skip it"
-fi
-
-if [ "$for_tests" = 1 ]; then
-  scripts/gcs-servers.sh || die "the emulators of Google Cloud Storage could not be installed (see above)"
-  scripts/azurite.sh >/dev/null || die "Azurite, which the tests start, could not be installed (see above)"
-  scripts/sqs-clients.sh >/dev/null || die "the SQS clients of the tests could not be installed (see above)"
 fi

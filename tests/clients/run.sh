@@ -4,24 +4,14 @@
 #
 #   tests/clients/run.sh [PATH OF THE BINARY]
 #
-# The packages (requirements.txt) are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}. The test cases are the
-# same on every run.
+# The test cases are the same on every run.
 set -euo pipefail
 
 ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/ankusa}")
 cd "$(dirname "$0")"
-cache=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 
-venv=$cache/clients-$(sha256sum requirements.txt | cut -c1-16)
-if [ ! -f "$venv/whole" ]; then
-  echo "installing the clients into $venv"
-  mkdir -p "$cache"
-  rm -rf "$venv"
-  python3 -m venv "$venv"
-  "$venv/bin/pip" install --quiet --disable-pip-version-check --retries 5 -r requirements.txt
-  touch "$venv/whole"
-fi
+venv=$(../../scripts/test-tools.sh python)/python
 
 work=$(mktemp -d)
 node='' gateway=''

@@ -3,14 +3,12 @@
 # its pull queues. Needs python3 with venv, Node.js 20 with npm, a JDK 17, curl, and a built `ankusa`.
 #
 #   tests/clients/sqs.sh [PATH OF THE BINARY]
-#
-# scripts/sqs-clients.sh installs the packages once.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 
 ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$here/../../target}/debug/ankusa}")
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
-tools=$("$here/../../scripts/sqs-clients.sh")
+tools=$("$here/../../scripts/test-tools.sh" python node aws-sdk)
 
 # Everything runs on a copy, so that no tool writes to the checkout.
 work=$(mktemp -d)
@@ -26,15 +24,15 @@ finish() {
   exit "$status"
 }
 trap finish EXIT
-cp "$here"/sqs/* "$work"
-ln -s "$tools/node_modules" "$work"
+cp "$here"/sqs/* "$here/../tools/package.json" "$work"
+ln -s "$tools/node/node_modules" "$work"
 cd "$work"
 
 echo '== ruff, ESLint and javac'
-"$tools/bin/ruff" check --quiet ./*.py
-"$tools/bin/ruff" format --quiet --diff --line-length 120 ./*.py
+"$tools/python/bin/ruff" check --quiet ./*.py
+"$tools/python/bin/ruff" format --quiet --diff --line-length 120 ./*.py
 node_modules/.bin/eslint --max-warnings 0 ./*.js
-javac -Xlint:all -Werror -cp "$tools/jars/*" JavaConsumer.java
+javac -Xlint:all -Werror -cp "$tools/aws-sdk/libs/*" JavaConsumer.java
 
 # Unused ports.
 read -r INGEST_PORT ADMIN_PORT PULL_PORT < <(python3 -c '
@@ -54,10 +52,10 @@ unset "${!AWS_@}" {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
 export AWS_EC2_METADATA_DISABLED=true AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
 
 echo '== boto3'
-timeout 300 "$tools/bin/python" boto3_consumer.py
+timeout 300 "$tools/python/bin/python" boto3_consumer.py
 echo '== sqs-consumer'
 timeout 300 node consumer.js
 echo '== the AWS SDK for Java'
-timeout 300 java -cp ".:$tools/jars/*" JavaConsumer
+timeout 300 java -cp ".:$tools/aws-sdk/libs/*" JavaConsumer
 
 kill -0 "$pid" || { echo 'the node ended' >&2; exit 1; }

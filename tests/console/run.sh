@@ -5,7 +5,6 @@
 #   tests/console/run.sh [PATH OF THE BINARY [OPTIONS OF node --test]]
 #
 # ANKUSA_CONSOLE_SOURCES=1 tests the files in the source tree instead of those in the binary, which saves a build.
-# The packages (package-lock.json) are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 
@@ -15,21 +14,14 @@ CHROMIUM=${CHROMIUM:-$(command -v chromium || command -v chromium-browser || com
   { echo 'no chromium on the PATH: install it, or set CHROMIUM' >&2; exit 1; }
 export ANKUSA CHROMIUM
 
-packages=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}/console-$(sha256sum <"$here/package-lock.json" | cut -c1-16)
-if [ ! -f "$packages/complete" ]; then
-  echo "installing the console's test tools into $packages"
-  mkdir -p "$packages"
-  cp "$here"/package{,-lock}.json "$packages"
-  npm ci --prefix "$packages" --ignore-scripts --no-audit --no-fund --loglevel error
-  touch "$packages/complete"
-fi
+tools=$("$here/../../scripts/test-tools.sh" node)
 
 # The tools run on a copy, so that node_modules stays out of the checkout.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cp "$here"/*.{js,json} "$work"
+cp "$here"/*.{js,json} "$here/../tools/package.json" "$work"
 cp -r "$here/../../src/front/console/assets" "$work"
-ln -s "$(realpath "$packages")/node_modules" "$work"
+ln -s "$tools/node/node_modules" "$work"
 cd "$work"
 
 echo '== ESLint'

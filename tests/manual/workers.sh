@@ -4,14 +4,12 @@
 # built `ankusa`.
 #
 #   tests/manual/workers.sh [PATH OF THE BINARY]
-#
-# The packages are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}. Go uses its own caches.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/ankusa}")
 [ -x "$binary" ] || { echo "no node at $binary: build it first (cargo build)" >&2; exit 1; }
-cache=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}
+tools=$("$root/scripts/test-tools.sh" python node)
 cd "$root/examples/workers"
 
 fail() { echo "workers: $*" >&2; exit 1; }
@@ -34,20 +32,10 @@ for pair in python:python/worker.py js:javascript/worker.js go:go/main.go; do
     fail "docs/workers.md differs from examples/workers/${pair#*:}"
 done
 
-linters=$root/tests/manual/requirements.txt
-tools=$cache/workers-$(cat "$linters" python/requirements.txt javascript/package-lock.json | sha256sum | cut -c1-16)
-if [ ! -f "$tools/complete" ]; then
-  echo "installing the workers' libraries and linters into $tools"
-  rm -rf "$tools"
-  python3 -m venv "$tools"
-  pip=("$tools/bin/pip" --quiet --disable-pip-version-check --retries 5)
-  "${pip[@]}" install -r "$linters" -r python/requirements.txt
-  # The tutorial installs from this directory, without the network.
-  "${pip[@]}" download -r python/requirements.txt --dest "$tools/wheels"
-  cp javascript/package{,-lock}.json "$tools"
-  npm ci --prefix "$tools" --ignore-scripts --no-audit --no-fund --loglevel error
-  touch "$tools/complete"
-fi
+echo "== the JavaScript worker's packages are those that are tested"
+untested=$(jq --slurpfile tools "$root/tests/tools/package.json" \
+  '(.dependencies + .devDependencies | to_entries) - ($tools[0].dependencies | to_entries) | .[]' javascript/package.json)
+[ -z "$untested" ] || fail "tests/tools/package.json lacks $untested"
 
 # Everything runs on a copy, so that no tool writes to the checkout.
 work=$(mktemp -d)
@@ -74,12 +62,14 @@ cp -r . "$work/workers"
 cd "$work/workers"
 
 echo '== ruff and mypy'
-"$tools/bin/ruff" check --quiet python
-"$tools/bin/ruff" format --quiet --diff python
-"$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/mypy-cache" python
+"$tools/python/bin/ruff" check --quiet python
+"$tools/python/bin/ruff" format --quiet --diff python
+"$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/workers" python
 
 echo '== ESLint and tsc'
-ln -sT "$(realpath "$tools")/node_modules" node_modules
+# Fails if the lock file does not match package.json.
+npm ci --prefix javascript --dry-run --offline --no-audit --no-fund --loglevel error >/dev/null
+ln -sT "$tools/node/node_modules" node_modules
 (cd javascript && ../node_modules/.bin/eslint --max-warnings 0 . && ../node_modules/.bin/tsc)
 
 echo '== gofmt and go vet'
@@ -155,7 +145,7 @@ only_the_rejected_delivery_is_left() {
   deliveries=$(ankusa ctl deliveries) && [[ $deliveries == *wrong* && $deliveries != *right* ]]
 }
 
-test_worker Python "$tools/bin/python" python/worker.py
+test_worker Python "$tools/python/bin/python" python/worker.py
 test_worker JavaScript node javascript/worker.js
 test_worker Go go/worker
 
@@ -163,7 +153,7 @@ test_worker Go go/worker
 # appear in the output of the `sh` block before it; `…` matches any text.
 echo '== the tutorial'
 unset SINK_SECRET ANKUSA_CONFIG
-export PIP_NO_INDEX=1 PIP_FIND_LINKS=$tools/wheels PIP_DISABLE_PIP_VERSION_CHECK=1 no_proxy=127.0.0.1
+export PIP_NO_INDEX=1 PIP_FIND_LINKS=$tools/python/wheels PIP_DISABLE_PIP_VERSION_CHECK=1 no_proxy=127.0.0.1
 transcript=$work/tutorial.log block='' start=0 matched=0
 printed() { [[ $(tail -c "+$((start + 1))" "$transcript") == *${1//…/*}* ]]; }
 cd "$work/checkout"

@@ -5,28 +5,17 @@
 #
 #   tests/oracles/run.sh [PATH OF THE BINARY [SEED]]
 #
-# The packages are installed once, under ${ANKUSA_CACHE:-~/.cache/ankusa}. A seed always generates the same filters.
+# A seed always generates the same filters.
 set -euo pipefail
 
 ankusa=$(realpath "${1:-${CARGO_TARGET_DIR:-$(dirname "$0")/../../target}/debug/ankusa}")
 [ -x "$ankusa" ] || { echo "no node at $ankusa: build it first (cargo build)" >&2; exit 1; }
 cd "$(dirname "$0")"
-cache=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}
-examples=@octokit/webhooks-examples version=7.6.1
+tools=$(../../scripts/test-tools.sh python node)
 
-tools=$cache/oracles-$version-$(sha256sum requirements.txt | cut -c1-16)
-if [ ! -f "$tools/complete" ]; then
-  echo "installing Jinja2, DuckDB, the linters and the payloads into $tools"
-  rm -rf "$tools"
-  python3 -m venv "$tools"
-  "$tools/bin/pip" install --quiet --disable-pip-version-check --retries 5 -r requirements.txt
-  npm install --prefix "$tools" --ignore-scripts --no-audit --no-fund --loglevel error "$examples@$version"
-  touch "$tools/complete"
-fi
-
-"$tools/bin/ruff" check --quiet --no-cache .
-"$tools/bin/ruff" format --quiet --no-cache --diff .
-"$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/mypy-cache" compare.py export.py
-payloads=$tools/node_modules/$examples/api.github.com/index.json
-"$tools/bin/python" export.py "$ankusa" "$payloads"
-"$tools/bin/python" compare.py "$ankusa" "$payloads" "${2:-1}"
+"$tools/python/bin/ruff" check --quiet --no-cache .
+"$tools/python/bin/ruff" format --quiet --no-cache --diff .
+"$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/oracles" compare.py export.py
+payloads=$tools/node/node_modules/@octokit/webhooks-examples/api.github.com/index.json
+"$tools/python/bin/python" export.py "$ankusa" "$payloads"
+"$tools/python/bin/python" compare.py "$ankusa" "$payloads" "${2:-1}"

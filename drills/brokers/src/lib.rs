@@ -1,4 +1,4 @@
-//! Real message brokers on loopback, for tests, drills and benchmarks. `scripts/setup.sh --servers` installs them.
+//! Real message brokers on loopback, for tests, drills and benchmarks. `make servers` installs them.
 //!
 //! Each broker runs in a temporary directory of its own, and is killed when its value is dropped.
 

@@ -52,7 +52,7 @@ impl Process {
         self.kill();
         let child = self.command.spawn().map_err(|error| {
             let program = self.command.get_program().display();
-            format!("cannot start {program}: {error}; run scripts/setup.sh --servers")
+            format!("cannot start {program}: {error}; run `make servers`")
         })?;
         self.child = Some(child);
         Ok(())

@@ -26,7 +26,7 @@ impl Sqs {
     /// moto is not installed or does not start.
     pub async fn start() -> Result<Self> {
         let (dir, port) = (TempDir::new()?, free_port());
-        let mut command = Command::new(cache_dir().join("s3-servers/bin/moto_server"));
+        let mut command = Command::new(cache_dir().join("python/bin/moto_server"));
         command.args(["-H", "127.0.0.1", "-p", &port.to_string()]);
         let mut process = Process::start(command, dir.path().join("log"))?;
         process.wait_for_port(port).await?;

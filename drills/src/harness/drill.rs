@@ -47,9 +47,9 @@ pub enum Needs {
     RootAndLoop,
     /// A mount namespace: root, or user namespaces.
     UserNamespace,
-    /// SeaweedFS, as `scripts/setup.sh --test` installs it.
+    /// SeaweedFS, as `scripts/test-tools.sh` installs it.
     S3Server,
-    /// The brokers and the other servers that `scripts/setup.sh --servers` installs.
+    /// The brokers and the other servers that `make servers` installs.
     Brokers,
 }
 
@@ -97,7 +97,7 @@ impl Needs {
                 (!works).then(|| "needs user namespaces (unshare -Urm)".to_owned())
             }
             Self::Brokers => (!ankusa_drills_brokers::cache_dir().join("kafka/installed").exists())
-                .then(|| "needs the broker servers: run scripts/setup.sh --servers".to_owned()),
+                .then(|| "needs the broker servers: run `make servers`".to_owned()),
             Self::S3Server => {
                 crate::harness::seaweedfs::program().err().map(|error| error.to_string())
             }

@@ -205,19 +205,15 @@ impl Drop for SeaweedFs {
     }
 }
 
-/// Returns the path at which `scripts/s3-servers.sh` installs SeaweedFS.
+/// Returns the path at which `scripts/test-tools.sh` installs SeaweedFS.
 ///
 /// # Errors
 /// SeaweedFS is not installed.
 pub fn program() -> Result<PathBuf, CannotInject> {
-    let set = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
-    let cache = set("ANKUSA_CACHE")
-        .or_else(|| set("XDG_CACHE_HOME").map(|cache| cache.join("ankusa")))
-        .or_else(|| set("HOME").map(|home| home.join(".cache/ankusa")));
-    let program = cache.unwrap_or_default().join("s3-servers/bin/weed");
+    let program = ankusa_drills_brokers::cache_dir().join("python/bin/weed");
     if program.exists() {
         Ok(program)
     } else {
-        Err(CannotInject(format!("{} is missing: run scripts/setup.sh --test", program.display())))
+        Err(CannotInject(format!("{} is missing: run scripts/test-tools.sh", program.display())))
     }
 }

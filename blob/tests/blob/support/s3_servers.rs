@@ -73,7 +73,7 @@ pub fn seaweedfs() -> &'static Server {
         args.extend(named.iter().zip(ports).map(|(name, port)| format!("-{name}={port}")));
         let sse =
             ("WEED_S3_SSE_KEY", "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef");
-        started("s3-servers/bin/weed", &args, &[sse], &dir, port)
+        started("python/bin/weed", &args, &[sse], &dir, port)
     })
 }
 
@@ -84,7 +84,7 @@ pub fn moto() -> &'static Server {
         let [port] = free_ports();
         let dir = folder();
         let args = ["-H".to_owned(), "127.0.0.1".to_owned(), "-p".to_owned(), port.to_string()];
-        started("s3-servers/bin/moto_server", &args, &[], &dir, port)
+        started("python/bin/moto_server", &args, &[], &dir, port)
     })
 }
 
@@ -167,7 +167,7 @@ fn free_ports<const N: usize>() -> [u16; N] {
     listeners.map(|listener| listener.local_addr().unwrap().port())
 }
 
-/// Returns the path at which `scripts/s3-servers.sh` installs a program.
+/// Returns the path at which `scripts/test-tools.sh` installs a program.
 fn installed(program: &str) -> PathBuf {
     let folder =
         |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -175,7 +175,7 @@ fn installed(program: &str) -> PathBuf {
         .or_else(|| folder("XDG_CACHE_HOME").map(|cache| cache.join("ankusa")))
         .or_else(|| folder("HOME").map(|home| home.join(".cache/ankusa")));
     let path = cache.expect("there is a home").join(program);
-    assert!(path.exists(), "{} is missing: run scripts/setup.sh --test", path.display());
+    assert!(path.exists(), "{} is missing: run scripts/test-tools.sh", path.display());
     path
 }
 

@@ -1,7 +1,7 @@
 //! `bench blob`: compares the object store adapters with `cp` plus fsync on a local disk, and with the `object_store`
 //! crate on a real S3 server. The two sides alternate within one run.
 //!
-//! The benchmark starts SeaweedFS under the measured directory; `scripts/s3-servers.sh` installs it. The server and the
+//! The benchmark starts SeaweedFS under the measured directory; `scripts/test-tools.sh` installs it. The server and the
 //! clients share the cores on both sides of each ratio.
 
 mod local;

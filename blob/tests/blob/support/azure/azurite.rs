@@ -15,9 +15,6 @@ use tempfile::TempDir;
 use super::access::{ACCOUNT, FAR_OFF, account_sas, container_sas, token};
 use super::with_small_parts;
 
-/// The install script, which specifies the version.
-const SCRIPT: &str = include_str!("../../../../../scripts/azurite.sh");
-
 const PATIENCE: Duration = Duration::from_secs(120);
 
 static SHARED: Mutex<Weak<Azurite>> = Mutex::new(Weak::new());
@@ -158,9 +155,7 @@ fn program() -> PathBuf {
         .or_else(|| Some(variable("XDG_CACHE_HOME")?.join("ankusa")))
         .or_else(|| Some(variable("HOME")?.join(".cache/ankusa")))
         .unwrap();
-    let version = SCRIPT.lines().find_map(|line| line.strip_prefix("version=")).unwrap();
-    let program =
-        cache.join(format!("azurite-{version}/node_modules/azurite/dist/src/blob/main.js"));
-    assert!(program.is_file(), "no {}: run scripts/azurite.sh", program.display());
+    let program = cache.join("node/node_modules/azurite/dist/src/blob/main.js");
+    assert!(program.is_file(), "no {}: run scripts/test-tools.sh", program.display());
     program
 }

@@ -72,7 +72,7 @@ impl Emulator {
         let program = program(name);
         assert!(
             program.exists(),
-            "{} is not there: scripts/gcs-servers.sh installs it",
+            "{} is not there: scripts/test-tools.sh installs it",
             program.display()
         );
         let folder = tempfile::tempdir().unwrap();
@@ -94,7 +94,7 @@ impl Emulator {
     }
 }
 
-/// Returns the path at which `scripts/gcs-servers.sh` installs a program.
+/// Returns the path at which `scripts/test-tools.sh` installs a program.
 fn program(name: &str) -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let cache = variable("ANKUSA_CACHE").map(PathBuf::from).unwrap_or_else(|| {
@@ -102,5 +102,5 @@ fn program(name: &str) -> PathBuf {
         let home = || PathBuf::from(variable("HOME").unwrap_or_default()).join(".cache");
         caches.unwrap_or_else(home).join("ankusa")
     });
-    cache.join("gcs-servers/bin").join(name)
+    cache.join("python/bin").join(name)
 }

@@ -1,0 +1,107 @@
+#!/usr/bin/env bash
+# Builds and runs one suite of tests, two steps at a time, and prints the time of each step. The Makefile calls it.
+#
+#   scripts/test.sh node      the Rust tests of every package but the drills, and the deployment files and the runbook
+#   scripts/test.sh clients   third-party clients and implementations, the console and the example workers
+#   scripts/test.sh drills    the Rust tests of the drills
+#
+# A failed test does not stop the others, and its output is printed. All output is kept in test-logs/ of the build directory.
+# Each test program is one process, because its tests share the servers that they start.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+suite=${1:-}
+case $suite in
+  node) packages=--test tools=(python node kafka) ;;
+  clients) packages=--clients tools=(python node aws-sdk github) ;;
+  drills) packages=--servers tools=(python kafka) ;;
+  *) echo 'usage: scripts/test.sh node|clients|drills' >&2; exit 2 ;;
+esac
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export logs=$target/test-logs/$suite ankusa=$target/debug/ankusa
+# One test per core, but at least four, because many only wait for a process or a timer.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) > 4 ? $(nproc) : 4))}
+rm -rf "$logs"
+mkdir -p "$logs"
+
+# Runs a step, written as `name: command`, and records its time. With $live set, its output is not held back.
+step() {
+  local name=${1%%: *} command=${1#*: } began=$SECONDS result=ok log
+  log=$logs/${name//[ \/]/-}.log
+  echo "== $name"
+  if [ -n "${live:-}" ]; then
+    bash -euo pipefail -c "$command" || result=FAILED
+  elif bash -euo pipefail -c "$command" >"$log" 2>&1; then
+    grep -aE '^test result: |SKIPPED' "$log" || true
+  else
+    result=FAILED
+    cat "$log"
+  fi
+  printf '%6d s  %-6s  %s\n' "$((SECONDS - began))" "$result" "$name" | tee -a "$logs/times"
+  [ "$result" = ok ]
+}
+export -f step
+
+# Runs the steps on standard input, two at a time.
+in_pairs() { xargs --delimiter '\n' --max-args 1 --max-procs 2 bash -c 'step "$@"' _; }
+
+finish() {
+  local status=$? result=ok
+  [ "$status" = 0 ] || result=FAILED
+  printf '\n== the time of each step\n'
+  cat "$logs/times"
+  printf '%6d s  %-6s  in all\n' "$SECONDS" "$result"
+}
+trap finish EXIT
+
+# Every selection resolves the same features, so that the suites and `make run` share their dependencies. `-p` would not.
+without_drills='--workspace --exclude ankusa-drills --features ankusa-node/brokers'
+case $suite in
+  node) build="test --no-run $without_drills" ;;
+  # Cargo enables the features of dev-dependencies only if a test is selected, and `tidy` is the cheapest.
+  clients) build="build $without_drills --bin ankusa --test tidy" ;;
+  drills) build='test --no-run --workspace' ;;
+esac
+
+# Prints a step for each test program that was built, in the directory and with the variable that cargo would give it. The
+# largest come first, because they tend to run longest.
+test_programs() {
+  jq --raw-output --arg only "${1:-}" --arg root "$PWD" '
+    select(.profile.test and .executable) | (.manifest_path | rtrimstr("/Cargo.toml")) as $package
+    | select($only == "" or $package == "\($root)/\($only)")
+    | [.executable, "\(.target.src_path | ltrimstr("\($root)/")): \(@sh "cd \($package) && CARGO_MANIFEST_DIR=$PWD \(.executable)")"]
+    | join("\t")' "$logs/artifacts.json" |
+    while IFS=$'\t' read -r program line; do printf '%s\t%s\n' "$(stat --format %s "$program")" "$line"; done |
+    sort --numeric-sort --reverse | cut -f 2- | grep .
+}
+
+# shellcheck disable=SC2016 # The steps expand $ankusa.
+tests() {
+  case $suite in
+    node)
+      test_programs
+      echo "doc tests: cargo test --doc $without_drills"
+      echo 'tests/manual/runbook.sh: tests/manual/runbook.sh "$ankusa"'
+      echo 'tests/deploy/configurations.sh: tests/deploy/configurations.sh "$ankusa"'
+      echo 'tests/deploy/manual.sh: tests/deploy/manual.sh'
+      echo 'tests/deploy/commit.sh: tests/deploy/commit.sh'
+      ;;
+    clients)
+      for script in tests/{clients/run,console/run,manual/workers,oracles/run,clients/sqs,github/run,clients/auth}.sh; do
+        printf '%s: %s "$ankusa"\n' "$script" "$script"
+      done
+      ;;
+    drills) test_programs drills ;;
+  esac
+}
+
+live=1 step "system packages: scripts/setup.sh $packages"
+live=1 step "RocksDB: scripts/build-rocksdb.sh dev >\"\$logs/rocksdb.env\""
+eval "$(<"$logs/rocksdb.env")"
+live=1 in_pairs <<END
+compile: cargo $build --message-format json-render-diagnostics >"\$logs/artifacts.json"
+test tools: scripts/test-tools.sh ${tools[*]} >/dev/null
+END
+tests >"$logs/steps"
+in_pairs <"$logs/steps"
