@@ -18,6 +18,8 @@ mod actors;
 mod cycles;
 #[path = "tidy/docs.rs"]
 mod docs;
+#[path = "tidy/homes.rs"]
+mod homes;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/manifests.rs"]
@@ -52,6 +54,8 @@ const RULES: &[Rule] = &[
     manifests::panics_unwind_and_canaries_stay_behind_features,
     manifests::canaries_are_declared_in_their_own_files,
     words::forbidden_words_and_options_are_absent,
+    homes::singleton_rows_are_in_their_table,
+    homes::sinks_are_matched_by_kind,
     docs::links_resolve,
     docs::pointers_resolve,
     docs::the_index_lists_every_page,

@@ -9,13 +9,9 @@ use super::{Archive, ArchiveError};
 use crate::model::archive::is_same_node;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::keys::META_STORE_ID;
+use crate::model::keys::meta::{META_ARCHIVE_NODE, META_STORE_ID, rows_under};
 use crate::ports::{KvError, Lane};
 use crate::store::scan;
-
-/// The keys are this prefix and a name. The values are empty.
-const ROWS: &[u8] = b"m:archive_node:";
-const ROWS_END: &[u8] = b"m:archive_node;";
 
 pub(super) struct Lineage(BTreeSet<String>);
 
@@ -27,15 +23,16 @@ impl Lineage {
 }
 
 fn row_key(node: &str) -> Vec<u8> {
-    [ROWS, node.as_bytes()].concat()
+    [META_ARCHIVE_NODE, node.as_bytes()].concat()
 }
 
 impl Archive {
     pub(super) async fn lineage(&self) -> Result<Lineage, KvError> {
-        let rows = scan(Cf::Default, ROWS.to_vec()..ROWS_END.to_vec(), usize::MAX);
+        let rows = scan(Cf::Default, rows_under(META_ARCHIVE_NODE), usize::MAX);
         let rows = self.store.scan(rows).await?.pairs;
-        let names =
-            rows.iter().filter_map(|(key, _)| std::str::from_utf8(key.strip_prefix(ROWS)?).ok());
+        let names = rows
+            .iter()
+            .filter_map(|(key, _)| std::str::from_utf8(key.strip_prefix(META_ARCHIVE_NODE)?).ok());
         Ok(Lineage(names.chain([self.config.node.as_str()]).map(str::to_owned).collect()))
     }
 

@@ -8,6 +8,7 @@ use crate::model::archive::{Directory, SegmentName, SegmentRow};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::HookId;
+use crate::model::keys::meta::META_ARCHIVE_UNDELETED;
 use crate::model::keys::{DeliveryKey, SegmentKey, read_u64, u64_value};
 use crate::model::replay::JobKind;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
@@ -19,7 +20,7 @@ const MAX_DELETE_WAIT_MS: u64 = 7 * DAY_MS;
 
 /// The row of a segment that could not be deleted. Its value is two u64: the times of the first and the last attempt.
 fn undeleted_key(row: &SegmentRow) -> Vec<u8> {
-    [b"m:archive_undeleted:", row.key.as_bytes()].concat()
+    [META_ARCHIVE_UNDELETED, row.key.as_bytes()].concat()
 }
 
 impl Archive {

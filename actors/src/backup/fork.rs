@@ -16,6 +16,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::envelope::Envelope;
 use crate::model::ids::Seq;
+use crate::model::keys::meta::{META_FORK_START, META_FORK_TAKE_OVER};
 use crate::model::keys::{HookKey, SegmentKey};
 use crate::ports::{Direction, KvError, Lane, Scan};
 use crate::store::{StoreHandle, scan};
@@ -32,12 +33,10 @@ pub(crate) enum ForkKind {
 }
 
 impl ForkKind {
-    pub(crate) const ALL: [Self; 2] = [Self::TakeOver, Self::Start];
-
     pub(crate) const fn key(self) -> &'static [u8] {
         match self {
-            Self::TakeOver => b"m:fork:take_over",
-            Self::Start => b"m:fork:start",
+            Self::TakeOver => META_FORK_TAKE_OVER,
+            Self::Start => META_FORK_START,
         }
     }
 

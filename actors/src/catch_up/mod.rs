@@ -33,7 +33,6 @@ pub(crate) use handle::CatchUpHandle;
 use handle::Run;
 pub use handle::{CatchUpActivity, CatchUpSetup, CatchUpStatus, RunError, RunOptions};
 use poller::Poller;
-pub(crate) use rows::PREFIX;
 
 use crate::model::catch_up::ApiError;
 use crate::ports::{Clock, KvError};

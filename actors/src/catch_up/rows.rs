@@ -1,7 +1,7 @@
 //! The stored state of catch-up: for each source one row with its progress, and one per missing hook. Values are JSON.
 //!
 //! All times are Unix milliseconds by GitHub's clock, so the node's clock cannot make it skip a delivery. An earlier state
-//! only repeats work, so the keys are under `m:ran:`, whose writes do not cause a backup.
+//! only repeats work, so these writes do not cause a backup.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,13 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::model::batch::Batch;
 use crate::model::catch_up::RETENTION_MS;
 use crate::model::cf::Cf;
+use crate::model::keys::meta::{META_CATCH_UP, rows_under};
 use crate::ports::{KvError, Lane};
 use crate::store::restore_record::Window;
 use crate::store::{StoreHandle, scan};
-
-/// Followed by the source's id, a NUL, and the guid. The progress has an empty guid.
-pub(crate) const PREFIX: &str = "m:ran:catch_up:";
-const PREFIX_END: &[u8] = b"m:ran:catch_up;";
 
 /// The longest delay before a delivery appears in GitHub's list.
 pub(super) const OVERLAP_MS: u64 = 600_000;
@@ -109,11 +106,11 @@ pub(super) struct Rows {
 }
 
 fn key(source_id: &str, guid: &str) -> Vec<u8> {
-    format!("{PREFIX}{source_id}\0{guid}").into_bytes()
+    [META_CATCH_UP, source_id.as_bytes(), &[0], guid.as_bytes()].concat()
 }
 
 fn range(source_id: &str) -> Range<Vec<u8>> {
-    key(source_id, "")..format!("{PREFIX}{source_id}\u{1}").into_bytes()
+    key(source_id, "")..[META_CATCH_UP, source_id.as_bytes(), &[1]].concat()
 }
 
 pub(super) fn put(batch: &mut Batch, source_id: &str, guid: &str, value: &impl Serialize) {
@@ -179,13 +176,13 @@ pub(super) async fn sweep(
     store: &StoreHandle,
     is_kept: impl Fn(&str) -> bool,
 ) -> Result<(), KvError> {
-    let mut from = PREFIX.as_bytes().to_vec();
+    let Range { start: mut from, end } = rows_under(META_CATCH_UP);
     loop {
-        let page = store.scan(scan(Cf::Default, from..PREFIX_END.to_vec(), 1)).await?;
+        let page = store.scan(scan(Cf::Default, from..end.clone(), 1)).await?;
         let Some((first, _)) = page.pairs.first() else { return Ok(()) };
-        let name = first.get(PREFIX.len()..).unwrap_or_default();
+        let name = first.get(META_CATCH_UP.len()..).unwrap_or_default();
         let id = name.split(|byte| *byte == 0).next().unwrap_or_default();
-        from = [PREFIX.as_bytes(), id, &[1]].concat();
+        from = [META_CATCH_UP, id, &[1]].concat();
         if let Ok(id) = std::str::from_utf8(id)
             && !is_kept(id)
         {

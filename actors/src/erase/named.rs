@@ -3,13 +3,12 @@
 use serde_json::Value;
 
 use super::stage::{Incomplete, PAGE_ROWS, PATIENCE, Pages, StageRun, wait_until};
-use crate::catch_up;
 use crate::dispatch::SinkSelection;
-use crate::edge::keys::proven;
 use crate::edge::{RouteChange, RouteStoreError, Routing, SourceChange, SourceStoreError};
 use crate::model::audit::{AuditRow, Entry};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::keys::meta::{AtErase, MetaRow};
 use crate::model::keys::{
     AuditEntityKey, META_LIFECYCLE_CURSOR, RateLimitKey, ReplayKey, RouteKey, SourceKey, read_u64,
 };
@@ -64,9 +63,9 @@ impl StageRun {
                 self.progress.count("sources", 1);
             }
         }
-        for rows in [catch_up::PREFIX, proven::PREFIX] {
-            let prefix = [rows, self.source_prefix().as_str()].concat();
-            self.delete_where(Pages::prefixed(Cf::Default, prefix.as_bytes()), |_, _| true).await?;
+        for rows in MetaRow::all().filter(|rows| rows.erase == AtErase::Deleted) {
+            let prefix = [rows.key, self.source_prefix().as_bytes()].concat();
+            self.delete_where(Pages::prefixed(Cf::Default, &prefix), |_, _| true).await?;
         }
         Ok(())
     }

@@ -40,6 +40,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
 use crate::model::intake::{IntakeMarks, IntakeMeta, LogState, META_INTAKE_LOG};
+use crate::model::keys::meta::META_INTAKE_RECOVERING;
 use crate::model::keys::{HookKey, META_INCARNATION_PENDING, META_NEXT_SEQ, is_sentinel, read_u64};
 use crate::model::ops::Ops;
 use crate::model::value_version::ValueVersion;
@@ -48,10 +49,6 @@ use crate::queue::dual::stored::{read_incarnation, read_log_state};
 use crate::sources::SourceTable;
 use crate::store::restore_record::LogFacts;
 use crate::store::{StoreHandle, scan};
-
-/// Present until the first recovery of a restored or new store has finished. Such a store lacks its own last hooks, so a
-/// gap in the log refuses its boot.
-const META_RECOVERING: &[u8] = b"m:intake_recovering";
 
 /// The records of one replayed batch.
 const CHUNK_RECORDS: usize = 500;
@@ -138,7 +135,7 @@ impl Recovery<'_> {
             && self.store.get(Cf::Default, META_INTAKE_LOG)? == Some(at.log.encode());
         if !self.request.dry_run && !is_unchanged {
             let mut batch = self.finish(Ops::default(), &at);
-            batch.delete(Cf::Default, META_RECOVERING);
+            batch.delete(Cf::Default, META_INTAKE_RECOVERING);
             self.write(batch).await?;
         }
         Ok(self.progress.borrow().summary)
@@ -178,7 +175,7 @@ impl Recovery<'_> {
     /// begins the restored store's incarnation, which erases the other evidence.
     async fn begin(&self, meta: &IntakeMeta, log: &mut LogState) -> Result<bool, KvError> {
         let is_pending = self.store.get(Cf::Default, META_INCARNATION_PENDING)?.is_some();
-        let is_marked = self.store.get(Cf::Default, META_RECOVERING)?.is_some();
+        let is_marked = self.store.get(Cf::Default, META_INTAKE_RECOVERING)?.is_some();
         // A restore in another mode has begun its incarnation already.
         let incarnation = read_incarnation(self.store)?;
         let is_from_backup = log.incarnation.as_ref().is_some_and(|last| *last != incarnation);
@@ -192,7 +189,7 @@ impl Recovery<'_> {
         if is_restored && !self.request.dry_run {
             if !is_marked {
                 let mut batch = Batch::default();
-                batch.put(Cf::Default, META_RECOVERING, &[]);
+                batch.put(Cf::Default, META_INTAKE_RECOVERING, &[]);
                 self.store.apply_synced(batch, Lane::Background).await?;
             }
             if is_pending {

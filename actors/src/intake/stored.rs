@@ -8,12 +8,10 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::intake::{FIRST_INCARNATION, LogRecord};
 use crate::model::keys::META_INCARNATION;
+use crate::model::keys::meta::META_INTAKE_OFF;
 use crate::model::lifecycle::Incarnations;
 use crate::ports::{KvError, Lane};
 use crate::store::StoreHandle;
-
-/// Present while a store that has been in dual mode runs in another one, so that its hooks have no records.
-const META_INTAKE_OFF: &[u8] = b"m:intake_off";
 
 /// Whether the log has the hooks that followed this state of the store.
 pub(crate) fn is_logged(store: &StoreHandle) -> Result<bool, KvError> {

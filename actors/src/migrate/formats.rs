@@ -7,6 +7,7 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
 use crate::model::etf::Term;
+use crate::model::keys::meta::META_TENANT_MIGRATION_AT;
 use crate::model::keys::{
     ArchiveKey, ArchiveValue, ClaimRefKey, DeadKey, DeadValue, DeliveryKey, DueKind,
     EarlyClaimedKey, EarlyDueKey, ExpiryKey, LeaseKey, META_FORMAT_VERSION, SegmentKey, SizeValue,
@@ -15,9 +16,6 @@ use crate::model::keys::{
 };
 use crate::model::ops::{Claimed, RowPlace, STORE_FORMAT};
 use crate::ports::KvError;
-
-/// Left by the Elixir implementation if its migration to format 3 was interrupted.
-const META_TENANT_MIGRATION_AT: &[u8] = b"m:tenant_migration_at";
 
 type Done = Result<(), KvError>;
 

@@ -24,9 +24,10 @@ use crate::model::backup::BackupId;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
+use crate::model::keys::meta::{AtRestore, MetaRow};
 use crate::ports::KvError;
 use crate::store::StoreHandle;
-use crate::store::restore_record::{ArchiveSearch, LogFacts, META_RESTORE_LOG, RestoreRecord};
+use crate::store::restore_record::{ArchiveSearch, LogFacts, RestoreRecord};
 
 /// Returns the report; `None` if the store was never restored and its log has no gap.
 pub(crate) fn report(store: &StoreHandle) -> Result<Option<Value>, KvError> {
@@ -76,7 +77,8 @@ pub(crate) async fn begin(
         );
     }
     record.write(batch);
-    batch.delete(Cf::Default, META_RESTORE_LOG);
-    ForkKind::ALL.into_iter().for_each(|kind| batch.delete(Cf::Default, kind.key()));
+    for row in MetaRow::all().filter(|row| row.restore == AtRestore::Deleted) {
+        batch.delete(Cf::Default, row.key);
+    }
     Ok(())
 }

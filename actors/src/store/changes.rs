@@ -3,13 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StoreHandle;
-use crate::model::backup::lineage::META_LINEAGE;
 use crate::model::batch::{Batch, Change};
 use crate::model::cf::Cf;
-use crate::model::keys::{META_READY_PROBE, META_SYNCED_THROUGH};
-
-/// The rows that an idle node writes, by the start of their keys. A restore needs none of these writes.
-const HOUSEKEEPING: [&[u8]; 4] = [META_READY_PROBE, META_SYNCED_THROUGH, META_LINEAGE, b"m:ran:"];
+use crate::model::keys::meta::{InBackup, MetaRow};
 
 /// If two of these are equal, no write that matters has returned in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +30,8 @@ impl WriteCounter {
     pub(super) fn begin(&self, batch: &Batch) -> Option<CountOnDrop<'_>> {
         let is_housekeeping = |change| match change {
             Change::Put { cf, key, .. } | Change::Delete { cf, key } => {
-                cf == Cf::Default && HOUSEKEEPING.iter().any(|start| key.starts_with(start))
+                cf == Cf::Default
+                    && MetaRow::of(key).is_some_and(|row| row.backup == InBackup::Housekeeping)
             }
             Change::Merge { .. } => false,
         };

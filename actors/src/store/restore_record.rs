@@ -9,12 +9,8 @@ use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
 use crate::model::input::format_instant;
+use crate::model::keys::meta::{META_RESTORE, META_RESTORE_LOG};
 use crate::ports::KvError;
-
-/// [`RestoreRecord`].
-const META_RESTORE: &[u8] = b"m:restore";
-/// [`LogFacts`].
-pub(crate) const META_RESTORE_LOG: &[u8] = b"m:restore_log";
 
 /// The allowance for requests in flight and for the difference between two clocks.
 const MARGIN_MS: u64 = 60_000;

@@ -14,27 +14,30 @@ use crate::ports::{Clock, Lane};
 /// The delay, after a start, of a job that is due.
 pub(crate) const SOON: Duration = Duration::from_millis(750);
 
-/// Two rows: `m:ran:<job>` is the time of the last success in Unix milliseconds, and `m:ran:<job>:at` the position of an
-/// unfinished run. Writes are not synced and their errors are ignored, because a lost row only repeats work.
+/// Writes are not synced and their errors are ignored, because a lost row only repeats work.
 #[derive(Clone)]
 pub(crate) struct Schedule {
-    job: &'static str,
+    /// The row with the time of the last success.
+    success: &'static [u8],
+    /// The row with the position of an unfinished run, if the job can resume one.
+    position: Option<&'static [u8]>,
     store: StoreHandle,
     clock: Arc<dyn Clock>,
 }
 
 impl Schedule {
-    pub(crate) fn new(job: &'static str, store: &StoreHandle, clock: &Arc<dyn Clock>) -> Self {
-        Self { job, store: store.clone(), clock: Arc::clone(clock) }
-    }
-
-    fn key(&self, suffix: &str) -> Vec<u8> {
-        format!("m:ran:{}{suffix}", self.job).into_bytes()
+    pub(crate) fn new(
+        success: &'static [u8],
+        position: Option<&'static [u8]>,
+        store: &StoreHandle,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
+        Self { success, position, store: store.clone(), clock: Arc::clone(clock) }
     }
 
     /// The time since the last success; `None` if there is none, or if the clock has been set back to before it.
     pub(crate) fn age(&self) -> Option<Duration> {
-        let at_ms = read_u64(&self.store.get(Cf::Default, &self.key("")).ok()??)?;
+        let at_ms = read_u64(&self.store.get(Cf::Default, self.success).ok()??)?;
         self.clock.now_ms().checked_sub(at_ms).map(Duration::from_millis)
     }
 
@@ -45,19 +48,22 @@ impl Schedule {
     }
 
     pub(crate) fn position(&self) -> Option<Vec<u8>> {
-        self.store.get(Cf::Default, &self.key(":at")).ok()?
+        self.store.get(Cf::Default, self.position?).ok()?
     }
 
     pub(crate) async fn save_position(&self, position: &[u8]) {
+        let Some(key) = self.position else { return };
         let mut batch = Batch::default();
-        batch.put(Cf::Default, &self.key(":at"), position);
+        batch.put(Cf::Default, key, position);
         let _ = self.store.apply(batch, Lane::Background).await;
     }
 
     pub(crate) async fn succeeded(&self) {
         let mut batch = Batch::default();
-        batch.put(Cf::Default, &self.key(""), &u64_value(self.clock.now_ms()));
-        batch.delete(Cf::Default, &self.key(":at"));
+        batch.put(Cf::Default, self.success, &u64_value(self.clock.now_ms()));
+        if let Some(key) = self.position {
+            batch.delete(Cf::Default, key);
+        }
         let _ = self.store.apply(batch, Lane::Background).await;
     }
 }

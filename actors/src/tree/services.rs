@@ -23,6 +23,7 @@ use crate::erase::{Eraser, EraserArgs};
 use crate::history::sweeper::{HistorySweeper, HistorySweeperArgs};
 use crate::intake::actor::{Intake, IntakeArgs};
 use crate::lifecycle::{Publisher, PublisherArgs};
+use crate::model::keys::meta::{META_SCRUB_POSITION, META_SCRUBBED_AT, META_VERIFIED_AT};
 use crate::model::retry::Retries;
 use crate::replay::{Replayer, ReplayerArgs};
 use crate::restore::watcher::{Watcher, WatcherArgs};
@@ -180,7 +181,7 @@ impl Tree {
         let verifier = settings.verify_interval.map(|interval| {
             let (mut backup, stopping) = (handles.backup.clone(), handles.stopping.clone());
             backup.verify_schedule =
-                Some(Schedule::new("backup_verify", &handles.store, &self.ports.clock));
+                Some(Schedule::new(META_VERIFIED_AT, None, &handles.store, &self.ports.clock));
             let args = BackupVerifierArgs { interval, backup, stopping };
             let make = move || (BackupVerifier, args.clone());
             ChildSpec::new("backup_verifier", STOP_VERIFIER, &Slot::default(), make)
@@ -492,7 +493,12 @@ impl Tree {
 
     fn scrubber(&self) -> ChildSpec {
         let mut handle = self.handles.scrub.clone();
-        handle.schedule = Some(Schedule::new("scrub", &self.handles.store, &self.ports.clock));
+        handle.schedule = Some(Schedule::new(
+            META_SCRUBBED_AT,
+            Some(META_SCRUB_POSITION),
+            &self.handles.store,
+            &self.ports.clock,
+        ));
         let args = ScrubberArgs {
             config: self.settings.store.clone(),
             events: Arc::clone(&self.ports.events),

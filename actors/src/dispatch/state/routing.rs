@@ -9,8 +9,9 @@ use crate::dispatch::rows::due::Due;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
+use crate::model::keys::meta::META_UNROUTED;
 use crate::model::keys::{DueKey, DueValue, is_sentinel};
-use crate::model::ops::{META_UNROUTED, Ops, UNROUTED_SINK};
+use crate::model::ops::{Ops, UNROUTED_SINK};
 use crate::ports::KvError;
 use crate::store::{after, scan};
 

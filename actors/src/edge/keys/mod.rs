@@ -16,7 +16,7 @@
 mod budget;
 mod documents;
 mod handle;
-pub(crate) mod proven;
+mod proven;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,19 +1,17 @@
 //! The stored URLs of proven certificates: those that have verified a hook. No budget limits their fetches.
 //!
-//! A lost row only makes a fetch depend on the budget, so the keys are under `m:ran:`, whose writes do not cause a backup.
+//! A lost row only makes a fetch depend on the budget, so these writes do not cause a backup.
 
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::keys::meta::META_CERTIFICATES;
 use crate::ports::{KvError, Lane};
 use crate::store::StoreHandle;
-
-/// Followed by the source's id. The value is a JSON array of URLs, newest first.
-pub(crate) const PREFIX: &str = "m:ran:certificates:";
 
 const MAX_URLS: usize = 8;
 
 fn key(source_id: &str) -> Vec<u8> {
-    format!("{PREFIX}{source_id}").into_bytes()
+    [META_CERTIFICATES, source_id.as_bytes()].concat()
 }
 
 /// Returns the URLs of a source. A corrupt row has none.

@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::audit::Caller;
 use super::etf::{EtfError, Term, TermWriter};
 use super::ids::is_name;
+use super::keys::meta::{META_ERASE, META_ERASED, META_ERASING, rows_under};
 use super::keys::{erase_progress_key, erased_key, read_u64};
 
 /// The keys of an erase, in the `default` column family.
@@ -28,22 +29,19 @@ impl<'a> EraseKey<'a> {
 
     /// Returns `None` unless the key ends in a valid tenant name, which a sentinel does not.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let text = std::str::from_utf8(bytes.strip_prefix(b"m:erase")?).ok()?;
-        let key = match text.split_once(':')? {
-            ("", tenant) => Self::Progress(tenant),
-            ("d", tenant) => Self::Tombstone(tenant),
-            _other => return None,
-        };
+        let tenant = |prefix| std::str::from_utf8(bytes.strip_prefix(prefix)?).ok();
+        let progress = tenant(META_ERASE).map(Self::Progress);
+        let key = progress.or_else(|| tenant(META_ERASED).map(Self::Tombstone))?;
         is_name(key.tenant()).then_some(key)
     }
 
     /// The keys of both kinds.
     pub fn all() -> Range<Vec<u8>> {
-        b"m:erase:".to_vec()..b"m:erased;".to_vec()
+        META_ERASE.to_vec()..rows_under(META_ERASED).end
     }
 
     pub fn all_progress() -> Range<Vec<u8>> {
-        b"m:erase:".to_vec()..b"m:erase;".to_vec()
+        rows_under(META_ERASE)
     }
 
     pub const fn tenant(self) -> &'a str {
@@ -68,22 +66,20 @@ impl<'a> EraseKey<'a> {
 pub struct FinishingKey<'a>(pub &'a str);
 
 impl<'a> FinishingKey<'a> {
-    const PREFIX: &'static [u8] = b"m:erasing:";
-
     #[doc(hidden)]
     pub fn encode(self) -> Vec<u8> {
-        [Self::PREFIX, self.0.as_bytes()].concat()
+        [META_ERASING, self.0.as_bytes()].concat()
     }
 
     #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let tenant = std::str::from_utf8(bytes.strip_prefix(Self::PREFIX)?).ok()?;
+        let tenant = std::str::from_utf8(bytes.strip_prefix(META_ERASING)?).ok()?;
         is_name(tenant).then_some(Self(tenant))
     }
 
     #[doc(hidden)]
     pub fn all() -> Range<Vec<u8>> {
-        Self::PREFIX.to_vec()..b"m:erasing;".to_vec()
+        rows_under(META_ERASING)
     }
 }
 

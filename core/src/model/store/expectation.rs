@@ -3,7 +3,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-const PREFIX: &[u8] = b"m:expected:";
+use super::keys::meta::{META_EXPECTED, rows_under};
 
 /// The times of one source, in Unix milliseconds. The value is two u64, with 0 for no hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,16 +23,16 @@ impl Expectation {
     }
 
     pub fn key(source_id: &str) -> Vec<u8> {
-        [PREFIX, source_id.as_bytes()].concat()
+        [META_EXPECTED, source_id.as_bytes()].concat()
     }
 
     /// Returns the source id in a key.
     pub fn source_id(key: &[u8]) -> Option<&str> {
-        std::str::from_utf8(key.strip_prefix(PREFIX)?).ok()
+        std::str::from_utf8(key.strip_prefix(META_EXPECTED)?).ok()
     }
 
     pub fn all() -> Range<Vec<u8>> {
-        PREFIX.to_vec()..b"m:expected;".to_vec()
+        rows_under(META_EXPECTED)
     }
 
     pub fn encode(self) -> Vec<u8> {

@@ -12,12 +12,10 @@ use sha2::{Digest, Sha256};
 use super::delivery::DeliveryRow;
 use super::ids::{HookId, Seq, TenantOrd};
 use super::keys::{ActiveKey, DeliveryKey, DueKey};
+pub use crate::model::keys::meta::META_RECEIPTS;
 
 /// The module atom that delivery rows store for a `pull` sink.
 pub const PULL_MODULE: &str = "Elixir.Ankusa.Sink.Pull";
-
-/// u64: the random number by which a store recognizes its receipts. It is written with the first lease.
-pub const META_RECEIPTS: &[u8] = b"m:receipts";
 
 /// The longest wait of a request for messages.
 pub const MAX_WAIT_MS: u64 = 20_000;

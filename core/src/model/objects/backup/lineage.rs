@@ -15,11 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{BackupId, TargetName};
-
-pub const META_LINEAGE: &[u8] = b"m:backup_lineage";
-
-/// u64: the Unix milliseconds at which every target last had the store's data; before that, the first start with backups.
-pub const META_BACKED_UP_AT: &[u8] = b"m:ran:backup";
+pub use crate::model::keys::meta::{META_BACKED_UP_AT, META_LINEAGE};
 
 pub const LINEAGE_DIRECTORY: &str = "lineage/";
 

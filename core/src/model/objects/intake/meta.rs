@@ -3,16 +3,10 @@
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
+pub use crate::model::keys::meta::{
+    META_INTAKE_NODE, META_INTAKE_OFFSET, META_INTAKE_PARTITION, META_INTAKE_SEQ,
+};
 use crate::model::keys::{read_u64, u32_value, u64_value};
-
-/// u64: see [`IntakeMarks::offset`].
-pub const META_INTAKE_OFFSET: &[u8] = b"m:intake_offset";
-/// u64: see [`IntakeMarks::watermark`].
-pub const META_INTAKE_SEQ: &[u8] = b"m:intake_seq";
-/// Text: the `intake.node_id` that the store belongs to.
-pub const META_INTAKE_NODE: &[u8] = b"m:intake_node";
-/// u32: the partition that this node writes. It changes only with the log, so adding partitions never moves a node.
-pub const META_INTAKE_PARTITION: &[u8] = b"m:intake_partition";
 
 /// The points up to which the store and the log are known to agree. A lower value is always safe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,11 +6,7 @@ use super::{BadIntakeRow, LogIdentity, LogRecord};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
-
-/// JSON: a [`LogState`].
-pub const META_INTAKE_LOG: &[u8] = b"m:intake_log";
-/// A big-endian u64 and a token: the store has had every hook of that process up to this seq. It is part of every group.
-pub const META_INTAKE_WRITER: &[u8] = b"m:intake_writer";
+pub use crate::model::keys::meta::{META_INTAKE_LOG, META_INTAKE_WRITER};
 
 /// The records of an older process are far below the offset. If one is read anyway, its hook is delivered again.
 const MAX_WRITERS: usize = 64;

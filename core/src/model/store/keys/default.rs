@@ -1,63 +1,24 @@
-//! The `default` column family: metadata under `m:`, and the state of the APIs (sources, rate limits, replay jobs).
+//! The `default` column family: the state of the APIs (sources, rate limits, replay jobs). `meta` lists its other rows.
 
 use std::ops::Range;
 
+use super::meta::{META_ERASE, META_ERASED, META_IMPORTED};
 use super::raw::{Fields, Reader};
 use super::starting_with;
 
-/// u64: the seq of the next hook.
-pub const META_NEXT_SEQ: &[u8] = b"m:next_seq";
-/// The ordinal of the next new tenant. Written as u32; read with [`read_tolerant`].
-pub const META_NEXT_ORD: &[u8] = b"m:next_ord";
-/// The store format. Written as decimal text. Earlier releases wrote a u64, so it is read with [`read_tolerant`].
-pub const META_FORMAT_VERSION: &[u8] = b"m:format_version";
-/// u64: the last seq known to be synced when the group that carries this key was built. It distinguishes a torn WAL tail
-/// from corruption. Not in the Elixir implementation.
-pub const META_SYNCED_THROUGH: &[u8] = b"m:synced_through";
-/// The store's identity in backups: 16 characters of lowercase base32.
-pub const META_STORE_ID: &[u8] = b"m:store_id";
-/// u64, Unix milliseconds: the last write of the readiness probe.
-pub const META_READY_PROBE: &[u8] = b"m:ready_probe";
-/// `done` once a 0.3 node's files were imported.
-pub const META_MIGRATION: &[u8] = b"m:migration";
-/// u64: the last seq of the audit trail.
-pub const META_AUDIT_SEQ: &[u8] = b"m:audit_seq";
-/// 32 random bytes: the key of the audit trail's hashes.
-pub const META_AUDIT_KEY: &[u8] = b"m:audit_key";
-/// The size of the audit trail: [`Usage`](crate::model::audit::Usage).
-pub const META_AUDIT_USAGE: &[u8] = b"m:audit_usage";
-pub const META_INCARNATION: &[u8] = b"m:incarnation";
-/// The id of the incarnation that a restore began, until the audit trail records it.
-pub const META_INCARNATION_PENDING: &[u8] = b"m:incarnation_pending";
-pub const META_LIFECYCLE_CURSOR: &[u8] = b"m:lifecycle_cursor";
-
-/// The key of the segment that the Compactor is uploading, until its catalogue row is written. Not in the Elixir
-/// implementation.
-pub const META_ARCHIVE_UPLOAD: &[u8] = b"m:archive_upload";
-/// Present, with the value `pending`, until the segments of this node's predecessor have been catalogued. Not in the Elixir
-/// implementation.
-pub const META_ARCHIVE_RECONCILE: &[u8] = b"m:archive_reconcile";
-
-/// A [change of a shared source](crate::model::shared_source::PendingChange) until it has its audit row. Not in the Elixir
-/// implementation.
-pub const META_SOURCE_CHANGE: &[u8] = b"m:source_change";
-
-/// The route guard's global IP rules as JSON, once the API has written them. Not in the Elixir implementation.
-pub const META_ROUTE_RULES: &[u8] = b"m:route_ip_rules";
-
 /// Holds `done` once one artifact of a 0.3 node was imported: sources, rate_limits, quarantine, wal, dlq or index.
 pub fn imported_key(artifact: &str) -> Vec<u8> {
-    [b"m:imported:", artifact.as_bytes()].concat()
+    [META_IMPORTED, artifact.as_bytes()].concat()
 }
 
 /// The progress of a tenant's erasure.
 pub fn erase_progress_key(tenant: &str) -> Vec<u8> {
-    [b"m:erase:", tenant.as_bytes()].concat()
+    [META_ERASE, tenant.as_bytes()].concat()
 }
 
 /// u64, Unix milliseconds: the tenant's hooks received up to this time have been erased.
 pub fn erased_key(tenant: &str) -> Vec<u8> {
-    [b"m:erased:", tenant.as_bytes()].concat()
+    [META_ERASED, tenant.as_bytes()].concat()
 }
 
 pub fn u64_value(value: u64) -> [u8; 8] {

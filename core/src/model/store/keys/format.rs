@@ -1,12 +1,10 @@
 //! The metadata of migrations, in the `default` column family.
 
-/// Present, with the value `pending`, while deliveries that were imported from a 0.3 node have no sink. Not in the Elixir
-/// implementation.
-pub const META_UNBOUND_ROWS: &[u8] = b"m:unbound_rows";
+use super::meta::META_MIGRATING;
 
 /// The last key that the unfinished migration to format `to` has converted.
 pub fn migrating_key(to: u64) -> Vec<u8> {
-    format!("m:migrating:{to}").into_bytes()
+    [META_MIGRATING, &decimal_value(to)].concat()
 }
 
 /// Encodes the format stamp or a source's revision.

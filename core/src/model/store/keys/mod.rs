@@ -16,6 +16,8 @@ mod early;
 mod format;
 mod held;
 mod lanes;
+#[doc(hidden)]
+pub mod meta;
 mod obligations;
 mod raw;
 mod sentinel;
@@ -24,20 +26,22 @@ mod tenants;
 pub use dead::{DeadByTenantKey, DeadKey, DeadValue};
 pub use dedupe::{DedupeKey, DedupeValue, ExpiryKey, Held};
 pub use default::{
-    META_ARCHIVE_RECONCILE, META_ARCHIVE_UPLOAD, META_AUDIT_KEY, META_AUDIT_SEQ, META_AUDIT_USAGE,
-    META_FORMAT_VERSION, META_INCARNATION, META_INCARNATION_PENDING, META_LIFECYCLE_CURSOR,
-    META_MIGRATION, META_NEXT_ORD, META_NEXT_SEQ, META_READY_PROBE, META_ROUTE_RULES,
-    META_SOURCE_CHANGE, META_STORE_ID, META_SYNCED_THROUGH, RateLimitKey, ReplayKey, RouteKey,
-    SourceKey, SourceRevisionKey, erase_progress_key, erased_key, imported_key, read_tolerant,
-    read_u64, u32_value, u64_value,
+    RateLimitKey, ReplayKey, RouteKey, SourceKey, SourceRevisionKey, erase_progress_key,
+    erased_key, imported_key, read_tolerant, read_u64, u32_value, u64_value,
 };
 pub use deliveries::{
     ActiveKey, ClaimedKey, DeliveryKey, DueKey, DueKind, DueValue, HookKey, SizeValue,
 };
 pub use early::{EarlyClaimedKey, EarlyDueKey};
-pub use format::{META_UNBOUND_ROWS, decimal_value, migrating_key};
+pub use format::{decimal_value, migrating_key};
 pub use held::{AuditEntityKey, AuditKey, AuditPendingKey, QuarantineKey, QuarantinePart};
 pub use lanes::{LaneHeadKey, LaneHeadValue, LaneKey, LaneMarkerKey, LaneMemberKey};
+pub use meta::{
+    META_ARCHIVE_RECONCILE, META_ARCHIVE_UPLOAD, META_AUDIT_KEY, META_AUDIT_SEQ, META_AUDIT_USAGE,
+    META_FORMAT_VERSION, META_INCARNATION, META_INCARNATION_PENDING, META_LIFECYCLE_CURSOR,
+    META_MIGRATION, META_NEXT_ORD, META_NEXT_SEQ, META_READY_PROBE, META_ROUTE_RULES,
+    META_SOURCE_CHANGE, META_STORE_ID, META_SYNCED_THROUGH, META_UNBOUND_ROWS,
+};
 pub use obligations::{
     ArchiveKey, ArchiveValue, ClaimRefKey, ClearedKey, ClearedKind, LeaseKey, LegacyLocationKey,
     SegmentKey,

@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 
-use super::{META_UNROUTED, Ops, is_unrouted};
+use super::{Ops, is_unrouted};
 use crate::model::cf::Cf;
 use crate::model::counters::{self, Field};
 use crate::model::delivery::PendingRow;
 use crate::model::ids::{Seq, TenantOrd};
 use crate::model::invariants::Miscount;
+use crate::model::keys::meta::META_UNROUTED;
 use crate::model::keys::{
     ArchiveKey, ArchiveValue, DeliveryKey, DueKey, DueKind, DueValue, HookKey, LaneMemberKey,
     META_FORMAT_VERSION, META_NEXT_ORD, META_NEXT_SEQ, META_SYNCED_THROUGH, SizeValue, TenantKey,

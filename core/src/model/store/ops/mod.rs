@@ -33,7 +33,7 @@ pub use commit::{FencedHook, FencedRow, NewHook, NewRow, STORE_FORMAT, stored_si
 pub use lanes::{LaneWas, Member};
 pub use migrate::RowPlace;
 #[doc(hidden)]
-pub use route::{META_UNROUTED, UNROUTED_SINK, is_unrouted};
+pub use route::{UNROUTED_SINK, is_unrouted};
 
 type Deltas = [i64; Field::COUNT];
 

@@ -11,10 +11,6 @@ use crate::model::value_version::ValueVersion;
 #[doc(hidden)]
 pub const UNROUTED_SINK: u16 = 0xfffd;
 
-/// Present, with an empty value, while an unrouted row may be pending.
-#[doc(hidden)]
-pub const META_UNROUTED: &[u8] = b"m:unrouted";
-
 #[doc(hidden)]
 pub fn is_unrouted<R>(rows: &[(u16, R)]) -> bool {
     matches!(rows, [(UNROUTED_SINK, _)])
