@@ -18,7 +18,7 @@ use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::forward::ForwardPolicy;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::model::message::with_distinct_ids;
-use ankusa_actors::model::sink_spec::{SinkAuth, SinkSpec, SinkSpecError};
+use ankusa_actors::model::sink_spec::{SinkAuth, SinkKind, SinkSpec, SinkSpecError};
 use ankusa_actors::model::source::{Protocol, SourceSpec};
 use ankusa_actors::model::stored_headers::{StoreHeadersConfig, StoredHeaders};
 use ankusa_actors::ports::{Clock, Events, KeyClient, Sink};
@@ -145,7 +145,7 @@ impl SourceRules {
         if let Some(tls) = spec.tls() {
             tls.check_confined(self.api_tls_dir.as_deref())?;
         }
-        if let SinkSpec::Http(http) = spec
+        if let SinkKind::Http(http) = spec.kind()
             && let Some(SinkAuth::Oauth2(auth)) = http.auth.as_deref()
             && let Some(tls) = &auth.tls
         {

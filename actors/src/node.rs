@@ -4,6 +4,7 @@
 mod builder;
 mod recovery;
 mod rehearsal;
+mod released;
 mod restored;
 
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub use crate::settings::{Mode, NodeOptions, NodeSettings, Ports, Roles};
 pub use builder::NodeBuilder;
 pub use recovery::recover;
 pub use rehearsal::rehearse_start;
-pub use restored::{PrepareError, PrepareOptions, StoreOrigin, prepare_store, prepare_store_with};
+pub use released::prepare_store;
+pub use restored::{PrepareError, PrepareOptions, StoreOrigin, prepare_store_with};
 
 /// A running node. Stop it with [`Node::stop`]; if dropped, it keeps running until the runtime ends.
 pub struct Node {

@@ -6,3 +6,4 @@
 pub mod canary;
 pub mod model;
 pub mod ports;
+mod released;

@@ -5,6 +5,7 @@
 //! * **Supervised by:** `front`, one_for_one: it returns 503 while the core is down.
 
 mod openapi;
+mod released;
 
 use std::net::TcpListener;
 use std::pin::pin;
@@ -35,6 +36,7 @@ use super::http::parser_errors::HEADERS_TOO_LARGE;
 use crate::telemetry::metrics::ParseFailure;
 
 pub use openapi::{OPENAPI, ingest_endpoints};
+pub use released::{IngestServer, IngestServerArgs};
 
 /// The response header that states the durability guarantee of a 201.
 const DURABILITY: HeaderName = HeaderName::from_static("ankusa-durability");
@@ -55,24 +57,36 @@ impl Crash for IngestServerMsg {
 }
 
 #[derive(Clone)]
-pub struct IngestServerArgs {
-    pub socket: Arc<TcpListener>,
-    pub terms: Terms,
-    pub body_timeout: Duration,
-    pub body_memory: BodyMemory,
+pub(crate) struct IngestListenerArgs {
+    pub(crate) socket: Arc<TcpListener>,
+    pub(crate) terms: Terms,
+    /// The peers whose connections must start with a PROXY protocol header.
+    pub(crate) proxies: Arc<[Network]>,
+    pub(crate) body_timeout: Duration,
+    pub(crate) body_memory: BodyMemory,
     /// Time that a stop waits for requests that have been read.
-    pub drain: Duration,
-    pub ingest: Arc<Ingest>,
-    pub admin: Admin,
+    pub(crate) drain: Duration,
+    pub(crate) ingest: Arc<Ingest>,
+    pub(crate) admin: Admin,
 }
 
 pub struct IngestServerState {
     server: Option<Server>,
-    args: IngestServerArgs,
+    args: IngestListenerArgs,
 }
 
-impl IngestServerState {
-    fn start(args: IngestServerArgs, proxies: Arc<[Network]>) -> std::io::Result<Self> {
+pub(crate) struct IngestListener;
+
+impl Actor for IngestListener {
+    type Msg = IngestServerMsg;
+    type State = IngestServerState;
+    type Arguments = IngestListenerArgs;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<IngestServerMsg>,
+        args: IngestListenerArgs,
+    ) -> Result<IngestServerState, ActorProcessingErr> {
         let edge = Edge {
             ingest: Arc::clone(&args.ingest),
             admin: args.admin.clone(),
@@ -81,24 +95,9 @@ impl IngestServerState {
             terms: args.terms.clone(),
         };
         let acceptor = Acceptor::tcp(&args.socket)?;
+        let proxies = Arc::clone(&args.proxies);
         let server = Server::start_behind(proxies, acceptor, args.terms.clone(), Arc::new(edge));
-        Ok(Self { server: Some(server), args })
-    }
-}
-
-pub struct IngestServer;
-
-impl Actor for IngestServer {
-    type Msg = IngestServerMsg;
-    type State = IngestServerState;
-    type Arguments = IngestServerArgs;
-
-    async fn pre_start(
-        &self,
-        _: ActorRef<IngestServerMsg>,
-        args: IngestServerArgs,
-    ) -> Result<IngestServerState, ActorProcessingErr> {
-        Ok(IngestServerState::start(args, Arc::default())?)
+        Ok(IngestServerState { server: Some(server), args })
     }
 
     async fn handle(
@@ -126,42 +125,6 @@ impl Actor for IngestServer {
             warn!("ingest connections were still open at the end of the drain");
         }
         Ok(())
-    }
-}
-
-/// An [`IngestServer`] that requires the PROXY protocol from `proxies`. The released arguments cannot gain that field.
-pub(crate) struct ProxiedIngestServer {
-    pub(crate) proxies: Arc<[Network]>,
-}
-
-impl Actor for ProxiedIngestServer {
-    type Msg = IngestServerMsg;
-    type State = IngestServerState;
-    type Arguments = IngestServerArgs;
-
-    async fn pre_start(
-        &self,
-        _: ActorRef<IngestServerMsg>,
-        args: IngestServerArgs,
-    ) -> Result<IngestServerState, ActorProcessingErr> {
-        Ok(IngestServerState::start(args, Arc::clone(&self.proxies))?)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<IngestServerMsg>,
-        message: IngestServerMsg,
-        state: &mut IngestServerState,
-    ) -> Result<(), ActorProcessingErr> {
-        IngestServer.handle(myself, message, state).await
-    }
-
-    async fn post_stop(
-        &self,
-        myself: ActorRef<IngestServerMsg>,
-        state: &mut IngestServerState,
-    ) -> Result<(), ActorProcessingErr> {
-        IngestServer.post_stop(myself, state).await
     }
 }
 

@@ -33,7 +33,7 @@ use crate::front::http::body::BodyMemory;
 use crate::front::http::http2::Http2Limits;
 use crate::front::http::listener::{Acceptor, Limits, Terms};
 use crate::front::http::tls::Tls;
-use crate::front::ingest::{IngestServerArgs, ProxiedIngestServer};
+use crate::front::ingest::{IngestListener, IngestListenerArgs};
 use crate::front::pull::PullServer;
 use crate::front::starting::EarlyListener;
 use crate::sources::SourceRules;
@@ -361,9 +361,10 @@ impl FrontParts {
 
     fn ingest(&self, admin: &Admin, handles: &Handles) -> Option<ChildSpec> {
         let drain = Duration::from_millis(self.config.shutdown.drain_ms);
-        let args = IngestServerArgs {
+        let args = IngestListenerArgs {
             socket: Arc::clone(self.sockets.ingest.as_ref()?),
             terms: self.ingest_terms(),
+            proxies: self.config.http.proxy_protocol_peers(),
             body_timeout: Duration::from_millis(self.config.http.body_timeout_ms),
             body_memory: BodyMemory::new(
                 self.config.http.max_body_memory_bytes,
@@ -374,8 +375,7 @@ impl FrontParts {
             admin: admin.clone(),
         };
         let shutdown = Shutdown::Stop(drain + STOP_EXTRA);
-        let proxies = self.config.http.proxy_protocol_peers();
-        let make = move || (ProxiedIngestServer { proxies: Arc::clone(&proxies) }, args.clone());
+        let make = move || (IngestListener, args.clone());
         Some(ChildSpec::new("ingest", shutdown, &Slot::default(), make))
     }
 

@@ -84,16 +84,7 @@ impl HttpSink {
         }
     }
 
-    /// Builds the sink of a source that was accepted under earlier egress rules. A URL that is now denied does not
-    /// prevent the node from starting: each of its deliveries fails permanently, with that reason.
-    ///
-    /// # Errors
-    /// As [`Self::new`], except for a denied URL.
-    pub fn for_backlog(spec: &HttpSinkSpec, outbound: &Outbound) -> Result<Self, SinkSpecError> {
-        Self::build(spec, outbound, Some(CredentialFiles::default()))
-    }
-
-    fn build(
+    pub(super) fn build(
         spec: &HttpSinkSpec,
         outbound: &Outbound,
         files: Option<CredentialFiles>,

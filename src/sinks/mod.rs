@@ -30,6 +30,7 @@ mod pull;
 mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
+mod released;
 mod response;
 #[cfg(feature = "sqs")]
 mod sqs;
@@ -41,7 +42,7 @@ mod urls;
 
 use std::sync::Arc;
 
-use ankusa_actors::model::sink_spec::{LogSinkSpec, SinkSpec, SinkSpecError};
+use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec, SinkSpecError};
 use ankusa_actors::ports::Sink;
 
 pub(crate) use self::client_tls::ClientTls;
@@ -90,15 +91,14 @@ fn build_as(
     if let Some(by) = spec.ordered() {
         by.check()?;
     }
-    match spec {
-        SinkSpec::Log(LogSinkSpec { name, pull: Some(pull), .. }) => {
-            Ok(Arc::new(PullSink::new(name.as_deref(), pull)?))
-        }
-        SinkSpec::Log(LogSinkSpec { name: Some(name), .. }) => {
-            Ok(Arc::new(NamedLogSink(name.clone())))
-        }
-        SinkSpec::Log(_) => Ok(Arc::new(LogSink)),
-        SinkSpec::Http(spec) => Ok(Arc::new(HttpSink::with_files(spec, outbound, files)?)),
-        SinkSpec::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, files)?)),
+    match spec.kind() {
+        SinkKind::Log => Ok(match spec.name() {
+            Some(name) => Arc::new(NamedLogSink(name.to_owned())),
+            None => Arc::new(LogSink),
+        }),
+        SinkKind::Pull(pull) => Ok(Arc::new(PullSink::new(spec.name(), pull)?)),
+        SinkKind::Http(spec) => Ok(Arc::new(HttpSink::with_files(spec, outbound, files)?)),
+        SinkKind::Broker(spec) => Ok(Arc::new(broker::build(spec, outbound, files)?)),
+        _ => Err(SinkSpecError::new("type", "is not supported by this build")),
     }
 }

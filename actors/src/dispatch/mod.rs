@@ -45,6 +45,7 @@ pub(crate) mod inspect;
 mod lanes;
 mod operator;
 mod pull;
+mod released;
 pub(crate) mod rows;
 mod settle;
 mod shares;
@@ -63,8 +64,8 @@ pub use health::{SinkFailure, SinkHealth};
 pub use inspect::deliveries::{DeliveryFilter, DeliveryStatus};
 pub use operator::dlq;
 pub use operator::evict::{DlqSize, EvictRule, EvictStep};
+pub use operator::expedite::PullStep;
 pub(crate) use operator::expedite::rows_by_sink;
-pub use operator::expedite::{PullStep, Waiting, waiting_of};
 pub(crate) use operator::purge::purge_without_dispatch;
 pub use operator::purge::{PurgeChunk, PurgeStep, Purged};
 pub use operator::purge_cursor::{NoCursor, PurgeCursor, Purgeable};
@@ -74,6 +75,7 @@ pub use operator::tally::{ReplayOutcomes, ReplayReport};
 pub use pull::requests::{
     Budget, LeaseError, PullError, PullRequest, Pulled, QueueStatus, Received, Report, Verdict,
 };
+pub use released::{Waiting, waiting_of};
 pub(crate) use rows::pauses::Pauses;
 pub(crate) use rows::sink_ref::{SinkChoice, SinkRef, describe_sink};
 pub use rows::stored::RowCursor;

@@ -72,19 +72,6 @@ impl PrepareOptions {
     }
 }
 
-/// Calls [`prepare_store_with`] with the default options.
-///
-/// # Errors
-/// As [`prepare_store_with`].
-pub async fn prepare_store(
-    node: (Ports, NodeSettings, NodeOptions),
-    origin: &StoreOrigin,
-    report: &watch::Sender<ReconcileReport>,
-    stop: impl Future<Output = ()>,
-) -> Result<Seq, PrepareError> {
-    prepare_store_with(node, origin, report, stop, PrepareOptions::default()).await
-}
-
 /// Opens the store, reconciles it with the archive, and closes it. A restored store also gets a pending incarnation, a restore
 /// report and the hooks that were archived after its backup. Returns the next seq.
 ///

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use ankusa_actors::model::envelope::Envelope;
-use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::sink_spec::SinkKind;
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::model::transform::Transform;
 use ankusa_actors::ports::Clock;
@@ -123,7 +123,7 @@ impl Built {
         let clock: Arc<dyn Clock> = Arc::new(HostClock);
         let rules = SourceRules::new(config, &clock).map_err(|error| error.to_string())?;
         let transforms = spec.sinks.iter().map(|sink| {
-            let SinkSpec::Http(http) = sink else { return Ok(None) };
+            let SinkKind::Http(http) = sink.kind() else { return Ok(None) };
             http.transform.as_deref().map(Transform::new).transpose().map_err(|it| it.to_string())
         });
         Ok(Self {

@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use ankusa_actors::model::egress::EgressConfig;
-use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::sink_spec::SinkKind;
 use serde::{Deserialize, Serialize};
 
 use super::Warnings;
@@ -65,7 +65,7 @@ impl Config {
     pub fn proxy_warning(&self, environment: &Environment) -> Option<String> {
         let mut sinks = self.sources.values().flat_map(|source| &source.sinks);
         let may_use_http = self.source_store.kind != SourceStoreType::Static
-            || sinks.any(|sink| matches!(sink, SinkSpec::Http(_)));
+            || sinks.any(|sink| matches!(sink.kind(), SinkKind::Http(_)));
         if self.egress.proxy.is_some() || !self.has_role(Role::Dispatch) || !may_use_http {
             return None;
         }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ankusa_actors::intake::IntakeSettings;
-use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkSpec};
+use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkKind, SinkSpec};
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -175,13 +175,12 @@ impl IntakeConfig {
                 return Err(ConfigError::at("intake.kafka.sasl", text));
             }
         }
-        let spec = match serde_json::from_value(spec) {
-            Ok(SinkSpec::Broker(spec)) => *spec,
-            Ok(SinkSpec::Log(_) | SinkSpec::Http(_)) => {
-                return Err(ConfigError::at("intake.type", "is not a broker"));
-            }
-            Err(error) => return Err(ConfigError::at("intake.kafka", error.to_string())),
+        let sink: SinkSpec = serde_json::from_value(spec)
+            .map_err(|error| ConfigError::at("intake.kafka", error.to_string()))?;
+        let SinkKind::Broker(spec) = sink.kind() else {
+            return Err(ConfigError::at("intake.type", "is not a broker"));
         };
+        let spec = spec.clone();
         spec.check().map_err(|error| {
             let key = match error.key.as_str() {
                 "topic" if self.topic.is_none() => "intake.fleet".to_owned(),

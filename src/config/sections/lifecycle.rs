@@ -1,6 +1,6 @@
 //! Section `lifecycle`. Its sinks are checked, redacted and built as those of a source.
 
-use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
 use ankusa_actors::model::source::SourceSpec;
 use serde::{Deserialize, Serialize};
 
@@ -32,8 +32,8 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     let (list, context) = (child(LifecycleConfig::KEY, "sinks"), SourceContext::of(config));
     warnings.lines.extend(context.warnings(LifecycleConfig::KEY, &lifecycle.as_source()));
     for (at, sink) in lifecycle.sinks.iter().enumerate() {
-        let has_concurrency = matches!(sink, SinkSpec::Http(sink) if sink.concurrency.is_some())
-            || matches!(sink, SinkSpec::Broker(sink) if sink.concurrency.is_some());
+        let has_concurrency = matches!(sink.kind(), SinkKind::Http(sink) if sink.concurrency.is_some())
+            || matches!(sink.kind(), SinkKind::Broker(sink) if sink.concurrency.is_some());
         for (name, is_set) in
             [("ordered", sink.ordered().is_some()), ("concurrency", has_concurrency)]
         {

@@ -12,7 +12,7 @@ use ankusa_actors::model::ids::{LIFECYCLE_SOURCE, is_name};
 use ankusa_actors::model::input::{JSON_PATH_FORMS, json_path, trimmed};
 use ankusa_actors::model::ordering::OrderBy;
 use ankusa_actors::model::sink_policy::timeout_conflict;
-use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkSpec};
+use ankusa_actors::model::sink_spec::{HttpSinkSpec, SinkKind};
 use ankusa_actors::model::source::{OnVerifyFailure, SourceSpec};
 use ankusa_actors::model::stored_headers::StoredHeaders;
 use ankusa_actors::model::stored_secrets::{IS_ENVELOPE, find_envelope};
@@ -262,11 +262,11 @@ impl SourceContext {
             if let Some(OrderBy::Json(path)) = sink.ordered() {
                 path_warning(&format!("sinks[{at}].ordered.by.json"), path, &mut findings);
             }
-            if let SinkSpec::Broker(sink) = sink {
+            if let SinkKind::Broker(sink) = sink.kind() {
                 let warnings = sinks::broker_warnings(sink, self.attempt_timeout_ms);
                 findings.warnings.extend(warnings.map(|text| format!("sinks[{at}].{text}")));
             }
-            let SinkSpec::Http(sink) = sink else { continue };
+            let SinkKind::Http(sink) = sink.kind() else { continue };
             if sink.url.contains('#') {
                 findings.warn(
                     &format!("sinks[{at}].url"),
@@ -448,7 +448,7 @@ fn provider_warnings(source: &SourceSpec, http: &HttpConfig) -> Vec<String> {
     let of_source = [rules.linear_retries(), rules.shared_github_ids(), rules.unsigned_id()];
     let mut warnings: Vec<String> = of_source.into_iter().flatten().collect();
     for (index, sink) in source.sinks.iter().enumerate() {
-        let SinkSpec::Http(sink) = sink else { continue };
+        let SinkKind::Http(sink) = sink.kind() else { continue };
         let of_sink =
             [raw_secret(sink), rules.svix(sink), rules.cloudflare(sink), rules.compression(sink)];
         warnings.extend(of_sink.into_iter().flatten().map(|text| format!("sinks[{index}]{text}")));

@@ -1,7 +1,7 @@
 //! Section `wal`, and the settings that direct mode (`wal.type: none`) rejects or ignores.
 
 use ankusa_actors::direct::DirectConfig;
-use ankusa_actors::model::sink_spec::SinkSpec;
+use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
 use ankusa_actors::model::source::SourceSpec;
 use ankusa_actors::ports::BlobScope;
 use serde::{Deserialize, Serialize};
@@ -171,7 +171,7 @@ pub(crate) fn source_errors(key: &str, source: &SourceSpec) -> Vec<ConfigError> 
 /// Whether a node in direct mode may check bodies in.
 pub(super) fn writes_claims(config: &Config) -> bool {
     let mut sinks = config.sources.values().flat_map(|source| &source.sinks);
-    config.wal.kind == WalType::None && sinks.any(|sink| matches!(sink, SinkSpec::Broker(_)))
+    config.wal.kind == WalType::None && sinks.any(|sink| matches!(sink.kind(), SinkKind::Broker(_)))
 }
 
 pub(super) fn warn_about_other_modes(config: &Config, warnings: &mut Warnings) {
@@ -216,7 +216,7 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
     }
     for (id, source) in &config.sources {
         for (at, sink) in source.sinks.iter().enumerate() {
-            if matches!(sink, SinkSpec::Http(http) if http.timeout_ms > deadline) {
+            if matches!(sink.kind(), SinkKind::Http(http) if http.timeout_ms > deadline) {
                 let key = format!("{}.sinks[{at}].timeout_ms", child("sources", id));
                 warnings
                     .warn(&key, format!("has no effect above wal.publish_timeout_ms ({deadline})"));

@@ -1,7 +1,7 @@
 //! `GET /asyncapi.json`: the AsyncAPI 3.0 document of the enabled broker sinks. It contains no credentials.
 
-use ankusa_actors::model::sink_spec::SinkSpec;
 use ankusa_actors::model::sink_spec::broker::{Broker, BrokerSinkSpec};
+use ankusa_actors::model::sink_spec::{SinkKind, SinkSpec};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -68,7 +68,7 @@ fn reference(path: &str) -> Value {
 impl Document {
     fn add(&mut self, source_id: &str, sinks: &[SinkSpec]) {
         for sink in sinks.iter().filter(|sink| sink.is_enabled()) {
-            let SinkSpec::Broker(sink) = sink else { continue };
+            let SinkKind::Broker(sink) = sink.kind() else { continue };
             let kind = sink.broker.kind();
             let server = self.servers.name_of(kind, server(sink));
             let channel = self.channels.name_of(kind, channel(&sink.broker, source_id, &server));

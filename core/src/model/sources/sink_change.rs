@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::sink_binding::RowSink;
-use super::sink_spec::SinkSpec;
+use super::sink_spec::{SinkKind, SinkSpec};
 use super::source::SourceSpec;
 use crate::model::digest::sha256_hex;
 
@@ -32,17 +32,17 @@ impl SinkSummary {
     }
 
     fn of(sink: &SinkSpec) -> Self {
-        let (url, headers, transform) = match sink {
-            SinkSpec::Log(spec) if spec.pull.is_some() => {
+        let (url, headers, transform) = match sink.kind() {
+            SinkKind::Pull(_) => {
                 (format!("pull:{}", sink.name().unwrap_or_default()), String::new(), None)
             }
-            SinkSpec::Log(_) => (String::new(), String::new(), None),
-            SinkSpec::Http(spec) => {
+            SinkKind::Log => (String::new(), String::new(), None),
+            SinkKind::Http(spec) => {
                 let mut headers = serde_json::to_string(&spec.headers).unwrap_or_default();
                 headers.extend(spec.auth.iter().filter_map(|it| serde_json::to_string(it).ok()));
                 (spec.url.clone(), headers, spec.transform.as_ref())
             }
-            SinkSpec::Broker(spec) => (spec.broker.location(), String::new(), None),
+            SinkKind::Broker(spec) => (spec.broker.location(), String::new(), None),
         };
         let rules = (sink.filter().is_some() || transform.is_some())
             .then(|| serde_json::to_string(&(sink.filter(), transform)).unwrap_or_default());

@@ -3,6 +3,7 @@
 mod auth;
 pub mod broker;
 mod pull;
+mod released;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -12,8 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::auth::{AwsAuth, GoogleAuth, Oauth2Auth, Oauth2ClientAuth, SinkAuth};
@@ -44,10 +44,7 @@ pub const HTTP_MODULE: &str = "Elixir.Ankusa.Sink.Http";
 /// The module atom that delivery rows store for a `log` sink.
 pub const LOG_MODULE: &str = "Elixir.Ankusa.Sink.Log";
 
-/// A key of a sink's `retry`. [`SinkRetry`] cannot gain a field, so [`SinkSpec`] moves it to and from one of the sink.
-const MAX_ELAPSED: &str = "max_elapsed_ms";
-
-/// A sink, by its `type`.
+/// The configuration of a sink. [`Self::kind`] returns its `type`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "boxing would change the public API")]
 pub enum SinkSpec {
@@ -58,157 +55,46 @@ pub enum SinkSpec {
     Broker(Box<BrokerSinkSpec>),
 }
 
-impl Serialize for SinkSpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let max_elapsed_ms = match self {
-            Self::Log(spec) => spec.pull.and_then(|pull| pull.retry_max_elapsed_ms),
-            Self::Http(spec) => spec.retry_max_elapsed_ms,
-            Self::Broker(spec) => spec.retry_max_elapsed_ms,
-        };
-        let Some(max_elapsed_ms) = max_elapsed_ms else { return self.serialize_fields(serializer) };
-        let sink = self.serialize_fields(serde_json::value::Serializer);
-        let mut sink = sink.map_err(<S::Error as serde::ser::Error>::custom)?;
-        sink["retry"][MAX_ELAPSED] = Value::from(max_elapsed_ms);
-        sink.serialize(serializer)
-    }
-}
-
-impl SinkSpec {
-    fn serialize_fields<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        #[serde(tag = "type", rename_all = "snake_case")]
-        enum Tagged<'a> {
-            Log(&'a LogSinkSpec),
-            Http(&'a HttpSinkSpec),
-            Pull {
-                #[serde(flatten)]
-                common: &'a LogSinkSpec,
-                #[serde(flatten)]
-                pull: &'a PullSpec,
-            },
-        }
-        match self {
-            Self::Log(common) => match &common.pull {
-                Some(pull) => Tagged::Pull { common, pull }.serialize(serializer),
-                None => Tagged::Log(common).serialize(serializer),
-            },
-            Self::Http(spec) => Tagged::Http(spec).serialize(serializer),
-            Self::Broker(spec) => spec.serialize(serializer),
-        }
-    }
-}
-
-// Not derived, because an untagged variant would replace every error message with "did not match any variant".
-impl<'de> Deserialize<'de> for SinkSpec {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(tag = "type", rename_all = "snake_case")]
-        enum Tagged {
-            Log(Box<LogSinkSpec>),
-            Http(Box<HttpSinkSpec>),
-        }
-        let mut sink = Value::deserialize(deserializer)?;
-        let retry = sink.get_mut("retry").and_then(Value::as_object_mut);
-        let limit = retry.and_then(|retry| retry.shift_remove(MAX_ELAPSED)).unwrap_or_default();
-        let max_elapsed_ms: Option<u64> =
-            serde_json::from_value(limit).map_err(D::Error::custom)?;
-        let kind = sink.get("type").and_then(Value::as_str);
-        let spec = if kind.is_some_and(|kind| broker::TYPES.contains(&kind)) {
-            Box::deserialize(sink).map(Self::Broker)
-        } else if kind == Some("pull") {
-            pull::parse(sink).map(Self::Log)
-        } else if let Some(kind) = kind.filter(|kind| !matches!(*kind, "log" | "http")) {
-            let brokers = broker::TYPES.join(", ");
-            return Err(D::Error::custom(format!(
-                "unknown variant `{kind}`, expected `log` or `http` or one of {brokers}, pull"
-            )));
-        } else {
-            Tagged::deserialize(sink).map(|tagged| match tagged {
-                Tagged::Log(spec) => Self::Log(*spec),
-                Tagged::Http(spec) => Self::Http(*spec),
-            })
-        };
-        let mut spec = spec.map_err(D::Error::custom)?;
-        let field = match &mut spec {
-            Self::Log(spec) => spec.pull.as_mut().map(|pull| &mut pull.retry_max_elapsed_ms),
-            Self::Http(spec) => Some(&mut spec.retry_max_elapsed_ms),
-            Self::Broker(spec) => Some(&mut spec.retry_max_elapsed_ms),
-        };
-        if let Some(field) = field {
-            *field = max_elapsed_ms;
-        }
-        Ok(spec)
-    }
+/// The type of a sink, with the settings that only that type has. [`SinkSpec::kind`] returns it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SinkKind<'a> {
+    Log,
+    Pull(&'a PullSpec),
+    Http(&'a HttpSinkSpec),
+    Broker(&'a BrokerSinkSpec),
 }
 
 impl SinkSpec {
     /// Returns the module atom that the sink's delivery rows store.
     pub const fn module(&self) -> &'static str {
-        match self {
-            Self::Log(LogSinkSpec { pull: Some(_), .. }) => PULL_MODULE,
-            Self::Log(_) => LOG_MODULE,
-            Self::Http(_) => HTTP_MODULE,
-            Self::Broker(spec) => spec.broker.module(),
+        match self.kind() {
+            SinkKind::Log => LOG_MODULE,
+            SinkKind::Pull(_) => PULL_MODULE,
+            SinkKind::Http(_) => HTTP_MODULE,
+            SinkKind::Broker(spec) => spec.broker.module(),
         }
     }
 
     pub const fn tls(&self) -> Option<&SinkTls> {
-        match self {
-            Self::Log(_) => None,
-            Self::Http(spec) => spec.tls.as_ref(),
-            Self::Broker(spec) => spec.tls.as_ref(),
+        match self.kind() {
+            SinkKind::Log | SinkKind::Pull(_) => None,
+            SinkKind::Http(spec) => spec.tls.as_ref(),
+            SinkKind::Broker(spec) => spec.tls.as_ref(),
         }
     }
 
     /// Returns the settings of the sink's queue, if its type is `pull`.
     pub const fn pull(&self) -> Option<&PullSpec> {
-        match self {
-            Self::Log(spec) => spec.pull.as_ref(),
-            Self::Http(_) | Self::Broker(_) => None,
-        }
+        if let SinkKind::Pull(spec) = self.kind() { Some(spec) } else { None }
     }
 
     /// Whether the receiver keeps a hook that it has confirmed.
     pub const fn is_durable(&self) -> bool {
-        match self {
-            Self::Log(spec) => spec.pull.is_some(),
-            Self::Http(_) => true,
-            Self::Broker(spec) => spec.broker.is_durable(),
-        }
-    }
-
-    /// Returns the name that the sink's delivery rows bind to.
-    pub fn name(&self) -> Option<&str> {
-        match self {
-            Self::Log(spec) => spec.name.as_deref(),
-            Self::Http(spec) => spec.name.as_deref(),
-            Self::Broker(spec) => spec.name.as_deref(),
-        }
-    }
-
-    pub const fn is_enabled(&self) -> bool {
-        match self {
-            Self::Log(spec) => spec.enabled,
-            Self::Http(spec) => spec.enabled,
-            Self::Broker(spec) => spec.enabled,
-        }
-    }
-
-    /// Returns the sink's filter, or `None` if it gets every hook.
-    pub const fn filter(&self) -> Option<&Value> {
-        match self {
-            Self::Log(spec) => spec.filter.as_ref(),
-            Self::Http(spec) => spec.filter.as_ref(),
-            Self::Broker(spec) => spec.filter.as_ref(),
-        }
-    }
-
-    /// Returns the sink's ordering rule, or `None` if hooks may be delivered in any order.
-    pub const fn ordered(&self) -> Option<&OrderBy> {
-        match self {
-            Self::Log(spec) => spec.ordered.as_ref(),
-            Self::Http(spec) => spec.ordered.as_ref(),
-            Self::Broker(spec) => spec.ordered.as_ref(),
+        match self.kind() {
+            SinkKind::Log => false,
+            SinkKind::Pull(_) | SinkKind::Http(_) => true,
+            SinkKind::Broker(spec) => spec.broker.is_durable(),
         }
     }
 }

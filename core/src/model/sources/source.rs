@@ -1,6 +1,6 @@
 //! The configuration of a source: who may send to it, how senders are verified, and where its hooks are delivered.
 
-mod verify_block;
+mod released;
 
 use std::sync::Arc;
 

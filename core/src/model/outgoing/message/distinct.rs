@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use url::Url;
 
 use crate::model::digest::sha256_hex;
-use crate::model::sink_spec::SinkSpec;
 use crate::model::sink_spec::broker::Broker;
+use crate::model::sink_spec::{SinkKind, SinkSpec};
 
 /// The length of a suffix's digest. With it, the id of a replay has 100 of the 128 characters that SQS allows.
 const DIGEST_DIGITS: usize = 16;
@@ -27,7 +27,7 @@ pub fn with_distinct_ids(sinks: &[SinkSpec]) -> Vec<SinkSpec> {
     }
     let mut distinct = sinks.to_vec();
     for (index, (sink, place)) in distinct.iter_mut().zip(&places).enumerate() {
-        let (SinkSpec::Broker(sink), Some(place)) = (sink, place) else { continue };
+        let (SinkKind::Broker(sink), Some(place)) = (sink.kind(), place) else { continue };
         let has_twin = in_place.get(place) != Some(&1);
         // One subject on different servers: if they share a stream, its consumers still get the hook.
         if !has_twin && in_scope.get(&place.scope).is_some_and(|all| all.len() == 1) {
@@ -56,7 +56,7 @@ struct Place {
 
 /// Returns `None` if the sink's broker does not deduplicate.
 fn place(sink: &SinkSpec) -> Option<Place> {
-    let SinkSpec::Broker(sink) = sink else { return None };
+    let SinkKind::Broker(sink) = sink.kind() else { return None };
     let (scope, destination, servers) = match &sink.broker {
         // Different addresses may belong to one cluster, and only the server knows the stream of a subject.
         Broker::Nats(spec) => (String::new(), spec.subject.clone(), spec.servers.clone()),

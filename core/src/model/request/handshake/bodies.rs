@@ -50,13 +50,6 @@ impl Handshake {
             (_, _) => None,
         }
     }
-
-    /// Like [`Self::on_verified_request`], for a POST without headers.
-    pub fn on_verified(&self, body: &[u8]) -> Option<Reply> {
-        let headers: &[(&str, &str)] = &[];
-        let request = Request { method: "POST", path: "", query: None, headers, body, peer: None };
-        self.on_verified_request(&request)
-    }
 }
 
 fn may_be_handshake<H>(request: &Request<'_, H, H>) -> bool {

@@ -1,13 +1,12 @@
 //! The keys of a sink of `type: pull`.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
-use super::{LogSinkSpec, SinkSpecError};
+use super::SinkSpecError;
 use crate::model::pull::{MAX_LEASE_MS, PullPolicy};
 use crate::model::sink_policy::{SinkPolicy, SinkRetry};
 
-/// The settings that a pull sink has in addition to those of every sink. See [`LogSinkSpec::pull`].
+/// The settings that a pull sink has in addition to those of every sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -58,14 +57,4 @@ impl PullSpec {
         let policy = SinkPolicy { timeout_ms: None, ..policy };
         Ok((policy, PullPolicy { visibility_timeout_ms, expire_after_ms }))
     }
-}
-
-/// Parses the mapping of a pull sink. It is split by hand, because `flatten` would accept unknown keys.
-pub(super) fn parse(sink: Value) -> Result<LogSinkSpec, serde_json::Error> {
-    let mut keys: Map<String, Value> = serde_json::from_value(sink)?;
-    keys.shift_remove("type");
-    let own = ["visibility_timeout_ms", "expire_after_ms", "retry"].into_iter();
-    let own: Value = own.filter_map(|key| Some((key, keys.shift_remove(key)?))).collect();
-    let pull = Some(PullSpec::deserialize(own)?);
-    Ok(LogSinkSpec { pull, ..LogSinkSpec::deserialize(Value::Object(keys))? })
 }

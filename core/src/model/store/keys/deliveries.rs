@@ -116,11 +116,6 @@ impl DueKey {
         Self::time(tenant, from_ms).to_vec()..after_all(&Self::time(tenant, until_ms), Self::SIZE)
     }
 
-    /// A tenant's rows due by `until_ms`, inclusive.
-    pub fn due_by(tenant: TenantOrd, until_ms: u64) -> Range<Vec<u8>> {
-        Self::due_between(tenant, 0, until_ms)
-    }
-
     /// The rows that an active marker covers: those due in its second.
     pub fn of_active(active: ActiveKey) -> Range<Vec<u8>> {
         let from_ms = active.second.saturating_mul(1000);

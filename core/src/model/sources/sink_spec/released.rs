@@ -1,0 +1,153 @@
+//! The mapping between a sink and the released form of [`SinkSpec`], which can gain neither a variant nor a key of `retry`.
+//!
+//! A pull sink is stored as a [`SinkSpec::Log`] with a field set, and `retry.max_elapsed_ms` beside `retry`. All other code
+//! matches [`SinkSpec::kind`].
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
+
+use super::{HttpSinkSpec, LogSinkSpec, PullSpec, SinkKind, SinkSpec, broker};
+use crate::model::ordering::OrderBy;
+
+const MAX_ELAPSED: &str = "max_elapsed_ms";
+
+impl SinkSpec {
+    /// Returns the sink's type. Match this instead of the variants, which do not distinguish a pull sink.
+    pub const fn kind(&self) -> SinkKind<'_> {
+        match self {
+            Self::Log(LogSinkSpec { pull: Some(spec), .. }) => SinkKind::Pull(spec),
+            Self::Log(_) => SinkKind::Log,
+            Self::Http(spec) => SinkKind::Http(spec),
+            Self::Broker(spec) => SinkKind::Broker(spec),
+        }
+    }
+
+    /// Returns the name that the sink's delivery rows bind to.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Log(spec) => spec.name.as_deref(),
+            Self::Http(spec) => spec.name.as_deref(),
+            Self::Broker(spec) => spec.name.as_deref(),
+        }
+    }
+
+    pub const fn is_enabled(&self) -> bool {
+        match self {
+            Self::Log(spec) => spec.enabled,
+            Self::Http(spec) => spec.enabled,
+            Self::Broker(spec) => spec.enabled,
+        }
+    }
+
+    /// Returns the sink's filter, or `None` if it gets every hook.
+    pub const fn filter(&self) -> Option<&Value> {
+        match self {
+            Self::Log(spec) => spec.filter.as_ref(),
+            Self::Http(spec) => spec.filter.as_ref(),
+            Self::Broker(spec) => spec.filter.as_ref(),
+        }
+    }
+
+    /// Returns the sink's ordering rule, or `None` if hooks may be delivered in any order.
+    pub const fn ordered(&self) -> Option<&OrderBy> {
+        match self {
+            Self::Log(spec) => spec.ordered.as_ref(),
+            Self::Http(spec) => spec.ordered.as_ref(),
+            Self::Broker(spec) => spec.ordered.as_ref(),
+        }
+    }
+}
+
+impl Serialize for SinkSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let max_elapsed_ms = match self {
+            Self::Log(spec) => spec.pull.and_then(|pull| pull.retry_max_elapsed_ms),
+            Self::Http(spec) => spec.retry_max_elapsed_ms,
+            Self::Broker(spec) => spec.retry_max_elapsed_ms,
+        };
+        let Some(max_elapsed_ms) = max_elapsed_ms else { return self.serialize_fields(serializer) };
+        let sink = self.serialize_fields(serde_json::value::Serializer);
+        let mut sink = sink.map_err(<S::Error as serde::ser::Error>::custom)?;
+        sink["retry"][MAX_ELAPSED] = Value::from(max_elapsed_ms);
+        sink.serialize(serializer)
+    }
+}
+
+impl SinkSpec {
+    fn serialize_fields<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        #[serde(tag = "type", rename_all = "snake_case")]
+        enum Tagged<'a> {
+            Log(&'a LogSinkSpec),
+            Http(&'a HttpSinkSpec),
+            Pull {
+                #[serde(flatten)]
+                common: &'a LogSinkSpec,
+                #[serde(flatten)]
+                pull: &'a PullSpec,
+            },
+        }
+        match self {
+            Self::Log(common) => match &common.pull {
+                Some(pull) => Tagged::Pull { common, pull }.serialize(serializer),
+                None => Tagged::Log(common).serialize(serializer),
+            },
+            Self::Http(spec) => Tagged::Http(spec).serialize(serializer),
+            Self::Broker(spec) => spec.serialize(serializer),
+        }
+    }
+}
+
+// Not derived, because an untagged variant would replace every error message with "did not match any variant".
+impl<'de> Deserialize<'de> for SinkSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(tag = "type", rename_all = "snake_case")]
+        enum Tagged {
+            Log(Box<LogSinkSpec>),
+            Http(Box<HttpSinkSpec>),
+        }
+        let mut sink = Value::deserialize(deserializer)?;
+        let retry = sink.get_mut("retry").and_then(Value::as_object_mut);
+        let limit = retry.and_then(|retry| retry.shift_remove(MAX_ELAPSED)).unwrap_or_default();
+        let max_elapsed_ms: Option<u64> =
+            serde_json::from_value(limit).map_err(D::Error::custom)?;
+        let kind = sink.get("type").and_then(Value::as_str);
+        let spec = if kind.is_some_and(|kind| broker::TYPES.contains(&kind)) {
+            Box::deserialize(sink).map(Self::Broker)
+        } else if kind == Some("pull") {
+            parse_pull(sink).map(Self::Log)
+        } else if let Some(kind) = kind.filter(|kind| !matches!(*kind, "log" | "http")) {
+            let brokers = broker::TYPES.join(", ");
+            return Err(D::Error::custom(format!(
+                "unknown variant `{kind}`, expected `log` or `http` or one of {brokers}, pull"
+            )));
+        } else {
+            Tagged::deserialize(sink).map(|tagged| match tagged {
+                Tagged::Log(spec) => Self::Log(*spec),
+                Tagged::Http(spec) => Self::Http(*spec),
+            })
+        };
+        let mut spec = spec.map_err(D::Error::custom)?;
+        let field = match &mut spec {
+            Self::Log(spec) => spec.pull.as_mut().map(|pull| &mut pull.retry_max_elapsed_ms),
+            Self::Http(spec) => Some(&mut spec.retry_max_elapsed_ms),
+            Self::Broker(spec) => Some(&mut spec.retry_max_elapsed_ms),
+        };
+        if let Some(field) = field {
+            *field = max_elapsed_ms;
+        }
+        Ok(spec)
+    }
+}
+
+/// Parses the mapping of a pull sink. It is split by hand, because `flatten` would accept unknown keys.
+fn parse_pull(sink: Value) -> Result<LogSinkSpec, serde_json::Error> {
+    let mut keys: Map<String, Value> = serde_json::from_value(sink)?;
+    keys.shift_remove("type");
+    let own = ["visibility_timeout_ms", "expire_after_ms", "retry"].into_iter();
+    let own: Value = own.filter_map(|key| Some((key, keys.shift_remove(key)?))).collect();
+    let pull = Some(PullSpec::deserialize(own)?);
+    Ok(LogSinkSpec { pull, ..LogSinkSpec::deserialize(Value::Object(keys))? })
+}
