@@ -5,6 +5,7 @@ mod jumps;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{Clock, Cpu, Entropy, Event, Events};
 use ankusa_blob::transport::World;
 use tokio::runtime::Handle;
@@ -19,7 +20,7 @@ impl Clock for HostClock {
     fn now_ms(&self) -> u64 {
         // A clock before 1970 has not been set, so the epoch is as good as any other value.
         let since_the_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(since_the_epoch.as_millis()).unwrap_or(u64::MAX)
+        millis(since_the_epoch)
     }
 }
 

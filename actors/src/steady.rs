@@ -7,11 +7,13 @@
 //!
 //! It can therefore be far ahead of the correct time. Times that people see pass through [`Clock::shown_ms`].
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
 
+use crate::model::units::millis;
 use crate::ports::Clock;
+use crate::ports::lock;
 
 /// A smaller difference from the wall clock is not shown, so that a converted time does not change between readings.
 const IGNORED_MS: u64 = 1_000;
@@ -32,10 +34,10 @@ impl Ratchet {
     }
 
     fn advance(&self, read_wall_ms: impl FnOnce() -> u64) -> u64 {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = lock(&self.0);
         let (adopted_ms, at) = *latest;
         let now = Instant::now();
-        let passed_ms = u64::try_from(now.duration_since(at).as_millis()).unwrap_or(u64::MAX);
+        let passed_ms = millis(now.duration_since(at));
         let (steady_ms, wall_ms) = (adopted_ms.saturating_add(passed_ms), read_wall_ms());
         if wall_ms > steady_ms {
             *latest = (wall_ms, now);

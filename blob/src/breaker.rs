@@ -2,9 +2,10 @@
 //! wait for timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ankusa_core::ports::lock;
 use ankusa_core::ports::{BlobEvent, Event, Events};
 use tokio::time::Instant;
 
@@ -51,7 +52,7 @@ impl Breakers {
         options: BreakerOptions,
         events: &Arc<dyn Events>,
     ) -> Result<Arc<Breaker>, BlobSpecError> {
-        let mut by_bucket = self.by_bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_bucket = lock(&self.by_bucket);
         let key = (endpoint.to_owned(), bucket.to_owned());
         let new = || Arc::new(Breaker::new(endpoint, bucket, options, Arc::clone(events)));
         let breaker = by_bucket.entry(key).or_insert_with(new);
@@ -145,13 +146,13 @@ impl Breaker {
     }
 
     pub fn state(&self) -> BreakerState {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).state
+        lock(&self.inner).state
     }
 
     /// Returns a permit, or `None` if the request is rejected. Once the open period is over, one trial request is
     /// allowed.
     pub fn ask(self: &Arc<Self>) -> Option<Pass> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = lock(&self.inner);
         let over = inner.open_until.is_none_or(|until| Instant::now() >= until);
         let probes = match inner.state {
             BreakerState::Closed => false,
@@ -175,7 +176,7 @@ impl Breaker {
         if self.options.failures == 0 {
             return;
         }
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = lock(&self.inner);
         let inner = &mut *inner;
         // A request sent before the breaker opened does not reflect the store's current health.
         if !probes && inner.state != BreakerState::Closed {

@@ -1,8 +1,10 @@
 //! A cache for one set of expiring credentials.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use ankusa_core::model::units::millis;
+use ankusa_core::ports::lock;
 use ankusa_core::ports::{BlobError, Clock};
 
 /// A fetched value and its expiry in milliseconds since the Unix epoch; `None` if it never expires.
@@ -43,7 +45,7 @@ pub(crate) enum Lookup<T> {
 impl<T: Clone + Send> Cached<T> {
     /// Refreshes begin `early` before the expiry.
     pub fn new(early: Duration) -> Self {
-        let early_ms = u64::try_from(early.as_millis()).unwrap_or(u64::MAX);
+        let early_ms = millis(early);
         Self { entry: Mutex::new(None), fetching: tokio::sync::Mutex::new(()), early_ms }
     }
 
@@ -73,16 +75,16 @@ impl<T: Clone + Send> Cached<T> {
 
     /// Drops a value that the store rejected. Returns whether there was one.
     pub async fn forget(&self) -> bool {
-        self.entry().take().is_some()
+        lock(&self.entry).take().is_some()
     }
 
     pub(crate) fn forget_if(&self, is_rejected: impl FnOnce(&T) -> bool) {
-        self.entry().take_if(|entry| is_rejected(&entry.fetched.value));
+        lock(&self.entry).take_if(|entry| is_rejected(&entry.fetched.value));
     }
 
     /// Returns `Due` at most once per step.
     pub(crate) fn lookup(&self, now_ms: u64) -> Lookup<T> {
-        let mut entry = self.entry();
+        let mut entry = lock(&self.entry);
         let Some(Entry { fetched, last_attempt_ms }) = &mut *entry else { return Lookup::Missing };
         let left_ms = fetched.expires_at_ms.map_or(u64::MAX, |end| end.saturating_sub(now_ms));
         let step_ms = self.early_ms / STEPS;
@@ -112,12 +114,8 @@ impl<T: Clone + Send> Cached<T> {
 
     fn store(&self, fetched: Fetched<T>, clock: &dyn Clock) -> T {
         let value = fetched.value.clone();
-        *self.entry() = Some(Entry { fetched, last_attempt_ms: clock.now_ms() });
+        *lock(&self.entry) = Some(Entry { fetched, last_attempt_ms: clock.now_ms() });
         value
-    }
-
-    fn entry(&self) -> MutexGuard<'_, Option<Entry<T>>> {
-        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,11 @@
 //! A connection pool per endpoint. Both the number of connections and the wait for one are bounded.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_core::ports::BlobError;
+use ankusa_core::ports::lock;
 use reqwest::redirect::Policy;
 use reqwest::tls::Version;
 use reqwest::{Certificate, Client, retry};
@@ -51,7 +52,7 @@ impl Pools {
         endpoint: &str,
         options: &TransportOptions,
     ) -> Result<Arc<Pool>, BlobSpecError> {
-        let mut by_endpoint = self.by_endpoint.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_endpoint = lock(&self.by_endpoint);
         if let Some(pool) = by_endpoint.get(endpoint) {
             let known = &pool.options;
             for (key, is_same) in [

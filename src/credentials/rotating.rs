@@ -1,7 +1,7 @@
 //! A client that is built again when its credentials have changed on disk.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -9,6 +9,8 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::{CredentialFiles, Values};
+
+use ankusa_actors::ports::lock;
 
 /// The longest wait for the files, which may be on a network file system that hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,7 +76,7 @@ impl<T: ?Sized + Send + Sync + 'static> Rotating<T> {
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.current.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&lock(&self.current))
     }
 
     /// Whether the files must be read before the next use.
@@ -144,7 +146,7 @@ impl<T: ?Sized + Send + Sync + 'static> Rotating<T> {
                 }
                 (reader.values, reader.error) = (values, None);
                 if let Some(client) = client {
-                    *self.current.lock().unwrap_or_else(PoisonError::into_inner) = client;
+                    *lock(&self.current) = client;
                 }
             }
             Err(error) if reader.error.as_ref() == Some(&error) => {}

@@ -15,6 +15,7 @@ use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
 use ankusa_actors::model::keys::TenantKey;
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{Clock, Event, Events, wal_limit_bytes};
 use ankusa_actors::supervision::{Crash, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -157,7 +158,7 @@ impl GaugesState {
             runnable: count(snapshot.runnable),
             breakers_open: count(snapshot.breakers_open),
             resting: count(snapshot.resting),
-            linger_ms: u64::try_from(linger.as_millis()).unwrap_or(u64::MAX),
+            linger_ms: millis(linger),
         });
         metrics.gauges.set_tenants_inflight(self.named(&admin.handles.dispatch.tenants_inflight()));
         if let Ok(disk) = rustix::fs::statvfs(data_dir) {

@@ -8,9 +8,10 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{Clock, Event, Events};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -123,7 +124,7 @@ impl WatchedClock {
 
     /// Returns the wall-clock time, and the offsets that include it.
     fn read(&self) -> (u64, MutexGuard<'_, Offsets>) {
-        let mut offsets = self.offsets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offsets = lock(&self.offsets);
         let (now, now_ms) = loop {
             // A pause of the process between the readings would look like a jump.
             let (now, now_ms) = (Instant::now(), self.wall.now_ms());

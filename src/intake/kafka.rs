@@ -9,12 +9,13 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use ankusa_actors::model::intake::{LogIdentity, LogRecord};
 use ankusa_actors::model::sink_spec::SinkTls;
 use ankusa_actors::model::sink_spec::broker::KafkaSpec;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{
     IntakeClass, IntakeError, IntakeLog, LogPage, LogPositions, TopicSettings,
 };
@@ -77,10 +78,6 @@ impl Clients {
         let producer = Producer::start(producing.clone(), Context::default())?;
         Ok(Arc::new(Self { producer, tls, reader: Mutex::default(), seen: Mutex::new(seen) }))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl fmt::Debug for KafkaLog {

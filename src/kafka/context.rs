@@ -1,9 +1,10 @@
 //! The callbacks of a client. They remember why the brokers are unreachable, because a request reports only a timeout.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ankusa_actors::model::phash2;
+use ankusa_actors::ports::lock;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
@@ -81,7 +82,7 @@ impl Context {
     }
 
     pub(super) fn causes(&self) -> MutexGuard<'_, Causes> {
-        self.causes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.causes)
     }
 
     /// Whether a record has been confirmed, and no connection has failed since.
@@ -92,11 +93,11 @@ impl Context {
 
     /// The end of the latest throttle of any broker.
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
-        *self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.throttled_until)
     }
 
     pub(super) fn throttle(&self, time: Duration) {
-        let mut until = self.throttled_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = lock(&self.throttled_until);
         *until = until.max(Some(Instant::now() + time.min(MAX_THROTTLE)));
     }
 

@@ -14,6 +14,8 @@ use tokio::sync::oneshot;
 use super::context::{Causes, Phash2};
 use super::{Context, Detached, Failure};
 
+use ankusa_actors::ports::lock;
+
 pub(crate) struct Record<'a> {
     /// `None` lets the partitioner choose.
     pub(crate) partition: Option<i32>,
@@ -35,7 +37,7 @@ pub(crate) struct Reports {
 
 impl Reports {
     fn add(&self, report: Reported) {
-        let mut result = self.result.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut result = lock(&self.result);
         if let Ok(highest) = *result {
             *result = report.map(|offset| offset.max(highest));
         }

@@ -13,11 +13,12 @@ mod peers;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ankusa_actors::model::shared_source::MAX_REVISION;
 use ankusa_actors::model::sink_spec::SinkTls;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{
     PeerResponder, PeerResponses, SharedEntry, SharedError, SharedHead, SharedSources,
     SharedSubscription, SharedWrite,
@@ -159,7 +160,7 @@ impl RedisSources {
     }
 
     fn link(&self) -> MutexGuard<'_, Link> {
-        self.0.link.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.link)
     }
 
     /// Sends a request once. After any failure the next request reconnects, which also finds a new primary.

@@ -6,11 +6,13 @@
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rocksdb::{InfoLogger, LogLevel};
 use tracing::{error, warn};
+
+use ankusa_actors::ports::lock;
 
 const FILE: &str = "LOG";
 /// The previous file, rotated at open or at the size limit.
@@ -32,7 +34,7 @@ pub(super) fn logger(store: &Path) -> InfoLogger {
     let lines = Mutex::new(Lines::begin(store, FILE_MAX_BYTES));
     // Called from C: nothing in it may panic.
     InfoLogger::new_callback_logger(LogLevel::Info, move |level, line| {
-        lines.lock().unwrap_or_else(PoisonError::into_inner).take(level, line);
+        lock(&lines).take(level, line);
     })
 }
 

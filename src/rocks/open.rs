@@ -8,12 +8,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::failure::FailureClass;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{
     DiskRoom, DiskUsage, Engine, Events, Kv, KvError, OpenError, OpenReport, SharedVolume,
 };
@@ -218,10 +219,6 @@ pub(super) async fn blocking_io<T: Send + 'static>(
     let called = tokio::task::spawn_blocking(call).await;
     let done = called.map_err(|_| not_running(op, "the blocking call did not finish"))?;
     done.map_err(|error| KvError { class: class_of_io(&error), op, detail: error.to_string() })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn overdue(deadline: Duration) -> String {

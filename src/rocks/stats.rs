@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{KvError, StoreStats};
 use rocksdb::DB;
 
@@ -73,7 +74,7 @@ fn wal_oldest_age_ms(store: &Path, now: SystemTime) -> u64 {
     let begun = logs(store).filter_map(|log| log.created().or_else(|_| log.modified()).ok()).min();
     // If the clock was set back, the age is zero.
     let age = begun.map_or(Duration::ZERO, |at| now.duration_since(at).unwrap_or_default());
-    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
+    millis(age)
 }
 
 /// Estimates the bytes that table files use for the keys in `range`.

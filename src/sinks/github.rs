@@ -3,20 +3,14 @@
 use ankusa_actors::model::catch_up::{ApiRequest, ApiResponse, CatchUpSpec};
 use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use ankusa_blob::oci::signing::SigningKey;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request};
-use http_body_util::Full;
 use serde_json::{Value, json};
-use url::Url;
 
-use super::connector::Route;
 use super::egress::check_url;
+use super::endpoint::Endpoint;
 use super::outbound::Outbound;
-use super::target::host_and_target;
-use super::{failure, urls};
 
 /// The part of a response that is read, in bytes. A page has about 40 KiB.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -47,49 +41,30 @@ pub(crate) async fn send(
     outbound: &Outbound,
 ) -> Result<ApiResponse, String> {
     let url = spec.url(request).ok_or("catch_up.api_url is invalid")?;
-    check_url(outbound.egress(), &url)?;
-    let route = outbound.route(&url, false);
-    let (host, target) = host_and_target(&url, &route).map_err(|error| error.problem)?;
-    let now_ms = outbound.clock().now_ms();
-    let mut headers = headers(host, &token(spec, now_ms).await?)?;
-    if let Route::Forward(proxy) = &route {
-        proxy.authorize(&mut headers);
-    }
-    let method = match request {
+    let endpoint =
+        Endpoint::new(&url, SinkTls::default(), outbound).map_err(|error| error.problem)?;
+    let (mut outgoing, now_ms) = (Request::new(Bytes::new()), outbound.clock().now_ms());
+    *outgoing.headers_mut() = headers(&token(spec, now_ms).await?)?;
+    *outgoing.method_mut() = match request {
         ApiRequest::List { .. } => Method::GET,
         ApiRequest::Redeliver { .. } => {
-            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+            outgoing.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
             Method::POST
         }
     };
-    let build = || {
-        let mut request = Request::new(Full::new(Bytes::new()));
-        *request.method_mut() = method.clone();
-        *request.uri_mut() = target.clone();
-        *request.headers_mut() = headers.clone();
-        request
-    };
-    let pool = outbound.pool(&url, SinkTls::default(), route).map_err(|error| error.problem)?;
-    let (response, mut connection) = pool.send(build).await.map_err(|it| reason(&*it, &url))?;
-    let ((head, mut incoming), mut body) = (response.into_parts(), Vec::new());
     // A page that is cut short is not valid JSON.
-    connection.read_start(&mut incoming, MAX_RESPONSE_BYTES, &mut body).await;
+    let (head, body) = endpoint.fetch(outgoing, MAX_RESPONSE_BYTES).await?;
     let headers = head.headers.iter().map(|(name, value)| {
         (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
     });
     Ok(ApiResponse { status: head.status.as_u16(), headers: headers.collect(), body })
 }
 
-fn reason(error: &(dyn std::error::Error + 'static), url: &Url) -> String {
-    failure::reason(error, &urls::authority(url), url.scheme() == "https")
-}
-
-fn headers(host: HeaderValue, token: &str) -> Result<HeaderMap, String> {
+fn headers(token: &str) -> Result<HeaderMap, String> {
     let mut authorization = HeaderValue::try_from(format!("Bearer {token}"))
         .map_err(|_| "catch_up.token is not a valid header value")?;
     authorization.set_sensitive(true);
     let mut headers = HeaderMap::new();
-    headers.insert(HOST, host);
     headers.insert(AUTHORIZATION, authorization);
     headers.insert(ACCEPT, HeaderValue::from_static("application/vnd.github+json"));
     // GitHub rejects a request without one.
@@ -108,10 +83,5 @@ async fn token(spec: &CatchUpSpec, now_ms: u64) -> Result<String, String> {
     let claims = json!({
         "iss": issuer, "iat": now_s.saturating_sub(ISSUED_BEFORE_S), "exp": now_s + EXPIRES_AFTER_S,
     });
-    let parts = [json!({"alg": "RS256", "typ": "JWT"}), claims];
-    let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    // `sign` returns standard base64, and a JWT uses the URL alphabet without padding.
-    let signature = key.sign(signed.clone()).await.map_err(|error| error.to_string())?;
-    let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
-    Ok(format!("{signed}.{signature}"))
+    key.jwt(None, &claims).await.map_err(|error| error.to_string())
 }

@@ -10,6 +10,7 @@ mod cloud;
 mod connection;
 mod connector;
 mod egress;
+mod endpoint;
 mod failure;
 pub(crate) mod github;
 mod headers;

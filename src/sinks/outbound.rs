@@ -8,13 +8,14 @@
 //! more).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use rustls_platform_verifier::Verifier;
 use url::Url;
 
 use ankusa_actors::model::egress::Egress;
 use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{Clock, Events};
 
 use super::broker::Brokers;
@@ -135,7 +136,7 @@ impl Outbound {
         let client = self.tls_client(url, &tls)?;
         let is_forwarded = matches!(route, Route::Forward(_));
         let key = PoolKey { origin: urls::origin(url), tls, is_forwarded };
-        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = lock(&self.pools);
         if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {
             return Ok(pool);
         }

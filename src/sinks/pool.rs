@@ -1,7 +1,7 @@
 //! The idle connections to one worker.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use http::header::{CONNECTION, RETRY_AFTER};
@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::connection::{Connection, Outgoing};
 use super::connector::{BoxError, Connector};
+
+use ankusa_actors::ports::lock;
 
 /// The maximum number of idle connections per worker. Additional concurrent deliveries close theirs after use.
 const MAX_IDLE_CONNECTIONS: usize = 64;
@@ -69,12 +71,12 @@ impl Pool {
 
     /// Takes the most recently used connection, so that surplus ones expire.
     fn take_idle(&self) -> Option<Connection> {
-        self.idle().connections.pop_back().map(|(_, connection)| connection)
+        lock(&self.idle).connections.pop_back().map(|(_, connection)| connection)
     }
 
     /// Keeps a connection that is ready for another request.
     pub(super) fn keep(self: &Arc<Self>, connection: Connection) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         if idle.connections.len() < MAX_IDLE_CONNECTIONS {
             idle.connections.push_back((Instant::now() + IDLE_TIMEOUT, connection));
         }
@@ -89,14 +91,10 @@ impl Pool {
 
     /// Closes expired connections, and returns the next expiry time.
     fn close_expired(&self) -> Option<Instant> {
-        let (mut idle, now) = (self.idle(), Instant::now());
+        let (mut idle, now) = (lock(&self.idle), Instant::now());
         idle.connections.retain(|(until, _)| *until > now);
         idle.has_reaper = !idle.connections.is_empty();
         idle.connections.front().map(|(until, _)| *until)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Idle> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

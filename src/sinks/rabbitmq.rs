@@ -10,11 +10,12 @@
 
 use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, ExchangeType, RabbitMqSpec};
+use ankusa_actors::ports::lock;
 use async_compat::Compat;
 use async_trait::async_trait;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
@@ -297,8 +298,4 @@ fn reply_code(error: &lapin::Error) -> Option<u16> {
 fn describe(error: &lapin::Error) -> String {
     let ErrorKind::ProtocolError(reply) = error.kind() else { return error.to_string() };
     reply.get_message().to_string()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

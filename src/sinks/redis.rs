@@ -7,11 +7,12 @@
 mod servers;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, RedisSpec};
+use ankusa_actors::ports::lock;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use redis::IntoConnectionInfo;
@@ -92,7 +93,7 @@ impl Client for Connection {
     async fn publish(&self, message: &Message) -> Published {
         let name = &message.destination;
         let shared = {
-            let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut channels = lock(&self.channels);
             Arc::clone(channels.entry(name.clone()).or_default())
         };
         let mut channel = shared.lock().await;

@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustls::crypto::aws_lc_rs;
@@ -20,6 +20,7 @@ use tracing::warn;
 use url::Url;
 
 use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
+use ankusa_actors::ports::lock;
 
 use super::connector::BoxError;
 use super::stream::Stream;
@@ -83,12 +84,12 @@ impl TlsClient {
         if self.claim_reload() {
             self.reload().await;
         }
-        Arc::clone(&self.loaded().config)
+        Arc::clone(&lock(&self.loaded).config)
     }
 
     /// Returns true to one caller each time that the files are due to be reread.
     fn claim_reload(&self) -> bool {
-        let mut loaded = self.loaded();
+        let mut loaded = lock(&self.loaded);
         let is_due = !self.files.is_empty() && loaded.read_at.elapsed() >= RELOAD_AFTER;
         if is_due {
             loaded.read_at = Instant::now();
@@ -99,17 +100,13 @@ impl TlsClient {
     async fn reload(&self) {
         let (files, trust) = (self.files.clone(), self.trust.clone());
         match tokio::task::spawn_blocking(move || load(&files, &trust)).await {
-            Ok(Ok(config)) => self.loaded().config = config,
+            Ok(Ok(config)) => lock(&self.loaded).config = config,
             Ok(Err(error)) => {
                 warn!(%error, "cannot reload a sink's TLS files; using the previous certificates");
             }
             // The runtime is shutting down.
             Err(_cancelled) => {}
         }
-    }
-
-    fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,13 +3,13 @@
 
 use ankusa_actors::model::retry::Retries;
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::model::units::DAY_MS;
 
 use super::{Origin, SourceRules};
 use crate::config::key::{child, element};
 use crate::config::{Config, ConfigError, Role, WalType};
 
 const KEY: &str = "claim_check.bucket_expiry_days";
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) struct ClaimExpiry {
     days: u64,

@@ -2,10 +2,11 @@
 //! another source's problem.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use ankusa_actors::ports::Rejection;
+use ankusa_actors::ports::lock;
 use tracing::field::{debug as escaped, display as plain};
 use tracing::{Level, event};
 
@@ -37,7 +38,7 @@ struct Window {
 impl RejectionLog {
     pub(super) fn write(&self, rejection: &Rejection<'_>) {
         let Rejection { source_id, reason, detail, status, remote, stored_as } = *rejection;
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = lock(&self.0);
         let suppressed = windows.admit(source_id, reason, Instant::now());
         drop(windows);
         let source = Some(source_id).filter(|id| !id.is_empty());

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::status::millis;
 use super::{Admin, AdminError};
 use crate::archive::Archive;
 use crate::model::counters::Field;
+use crate::model::units::millis;
 
 impl Admin {
     /// The archive, for reading.

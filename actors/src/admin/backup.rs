@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Admin;
-use super::status::millis;
 use crate::backup::RunReport;
+use crate::model::units::millis;
 
 /// The result of a run, as `POST /v1/backup/now` and the status show it.
 pub fn describe_run(run: &RunReport) -> Value {

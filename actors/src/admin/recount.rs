@@ -11,6 +11,7 @@ use crate::model::counters;
 use crate::model::ids::TenantOrd;
 use crate::model::invariants::Miscount;
 use crate::model::keys::TenantKey;
+use crate::model::units::millis;
 use crate::store::Recounted;
 
 /// The most wrong counters that are listed individually.
@@ -30,7 +31,7 @@ impl Admin {
             }
         }
         let mut describe = recounted(&report.counted, report.repaired, &names);
-        let took_ms = u64::try_from(report.took.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = millis(report.took);
         if let Some(describe) = describe.as_object_mut() {
             describe.insert("took_ms".to_owned(), json!(took_ms));
             describe.insert("quarantine".to_owned(), self.recounted_pen().await?);

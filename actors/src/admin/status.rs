@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use super::{Admin, AdminError};
 use crate::model::counters::Field;
 use crate::model::failure::FailureClass;
+use crate::model::units::millis;
 use crate::ports::StoreCut;
 use crate::store::{RECOUNT_ROWS_MAX, Recount};
 
@@ -188,8 +189,4 @@ fn cut_off(cut: &StoreCut) -> Value {
         "why": cut.why,
         "kept_in": cut.kept_in,
     })
-}
-
-pub(super) fn millis(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

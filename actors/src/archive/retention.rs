@@ -11,10 +11,9 @@ use crate::model::ids::HookId;
 use crate::model::keys::meta::META_ARCHIVE_UNDELETED;
 use crate::model::keys::{DeliveryKey, SegmentKey, read_u64, u64_value};
 use crate::model::replay::JobKind;
+use crate::model::units::DAY_MS;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
 use crate::store::scan;
-
-const DAY_MS: u64 = 86_400_000;
 
 const MAX_DELETE_WAIT_MS: u64 = 7 * DAY_MS;
 

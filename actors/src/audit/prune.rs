@@ -8,12 +8,11 @@ use crate::model::audit::Usage;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::AuditEntityKey;
+use crate::model::units::DAY_MS;
 use crate::ports::{AuditEvent, Direction, Event, KvError};
 
 /// Rows deleted per batch.
 const BATCH_ROWS: usize = 1_000;
-
-const DAY_MS: u64 = 86_400_000;
 
 /// The reason that a batch of pruning ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! The claim check: large bodies in the object store. [`model::claim`](crate::model::claim) defines its terms and formats.
 
+use crate::model::units::DAY_MS;
+
 mod check_in;
 pub(crate) mod leases;
 mod read;
@@ -14,5 +16,3 @@ pub use stores::{
     ClaimCheckSettings, ClaimStore, ClaimStores, IntegrityCheck, Location, ReadError, ReadSettings,
     StorePlacement,
 };
-
-const DAY_MS: u64 = 86_400_000;

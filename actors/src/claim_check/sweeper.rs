@@ -18,6 +18,7 @@ use super::{ClaimStores, DAY_MS, leases};
 use crate::model::archive::Day;
 use crate::model::claim::PREFIX;
 use crate::model::keys::LeaseKey;
+use crate::model::units::millis;
 use crate::ports::{BlobError, ClaimEvent, Clock, Event, Events, KvError, latest_ms};
 use crate::store::{RowWriter, StoreHandle, not_settled};
 use crate::supervision::{Crash, Slot, told_to_crash};
@@ -145,7 +146,7 @@ impl SweeperState {
 
     async fn sweep_leases(&mut self, from: Vec<u8>) -> Result<(), KvError> {
         let (settings, now_ms) = (self.args.stores.settings(), self.args.clock.retention_ms());
-        let grace_ms = u64::try_from(settings.redeem_grace.as_millis()).unwrap_or(u64::MAX);
+        let grace_ms = millis(settings.redeem_grace);
         let page = (from, settings.sweep_max_objects.clamp(1, leases::PAGE_ROWS));
         let expiry_ms = latest_ms(&*self.args.clock).saturating_add(grace_ms);
         let swept = leases::sweep(&mut self.writer, page, now_ms, expiry_ms).await?;

@@ -9,6 +9,7 @@ use super::DirectArgs;
 use super::handle::NotPublished;
 use super::publish::{Attempt, Failure};
 use crate::dispatch::{SinkFailure, SinkHealth, SinkRef};
+use crate::model::units::millis;
 use crate::ports::{DirectFailure, Event, HookEvent, HookStep};
 use crate::spans;
 
@@ -82,7 +83,7 @@ impl SinkState {
         match self.breaker {
             Breaker::Open(until) if now < until => Err(NotPublished {
                 reason: DirectFailure::BreakerOpen,
-                retry_after_ms: u64::try_from((until - now).as_millis()).unwrap_or(u64::MAX),
+                retry_after_ms: millis(until - now),
             }),
             Breaker::HalfOpen => Err(DirectFailure::BreakerOpen.into()),
             Breaker::Closed | Breaker::Open(_) if self.inflight < self.max_inflight => Ok(()),

@@ -5,7 +5,7 @@
 //! reservations are guards that release what is unused on drop.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use crate::model::keys::{QuarantineKey, QuarantinePart, is_sentinel};
 use crate::model::quarantine::{HeldFilter, HeldKey, StoredSummary, Summary, size_of};
 use crate::model::replay::{JobKind, ReplayJob};
 use crate::model::value_version::ValueVersion;
+use crate::ports::lock;
 use crate::ports::{Direction, KvError, Scan};
 use crate::queue::{CommitAnswer, Inbox, Refusal, Reply, Waiting, closed_through, reply};
 use crate::store::StoreHandle;
@@ -408,11 +409,11 @@ struct Shared {
 
 impl Shared {
     fn room(&self) -> MutexGuard<'_, Space> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.room)
     }
 
     fn buckets(&self) -> MutexGuard<'_, BTreeMap<String, Bucket>> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.buckets)
     }
 
     fn now_ns(&self) -> u64 {

@@ -20,6 +20,7 @@ use super::HistoryConfig;
 use crate::model::batch::Batch;
 use crate::model::failure::FailureClass;
 use crate::model::history::{FAMILY, HistoryKey, Part};
+use crate::model::units::DAY_MS;
 use crate::ports::{Clock, Event, Events, HistoryEvent, KvError, Lane};
 use crate::store::{StoreHandle, after, scan};
 use crate::supervision::{Crash, told_to_crash};
@@ -31,8 +32,6 @@ const START_OVER: Duration = Duration::from_secs(600);
 
 /// Rows deleted in one batch.
 const CHUNK_ROWS: usize = 1_024;
-
-const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Expired hooks are deleted an hour's worth at a time, so that an idle store does not change before every backup.
 const HOUR_MS: u64 = 3_600_000;

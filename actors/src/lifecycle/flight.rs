@@ -14,6 +14,7 @@ use super::{LifecycleSink, LifecycleSinkStatus, PublisherArgs, PublisherMsg};
 use crate::model::envelope::Envelope;
 use crate::model::ids::HookId;
 use crate::model::retry::Next;
+use crate::model::units::millis;
 use crate::ports::{Delivery, Event, LifecycleEvent, Outcome};
 use crate::spans;
 
@@ -182,7 +183,7 @@ impl Flight {
         elapsed: Duration,
     ) -> Next {
         let retries = to.sink.policy().retries(args.retry);
-        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = millis(elapsed);
         match retries.after(attempt, args.entropy.unit(), asked_ms, elapsed_ms) {
             Next::RetryIn(_) if self.is_replay() && attempt >= REPLAY_ATTEMPTS => Next::GiveUp,
             Next::RetryIn(ms) if self.is_replay() => Next::RetryIn(ms.min(REPLAY_MAX_WAIT_MS)),

@@ -4,7 +4,9 @@
 //! holds a permit, so the permits bound it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::ports::lock;
 
 /// Created with the supervision tree. It outlives its actor, so a restarted actor finds the remaining items.
 pub(crate) struct Inbox<T> {
@@ -13,32 +15,28 @@ pub(crate) struct Inbox<T> {
 
 impl<T> Inbox<T> {
     pub(crate) fn push(&self, item: T) {
-        self.items().push_back(item);
+        lock(&self.items).push_back(item);
     }
 
     /// Removes the next item if `fits` accepts it.
     pub(crate) fn pop_if(&self, fits: impl FnOnce(&T) -> bool) -> Option<T> {
-        let mut items = self.items();
+        let mut items = lock(&self.items);
         items.front().is_some_and(fits).then(|| items.pop_front()).flatten()
     }
 
     /// Up to `max` items, oldest first.
     pub(crate) fn take(&self, max: usize) -> Vec<T> {
-        let mut items = self.items();
+        let mut items = lock(&self.items);
         let count = items.len().min(max);
         items.drain(..count).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.items().is_empty()
+        lock(&self.items).is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.items().len()
-    }
-
-    fn items(&self) -> MutexGuard<'_, VecDeque<T>> {
-        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.items).len()
     }
 }
 

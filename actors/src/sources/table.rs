@@ -5,12 +5,13 @@
 //! becomes the current set. The set is copied only if readers hold every spare.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwap;
 
 use super::{SourceSet, Sources, StoredSource};
 use crate::model::stored_source::SourceName;
+use crate::ports::lock;
 
 /// Dispatch can hold one spare, and a slow request another.
 const MAX_SPARES: usize = 3;
@@ -90,7 +91,7 @@ impl SourceTable {
     }
 
     fn spares(&self) -> MutexGuard<'_, VecDeque<Arc<SourceSet>>> {
-        self.0.spares.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.spares)
     }
 }
 

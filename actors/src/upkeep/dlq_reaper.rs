@@ -21,6 +21,7 @@ use crate::dispatch::dlq::DeadFilter;
 use crate::dispatch::{DispatchError, DlqSize, EvictRule};
 use crate::model::cf::Cf;
 use crate::model::keys::{SegmentKey, is_sentinel};
+use crate::model::units::DAY_MS;
 use crate::ports::{Clock, KvError};
 use crate::store::{SOON, scan};
 use crate::supervision::{Crash, told_to_crash};
@@ -39,8 +40,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// Time between warnings about rows that exceed a limit and do not block ingest.
 const WARN_EVERY: Duration = Duration::from_secs(3_600);
-
-const DAY_MS: u64 = 86_400_000;
 
 pub enum DlqReaperMsg {
     /// Check the size of the queue, and run one step of a pass if one is due.

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 
 use crate::edge::{PenSize, QuarantineHandle};
 use crate::model::quarantine::HeldFilter;
+use crate::model::units::DAY_MS;
 use crate::ports::{Clock, Event, Events, KvError, QuarantineDeletion};
 use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
@@ -27,8 +28,6 @@ const RETRY: Duration = Duration::from_secs(60);
 
 /// Hooks deleted per request.
 const CHUNK_HOOKS: usize = 1_000;
-
-const DAY_MS: u64 = 86_400_000;
 
 pub enum QuarantineReaperMsg {
     /// Sweep one chunk, then continue: immediately if it was full, otherwise after the interval.

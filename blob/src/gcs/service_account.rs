@@ -4,8 +4,6 @@ use std::path::PathBuf;
 
 use ankusa_core::ports::{BlobError, Clock};
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderValue;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -84,21 +82,12 @@ impl Key {
         value: &str,
         now_ms: u64,
     ) -> Result<String, BlobError> {
-        let mut header = json!({"alg": "RS256", "typ": "JWT"});
-        if let (Some(id), Some(fields)) = (&self.id, header.as_object_mut()) {
-            fields.insert("kid".to_owned(), id.as_str().into());
-        }
         let now_s = now_ms / 1_000;
         let claims = json!({
             "iss": self.email, claim: value, "aud": self.token_uri.as_str(),
             "iat": now_s, "exp": now_s + ASSERTION_LIFETIME_S,
         });
-        let signed =
-            [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        // `sign` returns standard base64, and a JWT uses the URL alphabet without padding.
-        let signature = self.signer.sign(signed.clone()).await?;
-        let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
-        Ok(format!("{signed}.{signature}"))
+        self.signer.jwt(self.id.as_deref(), &claims).await
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use ankusa_core::model::backup::BackupId;
 use ankusa_core::model::claim;
+use ankusa_core::ports::lock;
 use ankusa_core::ports::{BlobError, BlobKey};
 use rustix::fs::{AtFlags, unlinkat};
 
@@ -72,7 +73,7 @@ impl RootDir {
             && let Some(parent) = self.root()?.descend(parent)?
         {
             // A directory that is created again can get the same inode.
-            let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut durable = lock(&self.durable);
             if unlinkat(parent.fd(), directory, AtFlags::REMOVEDIR).is_ok() {
                 durable.remove(above);
             }
@@ -107,12 +108,12 @@ impl RootDir {
 
     fn is_durable(&self, path: &str, directory: &Directory) -> Result<bool, BlobError> {
         let inode = directory.inode()?;
-        let durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+        let durable = lock(&self.durable);
         Ok(durable.get(path) == Some(&inode))
     }
 
     fn remember(&self, path: &str, inode: u64) {
-        let mut durable = self.durable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durable = lock(&self.durable);
         if durable.len() >= DURABLE_DIRECTORIES_MAX {
             durable.clear();
         }

@@ -14,12 +14,13 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_SHA256};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use reqwest::Request;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
+use serde_json::{Value, json};
 use url::{Position, Url};
 
 /// The header with the body's SHA-256, in standard base64.
@@ -103,6 +104,24 @@ impl SigningKey {
                 .map(|()| STANDARD.encode(&signature))
         });
         signed.await.ok().and_then(Result::ok).ok_or_else(|| failed("cannot sign with the key"))
+    }
+
+    /// Signs `claims` as a JWT with RS256.
+    ///
+    /// # Errors
+    /// Signing failed.
+    #[doc(hidden)]
+    pub async fn jwt(&self, key_id: Option<&str>, claims: &Value) -> Result<String, BlobError> {
+        let mut header = json!({"alg": "RS256", "typ": "JWT"});
+        if let Some(id) = key_id {
+            header["kid"] = id.into();
+        }
+        let signed =
+            [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        // `sign` returns standard base64, and a JWT uses the URL alphabet without padding.
+        let signature = self.sign(signed.clone()).await?;
+        let signature = signature.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        Ok(format!("{signed}.{signature}"))
     }
 }
 

@@ -8,6 +8,8 @@ mod request;
 mod sources;
 mod store;
 mod text;
+#[doc(hidden)]
+pub mod units;
 
 pub use objects::{archive, backup, claim, intake};
 pub use outgoing::{

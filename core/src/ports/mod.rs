@@ -17,6 +17,7 @@ mod github;
 mod intake;
 mod key_client;
 mod kv;
+mod lock;
 pub mod pulled;
 mod shared_sources;
 #[cfg(feature = "sim")]
@@ -57,6 +58,8 @@ pub use kv::{
     Damaged, Direction, DiskRoom, Engine, Kv, KvError, Lane, Look, Moment, OpenError, OpenReport,
     Page, Pair, Scan, StoreCut, StoreStats, Verified,
 };
+#[doc(hidden)]
+pub use lock::lock;
 pub use shared_sources::{
     PeerResponder, PeerResponses, SharedEntry, SharedError, SharedHead, SharedSources,
     SharedSubscription, SharedWrite,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ankusa_actors::model::ids::DEFAULT_TENANT;
 use ankusa_actors::model::input::format_instant;
+use ankusa_actors::model::units::DAY_MS;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -14,8 +15,6 @@ use super::super::print_error;
 use super::call::{Call, of_tenant, with_query};
 use super::client::Client;
 use super::time::TimeArg;
-
-const DAY_MS: u64 = 86_400_000;
 
 /// The timeout of a lookup. A list of sinks can wait two seconds for its backlogs.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(3);

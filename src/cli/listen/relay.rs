@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{Attempted, Clock, Delivery, Outcome, pulled};
 use futures_util::FutureExt;
 use futures_util::future::{FusedFuture, LocalBoxFuture};
@@ -212,7 +213,7 @@ impl Relay<'_> {
                 event_type: decoded.as_ref().ok().and_then(Delivery::event_type),
                 attempt: message.attempt(),
                 attempted,
-                duration_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+                duration_ms: millis(duration),
             };
             let text = if self.args.json { line.json() } else { line.text() };
             if print(&format!("{text}\n")) != ExitCode::SUCCESS {

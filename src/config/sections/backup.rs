@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ankusa_actors::backup::BackupSettings;
 use ankusa_actors::model::backup::{SIGNING_KEY_MIN_BYTES, SigningKeys};
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BlobScope;
 use serde::{Deserialize, Serialize};
 
@@ -43,13 +44,12 @@ pub enum SigningKeyConfig {
 impl Default for BackupConfig {
     fn default() -> Self {
         let settings = BackupSettings::default();
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Self {
             enabled: false,
-            interval_ms: ms(settings.interval),
+            interval_ms: millis(settings.interval),
             keep: settings.keep,
-            timeout_ms: ms(settings.timeout),
-            final_timeout_ms: ms(settings.final_timeout),
+            timeout_ms: millis(settings.timeout),
+            final_timeout_ms: millis(settings.final_timeout),
             verify_interval_ms: None,
             max_age_ms: None,
             require_fresh: false,

@@ -9,6 +9,7 @@ use ankusa_actors::claim_check::{
 };
 use ankusa_actors::model::claim::{KeyLayout, REF_KEY_MIN_BYTES, RefKeys};
 use ankusa_actors::model::ids::is_name;
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::BlobScope;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
@@ -105,13 +106,12 @@ pub struct ClaimTokenConfig {
 impl Default for ClaimCheckConfig {
     fn default() -> Self {
         let settings = ClaimCheckSettings::default();
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let read = settings.read;
         Self {
             store: None,
             stores: Vec::new(),
             placement: settings.placement,
-            store_cooldown_ms: ms(settings.store_cooldown),
+            store_cooldown_ms: millis(settings.store_cooldown),
             key_layout: settings.key_layout,
             pack_max_bytes: settings.pack_max_bytes,
             ref_signing_keys: None,
@@ -119,15 +119,15 @@ impl Default for ClaimCheckConfig {
             accept_unsigned_refs: settings.accept_unsigned_refs,
             retention_days: None,
             bucket_expiry_days: None,
-            redeem_grace_ms: ms(settings.redeem_grace),
-            sweep_interval_ms: ms(settings.sweep_interval),
+            redeem_grace_ms: millis(settings.redeem_grace),
+            sweep_interval_ms: millis(settings.sweep_interval),
             sweep_max_objects: settings.sweep_max_objects,
             port: 4001,
             ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
             integrity_check: read.integrity_check,
             max_concurrent_reads: 1_024,
-            read_deadline_ms: ms(read.deadline),
-            read_timeout_ms: ms(read.timeout),
+            read_deadline_ms: millis(read.deadline),
+            read_timeout_ms: millis(read.timeout),
             read_retries: read.retries,
             read_max_inflight: read.max_inflight,
             read_queue_max: read.queue_max,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ankusa_actors::intake::IntakeSettings;
 use ankusa_actors::model::sink_spec::{BrokerSinkSpec, SinkKind, SinkSpec};
+use ankusa_actors::model::units::millis;
 use figment::value::{Dict, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -84,19 +85,18 @@ pub struct IntakePending {
 impl Default for IntakeConfig {
     fn default() -> Self {
         let settings = IntakeSettings::new("");
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         Self {
             node_id: None,
             kind: IntakeType::Kafka,
             fleet: "default".to_owned(),
             topic: None,
             kafka: IntakeKafka::default(),
-            publish_timeout_ms: ms(settings.publish_timeout),
-            reconcile_deadline_ms: ms(settings.reconcile_deadline),
+            publish_timeout_ms: millis(settings.publish_timeout),
+            reconcile_deadline_ms: millis(settings.reconcile_deadline),
             breaker_failures: settings.breaker_failures,
             retry_after_s: settings.retry_after_s,
-            probe_ms: ms(settings.probe),
-            offset_flush_ms: ms(settings.offset_flush),
+            probe_ms: millis(settings.probe),
+            offset_flush_ms: millis(settings.offset_flush),
             pending: IntakePending {
                 max_records: settings.max_pending_records,
                 max_bytes: settings.max_pending_bytes,

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
+use ankusa_actors::model::units::millis;
+
 pub(super) struct Calls {
     since: Instant,
     is_used: AtomicBool,
@@ -26,7 +28,7 @@ impl Calls {
     }
 
     fn ms_at(&self, now: Instant) -> u64 {
-        u64::try_from(now.duration_since(self.since).as_millis()).unwrap_or(u64::MAX)
+        millis(now.duration_since(self.since))
     }
 
     pub(super) fn age(&self, now: Instant) -> Duration {

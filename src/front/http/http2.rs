@@ -7,7 +7,7 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hyper::Request;
@@ -26,6 +26,8 @@ use super::head_watch::{HeadWatch, Heads};
 use super::listener::{Limits, Origin, Serve};
 use super::socket::Socket;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
+
+use ankusa_actors::ports::lock;
 
 /// Amount by which a head may exceed its limit and still get a JSON error body. Beyond that, the library rejects it itself.
 const HEADER_SLACK_BYTES: usize = 16 * 1024;
@@ -136,7 +138,7 @@ where
     fn execute(&self, stream: F) {
         // If the connection is gone, the response has no recipient.
         let Some(streams) = self.0.upgrade() else { return };
-        let mut streams = streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = lock(&streams);
         while streams.try_join_next().is_some() {}
         streams.spawn(async move {
             stream.await;

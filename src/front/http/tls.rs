@@ -6,10 +6,11 @@
 
 mod load;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ankusa_actors::model::peer_identity::PeerIdentity;
+use ankusa_actors::ports::lock;
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -84,7 +85,7 @@ impl Tls {
 
     fn reload_if_changed(&self, files: &Files) {
         let digest = files.digest();
-        let mut last_digest = self.last_digest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_digest = lock(&self.last_digest);
         if std::mem::replace(&mut *last_digest, digest) == digest {
             return;
         }

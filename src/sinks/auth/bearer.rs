@@ -1,11 +1,12 @@
 //! The providers of bearer tokens: `auth.type: oauth2` and `google_id_token`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::broker::Credential;
 use ankusa_actors::model::sink_spec::{GoogleAuth, Oauth2Auth, Oauth2ClientAuth, SinkSpecError};
 use ankusa_actors::model::token_response::IssuedToken;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{BlobError, Clock};
 use ankusa_blob::cached::Fetched;
 use ankusa_blob::cloud::{Environment, MetadataIdentity, Provider, Refreshing, ServiceAccountKey};
@@ -78,7 +79,7 @@ impl Bearer {
 
 impl LastFailure {
     fn lock(&self) -> MutexGuard<'_, Option<Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Returns the error until its pause has ended.

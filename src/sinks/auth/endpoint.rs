@@ -7,20 +7,16 @@ use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
 use ankusa_actors::model::token_response::{IssuedToken, describe_token_error};
 use ankusa_actors::ports::{BlobError, Clock};
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::response::Parts;
-use http::{HeaderValue, Method, Request, Uri};
-use http_body_util::Full;
+use http::{HeaderValue, Method, Request};
 use tokio::time::{Instant, timeout_at};
 use url::form_urlencoded;
 
-use crate::sinks::connection::Outgoing;
-use crate::sinks::connector::Route;
-use crate::sinks::egress::check_url;
+use crate::sinks::endpoint::Endpoint;
 use crate::sinks::outbound::Outbound;
-use crate::sinks::pool::Pool;
-use crate::sinks::target::{host_and_target, parse_url};
-use crate::sinks::{failure, urls};
+use crate::sinks::target::parse_url;
+use crate::sinks::urls;
 
 /// The size limit of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -28,13 +24,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const AGENT: &str = concat!("ankusa/", env!("CARGO_PKG_VERSION"));
 
 pub(super) struct TokenEndpoint {
-    pool: Arc<Pool>,
-    route: Route,
-    target: Uri,
-    host: HeaderValue,
-    is_tls: bool,
-    /// `host:port`, for failure reasons.
-    authority: String,
+    endpoint: Endpoint,
     clock: Arc<dyn Clock>,
 }
 
@@ -79,12 +69,8 @@ impl TokenEndpoint {
         if urls::basic_authorization(&url).is_some() {
             return Err(SinkSpecError::new(key, "must not contain credentials"));
         }
-        check_url(outbound.egress(), &url).map_err(|denied| SinkSpecError::new(key, denied))?;
-        let route = outbound.route(&url, false);
-        let (host, target) = host_and_target(&url, &route).map_err(at_key)?;
-        let pool = outbound.pool(&url, tls, route.clone()).map_err(at_key)?;
-        let (is_tls, authority) = (url.scheme() == "https", urls::authority(&url));
-        Ok(Self { pool, route, target, host, is_tls, authority, clock: outbound.clock() })
+        let endpoint = Endpoint::new(&url, tls, outbound).map_err(at_key)?;
+        Ok(Self { endpoint, clock: outbound.clock() })
     }
 
     /// Requests a token. `parse` reads the body of a successful response.
@@ -98,7 +84,7 @@ impl TokenEndpoint {
         parse: impl FnOnce(&[u8]) -> Option<IssuedToken> + Send,
     ) -> Result<IssuedToken, TokenError> {
         let mut wait_ms = 0;
-        let authority = &self.authority;
+        let authority = &self.endpoint.authority;
         let cause = match timeout_at(deadline, self.post(request)).await {
             Ok(Ok((head, body))) if head.status.is_success() => match parse(&body) {
                 Some(token) => return Ok(token),
@@ -118,35 +104,19 @@ impl TokenEndpoint {
         Err(TokenError { error, wait_ms })
     }
 
-    /// Returns the head and the body, which may be truncated. Requests are rare, so the connection is not kept.
+    /// Returns the head and the body, which may be truncated.
     async fn post(&self, request: &TokenRequest) -> Result<(Parts, Vec<u8>), String> {
-        let (response, mut connection) = self
-            .pool
-            .send(|| self.outgoing(request))
-            .await
-            .map_err(|error| failure::reason(&*error, &self.authority, self.is_tls))?;
-        let (head, mut body) = response.into_parts();
-        let mut bytes = Vec::new();
-        connection.read_start(&mut body, MAX_RESPONSE_BYTES, &mut bytes).await;
-        bytes.truncate(MAX_RESPONSE_BYTES);
-        Ok((head, bytes))
-    }
-
-    fn outgoing(&self, request: &TokenRequest) -> Outgoing {
-        let mut outgoing = Request::new(Full::new(request.form.clone()));
+        let mut outgoing = Request::new(request.form.clone());
         *outgoing.method_mut() = Method::POST;
-        *outgoing.uri_mut() = self.target.clone();
         let headers = outgoing.headers_mut();
-        headers.insert(HOST, self.host.clone());
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
         headers.insert(USER_AGENT, HeaderValue::from_static(AGENT));
         if let Some(authorization) = &request.authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
-        if let Route::Forward(proxy) = &self.route {
-            proxy.authorize(headers);
-        }
-        outgoing
+        let (head, mut body) = self.endpoint.fetch(outgoing, MAX_RESPONSE_BYTES).await?;
+        body.truncate(MAX_RESPONSE_BYTES);
+        Ok((head, body))
     }
 }

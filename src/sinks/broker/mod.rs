@@ -16,11 +16,12 @@ mod tests;
 mod wait;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use ankusa_actors::model::sink_spec::SinkSpecError;
 use ankusa_actors::model::sink_spec::broker::{Address, Broker, BrokerSinkSpec};
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{BrokerEvent, Clock, DispatchEvent, Event, Events};
 use serde_json::json;
 use url::Url;
@@ -51,7 +52,7 @@ pub(super) struct Brokers {
 impl Brokers {
     /// Returns the publisher that has these connection settings, which is `new` if there was none.
     fn shared(&self, settings: String, new: Publisher) -> Arc<Publisher> {
-        let mut publishers = self.publishers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut publishers = lock(&self.publishers);
         if let Some(publisher) = publishers.get(&settings).and_then(Weak::upgrade) {
             return publisher;
         }

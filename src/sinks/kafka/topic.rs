@@ -1,7 +1,7 @@
 //! Warns about a topic that discards records before its retention ends.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
@@ -10,6 +10,8 @@ use tracing::{debug, warn};
 
 use crate::kafka::{self, Context, Failure};
 use crate::sinks::broker::Network;
+
+use ankusa_actors::ports::lock;
 
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,7 +31,7 @@ impl Topics {
 
     /// Starts the check in the background. A user without `DescribeConfigs` gets no warning.
     pub(super) fn check(self: &Arc<Self>, topic: &str) {
-        if !self.checked.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned()) {
+        if !lock(&self.checked).insert(topic.to_owned()) {
             return;
         }
         let (topics, topic) = (Arc::clone(self), topic.to_owned());

@@ -1,13 +1,15 @@
 //! Queries a stream: for the subject of a message, and for settings with which it discards acknowledged messages.
 
 use std::collections::HashSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::timeout;
 use tracing::{debug, warn};
+
+use ankusa_actors::ports::lock;
 
 /// The server does not respond to a request that the user may not send.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +45,7 @@ impl Streams {
 
     /// Starts the check in the background. A user without the permission for it gets no warning.
     pub(super) fn check(&self, client: &async_nats::Client, stream: String) {
-        if !self.checked.lock().unwrap_or_else(PoisonError::into_inner).insert(stream.clone()) {
+        if !lock(&self.checked).insert(stream.clone()) {
             return;
         }
         let client = client.clone();

@@ -5,11 +5,13 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::counter::Counter;
+
+use ankusa_actors::ports::lock;
 
 /// The interval at which a flush polls, and at which a full non-blocking pipe is retried.
 const POLL: Duration = Duration::from_millis(2);
@@ -41,7 +43,7 @@ impl Buffer {
     /// Queues a line or drops it. Never waits for the reader.
     pub(super) fn push(&self, line: &[u8]) {
         let line = Box::<[u8]>::from(line);
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.bytes + line.len() > self.max_bytes {
             return self.count_dropped(&mut state);
         }
@@ -57,30 +59,30 @@ impl Buffer {
     /// Waits until every line is written, for at most `limit`. The time for which the current write has already been
     /// blocked counts, so a stalled reader does not delay one caller after another.
     pub(super) fn flush(&self, limit: Duration) {
-        let since = self.state().writing_since.unwrap_or_else(Instant::now);
+        let since = lock(&self.state).writing_since.unwrap_or_else(Instant::now);
         let is_pending = |state: &State| state.writing_since.is_some() || !state.lines.is_empty();
-        while is_pending(&self.state()) && since.elapsed() < limit {
+        while is_pending(&lock(&self.state)) && since.elapsed() < limit {
             thread::sleep(POLL);
         }
     }
 
     /// Waits for a line and writes it. Passes the number of dropped lines to `report` once there is space for that.
     pub(super) fn write_next(&self, output: &mut impl Write, report: impl FnOnce(u64)) {
-        let waited = self.has_lines.wait_while(self.state(), |state| state.lines.is_empty());
+        let waited = self.has_lines.wait_while(lock(&self.state), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let Some(line) = state.lines.pop_front() else { return };
         state.bytes -= line.len();
         state.writing_since = Some(Instant::now());
         drop(state);
         let written = write_line(output, &line);
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if written.is_err() {
             self.count_dropped(&mut state);
         } else if state.unreported > 0 && state.bytes <= self.max_bytes / 2 {
             let lines = std::mem::take(&mut state.unreported);
             drop(state);
             report(lines);
-            state = self.state();
+            state = lock(&self.state);
         }
         state.writing_since = None;
     }
@@ -88,10 +90,6 @@ impl Buffer {
     fn count_dropped(&self, state: &mut State) {
         state.unreported += 1;
         self.dropped.inc();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

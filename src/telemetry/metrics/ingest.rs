@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use ankusa_actors::admin::SinkStatus;
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{
     Clock, FilterEvent, IngestOutcome, KeysEvent, RefusedReason, Rejection,
 };
@@ -159,7 +160,7 @@ impl IngestSeries {
     }
 
     fn replace<'a>(&self, is_replaced: fn(&str) -> bool, ids: impl Iterator<Item = &'a String>) {
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
         let ids: BTreeSet<&str> = ids.map(String::as_str).collect();
         self.sources.each(|id, _| {
             if is_replaced(id) && !ids.contains(id) {
@@ -173,7 +174,7 @@ impl IngestSeries {
 
     /// Creates or drops the series of one source. Returns whether anything changed.
     pub(super) fn keep_one(&self, id: &str, exists: bool) -> bool {
-        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
         self.set(id, exists)
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
@@ -61,7 +62,7 @@ impl IntakeSeries {
     }
 
     pub(super) fn sample(&self, risks: IntakeRisks) {
-        self.read_lag.set_ms(u64::try_from(risks.read_lag.as_millis()).unwrap_or(u64::MAX));
+        self.read_lag.set_ms(millis(risks.read_lag));
         self.retention_at_risk.set(u64::from(risks.is_retention_at_risk));
         self.last_gap.set(risks.last_gap_ms.unwrap_or(0) / 1_000);
     }
@@ -89,13 +90,12 @@ impl IntakeSeries {
                 oldest_carried,
                 offset_lag,
             } => {
-                let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
                 self.ready.set(u64::from(is_ready));
                 self.records.set(records as u64);
                 self.bytes.set(bytes as u64);
                 self.stuck.set(stuck as u64);
-                self.oldest_carried.set_ms(ms(oldest_carried));
-                self.offset_lag.set_ms(ms(offset_lag));
+                self.oldest_carried.set_ms(millis(oldest_carried));
+                self.offset_lag.set_ms(millis(offset_lag));
             }
         }
     }

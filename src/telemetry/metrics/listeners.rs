@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use prometheus_client::metrics::counter::Counter;
@@ -12,6 +12,8 @@ use super::Registrar;
 use super::proxy_headers::{LastHeaders, RejectedHeaders};
 use super::series::Family;
 use super::series::count;
+
+use ankusa_actors::ports::lock;
 
 /// The reason that a request head was rejected: the `kind` label of `ankusa_http_parse_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -178,20 +180,16 @@ impl ListenerSeries {
 
     /// Records a missing or malformed PROXY protocol header, and returns their number so far.
     pub(crate) fn proxy_header_rejected(&self) -> u64 {
-        self.last_proxy_headers().reject(Instant::now());
+        lock(&self.last_proxy_headers).reject(Instant::now());
         self.proxy_headers.inc() + 1
     }
 
     pub(crate) fn proxy_header_accepted(&self) {
-        self.last_proxy_headers().accept(Instant::now());
+        lock(&self.last_proxy_headers).accept(Instant::now());
     }
 
     pub(crate) fn recent_proxy_headers(&self) -> RejectedHeaders {
-        self.last_proxy_headers().state(Instant::now())
-    }
-
-    fn last_proxy_headers(&self) -> MutexGuard<'_, LastHeaders> {
-        self.last_proxy_headers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last_proxy_headers).state(Instant::now())
     }
 
     pub fn cut(&self, why: Cut) {

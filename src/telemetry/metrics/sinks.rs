@@ -1,14 +1,15 @@
 //! The series of each sink, sampled every `admin.gauge_interval_ms`.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use ankusa_actors::admin::{Backlog, SinkReport, SinkStatus};
+use ankusa_actors::ports::lock;
 
 use super::Registrar;
 use super::series::{Family, SampledAge};
@@ -107,7 +108,7 @@ impl SinkSeries {
 
     /// Adds the attempts since the last sample. Dispatch's totals start again at 0 when it restarts.
     fn count_attempts(&self, sinks: &[SinkStatus]) {
-        let mut sampled = self.sampled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sampled = lock(&self.sampled);
         let mut before = std::mem::take(&mut *sampled);
         for sink in sinks {
             let key = (sink.source_id.clone(), sink.sink_id.clone());

@@ -4,11 +4,12 @@
 //! time, so it applies equally to a source with three hooks per day and to one with thousands per second. Only
 //! `expect_every_ms` is a time, and `front::silence` keeps its state across restarts.
 
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Mutex, PoisonError};
 
 use ankusa_actors::model::expectation::Expectation;
+use ankusa_actors::ports::lock;
 use ankusa_actors::ports::{IngestOutcome, Rejection};
 use serde::Serialize;
 
@@ -112,8 +113,7 @@ impl Results {
             Some("quarantined") => {}
             None | Some(_) => return,
         }
-        *self.last_rejection.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(LastRejection { reason, status, at });
+        *lock(&self.last_rejection) = Some(LastRejection { reason, status, at });
     }
 
     fn succeeded(&self, count: &AtomicU64, now_ms: u64) {
@@ -174,7 +174,7 @@ impl Results {
             expect_every_ms,
             expected_since: Some(self.expected_since_ms.load(Relaxed))
                 .filter(|at| *at > 0 && expect_every_ms.is_some()),
-            last_rejection: *self.last_rejection.lock().unwrap_or_else(PoisonError::into_inner),
+            last_rejection: *lock(&self.last_rejection),
             failed_in_a_row: self.failed_in_a_row.load(Relaxed),
             recent: counts.iter().sum::<u64>().min(RECENT.into()),
             recent_failed: self.recent.load(Relaxed).count_ones().into(),

@@ -7,6 +7,7 @@ use std::array;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::IngestOutcome;
 use prometheus_client::metrics::counter::Counter;
 use serde::Serialize;
@@ -92,9 +93,7 @@ impl Traffic {
         }
         samples.push(self.sample(now, backlog));
         // Times derive from ages, so they stay in order if the wall clock steps.
-        let time = |sample: &Sample| {
-            now_ms.saturating_sub(u64::try_from((now - sample.at).as_millis()).unwrap_or(u64::MAX))
-        };
+        let time = |sample: &Sample| now_ms.saturating_sub(millis(now - sample.at));
         let intervals = samples.iter().zip(samples.iter().skip(1)).map(|(start, end)| {
             let acks = array::from_fn(|bucket| end.acks[bucket].saturating_sub(start.acks[bucket]));
             Interval {

@@ -14,8 +14,9 @@ use url::Url;
 use crate::config::TracingConfig;
 use crate::config::sections::tracing::endpoint;
 
+use ankusa_actors::model::units::DAY_MS;
+
 const TRACES_PATH: &str = "/v1/traces";
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) struct Settings {
     /// The complete URL of an export.

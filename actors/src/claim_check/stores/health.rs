@@ -3,7 +3,7 @@
 //! The read limit halves when the store throttles or does not respond, and grows by one after each *round*: as many
 //! successful reads as the limit allows.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::{ClaimCheckSettings, ReadSettings};
+use crate::ports::lock;
 use crate::ports::{BlobError, ClaimReadEvent, Event, Events};
 
 pub(super) struct Health {
@@ -122,7 +123,7 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn emit(&self, event: ClaimReadEvent<'_>) {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use ractor::ActorRef;
@@ -26,6 +26,8 @@ use crate::model::delivery::response_text;
 use crate::model::keys::ClaimedKey;
 use crate::model::reason::{TRANSFORM, class_name};
 use crate::model::sink_policy::SinkPolicy;
+use crate::model::units::millis;
+use crate::ports::lock;
 use crate::ports::{Attempted, Clock, DeliveryResult, DispatchEvent, Event, Events, Outcome, Sink};
 use crate::queue::SyncedMark;
 use crate::spans;
@@ -275,7 +277,7 @@ impl Inner {
 
 impl Shared {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     fn start(&self) -> Option<Started<Job>> {
@@ -325,7 +327,7 @@ impl Shared {
     ) {
         let (now, at_ms) = (Instant::now(), self.clock.now_ms());
         let shown_ms = self.clock.shown_ms(at_ms);
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        let took_ms = millis(took);
         let target = Arc::clone(&job.target);
         if end == AttemptResult::Returned(Outcome::Ok) && job.row.replay.is_none() {
             let sink = target.sink.kind();

@@ -14,6 +14,7 @@ use crate::model::cf::Cf;
 use crate::model::ids::TenantOrd;
 use crate::model::keys::{ActiveKey, DueKey, read_u64};
 use crate::model::pull::{MAX_LEASES, MAX_WAITING, META_RECEIPTS, PullPolicy, QueueId};
+use crate::model::units::millis;
 use crate::ports::KvError;
 use crate::store::{StoreHandle, scan};
 
@@ -162,7 +163,7 @@ impl Queues {
         let Queue { policy, waiters, expired, last_poll_ms, idle_since, .. } =
             self.by_id.get(&id)?;
         let waiting = waiters.iter().filter(|waiter| !waiter.reply.is_closed()).count() as u64;
-        let idle_ms = u64::try_from(idle_since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let idle_ms = millis(idle_since.elapsed());
         Some(QueueStatus {
             policy: *policy,
             leases: self.leases.count(id) as u64,

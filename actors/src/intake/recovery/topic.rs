@@ -1,6 +1,7 @@
 //! The settings that the topic needs, so that a confirmed record survives until a backup covers it.
 
 use crate::intake::IntakeSettings;
+use crate::model::units::millis;
 use crate::ports::TopicSettings;
 
 pub const MIN_REPLICAS: u32 = 3;
@@ -8,7 +9,7 @@ pub const MIN_INSYNC_REPLICAS: u32 = 2;
 
 /// Returns twice `backup.max_age_ms`, so that even the oldest acceptable backup finds its offset in the log.
 pub fn min_retention_ms(node: &IntakeSettings) -> u64 {
-    u64::try_from(node.backup_max_age.as_millis()).unwrap_or(u64::MAX).saturating_mul(2)
+    millis(node.backup_max_age).saturating_mul(2)
 }
 
 /// Describes each setting that is unsafe for this node.

@@ -4,7 +4,7 @@
 mod position;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
@@ -24,6 +24,7 @@ use crate::model::failure::FailureClass;
 use crate::model::ids::{HookId, Seq};
 use crate::model::intake::{IntakeMarks, Producer, write_writer};
 use crate::model::retry::{Next, RetryPolicy};
+use crate::ports::lock;
 use crate::ports::{
     Entropy, Event, Events, IntakeClass, IntakeError, IntakeEvent, IntakeHalf, IntakeRefusal,
     KvError,
@@ -156,7 +157,7 @@ impl IntakeHandle {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.state)
     }
 
     /// Changes the state, and sends the resulting acks outside the lock.

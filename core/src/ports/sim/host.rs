@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use crate::model::units::millis;
 use crate::ports::{Clock, Cpu, Entropy};
 
 /// A wall clock that advances with tokio's clock, so `tokio::time::pause` also pauses it.
@@ -43,7 +44,7 @@ impl SimClock {
 
 impl Clock for SimClock {
     fn now_ms(&self) -> u64 {
-        let passed_ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let passed_ms = millis(self.since.elapsed());
         let steady_ms = self.epoch_ms.saturating_add(passed_ms);
         steady_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }

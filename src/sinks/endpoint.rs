@@ -1,0 +1,65 @@
+//! Occasional requests for keys, tokens and APIs. Like deliveries, they pass the egress rules and the proxy, and follow no
+//! redirect.
+
+use std::sync::Arc;
+
+use ankusa_actors::model::sink_spec::{SinkSpecError, SinkTls};
+use bytes::Bytes;
+use http::header::HOST;
+use http::response::Parts;
+use http::{HeaderValue, Request, Uri};
+use http_body_util::Full;
+use url::Url;
+
+use super::connector::Route;
+use super::egress::check_url;
+use super::outbound::Outbound;
+use super::pool::Pool;
+use super::target::host_and_target;
+use super::{failure, urls};
+
+pub(super) struct Endpoint {
+    pool: Arc<Pool>,
+    route: Route,
+    target: Uri,
+    host: HeaderValue,
+    is_tls: bool,
+    /// `host:port`, for failure reasons.
+    pub(super) authority: String,
+}
+
+impl Endpoint {
+    /// # Errors
+    /// The URL is denied or invalid (key `url`), or a file of `tls` is unusable.
+    pub(super) fn new(url: &Url, tls: SinkTls, outbound: &Outbound) -> Result<Self, SinkSpecError> {
+        check_url(outbound.egress(), url).map_err(|denied| SinkSpecError::new("url", denied))?;
+        let route = outbound.route(url, false);
+        let (host, target) = host_and_target(url, &route)?;
+        let pool = outbound.pool(url, tls, route.clone())?;
+        let (is_tls, authority) = (url.scheme() == "https", urls::authority(url));
+        Ok(Self { pool, route, target, host, is_tls, authority })
+    }
+
+    /// Sends the method, headers and body of `request`. Returns the response's head, and its body up to the frame that
+    /// reaches `max_bytes`, or up to an error. The connection is not kept.
+    ///
+    /// # Errors
+    /// The reason that there is no response.
+    pub(super) async fn fetch(
+        &self,
+        mut request: Request<Bytes>,
+        max_bytes: usize,
+    ) -> Result<(Parts, Vec<u8>), String> {
+        *request.uri_mut() = self.target.clone();
+        request.headers_mut().insert(HOST, self.host.clone());
+        if let Route::Forward(proxy) = &self.route {
+            proxy.authorize(request.headers_mut());
+        }
+        let sent = self.pool.send(|| request.clone().map(Full::new)).await;
+        let (response, mut connection) =
+            sent.map_err(|error| failure::reason(&*error, &self.authority, self.is_tls))?;
+        let ((head, mut body), mut bytes) = (response.into_parts(), Vec::new());
+        connection.read_start(&mut body, max_bytes, &mut bytes).await;
+        Ok((head, bytes))
+    }
+}
