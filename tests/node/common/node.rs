@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Mutex};
@@ -44,6 +44,7 @@ pub struct TestNode {
     pub admin_port: u16,
     /// Port of the route management API, if routes are enabled.
     pub routes_port: u16,
+    _reserved_ports: [UdpSocket; 3],
     /// The environment of the next start.
     pub variables: Vec<(&'static str, String)>,
     config: Value,
@@ -66,7 +67,9 @@ impl TestNode {
     /// Creates a node without starting it. `config` is merged over the test defaults.
     pub fn new(config: Value) -> Self {
         let folder = tempfile::Builder::new().prefix("node").tempdir().unwrap();
-        let (http_port, admin_port, routes_port) = free_ports();
+        let reserved = reserve_ports();
+        let [http_port, admin_port, routes_port] =
+            reserved.each_ref().map(|it| it.local_addr().unwrap().port());
         let mut all = json!({
             "node": {"data_dir": folder.path().join("data")},
             "http": {"ip": "127.0.0.1", "port": http_port},
@@ -85,6 +88,7 @@ impl TestNode {
             http_port,
             admin_port,
             routes_port,
+            _reserved_ports: reserved,
             variables: Vec::new(),
             config: all,
             child: None,
@@ -354,16 +358,20 @@ pub fn merge(into: &mut Value, over: Value) {
 }
 
 /// Picks three free ports below the ephemeral range. A released ephemeral port could be assigned to a client before the
-/// node binds it.
-fn free_ports() -> (u16, u16, u16) {
+/// node binds it. The UDP sockets keep other test programs from picking the same numbers while the node is not running.
+fn reserve_ports() -> [UdpSocket; 3] {
     static GIVEN_OUT: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     let mut given_out = GIVEN_OUT.lock().unwrap();
     let mut chance = Chance::of(rand::random());
-    let mut free = || loop {
-        let port = u16::try_from(10_000 + chance.below(20_000)).unwrap();
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() && given_out.insert(port) {
-            return port;
+    std::array::from_fn(|_| {
+        loop {
+            let port = u16::try_from(10_000 + chance.below(20_000)).unwrap();
+            if let Ok(reserved) = UdpSocket::bind(("127.0.0.1", port))
+                && TcpListener::bind(("127.0.0.1", port)).is_ok()
+                && given_out.insert(port)
+            {
+                return reserved;
+            }
         }
-    };
-    (free(), free(), free())
+    })
 }
