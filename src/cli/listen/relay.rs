@@ -213,7 +213,7 @@ impl Relay<'_> {
                 event_type: decoded.as_ref().ok().and_then(Delivery::event_type),
                 attempt: message.attempt(),
                 attempted,
-                duration_ms: millis(duration),
+                duration_ms: millis(*duration),
             };
             let text = if self.args.json { line.json() } else { line.text() };
             if print(&format!("{text}\n")) != ExitCode::SUCCESS {

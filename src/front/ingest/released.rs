@@ -1,4 +1,8 @@
 //! The released form of the ingest listener, whose arguments cannot gain a field. The node starts `IngestListener`.
+//!
+//! * **Owns:** the state of an `IngestListener`, to which it passes every call.
+//! * **Talks to:** the same as that actor.
+//! * **Supervised by:** the program that starts it.
 
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! The series of the dual commit. They have samples only in dual mode.
 
-use std::time::Duration;
-
 use ankusa_actors::model::units::millis;
 use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
 use prometheus_client::metrics::counter::Counter;

@@ -27,7 +27,7 @@ pub fn with_distinct_ids(sinks: &[SinkSpec]) -> Vec<SinkSpec> {
     }
     let mut distinct = sinks.to_vec();
     for (index, (sink, place)) in distinct.iter_mut().zip(&places).enumerate() {
-        let (SinkKind::Broker(sink), Some(place)) = (sink.kind(), place) else { continue };
+        let (SinkSpec::Broker(sink), Some(place)) = (sink, place) else { continue };
         let has_twin = in_place.get(place) != Some(&1);
         // One subject on different servers: if they share a stream, its consumers still get the hook.
         if !has_twin && in_scope.get(&place.scope).is_some_and(|all| all.len() == 1) {
