@@ -42,6 +42,7 @@ mod providers;
 mod proxy_protocol;
 mod pull;
 mod queue_operations;
+mod released_queues;
 mod released_store;
 mod reload;
 mod remote_keys;

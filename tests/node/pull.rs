@@ -14,9 +14,9 @@ use crate::common::node::{merge, run};
 use crate::common::tls::Authority;
 use crate::common::{Answer, Client, TestNode, in_time, request, until};
 
-const TOKEN: &str = "a-token-0123456789";
-const RECEIVE: &str = "AmazonSQS.ReceiveMessage";
-const DELETE: &str = "AmazonSQS.DeleteMessage";
+pub(crate) const TOKEN: &str = "a-token-0123456789";
+pub(crate) const RECEIVE: &str = "AmazonSQS.ReceiveMessage";
+pub(crate) const DELETE: &str = "AmazonSQS.DeleteMessage";
 
 /// Creates a node with the queue `demo/work`, whose pull port is `routes_port`.
 fn prepared() -> TestNode {
@@ -55,12 +55,12 @@ async fn send(node: &TestNode, request: &[u8]) -> Answer {
     Client::tcp(node.routes_port).await.ask(request).await.unwrap()
 }
 
-async fn call(node: &TestNode, target: &str, members: Value) -> Answer {
+pub(crate) async fn call(node: &TestNode, target: &str, members: Value) -> Answer {
     send(node, &signed("ci", TOKEN, target, members)).await
 }
 
 /// Returns the body of a successful response.
-fn ok(answer: &Answer) -> Value {
+pub(crate) fn ok(answer: &Answer) -> Value {
     assert_eq!(answer.status, 200, "{}", answer.text());
     answer.value()
 }
