@@ -44,7 +44,7 @@ build_release = CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked
 # With one code generation unit, which packages keep, the largest crate is compiled on one core.
 on_every_core = --config profile.release.package.ankusa-node.codegen-units=16
 
-.PHONY: help run install package test test-clients test-drills servers check fmt tidy lint features shellcheck drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
+.PHONY: help run install package test test-clients test-drills servers check fmt tidy lint features shellcheck python-lint drills deep interleavings drills-long three-brokers fuzz-smoke semver canaries bench bench-peers smoke
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1 /p' Makefile | \
@@ -83,7 +83,7 @@ servers: ## install the servers that drills and benchmarks start
 	@scripts/setup.sh --servers
 	@scripts/test-tools.sh python kafka >/dev/null
 
-check: fmt tidy features shellcheck lint ## check formatting, repository rules, features, shell scripts and clippy; warnings are errors
+check: fmt tidy features shellcheck python-lint lint ## check formatting, repository rules, features, scripts and clippy; warnings are errors
 
 fmt:
 	@scripts/setup.sh --check
@@ -102,6 +102,12 @@ features:
 shellcheck:
 	@scripts/setup.sh --check
 	shellcheck .ci/run scripts/*.sh tests/*/*.sh deploy/debian/{postinst,prerm,postrm}
+
+python-lint:
+	@scripts/setup.sh --check
+	tools=$$(scripts/test-tools.sh python)/python && "$$tools/bin/ruff" check --quiet --no-cache scripts && \
+		"$$tools/bin/ruff" format --quiet --no-cache --diff --line-length 120 scripts && \
+		"$$tools/bin/mypy" --strict --no-error-summary --cache-dir "$$tools/mypy/scripts" scripts
 
 lint:
 	@scripts/setup.sh --check
@@ -134,9 +140,9 @@ fuzz-smoke: ## fuzz the parsers of network input and stored data for 12 seconds 
 	@scripts/setup.sh
 	scripts/fuzz.sh 12
 
-semver: ## compare the libraries with the last release, using cargo-semver-checks
-	@scripts/setup.sh --brokers
-	@$(with_rocksdb) scripts/semver.sh
+semver: ## compare the libraries with the last release, and list the new public paths
+	@scripts/setup.sh --check
+	@$(with_dev_rocksdb) scripts/semver.sh
 
 drills: servers ## run the short form of every crash drill, in at most 25 minutes (SEED=)
 	@$(with_dev_rocksdb) $(build_debug)

@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# Compares the libraries with the last release, using cargo-semver-checks. tests/released pins paths, fields and variants
-# at every `make test`; this adds trait implementations, auto traits, generics and the items of traits.
+# Compares the libraries with the last release, using cargo-semver-checks, and lists the public paths that were added since.
+# tests/released pins paths, fields and variants at every `make test`; this adds trait implementations, auto traits, generics
+# and the items of traits.
+#
+#   scripts/semver.sh [--pin]
+#
+# After a release, change `release` below and run with --pin, which writes the release's file in tests/released.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=be13d78f version=0.51.0
+release=678bb6fb version=0.51.0
 tool=${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}/semver-checks-$version
-[ -x "$tool/bin/cargo-semver-checks" ] ||
-  CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -24,31 +27,27 @@ chmod +x "$RUSTDOC"
 
 # Writes the JSON of the libraries in directory $1 to $work/$2. Both trees share one build, so both must look new.
 document() {
-  touch "$1"/{.,actors,blob}/src/lib.rs
-  (cd "$1" && cargo doc --quiet --no-deps --lib --features ankusa-node/brokers "${@:3}")
+  touch "$1"/{.,core,actors,blob}/src/lib.rs
+  (cd "$1" && cargo doc --quiet --no-deps --lib --features ankusa-node/brokers --package=ankusa-{core,actors,blob,node})
   mkdir -p "$work/$2"
   mv "$CARGO_TARGET_DIR"/doc/ankusa_*.json "$work/$2/"
 }
 
-libraries=(-p ankusa-actors -p ankusa-blob -p ankusa-node)
-document . new "${libraries[@]}" -p ankusa-core
 mkdir "$work/tree"
 git archive "$release" | tar -x -m -C "$work/tree"
+document "$work/tree" old
+if [ "${1:-}" = --pin ]; then
+  scripts/public_api.py pin "$work/old" "$release" "$work/tree/docs/embedding.md" >"tests/released/api_$release.rs"
+  exit
+fi
+document . new
 
-# The tool cannot follow a re-export to another crate. So the release's actors are compared twice: without `model` and
-# `ports` against ankusa-actors, and with only those against ankusa-core.
-lib=$work/tree/actors/src/lib.rs
-git show "$release:actors/src/lib.rs" | sed -E '/^pub mod (model|ports);/s/^/#[doc(hidden)] /' >"$lib"
-document "$work/tree" old "${libraries[@]}"
-git show "$release:actors/src/lib.rs" | sed -E '/^pub mod (model|ports);/!s/^pub /#[doc(hidden)] &/' >"$lib"
-document "$work/tree" old-core "${libraries[@]}"
-sed 's/"ankusa_actors"/"ankusa_core"/g' "$work/old-core/ankusa_actors.json" >"$work/old/ankusa_core.json"
+[ -x "$tool/bin/cargo-semver-checks" ] ||
+  CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$tool" cargo-semver-checks --version "$version"
 
-# Some types may grow (docs/embedding.md). tests/released checks that no other does. It also checks every path, of which the
-# tool reports those as missing that are now re-exports from ankusa-core.
+# Some types may grow (docs/embedding.md). tests/released checks that no other does.
 checked_elsewhere='constructible_struct_adds_field|enum_variant_added|enum_no_repr_variant_discriminant_changed'
-checked_elsewhere+='|enum_missing|struct_missing'
-# The explicit release type matters: from the versions alone, the tool would allow any break between 0.1 and 0.2.
+# The explicit release type matters: from the versions alone, the tool would allow any break between two versions 0.x.
 failed=0
 for library in core actors blob node; do
   status=0
@@ -64,4 +63,9 @@ for library in core actors blob node; do
     failed=1
   fi
 done
+
+scripts/public_api.py paths "$work/old" >"$work/old.txt"
+scripts/public_api.py paths "$work/new" >"$work/new.txt"
+echo "semver: these public paths are new since $release. The next release must keep each, unless it is #[doc(hidden)] by then:"
+LC_ALL=C comm -13 "$work/old.txt" "$work/new.txt" | sed 's/^/  /'
 exit "$failed"

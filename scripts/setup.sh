@@ -11,7 +11,7 @@
 #             those of scripts/test-tools.sh. Debian enables a system service for each server; the tests do not use those services
 #   --test    also all that, Erlang (an independent codec for the stored terms), Node.js and Prometheus, for `make test`
 #   --clients also OpenSSL's headers, Python, Node.js, a JDK, Go and Chromium, for `make test-clients`
-#   --check   also OpenSSL's headers, rustfmt, clippy and ShellCheck, for `make check`
+#   --check   also OpenSSL's headers, rustfmt, clippy, ShellCheck and Python, for `make check`
 #   --peers   also OpenSSL's headers, and the servers of `bench peers`: Redis, PostgreSQL, and Node.js with Restate
 #             (scripts/restate.sh, optional). The benchmark does not use Debian's system services either
 #
@@ -104,8 +104,9 @@ look() {
   if [ "$for_servers$for_clients" != 00 ]; then
     have curl || required+=(curl ca-certificates)
     have jq || required+=(jq)
-    python3 -c 'import ensurepip, venv' 2>/dev/null || required+=(python3 python3-venv)
   fi
+  [ "$for_servers$for_clients$for_checks" = 000 ] || python3 -c 'import ensurepip, venv' 2>/dev/null ||
+    required+=(python3 python3-venv)
   if [ "$for_peers" = 1 ]; then
     have redis-server && have redis-cli || required+=(redis-server redis-tools)
     have initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || required+=(postgresql)
