@@ -13,7 +13,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use crate::common::worker::{Answer, Worker};
+use crate::common::node::run;
+use crate::common::worker::{Answer, Seen, Worker};
 use crate::common::{Client, TestNode, until};
 use crate::pull::{DELETE, RECEIVE, TOKEN, call, ok};
 
@@ -34,10 +35,14 @@ impl Released {
         let queue = json!({"type": "pull", "name": "queue"});
         let mut lanes = queue.clone();
         lanes["ordered"] = json!({"by": {"header": "x-lane"}});
+        let mut billing = sink("billing");
+        billing["filter"] = json!({"event_type": ["paid", "refunded"]});
         let github = json!({"type": "github", "secret": "fixture-provider-secret"});
         let retained = json!({"retention_days": CENTURY_DAYS});
         json!({
             "node": {"roles": ["edge", "dispatch", "storage"]},
+            // The stored sources name a fixed port. As their proxy, the worker gets their requests instead.
+            "egress": {"proxy": worker.url("")},
             "intake": {"node_id": "fixture"},
             "source_store": {"type": "persistent"},
             "secrets": {"kek": KEK},
@@ -50,7 +55,7 @@ impl Released {
             "pull": {"port": node.routes_port, "tokens": [{"name": "ci", "token": TOKEN, "queues": ["*"]}]},
             "sources": {
                 // The release had these two sinks in the other order. Its rows must follow the names.
-                "shop": {"expect_every_ms": "365d", "sinks": [sink("large"), sink("billing")]},
+                "shop": {"event_type": {"json": "type"}, "expect_every_ms": "365d", "sinks": [sink("large"), billing]},
                 "plain": {"sinks": [sink("plain")]},
                 "limited": {"sinks": [sink("limited")]},
                 "gone": {"sinks": [sink("gone-a"), sink("gone-b")]},
@@ -69,8 +74,14 @@ impl Released {
 
     /// Unpacks these members, and configures a node without starting it.
     async fn unpack(members: &[&str]) -> Self {
-        let answer = |target: &str| if target.starts_with("/github") { 503 } else { 204 };
-        let worker = Worker::deciding(move |seen| Answer::status(answer(&seen.target))).await;
+        let worker = Worker::deciding(|seen| match seen.target.rsplit('/').next() {
+            _ if seen.target.contains("/github/") => Answer::status(503),
+            Some("token") => {
+                Answer::status(200).body(r#"{"access_token": "issued", "token_type": "bearer"}"#)
+            }
+            _ => Answer::status(204),
+        })
+        .await;
         let mut node = TestNode::new(json!({}));
         let mut tar = Command::new("tar");
         tar.args(["xzf", FIXTURE, "-C"]).arg(node.path("")).arg("expected.json").args(members);
@@ -90,13 +101,18 @@ impl Released {
         assert_eq!(response.status, 200, "{}", response.text());
     }
 
+    fn received(&self, sink: &str) -> Vec<Seen> {
+        let path = format!("/{sink}");
+        self.worker.seen().into_iter().filter(|it| it.target.ends_with(&path)).collect()
+    }
+
     /// Waits until the sink has received exactly these hooks, unchanged.
     async fn until_delivered(&self, sink: &str, hooks: &[&Value]) {
         assert!(!hooks.is_empty());
         let wanted: BTreeSet<_> =
             hooks.iter().map(|it| (text(&it["id"]), text(&it["sha256"]))).collect();
         until(sink, async || {
-            let seen = self.worker.seen().into_iter().filter(|it| it.target[1..] == *sink);
+            let seen = self.received(sink).into_iter();
             let seen = seen.map(|it| (it.header("x-ankusa-id").unwrap(), sha256_hex(&it.body)));
             (seen.collect::<BTreeSet<_>>() == wanted).then_some(())
         })
@@ -116,6 +132,13 @@ impl Released {
             if row["outcome"] == "pending" || row["outcome"] == "retrying" {
                 row.retain(|key, _| key != "outcome" && key != "deliveries");
             }
+            if let Some(key) = row["dedupe_key"].as_str() {
+                let search = format!(
+                    "/v1/history?source_id=shop&key={key}&event_type={}",
+                    text(&row["event_type"])
+                );
+                assert_eq!(node.admin(&search).await.value()["hooks"][0]["id"], **id);
+            }
             assert_contains(rows[id], &row.into());
         }
         let source = async |target: &str, id: &str| {
@@ -127,7 +150,7 @@ impl Released {
         });
         assert_contains(&health.await, &expected["health"]);
         // GitHub is down, so only the stored rows can name the missing hooks.
-        let catch_up = until("catch-up has asked GitHub", async || {
+        let catch_up = until("catch-up has queried GitHub", async || {
             source("/v1/catch-up", "github").await.filter(|it| it["state"] == "failing")
         });
         let listed_at = &expected["catch_up"]["listed_at"];
@@ -137,11 +160,6 @@ impl Released {
             backups["backups"].as_array().unwrap().iter().filter(|it| it["diverged"] == true);
         assert_eq!(diverged.map(|it| it["id"].clone()).collect::<Value>(), expected["diverged"]);
 
-        let stored = node.admin("/v1/tenants/acme/sources/orders").await.value();
-        let body = r#"{"text": "{{ json.name }} {{ event_type }}"}"#;
-        let sink =
-            json!({"transform": {"body": body}, "auth": {"type": "oauth2", "client_id": "node"}});
-        assert_contains(&stored["sinks"], &json!([sink]));
         for (cf, key, value) in node.dump().await.rows {
             let is_singleton =
                 cf == Cf::Default && key.starts_with(b"m:") && !is_sentinel(cf, &key, &value);
@@ -155,14 +173,25 @@ impl Released {
             members["QueueUrl"] = format!("http://node.test/{source}/queue").into();
             call(&self.node, target, members).await
         };
+        let mut hooks = hooks.to_vec();
+        // A receipt deletes its message even after the lease has ended.
+        if source == "jobs" {
+            let deleted =
+                hooks.remove(hooks.iter().position(|it| it["receipt"].is_string()).unwrap());
+            ok(&request(DELETE, json!({"ReceiptHandle": deleted["receipt"]})).await);
+        }
         for hook in hooks.iter().filter(|hook| hook["receipt"].is_string()) {
             // This fails if the lease has ended, and the message is then visible already.
             let release = json!({"ReceiptHandle": hook["receipt"], "VisibilityTimeout": 0});
             request("AmazonSQS.ChangeMessageVisibility", release).await;
         }
-        self.post(&format!("/v1/dlq/replay?source_id={source}")).await;
-        let mut received = Vec::new();
+        let (mut received, alive) =
+            (Vec::new(), hooks.iter().filter(|it| it["dead"] != true).count());
         while received.len() < hooks.len() {
+            if received.len() == alive {
+                assert_eq!(ok(&request(RECEIVE, json!({})).await), json!({}));
+                self.post(&format!("/v1/dlq/replay?source_id={source}")).await;
+            }
             let members =
                 json!({"WaitTimeSeconds": 20, "VisibilityTimeout": 600, "AttributeNames": ["All"]});
             let message = ok(&request(RECEIVE, members).await)["Messages"][0].clone();
@@ -174,6 +203,7 @@ impl Released {
                 (&json!(sha256_hex(&bytes)), &body["query"]),
                 (&hook["sha256"], &hook["query"])
             );
+            assert_eq!(hook["dead"] == true, received.len() >= alive);
             if hook["dead"] != true {
                 let count = hook["receives"].as_u64().unwrap_or(0) + 1;
                 assert_eq!(message["Attributes"]["ApproximateReceiveCount"], count.to_string());
@@ -186,6 +216,24 @@ impl Released {
             let is_member = |hook: &&&Value| hook["headers"]["x-lane"] == lane;
             assert!(received.iter().filter(is_member).eq(hooks.iter().filter(is_member)), "{lane}");
         }
+    }
+
+    /// The source's sink is paused, and has a template and an encrypted client secret.
+    async fn assert_stored_source_delivers(&self, hooks: &[&Value]) {
+        assert_eq!(self.received("chat"), []);
+        self.post("/v1/sinks/resume?source_id=acme.orders&sink=chat").await;
+        let wanted: BTreeMap<_, _> =
+            hooks.iter().map(|it| (text(&it["id"]), json!({"text": it["text"]}))).collect();
+        until("the stored source renders its hooks", async || {
+            let rendered = self.received("chat").into_iter().map(|it| {
+                assert_eq!(it.header("authorization").unwrap(), "Bearer issued");
+                (it.header("x-ankusa-id").unwrap(), serde_json::from_slice(&it.body).unwrap())
+            });
+            (rendered.collect::<BTreeMap<_, Value>>() == wanted).then_some(())
+        })
+        .await;
+        let credentials = format!("Basic {}", BASE64_STANDARD.encode("node:fixture-client-secret"));
+        assert_eq!(self.received("token")[0].header("authorization"), Some(credentials));
     }
 
     /// Checks the reports, then delivers what the store has of the hooks for which `is_stored` holds.
@@ -220,15 +268,9 @@ impl Released {
         let mut billed = self.hooks(|it| it["replayed"] == true && it["id"] != job["sent"][0]);
         billed.extend(pending("shop"));
         self.until_delivered("billing", &billed).await;
-        assert!(self.worker.seen().iter().all(|it| it.target != "/large"));
+        assert!(self.received("large").is_empty());
 
-        // The stored source's sink is paused, so its hooks remain.
-        let stored = self.node.dump().await.envelopes().into_values();
-        let stored: BTreeMap<_, _> =
-            stored.map(|it| (it.id.to_string(), sha256_hex(&it.body))).collect();
-        for hook in pending("acme.orders") {
-            assert_eq!(stored[&text(&hook["id"])], hook["sha256"]);
-        }
+        self.assert_stored_source_delivers(&pending("acme.orders")).await;
         for command in ["recount", "archive flush", "archive verify", "backup now", "backup verify"]
         {
             let result = self.node.ctl(&command.split(' ').collect::<Vec<_>>()).await;
@@ -272,13 +314,14 @@ async fn an_empty_volume_restores_the_backup_of_the_last_lineage_record() {
     released.node.boot().await;
     let backup = released.node.admin("/v1/backup").await.value();
     assert_eq!(backup["restore"]["backup_id"], backups[3]);
+    assert_contains(&backup["restore"]["earlier"][0], &released.expected["restore"]["resend"]);
     released.assert_complete(|hook| hook["after_backup"] != true || hook["archived"] == true).await;
 }
 
 #[tokio::test]
 async fn the_replaced_volume_is_not_current_and_adopts_the_erase() {
     let mut released = Released::unpack(&["old", "bucket"]).await;
-    released.node.configure(json!({"node": {"data_dir": released.node.path("old")}}));
+    std::fs::rename(released.node.path("old"), released.node.path("data")).unwrap();
     released.node.spawn();
     released.until_delivered("plain", &released.hooks(|hook| hook["only_old"] == true)).await;
     until("the node is not current and has erased the tenant", async || {
@@ -288,4 +331,17 @@ async fn the_replaced_volume_is_not_current_and_adopts_the_erase() {
         (ready.contains("not_current") && is_erased).then_some(())
     })
     .await;
+    assert_eq!(released.received("leaving"), []);
+}
+
+#[tokio::test]
+async fn the_diverged_backup_is_drained() {
+    let released = Released::unpack(&["bucket"]).await;
+    let mut drain = released.node.command();
+    drain.args(["drain", "--backup", &text(&released.expected["diverged"][0]), "--config"]);
+    drain.arg(released.node.config_file());
+    let drained = run(drain).await;
+    assert_eq!(drained.code, Some(0), "{drained:?}");
+    released.until_delivered("plain", &released.hooks(|hook| hook["only_old"] == true)).await;
+    assert_eq!(released.received("leaving"), []);
 }
