@@ -1,6 +1,6 @@
 //! The mapping between a sink and the released form of [`SinkSpec`], which can gain neither a variant nor a key of `retry`.
 //!
-//! A pull sink is stored as a [`SinkSpec::Log`] with a field set, and `retry.max_elapsed_ms` beside `retry`. All other code
+//! A pull sink is stored as a [`SinkSpec::Log`] with a field set, and `retry.max_elapsed_ms` outside `retry`. All other code
 //! matches [`SinkSpec::kind`].
 
 use serde::de::Error as _;

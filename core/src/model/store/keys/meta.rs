@@ -24,16 +24,16 @@ pub struct MetaRow {
 #[non_exhaustive]
 pub enum InBackup {
     Needed,
-    /// An idle node writes the row, and an older value only repeats work.
+    /// A restore does not need the latest value, so an otherwise idle node can write the row without causing a backup.
     Housekeeping,
 }
 
-/// The effect of a restore itself. Afterwards the owner maintains the row as in any store.
+/// The effect of a restore, up to the first start. Afterwards the owner maintains the row as in any store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AtRestore {
     Kept,
-    /// The restore is recorded in it.
+    /// The restore may change it: to record itself, to queue archived hooks, or to adopt an erase.
     Written,
     /// Deleted by the batch that records the restore. Not for a prefix.
     Deleted,
@@ -72,14 +72,14 @@ table! {
     // The queue.
 
     /// u64: the seq of the next hook.
-    pub const META_NEXT_SEQ = b"m:next_seq", "queue", Needed, Kept, Kept;
+    pub const META_NEXT_SEQ = b"m:next_seq", "queue", Needed, Written, Kept;
     /// u32: the ordinal of the next new tenant. Other widths, decimal text and a term are also read.
-    pub const META_NEXT_ORD = b"m:next_ord", "queue", Needed, Kept, Kept;
+    pub const META_NEXT_ORD = b"m:next_ord", "queue", Needed, Written, Kept;
     /// u64: the last seq that was synced when the group with this row was built. It distinguishes a torn WAL tail from
     /// corruption.
     pub const META_SYNCED_THROUGH = b"m:synced_through", "queue", Housekeeping, Kept, Kept;
     /// Empty. Present while a recovered hook may still wait for its source.
-    pub const META_UNROUTED = b"m:unrouted", "dispatch", Needed, Kept, Kept;
+    pub const META_UNROUTED = b"m:unrouted", "dispatch", Needed, Written, Kept;
     /// u64: the random number by which a store recognizes its pull receipts. The first lease writes it.
     pub const META_RECEIPTS = b"m:receipts", "dispatch", Needed, Kept, Kept;
     /// u64: the time of the readiness probe's last write.
@@ -108,11 +108,11 @@ table! {
     // Erases.
 
     /// Followed by the tenant. A term: the progress of an erase.
-    pub const META_ERASE = b"m:erase:", "erase", Needed, Kept, Written;
+    pub const META_ERASE = b"m:erase:", "erase", Needed, Written, Written;
     /// Followed by the tenant. u64: the tenant's hooks that were received up to this time are erased.
-    pub const META_ERASED = b"m:erased:", "erase", Needed, Kept, Written;
+    pub const META_ERASED = b"m:erased:", "erase", Needed, Written, Written;
     /// Followed by the tenant. A term: the progress of an unfinished erase that already has its `m:erased:` row.
-    pub const META_ERASING = b"m:erasing:", "erase", Needed, Kept, Written;
+    pub const META_ERASING = b"m:erasing:", "erase", Needed, Written, Written;
 
     // The audit trail.
 
@@ -125,7 +125,7 @@ table! {
     /// u64: the audit seq up to which lifecycle events are published.
     pub const META_LIFECYCLE_CURSOR = b"m:lifecycle_cursor", "lifecycle", Needed, Kept, Kept;
     /// JSON: the store's incarnation, which changes at each restore, and the earlier ones.
-    pub const META_INCARNATION = b"m:incarnation", "audit", Needed, Written, Kept;
+    pub const META_INCARNATION = b"m:incarnation", "audit", Needed, Kept, Kept;
     /// The id of the incarnation that a restore began, until the audit trail records it.
     pub const META_INCARNATION_PENDING = b"m:incarnation_pending", "audit", Needed, Written, Kept;
 
