@@ -51,7 +51,10 @@ impl Endpoint {
         max_bytes: usize,
     ) -> Result<(Parts, Vec<u8>), String> {
         *request.uri_mut() = self.target.clone();
+        // `host` should come first (RFC 9110, section 7.2).
+        let others = std::mem::take(request.headers_mut());
         request.headers_mut().insert(HOST, self.host.clone());
+        request.headers_mut().extend(others);
         if let Route::Forward(proxy) = &self.route {
             proxy.authorize(request.headers_mut());
         }
