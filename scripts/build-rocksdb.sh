@@ -102,8 +102,8 @@ install_prebuilt() {
   say "installing RocksDB $version from conda-forge with $(basename "$client")"
   rm -rf "$prebuilt"
   # The linker gets a directory without conda's zlib, zstd and LZ4, which would replace those that cargo builds.
-  if timeout --foreground 300 "$client" create --quiet --yes --prefix "$prebuilt" --override-channels --channel conda-forge \
-    "rocksdb==$version=*_default" </dev/null &&
+  if timeout --foreground --kill-after=10 300 "$client" create --quiet --yes --prefix "$prebuilt" --override-channels --channel conda-forge \
+    "rocksdb==$version=*_default" </dev/null 9>&- &&
     mkdir "$prebuilt/link" && ln -s ../lib/{librocksdb.so,libstdc++.so,libgcc_s.so.1} "$prebuilt/link" &&
     cc -x c - -o "$prebuilt/probe" -L "$prebuilt/link" -lrocksdb -lstdc++ -Xlinker -rpath -Xlinker "$prebuilt/lib" \
       <<<'void *rocksdb_options_create(void); int main(void) { return !rocksdb_options_create(); }' &&

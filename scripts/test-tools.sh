@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Installs the servers, clients and linters that tests and drills run, once per machine, and prints their directory:
-# ${ANKUSA_CACHE:-~/.cache/ankusa}. Each part is a subdirectory. The versions are pinned in tests/tools.
+# ${ANKUSA_CACHE:-~/.cache/ankusa}. Each part is a subdirectory. The versions are pinned in tests/tools, and
+# a part is replaced when they change.
 #
 #   scripts/test-tools.sh [PART...]      the default is every part
 #
 #   python   a virtual environment with requirements.txt and the example worker's library
 #   node     the packages of package-lock.json
+#   worker   those of the example worker in JavaScript
 #   kafka    the Apache Kafka broker
 #   aws-sdk  the SQS client of the AWS SDK for Java
 #   github   GitHub's OpenAPI description
@@ -15,7 +17,8 @@ set -euo pipefail
 cache=$(realpath -m "${ANKUSA_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/ankusa}")
 cd "$(dirname "$0")/../tests/tools"
 
-worker=../../examples/workers/python/requirements.txt
+workers=../../examples/workers
+worker=$workers/python/requirements.txt
 openapi=@octokit/openapi@24.0.0
 
 # Each function below installs its part in $root.
@@ -34,7 +37,7 @@ install_python() {
 }
 
 install_node() {
-  cp package{,-lock}.json "$root"
+  cp "$1"/package{,-lock}.json "$root"
   npm ci --prefix "$root" --omit=optional --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel error
 }
 
@@ -70,15 +73,16 @@ provide() (
 )
 
 mkdir -p "$cache"
-[ $# -gt 0 ] || set -- python node kafka aws-sdk github
+[ $# -gt 0 ] || set -- python node worker kafka aws-sdk github
 for part in "$@"; do
   case $part in
     python) cat requirements.txt "$worker" | provide python install_python ;;
-    node) provide node install_node <package-lock.json ;;
+    node) provide node install_node . <package-lock.json ;;
+    worker) cat "$workers"/javascript/package{,-lock}.json | provide worker install_node "$workers/javascript" ;;
     kafka) provide kafka install_jars kafka-jars.txt <./kafka-jars.txt ;;
     aws-sdk) provide aws-sdk install_jars sqs-jars.txt <./sqs-jars.txt ;;
     github) provide github install_github <<<"$openapi" ;;
-    *) echo "test-tools: unknown part $part; valid parts are python, node, kafka, aws-sdk and github" >&2; exit 1 ;;
+    *) echo "test-tools: unknown part $part; valid parts are python, node, worker, kafka, aws-sdk and github" >&2; exit 1 ;;
   esac
 done
 echo "$cache"

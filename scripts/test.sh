@@ -8,12 +8,12 @@
 # A failed test does not stop the others, and its output is printed. All output is kept in test-logs/ of the build directory.
 # Each test program is one process, because its tests share the servers that they start.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd -P "$(dirname "$0")/.."
 
 suite=${1:-}
 case $suite in
   node) packages=--test tools=(python node kafka) ;;
-  clients) packages=--clients tools=(python node aws-sdk github) ;;
+  clients) packages=--clients tools=(python node worker aws-sdk github) ;;
   drills) packages=--servers tools=(python kafka) ;;
   *) echo 'usage: scripts/test.sh node|clients|drills' >&2; exit 2 ;;
 esac
@@ -30,6 +30,7 @@ step() {
   local name=${1%%: *} command=${1#*: } began=$SECONDS result=ok log
   log=$logs/${name//[ \/]/-}.log
   echo "== $name"
+  echo "$name" >"$log.running"
   if [ -n "${live:-}" ]; then
     bash -euo pipefail -c "$command" || result=FAILED
   elif bash -euo pipefail -c "$command" >"$log" 2>&1; then
@@ -38,6 +39,7 @@ step() {
     result=FAILED
     cat "$log"
   fi
+  rm "$log.running"
   printf '%6d s  %-6s  %s\n' "$((SECONDS - began))" "$result" "$name" | tee -a "$logs/times"
   [ "$result" = ok ]
 }
@@ -46,13 +48,20 @@ export -f step
 # Runs the steps on standard input, two at a time.
 in_pairs() { xargs --delimiter '\n' --max-args 1 --max-procs 2 bash -c 'step "$@"' _; }
 
+# A signal also ends the script here, so only its last line reports success.
+result=FAILED
+exec 3>&1
 finish() {
-  local status=$? result=ok
-  [ "$status" = 0 ] || result=FAILED
+  local running
+  for running in "$logs"/*.running; do
+    [ -f "$running" ] || continue
+    echo "== interrupted: $(<"$running")"
+    tail -n 40 "${running%.running}" 2>/dev/null || true
+  done
   printf '\n== the time of each step\n'
-  cat "$logs/times"
-  printf '%6d s  %-6s  in all\n' "$SECONDS" "$result"
-}
+  cat "$logs/times" 2>/dev/null || true
+  printf '%6d s  %-6s  total\n' "$SECONDS" "$result"
+} >&3
 trap finish EXIT
 
 # Every selection resolves the same features, so that the suites and `make run` share their dependencies. `-p` would not.
@@ -73,7 +82,7 @@ test_programs() {
     | [.executable, "\(.target.src_path | ltrimstr("\($root)/")): \(@sh "cd \($package) && CARGO_MANIFEST_DIR=$PWD \(.executable)")"]
     | join("\t")' "$logs/artifacts.json" |
     while IFS=$'\t' read -r program line; do printf '%s\t%s\n' "$(stat --format %s "$program")" "$line"; done |
-    sort --numeric-sort --reverse | cut -f 2- | grep .
+    sort --numeric-sort --reverse | cut -f 2- | grep . || { echo 'cargo listed no test program' >&2; exit 1; }
 }
 
 # shellcheck disable=SC2016 # The steps expand $ankusa.
@@ -104,4 +113,5 @@ compile: cargo $build --message-format json-render-diagnostics >"\$logs/artifact
 test tools: scripts/test-tools.sh ${tools[*]} >/dev/null
 END
 tests >"$logs/steps"
-in_pairs <"$logs/steps"
+in_pairs <"$logs/steps" 3>&-
+result=ok

@@ -9,7 +9,7 @@ root=$(realpath "$(dirname "$0")/../..")
 
 binary=$(realpath "${1:-${CARGO_TARGET_DIR:-$root/target}/debug/ankusa}")
 [ -x "$binary" ] || { echo "no node at $binary: build it first (cargo build)" >&2; exit 1; }
-tools=$("$root/scripts/test-tools.sh" python node)
+tools=$("$root/scripts/test-tools.sh" python worker)
 cd "$root/examples/workers"
 
 fail() { echo "workers: $*" >&2; exit 1; }
@@ -31,11 +31,6 @@ for pair in python:python/worker.py js:javascript/worker.js go:go/main.go; do
   sed -n "/^\`\`\`${pair%:*}\$/,/^\`\`\`\$/{/^\`\`\`/!p}" "$root/docs/workers.md" | diff - "${pair#*:}" ||
     fail "docs/workers.md differs from examples/workers/${pair#*:}"
 done
-
-echo "== the JavaScript worker's packages are those that are tested"
-untested=$(jq --slurpfile tools "$root/tests/tools/package.json" \
-  '(.dependencies + .devDependencies | to_entries) - ($tools[0].dependencies | to_entries) | .[]' javascript/package.json)
-[ -z "$untested" ] || fail "tests/tools/package.json lacks $untested"
 
 # Everything runs on a copy, so that no tool writes to the checkout.
 work=$(mktemp -d)
@@ -67,9 +62,7 @@ echo '== ruff and mypy'
 "$tools/python/bin/mypy" --strict --no-error-summary --cache-dir "$tools/python/mypy/workers" python
 
 echo '== ESLint and tsc'
-# Fails if the lock file does not match package.json.
-npm ci --prefix javascript --dry-run --offline --no-audit --no-fund --loglevel error >/dev/null
-ln -sT "$tools/node/node_modules" node_modules
+ln -sT "$tools/worker/node_modules" node_modules
 (cd javascript && ../node_modules/.bin/eslint --max-warnings 0 . && ../node_modules/.bin/tsc)
 
 echo '== gofmt and go vet'
