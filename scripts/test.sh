@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds and runs one suite of tests, two steps at a time, and prints the time of each step. The Makefile calls it.
+# Builds and runs one suite of tests, several steps at a time, and prints the time of each step. The Makefile calls it.
 #
 #   scripts/test.sh node      the Rust tests of every package but the drills, and the deployment files and the runbook
 #   scripts/test.sh clients   third-party clients and implementations, the console and the example workers
@@ -45,8 +45,9 @@ step() {
 }
 export -f step
 
-# Runs the steps on standard input, two at a time.
-in_pairs() { xargs --delimiter '\n' --max-args 1 --max-procs 2 bash -c 'step "$@"' _; }
+# Runs the steps on standard input, $1 at a time.
+run_steps() { xargs --no-run-if-empty --delimiter '\n' --max-args 1 --max-procs "$1" bash -c 'step "$@"' _; }
+export -f run_steps
 
 # A signal also ends the script here, so only its last line reports success.
 result=FAILED
@@ -108,10 +109,21 @@ tests() {
 live=1 step "system packages: scripts/setup.sh $packages"
 live=1 step "RocksDB: scripts/build-rocksdb.sh dev >\"\$logs/rocksdb.env\""
 eval "$(<"$logs/rocksdb.env")"
-live=1 in_pairs <<END
+live=1 run_steps 2 <<END
 compile: cargo $build --message-format json-render-diagnostics >"\$logs/artifacts.json"
 test tools: scripts/test-tools.sh ${tools[*]} >/dev/null
 END
 tests >"$logs/steps"
-in_pairs <"$logs/steps" 3>&-
+if [ "$suite" = node ]; then
+  # The tests of these packages need only CPU, because their time is simulated. They run at the lowest priority, in the
+  # pauses of the others, whose real servers would time out under their load.
+  simulated='^(core|actors)/'
+  grep -E "$simulated" "$logs/steps" >"$logs/simulated"
+  grep -vE "$simulated" "$logs/steps" >"$logs/real"
+  # shellcheck disable=SC2016 # The inner shell expands $logs.
+  printf '%s\0' 'run_steps 1 <"$logs/real"' 'nice -n 19 bash -c "run_steps 2" <"$logs/simulated"' |
+    xargs --null --max-args 1 --max-procs 2 bash -c
+else
+  run_steps 2 <"$logs/steps"
+fi 3>&-
 result=ok

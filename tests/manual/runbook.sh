@@ -205,8 +205,10 @@ if [ -n "${RUNBOOK_CAN_MOUNT:-}" ]; then
   eventually counts dead 0
   eventually post
   eventually sh -c "[ \$(sort -u delivered | wc -l) -gt $accepted ]"
+  # The node replaces the file when its size must change, so it can be absent for a moment.
+  eventually stat --format %s data/default/store/reserve
+  reserve=$(<output)
   mount -o remount,size=1g data
-  reserve=$(stat --format %s data/default/store/reserve)
   run
   eventually sh -c "[ \$(stat --format %s data/default/store/reserve) -gt $reserve ]"
   run
