@@ -15,3 +15,6 @@ mod programs {
 
 #[rustfmt::skip]
 mod api_be13d78f;
+
+#[rustfmt::skip]
+mod api_678bb6fb;
