@@ -34,7 +34,7 @@ step() {
   if [ -n "${live:-}" ]; then
     bash -euo pipefail -c "$command" || result=FAILED
   elif bash -euo pipefail -c "$command" >"$log" 2>&1; then
-    grep -aE '^test result: |SKIPPED' "$log" || true
+    grep -a '^test result: ' "$log" || true
   else
     result=FAILED
     cat "$log"
@@ -46,14 +46,23 @@ step() {
 export -f step
 
 # Runs the steps on standard input, $1 at a time.
-run_steps() { xargs --no-run-if-empty --delimiter '\n' --max-args 1 --max-procs "$1" bash -c 'step "$@"' _; }
+run_steps() { xargs --no-run-if-empty --delimiter '\n' --max-args 1 --max-procs "$1" bash -c 'step "$@"' _ 3>&-; }
 export -f run_steps
+
+# Ends the descendants of a process. A signal for `make` alone does not reach them.
+stop_children() {
+  local child children
+  children=$(cat /proc/"$1"/task/*/children 2>/dev/null || true)
+  [ "$1" = $$ ] || kill "$1" 2>/dev/null || true
+  for child in $children; do stop_children "$child"; done
+}
 
 # A signal also ends the script here, so only its last line reports success.
 result=FAILED
 exec 3>&1
 finish() {
   local running
+  stop_children $$
   for running in "$logs"/*.running; do
     [ -f "$running" ] || continue
     echo "== interrupted: $(<"$running")"
@@ -62,6 +71,7 @@ finish() {
   printf '\n== the time of each step\n'
   cat "$logs/times" 2>/dev/null || true
   printf '%6d s  %-6s  total\n' "$SECONDS" "$result"
+  grep -ahs SKIPPED "$logs"/*.log || true
 } >&3
 trap finish EXIT
 
@@ -125,5 +135,5 @@ if [ "$suite" = node ]; then
     xargs --null --max-args 1 --max-procs 2 bash -c
 else
   run_steps 2 <"$logs/steps"
-fi 3>&-
+fi
 result=ok
