@@ -132,7 +132,7 @@ def pin(libraries: list[Library], release: str, rules: str) -> Iterator[str]:
                 if item and item["id"] not in pinned:
                     pinned.add(item["id"])
                     lines += library.statements(name, item, name in growing or name.endswith("Msg"))
-            yield f"\nfn {module.removeprefix('ankusa_').replace('::', '__')}() {{"
+            yield f"\nfn {module.removeprefix('ankusa_').replace('::', '_')}() {{"
             for line in lines:
                 yield textwrap.fill(
                     line, 120, initial_indent=" " * 4, subsequent_indent=" " * 8, break_long_words=False

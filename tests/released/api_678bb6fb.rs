@@ -7,7 +7,7 @@ fn actors() {
         supervision, tree, upkeep};
 }
 
-fn actors__admin() {
+fn actors_admin() {
     use ankusa_actors::admin::{Admin, AdminError, Backlog, Deliveries, Dump, DumpCursor, EraseError, Remaining,
         ReplayRequestError, SinkEffect, SinkError, SinkReport, SinkStatus, SourceError, TenantCursor, describe_hook,
         describe_run, recounted};
@@ -54,7 +54,7 @@ fn actors__admin() {
     let _ = |TenantCursor { .. }| ();
 }
 
-fn actors__archive() {
+fn actors_archive() {
     use ankusa_actors::archive::{Archive, ArchiveConfig, ArchiveError, ArchiveHandle, ArchiveSetup, BadObject,
         CompactorStatus, Fetched, FlushReport, FoundHook, HookLocation, LOCAL_SEARCH_MAX_BYTES, LocalSearch, NodeFilter,
         ReconcileReport, VerifyReport, catalogue_keeper, compactor, sibling_prefixes};
@@ -83,7 +83,7 @@ fn actors__archive() {
     let _ = |VerifyReport { segments: _, hooks: _, bytes: _, incomplete: _, days_done: _, days: _, bad: _ }| ();
 }
 
-fn actors__archive__catalogue_keeper() {
+fn actors_archive_catalogue_keeper() {
     use ankusa_actors::archive::catalogue_keeper::{CatalogueKeeper, CatalogueKeeperArgs, CatalogueKeeperMsg,
         CatalogueKeeperState};
     let _ = |CatalogueKeeper| ();
@@ -93,7 +93,7 @@ fn actors__archive__catalogue_keeper() {
     let _ = |CatalogueKeeperState { .. }| ();
 }
 
-fn actors__archive__compactor() {
+fn actors_archive_compactor() {
     use ankusa_actors::archive::compactor::{Adopted, Compactor, CompactorArgs, CompactorMsg, CompactorState, Discarded,
         Step};
     let _ = |it: Adopted| match it { Adopted::Catalogued | Adopted::Present | Adopted::Conflict => () };
@@ -107,7 +107,7 @@ fn actors__archive__compactor() {
     let _ = |it: Step| match it { Step::Idle | Step::Replan | Step::Wrote { hooks: _, bytes: _ } => () };
 }
 
-fn actors__audit() {
+fn actors_audit() {
     use ankusa_actors::audit::{Audit, AuditArgs, AuditConfig, AuditHandle, AuditMsg, AuditPage, AuditState, AuditStatus,
         Pending, StoredRow};
     let _ = |Audit| ();
@@ -128,7 +128,7 @@ fn actors__audit() {
     let _ = |Pending { .. }| ();
 }
 
-fn actors__backup() {
+fn actors_backup() {
     use ankusa_actors::backup::{BackupError, BackupHandle, BackupSettings, BackupSetup, BackupStatus, CheckpointSource,
         ListedBackup, Progress, RestoredFrom, RunReport, Target, TargetName, Verification, actor, list_backups,
         restore_order, verification_report, verifier};
@@ -164,7 +164,7 @@ fn actors__backup() {
     let _ = |Verification { target: _, result: _ }| ();
 }
 
-fn actors__backup__actor() {
+fn actors_backup_actor() {
     use ankusa_actors::backup::actor::{Backup, BackupArgs, BackupMsg, BackupState};
     let _ = |Backup| ();
     let _ = |BackupArgs { settings: _, source: _, writer: _, archive_node: _, clock: _, entropy: _, events: _, handle:
@@ -175,7 +175,7 @@ fn actors__backup__actor() {
     let _ = |BackupState { .. }| ();
 }
 
-fn actors__backup__verifier() {
+fn actors_backup_verifier() {
     use ankusa_actors::backup::verifier::{BackupVerifier, BackupVerifierArgs, BackupVerifierMsg, BackupVerifierState};
     let _ = |BackupVerifier| ();
     let _ = |BackupVerifierArgs { interval: _, backup: _, stopping: _ }| ();
@@ -183,7 +183,7 @@ fn actors__backup__verifier() {
     let _ = |BackupVerifierState { .. }| ();
 }
 
-fn actors__catch_up() {
+fn actors_catch_up() {
     use ankusa_actors::catch_up::{CatchUpActivity, CatchUpSetup, CatchUpStatus, RunError, RunOptions};
     let _ = |it: CatchUpActivity| match it { CatchUpActivity::Starting | CatchUpActivity::Ok | CatchUpActivity::Denied |
         CatchUpActivity::Failing | CatchUpActivity::RateLimited | CatchUpActivity::Disabled | CatchUpActivity::OtherNode
@@ -197,7 +197,7 @@ fn actors__catch_up() {
     let _ = |RunOptions { since_ms: _, includes_accepted: _, is_dry_run: _, .. }| ();
 }
 
-fn actors__claim_check() {
+fn actors_claim_check() {
     use ankusa_actors::claim_check::{CheckIn, CheckInError, CheckInStatus, ClaimBytes, ClaimCheckSettings,
         ClaimReaderArgs, ClaimReaderHandle, ClaimStore, ClaimStores, FoundClaim, IntegrityCheck, Location, ReadError,
         ReadSettings, StorePlacement, Upload, sweeper};
@@ -232,7 +232,7 @@ fn actors__claim_check() {
     let _ = |Upload { .. }| ();
 }
 
-fn actors__claim_check__sweeper() {
+fn actors_claim_check_sweeper() {
     use ankusa_actors::claim_check::sweeper::{Sweeper, SweeperArgs, SweeperHandle, SweeperMsg, SweeperState};
     let _ = |Sweeper| ();
     let _ = |SweeperArgs { .. }| ();
@@ -243,7 +243,7 @@ fn actors__claim_check__sweeper() {
     let _ = |SweeperState { .. }| ();
 }
 
-fn actors__direct() {
+fn actors_direct() {
     use ankusa_actors::direct::{DirectConfig, DirectHandle};
     let _ = |DirectConfig { publish_timeout_ms: _, max_inflight: _, max_inflight_bytes: _, sink_concurrency: _,
         breaker_failures: _, breaker_open_ms: _, sink_error_window_ms: _ }| ();
@@ -251,7 +251,7 @@ fn actors__direct() {
     let _ = |DirectHandle { .. }| ();
 }
 
-fn actors__dispatch() {
+fn actors_dispatch() {
     use ankusa_actors::dispatch::{Budget, DeliveryFilter, DeliveryStatus, Dispatch, DispatchArgs, DispatchConfig,
         DispatchError, DispatchHandle, DispatchMsg, DispatchSnapshot, DispatchState, DlqSize, EvictRule, EvictStep,
         LeaseError, Linger, NoCursor, PullError, PullRequest, PullStep, Pulled, PurgeChunk, PurgeCursor, PurgeStep,
@@ -331,7 +331,7 @@ fn actors__dispatch() {
     let _ = |Waiting { pending: _, inflight: _ }| ();
 }
 
-fn actors__dispatch__dlq() {
+fn actors_dispatch_dlq() {
     use ankusa_actors::dispatch::dlq::{DeadCursor, DeadEntry, DeadFilter, DeadLetters, NoDeadCursor, dead};
     let _ = |DeadCursor { .. }| ();
     let _ = |DeadEntry { id: _, source_id: _, tenant_id: _, seq: _, received_at_ms: _, dead_lettered_at_ms: _, size: _,
@@ -342,7 +342,7 @@ fn actors__dispatch__dlq() {
     let _ = |NoDeadCursor| ();
 }
 
-fn actors__edge() {
+fn actors_edge() {
     use ankusa_actors::edge::{Admitted, Answer, BodyFailure, Guard, Ingest, IngestConfig, KeysHandle, LimitSource,
         LimitsHandle, MAX_OVERRIDES, Outgoing, PenRefusal, PenSize, Promise, QuarantineConfig, QuarantineHandle,
         RateLimitsConfig, RequestHead, RouteChange, RouteStoreError, RouteStoreHandle, RouteTable, RoutesNow,
@@ -417,11 +417,11 @@ fn actors__edge() {
     let _ = |SourceStoreHandle { .. }| ();
 }
 
-fn actors__edge__guard() {
+fn actors_edge_guard() {
     use ankusa_actors::edge::guard::{Guard, RouteTable, RoutesNow, RoutesSettings};
 }
 
-fn actors__edge__quarantine() {
+fn actors_edge_quarantine() {
     use ankusa_actors::edge::quarantine::{Quarantine, QuarantineArgs, QuarantineMsg, QuarantineState, Recorded};
     let _ = |Quarantine| ();
     let _ = |QuarantineArgs { config: _, store: _, handle: _ }| ();
@@ -431,7 +431,7 @@ fn actors__edge__quarantine() {
     let _ = |QuarantineState { .. }| ();
 }
 
-fn actors__edge__rate_limiter() {
+fn actors_edge_rate_limiter() {
     use ankusa_actors::edge::rate_limiter::{MAX_OVERRIDES, RateLimiter, RateLimiterArgs, RateLimiterMsg,
         RateLimiterState, SetError};
     let _ = |RateLimiter| ();
@@ -441,7 +441,7 @@ fn actors__edge__rate_limiter() {
     let _ = |RateLimiterState { .. }| ();
 }
 
-fn actors__edge__route_store() {
+fn actors_edge_route_store() {
     use ankusa_actors::edge::route_store::{RouteChange, RouteStore, RouteStoreArgs, RouteStoreError, RouteStoreHandle,
         RouteStoreMsg, RouteStoreState};
     let _ = |RouteStore| ();
@@ -451,7 +451,7 @@ fn actors__edge__route_store() {
     let _ = |RouteStoreState { .. }| ();
 }
 
-fn actors__edge__source_store() {
+fn actors_edge_source_store() {
     use ankusa_actors::edge::source_store::{RewrapError, RewrapProgress, Rewrapped, SecretsSetup, SharedSetup,
         SourceChange, SourceStore, SourceStoreArgs, SourceStoreError, SourceStoreHandle, SourceStoreMsg,
         SourceStoreState, Undecryptable, rewrap_offline};
@@ -471,7 +471,7 @@ fn actors__edge__source_store() {
     let _ = |Undecryptable { source_id: _, reason: _ }| ();
 }
 
-fn actors__erase() {
+fn actors_erase() {
     use ankusa_actors::erase::{EraseHandle, Eraser, EraserArgs, EraserMsg, EraserState, Erasing};
     let _ = (EraseHandle::erasing, EraseHandle::slot,);
     let _ = |EraseHandle { .. }| ();
@@ -483,7 +483,7 @@ fn actors__erase() {
     let _ = |Erasing { progress: _, error: _, .. }| ();
 }
 
-fn actors__history() {
+fn actors_history() {
     use ankusa_actors::history::{HistoryConfig, HistoryCursor, HistoryEntry, HistoryPage, HistoryQuery, Outcome,
         PayloadCursor, PayloadPage, Unreadable};
     let _ = |HistoryConfig { retention_days: _, max_bytes: _, .. }| ();
@@ -500,7 +500,7 @@ fn actors__history() {
     let _ = |Unreadable { from: _, to: _, reason: _, .. }| ();
 }
 
-fn actors__intake() {
+fn actors_intake() {
     use ankusa_actors::intake::{IntakeHandle, IntakeSettings, IntakeSetup, IntakeStatus, PendingTotals, read_meta,
         read_producer, recovery};
     let _ = (IntakeHandle::gaps, IntakeHandle::settings, IntakeHandle::status,);
@@ -514,7 +514,7 @@ fn actors__intake() {
     let _ = |PendingTotals { records: _, bytes: _, carried: _, stuck: _, oldest_carried: _, offset_lag: _ }| ();
 }
 
-fn actors__intake__recovery() {
+fn actors_intake_recovery() {
     use ankusa_actors::intake::recovery::{MIN_INSYNC_REPLICAS, MIN_REPLICAS, RecoveryError, RecoveryProgress,
         RecoveryRequest, RecoverySummary, ReplayFrom, min_retention_ms, topic_problems};
     let _ = |it: RecoveryError| match it { RecoveryError::NotDual | RecoveryError::Open(_) |
@@ -530,7 +530,7 @@ fn actors__intake__recovery() {
     let _ = |it: ReplayFrom| match it { ReplayFrom::Stored | ReplayFrom::Earliest | ReplayFrom::Position(_) => () };
 }
 
-fn actors__lifecycle() {
+fn actors_lifecycle() {
     use ankusa_actors::lifecycle::{LifecycleHandle, LifecycleSink, LifecycleSinkStatus, LifecycleStatus, Publisher,
         PublisherArgs, PublisherMsg, PublisherState, Resend, Resent};
     let _ = (LifecycleHandle::slot, LifecycleHandle::status,);
@@ -548,7 +548,7 @@ fn actors__lifecycle() {
     let _ = |it: Resent| match it { Resent::Sent { delivered: _, dead: _ } | Resent::Skipped(_) => () };
 }
 
-fn actors__migrate() {
+fn actors_migrate() {
     use ankusa_actors::migrate::{ConfiguredSinks, Migrated, PAGE_ROWS, Plan, Step, import, is_foreign, run, write};
     let _ = |Migrated { plan: _, unbound: _, counters_corrected: _ }| ();
     let _ = (Plan::foreign, Plan::of,);
@@ -557,7 +557,7 @@ fn actors__migrate() {
     let _ = |it: Step| match it { Step::Format(_) | Step::Bind | Step::Adopt => () };
 }
 
-fn actors__migrate__import() {
+fn actors_migrate_import() {
     use ankusa_actors::migrate::import::{Artifact, Import, ImportError, Imported, LegacyFile, Open};
     let _ = (Artifact::ALL, Artifact::name, Artifact::path,);
     let _ = |it: Artifact| match it { Artifact::Sources | Artifact::RateLimits | Artifact::Quarantine | Artifact::Wal |
@@ -570,7 +570,7 @@ fn actors__migrate__import() {
     let _ = |Imported { records: _, warnings: _ }| ();
 }
 
-fn actors__node() {
+fn actors_node() {
     use ankusa_actors::node::{Handles, Liveness, Mode, Node, NodeOptions, NodeSettings, Ports, PrepareError,
         PrepareOptions, Roles, StoreOrigin, prepare_store, prepare_store_with, recover, rehearse_start};
     let _ = (Handles::on_behalf_of, Handles::receive,);
@@ -597,7 +597,7 @@ fn actors__node() {
     let _ = |it: StoreOrigin| match it { StoreOrigin::New | StoreOrigin::Restored { archive_node: _ } => () };
 }
 
-fn actors__queue() {
+fn actors_queue() {
     use ankusa_actors::queue::{Admission, Arrivals, BatcherConfig, BatcherHandle, CommitAnswer, DedupeConfig, Ended,
         ExpiredKey, ExpiredKeys, Hints, Joined, JoinedLanes, Ledger, LedgerTotals, NewHook, Refusal, Reply, SoleRows,
         Subscriber, Synced, SyncedMark, SyncerHandle, TenantsConfig, Waiting, WriterHandle, batcher, reclaim, syncer,
@@ -649,7 +649,7 @@ fn actors__queue() {
     let _ = |WriterHandle { .. }| ();
 }
 
-fn actors__queue__batcher() {
+fn actors_queue_batcher() {
     use ankusa_actors::queue::batcher::{Batcher, BatcherArgs, BatcherHandle, BatcherMsg, BatcherState, NewHook};
     let _ = |Batcher| ();
     let _ = |BatcherArgs { config: _, version: _, handle: _, dispatch: _, writer: _ }| ();
@@ -657,7 +657,7 @@ fn actors__queue__batcher() {
     let _ = |BatcherState { .. }| ();
 }
 
-fn actors__queue__reclaim() {
+fn actors_queue_reclaim() {
     use ankusa_actors::queue::reclaim::{Cleared, Owed, Sweep, clear_archive, reclaim};
     let _ = (Owed::look, Owed::recheck,);
     let _ = |Owed { .. }| ();
@@ -665,7 +665,7 @@ fn actors__queue__reclaim() {
     let _ = |Sweep { .. }| ();
 }
 
-fn actors__queue__syncer() {
+fn actors_queue_syncer() {
     use ankusa_actors::queue::syncer::{Syncer, SyncerArgs, SyncerHandle, SyncerMsg, SyncerState};
     let _ = |Syncer| ();
     let _ = |SyncerArgs { events: _, store: _, ledger: _, mark: _, writer: _, subscribers: _, handle: _ }| ();
@@ -673,7 +673,7 @@ fn actors__queue__syncer() {
     let _ = |SyncerState { .. }| ();
 }
 
-fn actors__queue__writer() {
+fn actors_queue_writer() {
     use ankusa_actors::queue::writer::{Writer, WriterArgs, WriterMsg, WriterState};
     let _ = |Writer| ();
     let _ = |WriterArgs { config: _, tenants: _, dedupe: _, store_config: _, archive: _, clock: _, events: _, store: _,
@@ -684,7 +684,7 @@ fn actors__queue__writer() {
     let _ = |WriterState { .. }| ();
 }
 
-fn actors__replay() {
+fn actors_replay() {
     use ankusa_actors::replay::{Created, JobView, ReplayError, ReplayHandle, Replayer, ReplayerArgs, ReplayerMsg,
         ReplayerState};
     let _ = |Created { job: _, is_new: _ }| ();
@@ -702,7 +702,7 @@ fn actors__replay() {
     let _ = |ReplayerState { .. }| ();
 }
 
-fn actors__sources() {
+fn actors_sources() {
     use ankusa_actors::sources::{Answers, BuildSource, Found, LaneRules, OnVerifyFailure, Source, SourceSet,
         SourceSetup, SourceTable, Sources, StoreSetup, StoredSource, Switches, decode_stored};
     let _ = |it: Found| match it { Found::Source(_) | Found::Unknown | Found::Unreadable => () };
@@ -722,19 +722,19 @@ fn actors__sources() {
     let _ = |Switches { is_off: _, sinks_off: _ }| ();
 }
 
-fn actors__spans() {
+fn actors_spans() {
     use ankusa_actors::spans::{Attributes, TARGET, describe, ingest, turn_on};
     let _ = (Attributes::fail,);
     let _ = |Attributes { .. }| ();
 }
 
-fn actors__steady() {
+fn actors_steady() {
     use ankusa_actors::steady::{SteadyClock};
     let _ = (SteadyClock::over,);
     let _ = |SteadyClock { .. }| ();
 }
 
-fn actors__store() {
+fn actors_store() {
     use ankusa_actors::store::{BootError, Demand, LOOK_EVERY, Lease, OfflineError, OfflineRecount, OpenNotes,
         PROBE_RETRY, RECOUNT_ROWS_MAX, Recount, Recounted, Recovery, ReopenPlan, RoomLimits, RowWriter, Store,
         StoreActorState, StoreArgs, StoreConfig, StoreFailure, StoreHandle, StoreMsg, StoreState, after, check_current,
@@ -782,13 +782,13 @@ fn actors__store() {
         room: _, limits: _ }| ();
 }
 
-fn actors__store__ready() {
+fn actors_store_ready() {
     use ankusa_actors::store::ready::{Readiness};
     let _ = (Readiness::child, Readiness::new, Readiness::store_failure,);
     let _ = |Readiness { .. }| ();
 }
 
-fn actors__supervision() {
+fn actors_supervision() {
     use ankusa_actors::supervision::{Backoff, Board, ChildReport, ChildSpec, ChildState, Crash, Doorbell, Exhausted,
         Intensity, RestartLog, Shutdown, Slot, Strategy, Supervisor, SupervisorArgs, SupervisorMsg, Wait,
         told_to_crash};
@@ -819,12 +819,12 @@ fn actors__supervision() {
     let _ = |Wait { .. }| ();
 }
 
-fn actors__tree() {
+fn actors_tree() {
     use ankusa_actors::tree::{Front, MakeFront};
     let _ = |Front { before: _, after: _ }| ();
 }
 
-fn actors__upkeep() {
+fn actors_upkeep() {
     use ankusa_actors::upkeep::{DlqConfig, DlqHandle, Evictor, Finding, LastScrub, RecountHandle, RecountReport,
         ScrubHandle, ScrubSnapshot, Unevictable, backlog_counter, dedupe_sweeper, dlq_reaper, quarantine_reaper,
         recounter, scrubber};
@@ -845,7 +845,7 @@ fn actors__upkeep() {
         Unevictable::NotArchived => () };
 }
 
-fn actors__upkeep__backlog_counter() {
+fn actors_upkeep_backlog_counter() {
     use ankusa_actors::upkeep::backlog_counter::{BacklogCounter, BacklogCounterArgs, BacklogCounterMsg,
         BacklogCounterState, BacklogHandle};
     let _ = |BacklogCounter| ();
@@ -856,7 +856,7 @@ fn actors__upkeep__backlog_counter() {
     let _ = |BacklogHandle { .. }| ();
 }
 
-fn actors__upkeep__dedupe_sweeper() {
+fn actors_upkeep_dedupe_sweeper() {
     use ankusa_actors::upkeep::dedupe_sweeper::{DedupeSweeper, DedupeSweeperArgs, DedupeSweeperMsg, DedupeSweeperState};
     let _ = |DedupeSweeper| ();
     let _ = |DedupeSweeperArgs { config: _, clock: _, events: _, store: _, writer: _ }| ();
@@ -864,7 +864,7 @@ fn actors__upkeep__dedupe_sweeper() {
     let _ = |DedupeSweeperState { .. }| ();
 }
 
-fn actors__upkeep__dlq_reaper() {
+fn actors_upkeep_dlq_reaper() {
     use ankusa_actors::upkeep::dlq_reaper::{DlqReaper, DlqReaperArgs, DlqReaperMsg, DlqReaperState};
     let _ = |DlqReaper| ();
     let _ = |DlqReaperArgs { config: _, archives: _, clock: _, evictor: _, handle: _ }| ();
@@ -872,7 +872,7 @@ fn actors__upkeep__dlq_reaper() {
     let _ = |DlqReaperState { .. }| ();
 }
 
-fn actors__upkeep__quarantine_reaper() {
+fn actors_upkeep_quarantine_reaper() {
     use ankusa_actors::upkeep::quarantine_reaper::{QuarantineReaper, QuarantineReaperArgs, QuarantineReaperMsg,
         QuarantineReaperState};
     let _ = |QuarantineReaper| ();
@@ -881,7 +881,7 @@ fn actors__upkeep__quarantine_reaper() {
     let _ = |QuarantineReaperState { .. }| ();
 }
 
-fn actors__upkeep__recounter() {
+fn actors_upkeep_recounter() {
     use ankusa_actors::upkeep::recounter::{Recounter, RecounterArgs, RecounterMsg, RecounterState};
     let _ = |Recounter| ();
     let _ = |RecounterArgs { events: _, store: _, handle: _ }| ();
@@ -890,7 +890,7 @@ fn actors__upkeep__recounter() {
     let _ = |RecounterState { .. }| ();
 }
 
-fn actors__upkeep__scrubber() {
+fn actors_upkeep_scrubber() {
     use ankusa_actors::upkeep::scrubber::{Scrubber, ScrubberArgs, ScrubberMsg, ScrubberState};
     let _ = |Scrubber| ();
     let _ = |ScrubberArgs { config: _, events: _, store: _, handle: _ }| ();
@@ -905,18 +905,18 @@ fn blob() {
         spec_error, transport, uploads_ended, xml};
 }
 
-fn blob__advice() {
+fn blob_advice() {
     use ankusa_blob::advice::{what_to_do};
 }
 
-fn blob__answer() {
+fn blob_answer() {
     use ankusa_blob::answer::{Answer, Refusal};
     let _ = (Answer::ahead_s, Answer::error, Answer::header,);
     let _ = |Answer { status: _, headers: _, body: _ }| ();
     let _ = |Refusal { code: _, message: _, region: _, .. }| ();
 }
 
-fn blob__azure() {
+fn blob_azure() {
     use ankusa_blob::azure::{AzureAuth, AzureSpec, Environment, Page, Sas, error, is_range, open, open_in, parse_error,
         parse_listing, parse_token, refusal, refused, report};
     let _ = |it: AzureAuth| match it { AzureAuth::Sas | AzureAuth::ManagedIdentity | AzureAuth::None |
@@ -932,13 +932,13 @@ fn blob__azure() {
     let _ = |Sas { .. }| ();
 }
 
-fn blob__body() {
+fn blob_body() {
     use ankusa_blob::body::{PiecesBody, read_in_time, total};
     let _ = (PiecesBody::new,);
     let _ = |PiecesBody { .. }| ();
 }
 
-fn blob__breaker() {
+fn blob_breaker() {
     use ankusa_blob::breaker::{Breaker, BreakerOptions, BreakerState, Breakers, Ended, Pass};
     let _ = (Breaker::ask, Breaker::state,);
     let _ = |Breaker { .. }| ();
@@ -952,18 +952,18 @@ fn blob__breaker() {
     let _ = |Pass { .. }| ();
 }
 
-fn blob__cached() {
+fn blob_cached() {
     use ankusa_blob::cached::{Cached, Fetched};
 }
 
-fn blob__checksum() {
+fn blob_checksum() {
     use ankusa_blob::checksum::{DigestKind, RunningMd5, base64_digest, check, digest};
     let _ = |it: DigestKind| match it { DigestKind::Sha256 | DigestKind::Md5 => () };
     let _ = (RunningMd5::add, RunningMd5::base64,);
     let _ = |RunningMd5 { .. }| ();
 }
 
-fn blob__cloud() {
+fn blob_cloud() {
     use ankusa_blob::cloud::{AwsSigner, BlobSpecError, Environment, GcsAuth, GcsSpec, GoogleAuthorizer,
         MetadataIdentity, Provider, Refreshing, S3Spec, ServiceAccountKey};
     let _ = (AwsSigner::check, AwsSigner::for_service, AwsSigner::forget, AwsSigner::is_of_file, AwsSigner::new,
@@ -988,18 +988,18 @@ fn blob__cloud() {
     let _ = |ServiceAccountKey { .. }| ();
 }
 
-fn blob__environment() {
+fn blob_environment() {
     use ankusa_blob::environment::{CredentialReport, Environment};
     let _ = |CredentialReport { source: _, warnings: _ }| ();
 }
 
-fn blob__file_source() {
+fn blob_file_source() {
     use ankusa_blob::file_source::{FileSource};
     let _ = (FileSource::new,);
     let _ = |FileSource { .. }| ();
 }
 
-fn blob__gcs() {
+fn blob_gcs() {
     use ankusa_blob::gcs::{About, GcsAuth, GcsSpec, Page, Places, Uploaded, content_range, error, md5_of, open, open_at,
         open_in, parse_error, parse_listing, parse_token, parse_uploaded, part_of, persisted, reached, report};
     let _ = |it: About| match it { About::Object | About::Bucket => () };
@@ -1009,24 +1009,24 @@ fn blob__gcs() {
     let _ = |Uploaded { bytes: _, md5: _, generation: _ }| ();
 }
 
-fn blob__local_fs() {
+fn blob_local_fs() {
     use ankusa_blob::local_fs::{LocalFs, LocalFsSpec, open};
     let _ = (LocalFs::existing, LocalFs::new, LocalFs::root,);
     let _ = |LocalFs { .. }| ();
     let _ = |LocalFsSpec { root: _ }| ();
 }
 
-fn blob__multipart() {
+fn blob_multipart() {
     use ankusa_blob::multipart::{PARTS_AT_ONCE, PART_STEP_BYTES, parts};
 }
 
-fn blob__observed() {
+fn blob_observed() {
     use ankusa_blob::observed::{Observed};
     let _ = (Observed::new,);
     let _ = |Observed { .. }| ();
 }
 
-fn blob__oci() {
+fn blob_oci() {
     use ankusa_blob::oci::{OciAuth, OciSpec, certificates, error, listing, open, parse_error, parse_listing,
         parse_token, parse_token_end_ms, parse_upload_id, part_of, refused, region_of, report, signing, tenancy};
     let _ = |it: OciAuth| match it { OciAuth::ApiKey | OciAuth::InstancePrincipal | OciAuth::SessionToken => () };
@@ -1035,18 +1035,18 @@ fn blob__oci() {
         _ }| ();
 }
 
-fn blob__oci__listing() {
+fn blob_oci_listing() {
     use ankusa_blob::oci::listing::{Page, Pages, parse_listing};
     let _ = |Page { entries: _, next_start: _ }| ();
     let _ = (Pages::add, Pages::into_entries, Pages::start,);
     let _ = |Pages { .. }| ();
 }
 
-fn blob__oci__refused() {
+fn blob_oci_refused() {
     use ankusa_blob::oci::refused::{error, parse_error};
 }
 
-fn blob__oci__signing() {
+fn blob_oci_signing() {
     use ankusa_blob::oci::signing::{BadKey, CONTENT_SHA256, GENERIC, GENERIC_FEDERATION, Identity, SigningKey,
         authorization, names, sign, signing_string};
     let _ = |it: BadKey| match it { BadKey::Pem | BadKey::Rsa => () };
@@ -1055,7 +1055,7 @@ fn blob__oci__signing() {
     let _ = |SigningKey { .. }| ();
 }
 
-fn blob__options() {
+fn blob_options() {
     use ankusa_blob::options::{SMALL_MAX_BYTES, Sse, TransportOptions};
     let _ = |it: Sse| match it { Sse::Aes256 {  } | Sse::Kms { key_id: _ } => () };
     let _ = (TransportOptions::active_proxy, TransportOptions::op_deadline, TransportOptions::timeout,);
@@ -1064,14 +1064,14 @@ fn blob__options() {
         pool_count: _, pool_timeout: _, cacertfile: _, proxy: _, no_proxy: _, .. }| ();
 }
 
-fn blob__pool() {
+fn blob_pool() {
     use ankusa_blob::pool::{Pool, Pools};
     let _ = |Pool { .. }| ();
     let _ = (Pools::of,);
     let _ = |Pools { .. }| ();
 }
 
-fn blob__probe() {
+fn blob_probe() {
     use ankusa_blob::probe::{Check, Finding, PROBE_FOLDER, Report, Verdict, multipart_warning, probe, probe_key};
     let _ = (Check::as_str,);
     let _ = |it: Check| match it { Check::Create | Check::CreateAgain | Check::Get | Check::Range | Check::List |
@@ -1083,17 +1083,17 @@ fn blob__probe() {
         error: _ } => () };
 }
 
-fn blob__proxy() {
+fn blob_proxy() {
     use ankusa_blob::proxy::{ProxyUrl};
     let _ = (ProxyUrl::url,);
     let _ = |ProxyUrl(_)| ();
 }
 
-fn blob__retry() {
+fn blob_retry() {
     use ankusa_blob::retry::{is_transient, retry_after, wait};
 }
 
-fn blob__s3() {
+fn blob_s3() {
     use ankusa_blob::s3::{Keys, ListPage, Pages, S3Auth, S3Spec, completion_status, credentials, error, is_aws_endpoint,
         list_of, open, open_in, parse_error, parse_listing, parse_upload_id, part_of, refusal};
     let _ = |Keys { access_key_id: _, secret_access_key: _, session_token: _ }| ();
@@ -1103,21 +1103,21 @@ fn blob__s3() {
     let _ = |it: S3Auth| match it { S3Auth::Auto | S3Auth::Instance => () };
 }
 
-fn blob__s3__credentials() {
+fn blob_s3_credentials() {
     use ankusa_blob::s3::credentials::{Environment, parse_instance_keys, parse_role, parse_sts_keys, report};
 }
 
-fn blob__side() {
+fn blob_side() {
     use ankusa_blob::side::{SideChannel};
     let _ = (SideChannel::ask, SideChannel::new,);
     let _ = |SideChannel { .. }| ();
 }
 
-fn blob__spec_error() {
+fn blob_spec_error() {
     use ankusa_blob::spec_error::{BlobSpecError};
 }
 
-fn blob__transport() {
+fn blob_transport() {
     use ankusa_blob::transport::{Ask, Dialect, PAGE_MAX_BYTES, Transport, Tries, World};
     let _ = (Ask::new,);
     let _ = |Ask { method: _, url: _, headers: _, body: _, moves_bytes: _, answer_max_bytes: _ }| ();
@@ -1128,7 +1128,7 @@ fn blob__transport() {
     let _ = |World { clock: _, entropy: _, events: _, pools: _, breakers: _ }| ();
 }
 
-fn blob__xml() {
+fn blob_xml() {
     use ankusa_blob::xml::{XmlError, elements};
     let _ = |it: XmlError| match it { XmlError::NotUtf8 | XmlError::Malformed(_) | XmlError::TooDeep | XmlError::TooLong
         | XmlError::CutOff | XmlError::Unexpected(_) => () };
@@ -1138,7 +1138,7 @@ fn core() {
     use ankusa_core::{model, ports};
 }
 
-fn core__model() {
+fn core_model() {
     use ankusa_core::model::{archive, audit, backup, batch, catch_up, certificate, cf, claim, client_ip, conventions,
         counters, dedupe, delivery, digest, egress, envelope, erase, etf, failure, filter, forward, gcra, handshake,
         http_answer, idempotency, ids, input, intake, invariants, kek, keys, lifecycle, message, network, ops, ordering,
@@ -1148,7 +1148,7 @@ fn core__model() {
         value_version, verify};
 }
 
-fn core__model__archive() {
+fn core_model_archive() {
     use ankusa_core::model::archive::{Day, DayManifest, Directory, FORMAT, FormatError, Frame, HEADER_BYTES, Index,
         Layout, Location, MAX_OBJECT_BYTES, Segment, SegmentName, SegmentRow, SegmentWriter, decode_frame, decode_hook,
         is_same_node, node_name};
@@ -1182,7 +1182,7 @@ fn core__model__archive() {
     let _ = |SegmentWriter { .. }| ();
 }
 
-fn core__model__audit() {
+fn core_model_audit() {
     use ankusa_core::model::audit::{AuditFilter, AuditRow, AuditRowError, Caller, Entry, Outcome, Usage};
     let _ = (AuditFilter::ends_at, AuditFilter::matches,);
     let _ = |AuditFilter { since_ms: _, until_ms: _, actor: _, action: _, tenant: _ }| ();
@@ -1201,7 +1201,7 @@ fn core__model__audit() {
     let _ = |Usage { rows: _, bytes: _, newest_seq: _ }| ();
 }
 
-fn core__model__backup() {
+fn core_model_backup() {
     use ankusa_core::model::backup::{BackupFile, BackupId, CURRENT, FileKind, LATEST_KEY, MANIFEST_MAX_BYTES,
         MANIFEST_NAME, Manifest, ManifestError, Parsed, RestoredFrom, SHARED_DIRECTORY, SIGNING_KEY_MIN_BYTES,
         SigningKeys, TargetName, random_token};
@@ -1228,7 +1228,7 @@ fn core__model__backup() {
     let _ = |it: TargetName| match it { TargetName::Primary | TargetName::Secondary => () };
 }
 
-fn core__model__batch() {
+fn core_model_batch() {
     use ankusa_core::model::batch::{Batch, Change};
     let _ = (Batch::bytes, Batch::changes, Batch::delete, Batch::is_empty, Batch::len, Batch::put, Batch::put_shared,
         Batch::with_capacity,);
@@ -1237,7 +1237,7 @@ fn core__model__batch() {
         Change::Merge { cf: _, key: _, operand: _ } => () };
 }
 
-fn core__model__catch_up() {
+fn core_model_catch_up() {
     use ankusa_core::model::catch_up::{ApiError, ApiRequest, ApiResponse, CatchUpSpec, DeliveryPage, ListedDelivery,
         RETENTION_MS};
     let _ = |it: ApiError| match it { ApiError::RateLimited | ApiError::Denied(_) | ApiError::Invalid(_) |
@@ -1252,7 +1252,7 @@ fn core__model__catch_up() {
     let _ = |ListedDelivery { id: _, guid: _, event: _, at_ms: _, status: _, is_redelivery: _, .. }| ();
 }
 
-fn core__model__certificate() {
+fn core_model_certificate() {
     use ankusa_core::model::certificate::{AltNames, BadCertificate, Certificate};
     let _ = (AltNames::is_empty, AltNames::len,);
     let _ = |AltNames { dns: _, uris: _, emails: _, ips: _ }| ();
@@ -1263,14 +1263,14 @@ fn core__model__certificate() {
         not_after_s: _ }| ();
 }
 
-fn core__model__cf() {
+fn core_model_cf() {
     use ankusa_core::model::cf::{Cf};
     let _ = (Cf::ALL, Cf::index, Cf::name,);
     let _ = |it: Cf| match it { Cf::Default | Cf::Hooks | Cf::Deliveries | Cf::Index | Cf::Archive | Cf::Quarantine |
         Cf::Audit | Cf::Tenants | Cf::Counters => () };
 }
 
-fn core__model__claim() {
+fn core_model_claim() {
     use ankusa_core::model::claim::{ClaimId, ClaimRef, ClaimRow, InvalidClaimId, InvalidClaimRef, KeyLayout, LeaseValue,
         PREFIX, PackId, PackKey, REF_KEY_MIN_BYTES, RefKeys, RefRejection, Signature, pack, tenant_prefix};
     let _ = (ClaimId::pack, ClaimId::position, ClaimId::text,);
@@ -1297,7 +1297,7 @@ fn core__model__claim() {
     let _ = |Signature { exp_s: _, text: _ }| ();
 }
 
-fn core__model__claim__pack() {
+fn core_model_claim_pack() {
     use ankusa_core::model::claim::pack::{HEAD_BYTES, Item, MANIFEST_HEAD_BYTES, MAX_BYTES, MAX_CLAIMS, Manifest,
         ManifestRow, Pack, PackError, Placement, claim_count, index_bytes, locate, split};
     let _ = (Item::cost, Item::of,);
@@ -1314,12 +1314,12 @@ fn core__model__claim__pack() {
     let _ = |Placement { offset: _, length: _ }| ();
 }
 
-fn core__model__client_ip() {
+fn core_model_client_ip() {
     use ankusa_core::model::client_ip::{Unreadable, client_ip};
     let _ = |Unreadable| ();
 }
 
-fn core__model__conventions() {
+fn core_model_conventions() {
     use ankusa_core::model::conventions::{BodyLimits, Conventions, HookMethod};
     let _ = (BodyLimits::of,);
     let _ = |BodyLimits { ceiling_bytes: _, is_global_set: _ }| ();
@@ -1331,7 +1331,7 @@ fn core__model__conventions() {
         HookMethod::Get => () };
 }
 
-fn core__model__counters() {
+fn core_model_counters() {
     use ankusa_core::model::counters::{Field, Folded, OPERATOR_NAME, clamped, correction, fold, fold_operands, number,
         operand, read, value};
     let _ = (Field::ALL, Field::COUNT, Field::as_str, Field::from_number, Field::index, Field::number,);
@@ -1341,7 +1341,7 @@ fn core__model__counters() {
     let _ = |Folded { bytes: _, unreadable: _ }| ();
 }
 
-fn core__model__dedupe() {
+fn core_model_dedupe() {
     use ankusa_core::model::dedupe::{DEFAULT_TTL_SECONDS, DedupeBy, DedupePreset, DedupeRule, DedupeSpec,
         DedupeSpecError, EXPECTED, JsonPath, MAX_KEY_BYTES, MAX_TTL_SECONDS, PATH_EXPECTED};
     let _ = |it: DedupeBy| match it { DedupeBy::Preset(_) | DedupeBy::Header(_) | DedupeBy::Json(_) => () };
@@ -1357,7 +1357,7 @@ fn core__model__dedupe() {
     let _ = |JsonPath { .. }| ();
 }
 
-fn core__model__delivery() {
+fn core_model_delivery() {
     use ankusa_core::model::delivery::{DeliveryRow, DeliveryRowError, MAX_RESPONSE_TEXT_BYTES, PendingRow, RowState,
         response_text};
     let _ = (DeliveryRow::decode, DeliveryRow::encode, DeliveryRow::encode_into, DeliveryRow::first_failure_ms,
@@ -1376,11 +1376,11 @@ fn core__model__delivery() {
     let _ = |it: RowState| match it { RowState::Pending | RowState::Dead => () };
 }
 
-fn core__model__digest() {
+fn core_model_digest() {
     use ankusa_core::model::digest::{hex, sha256_hex};
 }
 
-fn core__model__egress() {
+fn core_model_egress() {
     use ankusa_core::model::egress::{AddressKind, Denied, Egress, EgressConfig, EgressConfigError};
     let _ = (AddressKind::new,);
     let _ = |it: AddressKind| match it { AddressKind::Public | AddressKind::Private | AddressKind::Loopback |
@@ -1394,7 +1394,7 @@ fn core__model__egress() {
     let _ = |EgressConfigError { index: _, entry: _, problem: _ }| ();
 }
 
-fn core__model__envelope() {
+fn core_model_envelope() {
     use ankusa_core::model::envelope::{Envelope, EnvelopeError, VerificationStatus, VerificationTerm};
     let _ = (Envelope::decode, Envelope::decode_shared, Envelope::encode, Envelope::encode_into, Envelope::header,
         Envelope::idempotency_key, Envelope::tenant,);
@@ -1410,7 +1410,7 @@ fn core__model__envelope() {
     let _ = |VerificationTerm { status: _, provider: _, scheme: _, reason_text: _, flagged: _ }| ();
 }
 
-fn core__model__erase() {
+fn core_model_erase() {
     use ankusa_core::model::erase::{EraseKey, EraseProgress, Erased, Stage};
     let _ = (EraseKey::all, EraseKey::all_progress, EraseKey::decode, EraseKey::encode, EraseKey::erases_through,
         EraseKey::tenant,);
@@ -1424,7 +1424,7 @@ fn core__model__erase() {
         Stage::Quarantine | Stage::Claims | Stage::Dedupe | Stage::Entities | Stage::Commit => () };
 }
 
-fn core__model__etf() {
+fn core_model_etf() {
     use ankusa_core::model::etf::{EtfError, MAX_ATOM_CHARS, MAX_DEPTH, MapWriter, Reader, Term, TermWriter, VERSION};
     let _ = |it: EtfError| match it { EtfError::NoVersion | EtfError::Truncated { at: _ } | EtfError::UnknownTag { tag:
         _, at: _ } | EtfError::Malformed { what: _, at: _ } | EtfError::TooDeep { at: _ } | EtfError::DuplicateKey { at:
@@ -1446,7 +1446,7 @@ fn core__model__etf() {
     let _ = |TermWriter { .. }| ();
 }
 
-fn core__model__failure() {
+fn core_model_failure() {
     use ankusa_core::model::failure::{FailureClass, SALVAGE_ADVICE};
     let _ = (FailureClass::ALL, FailureClass::as_str,);
     let _ = |it: FailureClass| match it { FailureClass::NoSpace | FailureClass::IoError | FailureClass::ReadOnly |
@@ -1454,7 +1454,7 @@ fn core__model__failure() {
         FailureClass::Other => () };
 }
 
-fn core__model__filter() {
+fn core_model_filter() {
     use ankusa_core::model::filter::{EVENT_TYPE_HEADER, Explanation, HookFilter, Selection, Selector, Unmatched,
         decoded_body, form_fields, preset_names, query_fields};
     let _ = |Explanation { is_selected: _, reason: _, .. }| ();
@@ -1470,7 +1470,7 @@ fn core__model__filter() {
     let _ = |it: Unmatched| match it { Unmatched::Archive | Unmatched::Discard | _ => () };
 }
 
-fn core__model__forward() {
+fn core_model_forward() {
     use ankusa_core::model::forward::{CONTENT_ENCODING, DropReason, ForwardPolicy, dropped, headers};
     let _ = (DropReason::ALL, DropReason::as_str,);
     let _ = |it: DropReason| match it { DropReason::HopByHop | DropReason::Credential | DropReason::Replaced |
@@ -1479,7 +1479,7 @@ fn core__model__forward() {
     let _ = |it: ForwardPolicy| match it { ForwardPolicy::All | ForwardPolicy::Only(_) => () };
 }
 
-fn core__model__gcra() {
+fn core_model_gcra() {
     use ankusa_core::model::gcra::{Bucket, Gcra, MAX_FILL_NS, Rate, give_back, retry_after_s};
     let _ = (Bucket::is_idle, Bucket::keep, Bucket::promise, Bucket::release,);
     let _ = |Bucket { .. }| ();
@@ -1489,7 +1489,7 @@ fn core__model__gcra() {
     let _ = |Rate { .. }| ();
 }
 
-fn core__model__handshake() {
+fn core_model_handshake() {
     use ankusa_core::model::handshake::{FullReply, Handshake, HandshakeRefusal, HandshakeSpec, HandshakeType,
         MAX_CHALLENGE_BYTES, MAX_HANDSHAKE_BODY_BYTES, MAX_RESPONSE_BYTES, Reply, Response, ResponseSpec,
         slack_ssl_check};
@@ -1516,18 +1516,18 @@ fn core__model__handshake() {
     let _ = |ResponseSpec { status: _, body: _, content_type: _ }| ();
 }
 
-fn core__model__http_answer() {
+fn core_model_http_answer() {
     use ankusa_core::model::http_answer::{PERMANENT_STATUSES, Verdict, retry_after_ms};
     let _ = (Verdict::new, Verdict::with_permanent,);
     let _ = |it: Verdict| match it { Verdict::Delivered | Verdict::Permanent | Verdict::RetryAfter { ms: _ } |
         Verdict::Retry => () };
 }
 
-fn core__model__idempotency() {
+fn core_model_idempotency() {
     use ankusa_core::model::idempotency::{dedupe_key, header_form, idempotency_key, idempotency_key_header};
 }
 
-fn core__model__ids() {
+fn core_model_ids() {
     use ankusa_core::model::ids::{DEFAULT_TENANT, HookId, LIFECYCLE_SOURCE, Seq, TenantOrd, is_name};
     let _ = (HookId::SIZE, HookId::as_str, HookId::at_ms, HookId::parse, HookId::parse_typed, HookId::v7, HookId::v8,);
     let _ = |HookId { .. }| ();
@@ -1537,12 +1537,12 @@ fn core__model__ids() {
     let _ = |TenantOrd(_)| ();
 }
 
-fn core__model__input() {
+fn core_model_input() {
     use ankusa_core::model::input::{JSON_PATH_FORMS, decode_text, duration_ms, format_instant, instant_ms, json_path,
         size_bytes, trimmed};
 }
 
-fn core__model__intake() {
+fn core_model_intake() {
     use ankusa_core::model::intake::{BadIntakeRow, BadRecord, FIRST_INCARNATION, IntakeMarks, IntakeMeta, LogIdentity,
         LogRecord, LogState, META_INTAKE_LOG, META_INTAKE_NODE, META_INTAKE_OFFSET, META_INTAKE_PARTITION,
         META_INTAKE_SEQ, META_INTAKE_WRITER, NodeMismatch, Producer, QuarantinedRecord, RECORD_OVERHEAD_BYTES, Record,
@@ -1567,7 +1567,7 @@ fn core__model__intake() {
     let _ = |Record { seq: _, envelope: _, value: _ }| ();
 }
 
-fn core__model__invariants() {
+fn core_model_invariants() {
     use ankusa_core::model::invariants::{Counts, Dump, Miscount, SizeOf, Violation, check, named_tenant, recount,
         row_of};
     let _ = (Counts::add_all,);
@@ -1591,7 +1591,7 @@ fn core__model__invariants() {
         Violation::NextSeq { stored: _, last: _ } | _ => () };
 }
 
-fn core__model__kek() {
+fn core_model_kek() {
     use ankusa_core::model::kek::{EnvelopeError, Iv, Kek, KekError, Keyring, Plaintext, decrypt, is_envelope};
     let _ = |it: EnvelopeError| match it { EnvelopeError::NoKek(_) | EnvelopeError::UnknownKey(_) |
         EnvelopeError::Tampered(_) | EnvelopeError::Malformed | EnvelopeError::UnsupportedVersion(_) => () };
@@ -1604,7 +1604,7 @@ fn core__model__kek() {
     let _ = |Plaintext { text: _, is_current: _ }| ();
 }
 
-fn core__model__keys() {
+fn core_model_keys() {
     use ankusa_core::model::keys::{ActiveKey, ArchiveKey, ArchiveValue, AuditEntityKey, AuditKey, AuditPendingKey,
         ClaimRefKey, ClaimedKey, ClearedKey, ClearedKind, CounterKey, DeadByTenantKey, DeadKey, DeadValue, DedupeKey,
         DedupeValue, DeliveryKey, DueKey, DueKind, DueValue, EarlyClaimedKey, EarlyDueKey, ExpiryKey, Held, HookKey,
@@ -1720,7 +1720,7 @@ fn core__model__keys() {
     let _ = |TenantNameKey(_)| ();
 }
 
-fn core__model__lifecycle() {
+fn core_model_lifecycle() {
     use ankusa_core::model::lifecycle::{BadIncarnation, ERASE_ACTION, EVENT_TYPES, EventOrigin, Incarnations,
         RESTORE_ACTION, event_type};
     let _ = |BadIncarnation| ();
@@ -1730,7 +1730,7 @@ fn core__model__lifecycle() {
     let _ = |Incarnations { .. }| ();
 }
 
-fn core__model__message() {
+fn core_model_message() {
     use ankusa_core::model::message::{Draft, ErrorClass, Message, PublishError, throttle_ms, with_distinct_ids};
     let _ = (Draft::message, Draft::needs_claim,);
     let _ = |Draft { sink: _, instance: _, envelope: _, replay_id: _, forwarded: _ }| ();
@@ -1741,13 +1741,13 @@ fn core__model__message() {
     let _ = |PublishError { class: _, reason: _ }| ();
 }
 
-fn core__model__network() {
+fn core_model_network() {
     use ankusa_core::model::network::{Network};
     let _ = (Network::contains, Network::parse,);
     let _ = |Network { .. }| ();
 }
 
-fn core__model__ops() {
+fn core_model_ops() {
     use ankusa_core::model::ops::{Claimed, FencedHook, FencedRow, LaneWas, Member, NewHook, NewRow, Ops, RowPlace,
         STORE_FORMAT, stored_size};
     let _ = (Claimed::key, Claimed::new, Claimed::row,);
@@ -1771,7 +1771,7 @@ fn core__model__ops() {
         _ } | RowPlace::Dead { at_ms: _, source_id: _, hook_id: _ } => () };
 }
 
-fn core__model__ordering() {
+fn core_model_ordering() {
     use ankusa_core::model::ordering::{EXPECTED, LaneRules, OrderBy, deserialize, fold_ordering_keys, lane, serialize};
     let _ = (LaneRules::any, LaneRules::lanes, LaneRules::of, LaneRules::of_sink,);
     let _ = |LaneRules { .. }| ();
@@ -1779,7 +1779,7 @@ fn core__model__ordering() {
     let _ = |it: OrderBy| match it { OrderBy::Source | OrderBy::Header(_) | OrderBy::Json(_) => () };
 }
 
-fn core__model__pause() {
+fn core_model_pause() {
     use ankusa_core::model::pause::{Pause, PauseKey};
     let _ = (Pause::decode, Pause::encode,);
     let _ = |Pause { is_resuming: _, at_ms: _ }| ();
@@ -1787,29 +1787,29 @@ fn core__model__pause() {
     let _ = |PauseKey { source_id: _, sink_id: _ }| ();
 }
 
-fn core__model__peer_identity() {
+fn core_model_peer_identity() {
     use ankusa_core::model::peer_identity::{PeerIdentity};
     let _ = (PeerIdentity::from_certificate,);
     let _ = |PeerIdentity { subject: _, common_names: _, dns_names: _, emails: _, uris: _, ips: _, certificate_sha256:
         _, public_key_sha256: _ }| ();
 }
 
-fn core__model__percent() {
+fn core_model_percent() {
     use ankusa_core::model::percent::{decode, encode, encode_path};
 }
 
-fn core__model__phash2() {
+fn core_model_phash2() {
     use ankusa_core::model::phash2::{partition};
 }
 
-fn core__model__proxy_protocol() {
+fn core_model_proxy_protocol() {
     use ankusa_core::model::proxy_protocol::{ProxyHeader, ProxyHeaderError};
     let _ = (ProxyHeader::parse,);
     let _ = |ProxyHeader { len: _, client: _, .. }| ();
     let _ = |it: ProxyHeaderError| match it { ProxyHeaderError::Missing | ProxyHeaderError::Malformed | _ => () };
 }
 
-fn core__model__pull() {
+fn core_model_pull() {
     use ankusa_core::model::pull::{MAX_LEASES, MAX_LEASE_MS, MAX_MESSAGES, MAX_RESPONSE_BYTES, MAX_WAITING, MAX_WAIT_MS,
         META_RECEIPTS, PULL_MODULE, PullPolicy, QueueId, QueueName, Receipt};
     let _ = |PullPolicy { visibility_timeout_ms: _, expire_after_ms: _ }| ();
@@ -1821,7 +1821,7 @@ fn core__model__pull() {
     let _ = |Receipt { store: _, queue: _, row: _, lease: _, hook: _ }| ();
 }
 
-fn core__model__quarantine() {
+fn core_model_quarantine() {
     use ankusa_core::model::quarantine::{EarlyHook, HeldFilter, HeldKey, StoredSummary, Summary, says_its_size,
         size_of};
     let _ = (EarlyHook::of_rows, EarlyHook::of_terms, EarlyHook::put,);
@@ -1836,7 +1836,7 @@ fn core__model__quarantine() {
     let _ = |Summary { id: _, source_id: _, tenant_id: _, received_at_ms: _, reason: _ }| ();
 }
 
-fn core__model__rate_limit() {
+fn core_model_rate_limit() {
     use ankusa_core::model::rate_limit::{LimitError, Limits, MAX_BYTES_BURST, MAX_BYTES_RATE, MAX_HOOKS, RateLimit,
         TenantLimit};
     let _ = |LimitError { field: _, text: _ }| ();
@@ -1848,14 +1848,14 @@ fn core__model__rate_limit() {
     let _ = |TenantLimit { limit: _, overload_share_percent: _ }| ();
 }
 
-fn core__model__reason() {
+fn core_model_reason() {
     use ankusa_core::model::reason::{ReasonClass, TRANSFORM, class_name};
     let _ = (ReasonClass::ALL, ReasonClass::as_str, ReasonClass::of, ReasonClass::parse,);
     let _ = |it: ReasonClass| match it { ReasonClass::SourceGone | ReasonClass::SinkGone | ReasonClass::Disabled |
         ReasonClass::Unreadable | ReasonClass::Timeout | ReasonClass::Panicked | ReasonClass::Sink => () };
 }
 
-fn core__model__replay() {
+fn core_model_replay() {
     use ankusa_core::model::replay::{InvalidField, JobCounts, JobCursor, JobFilter, JobKind, JobPatch, JobSpec,
         JobStatus, MAX_LIVE_JOBS, ReplayJob, SkipReason};
     let _ = |InvalidField { field: _, message: _ }| ();
@@ -1887,7 +1887,7 @@ fn core__model__replay() {
         SkipReason::Duplicate | SkipReason::TenantLimit | SkipReason::DedupeQuota | SkipReason::TenantErased => () };
 }
 
-fn core__model__retry() {
+fn core_model_retry() {
     use ankusa_core::model::retry::{Next, RETRY_AFTER_MAX_MS, Retries, RetryPolicy};
     let _ = |it: Next| match it { Next::RetryIn(_) | Next::GiveUp => () };
     let _ = (Retries::MAX_ELAPSED_MS, Retries::after, Retries::horizon_ms, Retries::new,);
@@ -1896,7 +1896,7 @@ fn core__model__retry() {
     let _ = |RetryPolicy { base_ms: _, max_ms: _, max_attempts: _, jitter: _ }| ();
 }
 
-fn core__model__route() {
+fn core_model_route() {
     use ankusa_core::model::route::{Access, DRY_RUN_ID, Decision, Invalid, IpRule, IpRuleFields, IpRules,
         MAX_GLOBAL_RULES, MAX_METADATA_BYTES, MAX_PATH_BYTES, MAX_RULES, MAX_SEGMENTS, MatchedRule, PathPattern, Reason,
         Route, RouteFields, RoutePatch, RouteSet, RouteSpec, Scope, StoredRouteError, decide_on, decode, decode_rules,
@@ -1932,24 +1932,24 @@ fn core__model__route() {
         StoredRouteError::Value(_) => () };
 }
 
-fn core__model__secret_fields() {
+fn core_model_secret_fields() {
     use ankusa_core::model::secret_fields::{REDACTED, each_secret, redact, redacted_url};
 }
 
-fn core__model__shared_source() {
+fn core_model_shared_source() {
     use ankusa_core::model::shared_source::{MAX_REVISION, PendingChange, decode, encode, name_of};
     let _ = (PendingChange::decode, PendingChange::encode,);
     let _ = |PendingChange { source_id: _, revision: _, counter: _, before: _, after: _, entity: _, actor: _, remote_ip:
         _, request_id: _ }| ();
 }
 
-fn core__model__sink_binding() {
+fn core_model_sink_binding() {
     use ankusa_core::model::sink_binding::{RowSink};
     let _ = (RowSink::of,);
     let _ = |RowSink { index: _, module: _, name: _ }| ();
 }
 
-fn core__model__sink_change() {
+fn core_model_sink_change() {
     use ankusa_core::model::sink_change::{SinkChange, SinkSummary};
     let _ = (SinkChange::displaced_sink, SinkChange::may_affect_rows, SinkChange::may_redirect_rows,
         SinkChange::possible_warnings, SinkChange::redirects, SinkChange::warning,);
@@ -1958,7 +1958,7 @@ fn core__model__sink_change() {
     let _ = |SinkSummary { .. }| ();
 }
 
-fn core__model__sink_policy() {
+fn core_model_sink_policy() {
     use ankusa_core::model::sink_policy::{MAX_COUNT, MAX_RETRY_MS, SinkPolicy, SinkRateLimit, SinkRetry,
         timeout_conflict};
     let _ = (SinkPolicy::retries,);
@@ -1970,7 +1970,7 @@ fn core__model__sink_policy() {
     let _ = |SinkRetry { base_ms: _, max_ms: _, max_attempts: _, jitter: _ }| ();
 }
 
-fn core__model__sink_spec() {
+fn core_model_sink_spec() {
     use ankusa_core::model::sink_spec::{AwsAuth, BrokerSinkSpec, FAILURE_STATUSES, GoogleAuth, HTTP_MODULE,
         HttpSinkMethod, HttpSinkSpec, LOG_MODULE, LogSinkSpec, MAX_HEADERS, MAX_RESPONSE_BYTES, MAX_SECRETS,
         MAX_TIMEOUT_MS, Oauth2Auth, Oauth2ClientAuth, PullSpec, SinkAuth, SinkSecret, SinkSpec, SinkSpecError, SinkTls,
@@ -2005,7 +2005,7 @@ fn core__model__sink_spec() {
     let _ = |SinkTls { ca_file: _, cert_file: _, key_file: _ }| ();
 }
 
-fn core__model__sink_spec__broker() {
+fn core_model_sink_spec_broker() {
     use ankusa_core::model::sink_spec::broker::{Address, BatchLimits, BatchSpec, Broker, BrokerSinkSpec, Credential,
         ExchangeType, KafkaSasl, KafkaSpec, MAX_MESSAGE_BYTES, NatsAuth, NatsSpec, Partitioner, PubSubAuth, PubSubSpec,
         RabbitMqSpec, RedisSpec, SaslMechanism, SqsSpec, TYPES};
@@ -2043,7 +2043,7 @@ fn core__model__sink_spec__broker() {
         access_key_id: _, secret_access_key: _, session_token: _, .. }| ();
 }
 
-fn core__model__source() {
+fn core_model_source() {
     use ankusa_core::model::source::{Answers, OnVerifyFailure, Protocol, SourceSpec};
     let _ = |Answers { handshake: _, response: _, conventions: _, expect_every_ms: _, remote: _, catch_up: _, selector:
         _, .. }| ();
@@ -2057,14 +2057,14 @@ fn core__model__source() {
         _, trust_url_tenant: _, rate_limit: _, expect_every_ms: _, event_type: _, unmatched: _, .. }| ();
 }
 
-fn core__model__standard_webhooks() {
+fn core_model_standard_webhooks() {
     use ankusa_core::model::standard_webhooks::{BadSecret, Signer};
     let _ = |it: BadSecret| match it { BadSecret::Empty | BadSecret::NotBase64 => () };
     let _ = (Signer::sign,);
     let _ = |Signer { .. }| ();
 }
 
-fn core__model__stored_headers() {
+fn core_model_stored_headers() {
     use ankusa_core::model::stored_headers::{MAX_NAMES, StoreHeadersConfig, StoreHeadersError, StoreHeadersSpec,
         StoredHeaders};
     let _ = (StoreHeadersConfig::errors,);
@@ -2077,14 +2077,14 @@ fn core__model__stored_headers() {
     let _ = |StoredHeaders { .. }| ();
 }
 
-fn core__model__stored_secrets() {
+fn core_model_stored_secrets() {
     use ankusa_core::model::stored_secrets::{Decrypted, IS_ENVELOPE, Protection, decrypt, encrypt, find_envelope,
         has_plaintext};
     let _ = |Decrypted { json: _, protection: _ }| ();
     let _ = |it: Protection| match it { Protection::Current | Protection::Stale | Protection::Unreadable => () };
 }
 
-fn core__model__stored_source() {
+fn core_model_stored_source() {
     use ankusa_core::model::stored_source::{MAX_VALUE_BYTES, SourceName, StoredSourceError, decode, encode};
     let _ = (SourceName::new, SourceName::source_id,);
     let _ = |SourceName { tenant: _, name: _ }| ();
@@ -2092,17 +2092,17 @@ fn core__model__stored_source() {
         StoredSourceError::Spec(_) => () };
 }
 
-fn core__model__token_response() {
+fn core_model_token_response() {
     use ankusa_core::model::token_response::{IssuedToken, describe_token_error};
     let _ = (IssuedToken::of_access_response, IssuedToken::of_id_response, IssuedToken::of_jwt,);
     let _ = |IssuedToken { text: _, expires_at_ms: _, .. }| ();
 }
 
-fn core__model__trace() {
+fn core_model_trace() {
     use ankusa_core::model::trace::{OWN_PARENT, PARENT, STATE, context, own_parent};
 }
 
-fn core__model__transform() {
+fn core_model_transform() {
     use ankusa_core::model::transform::{Rendered, Transform, TransformError, TransformSpec};
     let _ = |Rendered { body: _, content_type: _, headers: _, .. }| ();
     let _ = (Transform::new, Transform::render,);
@@ -2112,12 +2112,12 @@ fn core__model__transform() {
     let _ = |TransformSpec { body: _, content_type: _, headers: _, .. }| ();
 }
 
-fn core__model__value_version() {
+fn core_model_value_version() {
     use ankusa_core::model::value_version::{ValueVersion};
     let _ = |it: ValueVersion| match it { ValueVersion::V0 | ValueVersion::V1 => () };
 }
 
-fn core__model__verify() {
+fn core_model_verify() {
     use ankusa_core::model::verify::{Algorithm, BearerVerifier, BodyForm, CUSTOM_SCHEME, Content,
         DEFAULT_TOLERANCE_SECONDS, Descriptor, Encoding, HMAC_PROVIDER, HashFunction, Judge, KeySet, KeySetError,
         KeyUrl, Keys, MAX_CANDIDATES, MAX_FORM_FIELDS, MAX_PUBLIC_KEYS, MAX_SECRETS, MAX_SIGNATURES, MtlsVerifier,
@@ -2213,14 +2213,14 @@ fn core__model__verify() {
         VerifyType::AwsSns | VerifyType::Paypal | VerifyType::Mailgun | _ => () };
 }
 
-fn core__model__verify__presets() {
+fn core_model_verify_presets() {
     use ankusa_core::model::verify::presets::{Preset, Signer, adyen, discord, github, hubspot, intercom, linear, meta,
         paddle, sendgrid, shopify, slack, square, standard_webhooks, stream, stripe, svix, twilio, twitter, zendesk};
     let _ = |Preset { descriptor: _, signer: _ }| ();
     let _ = |it: Signer| match it { Signer::Hmac(_, _) | Signer::Key(_) => () };
 }
 
-fn core__ports() {
+fn core_ports() {
     use ankusa_core::ports::{ArchiveEvent, Attempted, AuditEvent, BLOB_KEY_MAX_BYTES, BLOB_KEY_PART_MAX_BYTES,
         BackupEvent, Blob, BlobAdvice, BlobBody, BlobEntry, BlobError, BlobEvent, BlobKey, BlobKeyError, BlobListing,
         BlobMeta, BlobPage, BlobPager, BlobReader, BlobScope, BlobSource, BlobStores, BlobVerb, BrokerEvent, Checkpoint,
@@ -2399,7 +2399,7 @@ fn core__ports() {
     let _ = |Verified { rows: _, bytes: _, next: _, damage: _ }| ();
 }
 
-fn core__ports__pulled() {
+fn core_ports_pulled() {
     use ankusa_core::ports::pulled::{decode, encode};
 }
 
@@ -2407,7 +2407,7 @@ fn node() {
     use ankusa_node::{blob, config, front, host, node, rocks, run, sinks, telemetry};
 }
 
-fn node__config() {
+fn node_config() {
     use ankusa_node::config::{AdminConfig, ArchiveRetention, BackupConfig, Block, ClaimAuthConfig, ClaimAuthMode,
         ClaimCheckConfig, ClaimTokenConfig, ClientAuth, CompactionStyle, Config, ConfigError, ConfigErrors,
         ControlConfig, CredentialFiles, DEFAULT_PATH, EXIT_CONFIG, EgressSection, Environment, HealthConfig,
@@ -2525,7 +2525,7 @@ fn node__config() {
         _, quarantine_bytes: _, audit_bytes: _, tenants_bytes: _, counters_bytes: _ }| ();
 }
 
-fn node__config__schema() {
+fn node_config_schema() {
     use ankusa_node::config::schema::{KEYS, Kind};
     let _ = |it: Kind| match it { Kind::Flag | Kind::FlagOrNull | Kind::Whole { min: _, max: _ } | Kind::WholeOrNull {
         min: _, max: _ } | Kind::Port | Kind::Text | Kind::TextOrNull | Kind::Secret | Kind::SecretOrNull |
@@ -2533,12 +2533,12 @@ fn node__config__schema() {
         Kind::TenantLimit | Kind::Object => () };
 }
 
-fn node__front() {
+fn node_front() {
     use ankusa_node::front::{admin, api, auth, blob, body, control, gauges, http, http2, ingest, listener, routes,
         routes_admin, sources, spool, table, tls};
 }
 
-fn node__front__admin() {
+fn node_front_admin() {
     use ankusa_node::front::admin::{AdminServer, AdminServerArgs, AdminServerMsg, AdminServerState};
     let _ = |AdminServer| ();
     let _ = |AdminServerArgs { socket: _, terms: _, drain: _, routes: _, stopping: _ }| ();
@@ -2546,26 +2546,26 @@ fn node__front__admin() {
     let _ = |AdminServerState { .. }| ();
 }
 
-fn node__front__api() {
+fn node_front_api() {
     use ankusa_node::front::api::{admin, auth, blob, control, route_guard, router, sources, spool, table};
 }
 
-fn node__front__api__admin() {
+fn node_front_api_admin() {
     use ankusa_node::front::api::admin::{AdminServer, AdminServerArgs, AdminServerMsg, AdminServerState};
 }
 
-fn node__front__api__auth() {
+fn node_front_api_auth() {
     use ankusa_node::front::api::auth::{Authorizer, Refused};
     let _ = (Authorizer::check, Authorizer::new,);
     let _ = |Authorizer { .. }| ();
     let _ = |it: Refused| match it { Refused::Unauthorized | Refused::Forbidden(_) => () };
 }
 
-fn node__front__api__blob() {
+fn node_front_api_blob() {
     use ankusa_node::front::api::blob::{RANGE_MAX_BYTES};
 }
 
-fn node__front__api__control() {
+fn node_front_api_control() {
     use ankusa_node::front::api::control::{ControlServer, ControlServerArgs, ControlServerMsg, ControlServerState,
         bind};
     let _ = |ControlServer| ();
@@ -2574,52 +2574,52 @@ fn node__front__api__control() {
     let _ = |ControlServerState { .. }| ();
 }
 
-fn node__front__api__route_guard() {
+fn node_front_api_route_guard() {
     use ankusa_node::front::api::route_guard::{OPENAPI, RoutesApi, listener_routes, routes_endpoints};
     let _ = |RoutesApi { admin: _, authorizer: _ }| ();
 }
 
-fn node__front__api__router() {
+fn node_front_api_router() {
     use ankusa_node::front::api::router::{Api, Control, OPENAPI, Routes, admin_endpoints, admin_routes, control_routes};
     let _ = |Api { admin: _, metrics: _, config: _, sources: _, authorizer: _ }| ();
     let _ = |Control { api: _, allow_crash: _, stop: _, stores: _, spool: _ }| ();
     let _ = |Routes(_)| ();
 }
 
-fn node__front__api__sources() {
+fn node_front_api_sources() {
     use ankusa_node::front::api::sources::{SourcesApi};
     let _ = |SourcesApi { .. }| ();
 }
 
-fn node__front__api__spool() {
+fn node_front_api_spool() {
     use ankusa_node::front::api::spool::{Spool};
     let _ = |Spool { folder: _, leave_bytes: _ }| ();
 }
 
-fn node__front__api__table() {
+fn node_front_api_table() {
     use ankusa_node::front::api::table::{Endpoint};
     let _ = |Endpoint { path: _, method: _, statuses: _ }| ();
 }
 
-fn node__front__auth() {
+fn node_front_auth() {
     use ankusa_node::front::auth::{Authorizer, Refused};
 }
 
-fn node__front__blob() {
+fn node_front_blob() {
     use ankusa_node::front::blob::{RANGE_MAX_BYTES};
 }
 
-fn node__front__body() {
+fn node_front_body() {
     use ankusa_node::front::body::{BodyMemory};
     let _ = (BodyMemory::new,);
     let _ = |BodyMemory { .. }| ();
 }
 
-fn node__front__control() {
+fn node_front_control() {
     use ankusa_node::front::control::{ControlServer, ControlServerArgs, ControlServerMsg, ControlServerState, bind};
 }
 
-fn node__front__gauges() {
+fn node_front_gauges() {
     use ankusa_node::front::gauges::{Gauges, GaugesArgs, GaugesMsg, GaugesState};
     let _ = |Gauges| ();
     let _ = |GaugesArgs { interval: _, data_dir: _, clock: _, admin: _, metrics: _ }| ();
@@ -2627,21 +2627,21 @@ fn node__front__gauges() {
     let _ = |GaugesState { .. }| ();
 }
 
-fn node__front__http() {
+fn node_front_http() {
     use ankusa_node::front::http::{body, http2, listener, tls};
 }
 
-fn node__front__http__body() {
+fn node_front_http_body() {
     use ankusa_node::front::http::body::{BodyMemory};
 }
 
-fn node__front__http__http2() {
+fn node_front_http_http2() {
     use ankusa_node::front::http::http2::{Http2Limits};
     let _ = |Http2Limits { max_streams: _, stream_window_bytes: _, connection_window_bytes: _, max_frame_bytes: _,
         max_resets: _ }| ();
 }
 
-fn node__front__http__listener() {
+fn node_front_http_listener() {
     use ankusa_node::front::http::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
     let _ = (Acceptor::tcp, Acceptor::unix,);
     let _ = |it: Acceptor| match it { Acceptor::Tcp(_) | Acceptor::Unix(_) => () };
@@ -2654,18 +2654,18 @@ fn node__front__http__listener() {
     let _ = |Terms { limits: _, tls: _, series: _ }| ();
 }
 
-fn node__front__http__tls() {
+fn node_front_http_tls() {
     use ankusa_node::front::http::tls::{Tls, TlsError, load};
     let _ = (Tls::open,);
     let _ = |Tls { .. }| ();
     let _ = |TlsError { key: _, problem: _ }| ();
 }
 
-fn node__front__http2() {
+fn node_front_http2() {
     use ankusa_node::front::http2::{Http2Limits};
 }
 
-fn node__front__ingest() {
+fn node_front_ingest() {
     use ankusa_node::front::ingest::{IngestServer, IngestServerArgs, IngestServerMsg, IngestServerState, OPENAPI,
         Unanswered, ingest_endpoints};
     let _ = |IngestServer| ();
@@ -2676,35 +2676,35 @@ fn node__front__ingest() {
     let _ = |Unanswered| ();
 }
 
-fn node__front__listener() {
+fn node_front_listener() {
     use ankusa_node::front::listener::{Acceptor, Ambiguous, Limits, Origin, Serve, Server, Terms};
 }
 
-fn node__front__routes() {
+fn node_front_routes() {
     use ankusa_node::front::routes::{Api, Control, OPENAPI, Routes, admin_endpoints, admin_routes, control_routes};
 }
 
-fn node__front__routes_admin() {
+fn node_front_routes_admin() {
     use ankusa_node::front::routes_admin::{OPENAPI, RoutesApi, listener_routes, routes_endpoints};
 }
 
-fn node__front__sources() {
+fn node_front_sources() {
     use ankusa_node::front::sources::{SourcesApi};
 }
 
-fn node__front__spool() {
+fn node_front_spool() {
     use ankusa_node::front::spool::{Spool};
 }
 
-fn node__front__table() {
+fn node_front_table() {
     use ankusa_node::front::table::{Endpoint};
 }
 
-fn node__front__tls() {
+fn node_front_tls() {
     use ankusa_node::front::tls::{Tls, TlsError, load};
 }
 
-fn node__host() {
+fn node_host() {
     use ankusa_node::host::{HostClock, HostCpu, HostEntropy, NoEvents};
     let _ = |HostClock| ();
     let _ = |HostCpu { main: _, dispatch: _ }| ();
@@ -2712,11 +2712,11 @@ fn node__host() {
     let _ = |NoEvents| ();
 }
 
-fn node__node() {
+fn node_node() {
     use ankusa_node::node::{settings, start};
 }
 
-fn node__rocks() {
+fn node_rocks() {
     use ankusa_node::rocks::{Admit, Compaction, Contents, FileDamage, HookState, MEMTABLES_MAX_BYTES, RESTORE_MARKER,
         RestoreDirectory, RestoreMarker, RocksEngine, RocksKv, RocksOptions, SalvageReport, SeqRanges, StoreReader,
         WriteBuffers, create_synced, ingest, read_only, remove_checkpoint};
@@ -2750,7 +2750,7 @@ fn node__rocks() {
     let _ = |WriteBuffers { .. }| ();
 }
 
-fn node__sinks() {
+fn node_sinks() {
     use ankusa_node::sinks::{HttpSink, LogSink, Lookup, Outbound, ProxyOptions, SystemLookup, build, build_guarded,
         check_url};
     let _ = (HttpSink::for_backlog, HttpSink::new,);
@@ -2762,15 +2762,15 @@ fn node__sinks() {
     let _ = |SystemLookup| ();
 }
 
-fn node__telemetry() {
+fn node_telemetry() {
     use ankusa_node::telemetry::{logs, metrics, tail};
 }
 
-fn node__telemetry__logs() {
+fn node_telemetry_logs() {
     use ankusa_node::telemetry::logs::{start};
 }
 
-fn node__telemetry__metrics() {
+fn node_telemetry_metrics() {
     use ankusa_node::telemetry::metrics::{ArchiveSeries, AuditSeries, BackupSeries, CONTENT_TYPE, ClaimSeries, Cut,
         DirectSeries, DispatchGauges, DlqGauges, Gauges, HandshakeFailure, LifecycleSeries, ListenerSeries, Listeners,
         Metrics, ParseFailure, QueueGauges, RoomGauges, SinkSeries};
@@ -2814,7 +2814,7 @@ fn node__telemetry__metrics() {
     let _ = |SinkSeries { .. }| ();
 }
 
-fn node__telemetry__tail() {
+fn node_telemetry_tail() {
     use ankusa_node::telemetry::tail::{MAX_READERS, Tail, TailReader};
     let _ = (Tail::read,);
     let _ = |Tail { .. }| ();
