@@ -46,7 +46,7 @@ pub enum AtErase {
     Kept,
     /// The erase is recorded in it.
     Written,
-    /// The erase deletes the rows of the tenant's sources. Only for a prefix that a source id follows.
+    /// The erase deletes the rows of the tenant's runtime sources. Only for a prefix that a source id follows.
     Deleted,
     /// The owner deletes a row that refers to an erased source or hook.
     DeletedByOwner,
