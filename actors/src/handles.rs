@@ -21,6 +21,7 @@ use crate::edge::{
     RequestHead, RouteStoreHandle, SourceStoreHandle,
 };
 use crate::erase::EraseHandle;
+use crate::history::Coverage;
 use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
 use crate::model::audit::Caller;
@@ -90,6 +91,11 @@ pub struct Handles {
 }
 
 impl Handles {
+    pub(crate) fn coverage(&self) -> Coverage {
+        let now_ms = self.ingest.clock.now_ms();
+        Coverage { store: self.store.clone(), is_direct: self.direct.is_some(), now_ms }
+    }
+
     /// Whether the node opens a store. A claim gateway that runs alone does not.
     pub(crate) fn has_store(&self) -> bool {
         self.role_names != [CLAIM_CHECK_ROLE]

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::handover::Handover;
 use super::{ConfigFile, EXIT_WRONG_COUNTERS, ctl, print, print_error, run_to_completion};
+use crate::config::sections::backup::on_store_disk;
 use crate::config::{Config, LogLevel, Needs};
 use crate::host::{self, HostClock, HostCpu, HostEntropy, NoEvents};
 use crate::node::restore::{self, RestoreError, Restored};
@@ -82,6 +83,7 @@ pub(super) fn run(BackupArgs { common, command }: &BackupArgs) -> ExitCode {
                 let verification = Verification::of(target, &session.progress);
                 verifications.push(session.with_bar("verifying", verification).await);
             }
+            session.warn(None);
             Ok(show_verification(&verification_report(&verifications), common.json))
         }),
         // A rehearsal must fail if a replacement would.
@@ -104,6 +106,8 @@ pub(super) fn restore(args: &RestoreArgs) -> ExitCode {
 
 struct Session {
     config: Config,
+    /// `backup.enabled`, as it is configured.
+    is_enabled: bool,
     targets: Vec<Target>,
     progress: watch::Sender<Progress>,
 }
@@ -123,13 +127,14 @@ fn with_session(
         config.claim_check.stores.clear();
     }
     // These commands also read the backups of a node that has stopped taking them.
-    config.backup.enabled = true;
+    let is_enabled = std::mem::replace(&mut config.backup.enabled, true);
     if config.log.level == LogLevel::Info {
         config.log.level = LogLevel::Warning;
     }
     telemetry::logs::start(&config.log);
     let _handover = Handover::of_object_stores(&config);
-    let result = run_to_completion(async { work(&Session::open(config)?).await });
+    let result =
+        run_to_completion(async { work(&Session { is_enabled, ..Session::open(config)? }).await });
     result.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|why| {
         print_error(why);
         ExitCode::FAILURE
@@ -151,7 +156,25 @@ impl Session {
         let cpu: Arc<dyn Cpu> =
             Arc::new(HostCpu { main: tokio::runtime::Handle::current(), dispatch: None });
         let targets = stores::open(&config, &world)?.backup.targets(&cpu);
-        Ok(Self { config, targets, progress: watch::Sender::default() })
+        Ok(Self { config, is_enabled: true, targets, progress: watch::Sender::default() })
+    }
+
+    /// Prints and returns the limits of a check that passes. `only` is the target, if the check has read only one.
+    fn warn(&self, only: Option<&str>) -> Vec<String> {
+        let mut warnings = on_store_disk(&self.config);
+        if !self.is_enabled {
+            let text =
+                "backup.enabled is false, so this configuration neither takes nor restores backups";
+            warnings.push(text.to_owned());
+        }
+        let names = self.targets.iter().map(|target| target.name.as_str());
+        warnings.extend(names.filter(|name| only.is_some_and(|only| only != *name)).map(|name| {
+            format!(
+                "the {name} target was not rehearsed; `ankusa backup verify` reads every target"
+            )
+        }));
+        warnings.iter().for_each(|text| print_error(format_args!("warning: {text}")));
+        warnings
     }
 
     /// Runs `work` with a progress bar, if standard error is a terminal.
@@ -250,6 +273,10 @@ impl Session {
         let (mut report, recount) = rehearsed?;
         report["rows"] = json!(recount.counted.rows);
         report["wrong_counters"] = json!(recount.counted.wrong.len());
+        let warnings = self.warn(report["target"].as_str());
+        if json {
+            report["warnings"] = json!(warnings);
+        }
         let printed = show(&report, json);
         Ok(if recount.is_right() { printed } else { ExitCode::from(EXIT_WRONG_COUNTERS) })
     }

@@ -47,7 +47,7 @@ test('a hook is found by each of its ids, and shows every attempt until it is de
   await reaches(node, id, 'retrying');
   await click('Refresh');
   await lists(page, [id, other]);
-  await see('History has the hooks accepted since');
+  await see('History begins at');
   assert.match(await page.locator('tbody tr').first().textContent(), /stripeinvoice\.paidevt_1retryingbilling: HTTP 500/);
   for (const key of [await page.getByTitle(id).textContent(), 'evt_1', 'default:stripe:evt_1']) {
     await go('Hooks');

@@ -286,6 +286,7 @@ async fn the_commands_list_verify_rehearse_restore_and_inspect() {
     );
     let rehearsed = offline(&node, &["backup", "rehearse", "--json"]).await.value();
     assert_eq!((&rehearsed["next_seq"], &rehearsed["wrong_counters"]), (&json!(3), &json!(0)));
+    assert!(rehearsed["warnings"][0].as_str().unwrap().contains("same disk"), "{rehearsed}");
     assert_eq!(
         fs::read_dir(node.path("data")).unwrap().count(),
         1,

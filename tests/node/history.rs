@@ -143,6 +143,49 @@ async fn a_search_finds_filtered_and_retrying_hooks() {
 }
 
 #[tokio::test]
+async fn a_log_sink_does_not_make_a_filtered_hook_delivered() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut billing = sink(&worker);
+    billing["filter"] = json!({"event_type": "refund"});
+    let sinks = json!([{"type": "log"}, {"type": "log", "name": "audit"}, billing]);
+    let config = json!({"storage": {"type": "local"}, "sources": {"demo": {"sinks": sinks}}});
+    let node = start(&worker, config).await;
+    reaches(&node, &post(&node, "demo", "evt_1", "paid").await, "filtered").await;
+    reaches(&node, &post(&node, "demo", "evt_2", "refund").await, "delivered").await;
+}
+
+#[tokio::test]
+async fn each_command_names_the_time_without_history_and_archive() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({"history": false})).await;
+    let lost = post(&node, "demo", "evt_1", "paid").await;
+    until("it is delivered", async || node.hooks().await.is_empty().then_some(())).await;
+    let export = node.ctl(&["export"]).await;
+    assert!(export.code == Some(1) && export.err.contains("may be missing"), "{export:?}");
+    node.stop().await;
+    node.configure(json!({"history": true, "storage": {"type": "local"}}));
+    node.boot().await;
+    let kept = post(&node, "demo", "evt_2", "paid").await;
+    for (line, code, is_incomplete) in [
+        ("search".to_owned(), 0, true),
+        ("search evt_1 --since 1h".to_owned(), 1, true),
+        (r#"search --filter {"event_type":"refund"}"#.to_owned(), 1, true),
+        ("export --since 1h".to_owned(), 1, true),
+        (format!("export --key {kept}"), 0, false),
+        ("export --outcome dead".to_owned(), 0, false),
+        (format!("hook {lost}"), 1, true),
+        ("replays start archive --from 1h --watch".to_owned(), 1, true),
+    ] {
+        let told = node.ctl(&line.split(' ').collect::<Vec<_>>()).await;
+        assert_eq!(
+            (told.code, told.err.contains("missing")),
+            (Some(code), is_incomplete),
+            "{told:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_search_merges_nodes_and_fails_if_one_is_down() {
     let worker = Worker::start(Answer::status(200)).await;
     let nodes = tokio::join!(start(&worker, json!({})), start(&worker, json!({})));

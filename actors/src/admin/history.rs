@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{Admin, AdminError};
 use crate::history::read::View;
-use crate::history::{HistoryCursor, HistoryEntry, HistoryPage, HistoryQuery};
+use crate::history::{HistoryCursor, HistoryEntry, HistoryPage, HistoryQuery, Reach};
 use crate::model::history::{FAMILY, HistoryKey};
 use crate::model::ids::HookId;
 use crate::ports::{KvError, Moment};
@@ -27,7 +27,8 @@ impl Admin {
         limit: usize,
     ) -> Result<HistoryPage, AdminError> {
         let oldest_ms = *self.handles.history_oldest_ms.borrow();
-        self.read_history(move |view, store| {
+        let wanted = query.clone();
+        let page = self.read_history(move |view, store| {
             let mut page = view.page(store, &query, cursor, limit.max(1))?;
             page.oldest_at = oldest_ms;
             // The sweeper has not seen the first hook yet.
@@ -36,8 +37,27 @@ impl Admin {
                 page.oldest_at = first.and_then(|it| Some(HistoryKey::decode(&it.0)?.id.at_ms()));
             }
             Ok(page)
-        })
-        .await
+        });
+        let mut page = page.await?;
+        if !page.hooks.iter().any(|hook| wanted.names(hook.id)) {
+            page.missing = self.handles.coverage().gaps(Reach::History, wanted.times()).await?;
+        }
+        Ok(page)
+    }
+
+    /// Returns the reason that a hook with this id may have arrived, although no lookup finds it.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    #[doc(hidden)]
+    pub async fn why_missing(&self, id: HookId) -> Result<Option<String>, AdminError> {
+        let (coverage, at) = (self.handles.coverage(), id.at_ms());
+        let history = coverage.gaps(Reach::History, at..=at).await?.pop();
+        if history.is_none() && self.keeps_history() {
+            return Ok(None);
+        }
+        let payloads = coverage.gaps(Reach::Payloads, at..=at).await?.pop();
+        Ok(payloads.map(|gap| gap.reason))
     }
 
     /// Returns `None` if history is off, or does not have the hook.

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{Admin, AdminError};
 use crate::archive::{ArchiveError, as_shown};
 use crate::history::{
-    HistoryEntry, HistoryQuery, Hit, Outcome, PayloadCursor, PayloadPage, PayloadScan, Unreadable,
+    HistoryEntry, HistoryQuery, Hit, Outcome, PayloadCursor, PayloadPage, PayloadScan, Reach,
+    Unreadable,
 };
 use crate::model::envelope::Envelope;
 use crate::model::filter::HookFilter;
@@ -15,6 +16,9 @@ use crate::model::history::Summary;
 
 /// The stored bytes of a page's hooks, after which it is full.
 const MAX_PAGE_BYTES: usize = 16 << 20;
+
+/// The most sources that a page names as discarding.
+const MAX_DISCARDING: usize = 20;
 
 impl Admin {
     /// Scans the synced local hooks and the catalogued segments for up to `limit` hooks that match `query` and `filter`.
@@ -68,7 +72,34 @@ impl Admin {
         }
         let mut page = scan.finish();
         page.unreadable.extend(gap.filter(|_| wanted.outcome.is_some()));
-        Ok(PayloadPage { hooks, undecided, ..page })
+        self.add_gaps(&wanted, PayloadPage { hooks, undecided, ..page }).await
+    }
+
+    /// Runs after the scan, so that it includes the hooks that were deleted ahead of it.
+    async fn add_gaps(
+        &self,
+        query: &HistoryQuery,
+        mut page: PayloadPage,
+    ) -> Result<PayloadPage, AdminError> {
+        if page.hooks.iter().any(|(entry, _)| query.names(entry.id)) {
+            return Ok(PayloadPage { next_cursor: None, ..page });
+        }
+        let unfinished = [Outcome::Pending, Outcome::Retrying, Outcome::Dead];
+        let reach = if query.archived_only {
+            Reach::Archive
+        } else if query.outcome.is_some_and(|it| unfinished.contains(&it)) {
+            Reach::Unfinished
+        } else {
+            Reach::Payloads
+        };
+        page.missing = self.handles.coverage().gaps(reach, query.times()).await?;
+        let set = self.handles.sources.table().now();
+        let discarding = set.sources.iter().filter(|source| {
+            source.selector().discards()
+                && query.source_id.as_ref().is_none_or(|id| *id == source.id)
+        });
+        page.discarding_sources = discarding.take(MAX_DISCARDING).map(|it| it.id.clone()).collect();
+        Ok(page)
     }
 
     /// Returns the history of each hit. If it cannot be read, no hit has any, and `gap` grows to include them.

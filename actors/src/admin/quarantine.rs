@@ -15,7 +15,7 @@ use crate::ports::{Direction, Event, QuarantineDeletion, Scan};
 const PAGE_ROWS: usize = 500;
 
 impl Admin {
-    /// Lists quarantined hooks, newest first, without their bodies.
+    /// Lists quarantined hooks, newest first, without their bodies. `more` is present if the limit has left some out.
     ///
     /// # Errors
     /// `role_not_enabled`; or the store cannot be read.
@@ -45,17 +45,24 @@ impl Admin {
             };
             let page = self.handles.store.scan(scan).await?;
             let matching = page.pairs.iter().filter(|(key, value)| selects(filter, key, value));
-            let wanted = limit - entries.len();
+            let wanted = limit.saturating_add(1) - entries.len();
             entries.extend(matching.take(wanted).map(|(key, value)| entry(key, value)));
             match page.pairs.last() {
-                Some((last, _)) if page.more && entries.len() < limit => range.end.clone_from(last),
+                Some((last, _)) if page.more && entries.len() <= limit => {
+                    range.end.clone_from(last)
+                }
                 _ => break,
             }
+        }
+        if entries.len() > limit {
+            entries.pop();
+            return Ok(json!({"entries": entries, "more": true}));
         }
         Ok(json!({"entries": entries}))
     }
 
-    /// Deletes quarantined hooks, oldest first, and returns their number. The reported deletions are durable.
+    /// Deletes quarantined hooks, oldest first, and returns their number. The reported deletions are durable. `more` is
+    /// present if the limit may have left some.
     ///
     /// # Errors
     /// `role_not_enabled`, or a store error, after which the hooks deleted so far are gone, or will be.
@@ -76,7 +83,12 @@ impl Admin {
             let entry = filter.purge_entry(limit).detail(json!({"deleted": 0, "bytes": 0}));
             self.handles.audit.record(entry).await;
         }
-        Ok(json!({"deleted": gone.entries, "bytes": gone.bytes}))
+        let mut purged = json!({"deleted": gone.entries, "bytes": gone.bytes});
+        let rest = async || self.quarantine_matching(filter, 0).await;
+        if purged["deleted"] == limit && !rest().await.is_ok_and(|it| it["more"].is_null()) {
+            purged["more"] = json!(true);
+        }
+        Ok(purged)
     }
 
     /// Returns what [`Self::purge_quarantine`] would return now, and deletes nothing.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::{Admin, AdminError};
 use crate::archive::{FoundHook, HookLocation};
 use crate::dispatch::{SinkChoice, SinkRef};
+use crate::history::Reach;
 use crate::model::audit::Entry;
 use crate::model::filter::HookFilter;
 use crate::model::ids::HookId;
@@ -41,15 +42,25 @@ type Response<T = Value> = Result<T, ReplayRequestError>;
 
 impl Admin {
     /// Creates a job from a JSON request. Returns it, and whether it is new: a live job with the same kind and filter is
-    /// returned instead of a second one.
+    /// returned instead of a second one. If the archive lacks part of its range, the job has the member `missing`.
     ///
     /// # Errors
     /// See [`ReplayRequestError`].
     pub async fn create_replay(&self, request: &Value) -> Response<(Value, bool)> {
         let (spec, filter, sink_ids) = self.read_replay(request)?;
+        let mut missing = Vec::new();
+        if spec.kind == JobKind::Archive {
+            let times = spec.filter.from.unwrap_or(0)..=spec.filter.to.unwrap_or(u64::MAX);
+            let gaps = self.handles.coverage().gaps(Reach::Archive, times).await;
+            missing = gaps.map_err(AdminError::from)?;
+        }
         let Created { job, is_new } =
             self.handles.replays.create_filtered(spec, filter, sink_ids).await?;
-        Ok((describe(JobView { job, waiting: None }), is_new))
+        let mut job = describe(JobView { job, waiting: None });
+        if !missing.is_empty() {
+            job["missing"] = json!(missing);
+        }
+        Ok((job, is_new))
     }
 
     /// Checks a request like [`Self::create_replay`], and creates nothing.

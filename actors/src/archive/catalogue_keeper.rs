@@ -1,7 +1,7 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
 //! the node's predecessor.
 //!
-//! * **Owns:** the deletion of catalogue rows and expired objects, and `m:archive_reconcile`.
+//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile` and `m:gap:archive_expired`.
 //! * **Talks to:** the store, the object store, and the Compactor, which inserts the rows.
 //! * **Supervised by:** `services`, one_for_one. Both jobs can be interrupted at any point and repeated.
 

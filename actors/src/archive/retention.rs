@@ -13,6 +13,7 @@ use crate::model::keys::{DeliveryKey, SegmentKey, read_u64, u64_value};
 use crate::model::replay::JobKind;
 use crate::model::units::DAY_MS;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
+use crate::store::gaps::{Cause, Period};
 use crate::store::scan;
 
 const MAX_DELETE_WAIT_MS: u64 = 7 * DAY_MS;
@@ -60,6 +61,12 @@ impl Archive {
                 if can_go && let Some((slot, _)) = self.find_row(row.first_seq, &row.key).await? {
                     let mut batch = Batch::default();
                     batch.delete(Cf::Archive, &SegmentKey(slot).encode());
+                    let expired = Period {
+                        from_ms: HookId::parse(&row.min_id).map_or(0, |id| id.at_ms()),
+                        to_ms: row.newest_ms(),
+                        seqs: Some((slot.0, slot.0)),
+                    };
+                    Cause::ArchiveExpired.widen(&self.store, expired, &mut batch)?;
                     if self.store.get(Cf::Default, &undeleted_key(&row))?.is_some() {
                         batch.delete(Cf::Default, &undeleted_key(&row));
                     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::dispatch::rows::sink_ref::stored_sink_id;
+use crate::dispatch::rows::sink_ref::{SinkRef, stored_sink_id};
 use crate::dispatch::rows::stored::{RowCursor, decode_row};
 use crate::model::cf::Cf;
 use crate::model::delivery::{DeliveryRow, RowState};
@@ -15,6 +15,7 @@ use crate::model::keys::DeliveryKey;
 use crate::model::ops::UNROUTED_SINK;
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Moment};
+use crate::sources::SourceSet;
 
 /// The state of a delivery or a hook. A hook has the last state in this order that one of its sinks has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -156,6 +157,7 @@ impl HistoryEntry {
     /// Returns `None` without a summary. The state of an unfinished delivery comes from its row in the queue.
     pub(super) fn read(
         store: &dyn Moment,
+        sources: &SourceSet,
         id: HookId,
         rows: &HookRows<'_>,
     ) -> Result<Option<Self>, KvError> {
@@ -178,7 +180,24 @@ impl HistoryEntry {
         let mut entry = Self::without_history(id, first);
         (entry.seq, entry.deliveries) = (Some(seq.0), deliveries.into_values().collect());
         entry.outcome = entry.by_sink().max().unwrap_or(Outcome::Filtered);
+        if entry.outcome == Outcome::Delivered && entry.is_missed(sources) {
+            entry.outcome = Outcome::Filtered;
+        }
         Ok(Some(entry))
+    }
+
+    /// Whether the hook has durable sinks, and the filter of each skipped it. Its provider got `"filtered": true`.
+    fn is_missed(&self, sources: &SourceSet) -> bool {
+        let source = sources.sources.get(&self.source_id);
+        // History has only a sink's id, which for an unnamed sink contains its type.
+        let is_durable = |it: &&DeliveryEntry| match it.sink.split_once(':') {
+            Some((kind, _)) => !matches!(kind, "log" | "redis"),
+            None => source
+                .and_then(|source| SinkRef::all(source).find(|sink| sink.matches(&it.sink)))
+                .is_none_or(|found| found.sink.is_durable()),
+        };
+        let outcomes = self.deliveries.iter().filter(is_durable).map(|it| it.outcome);
+        outcomes.max() == Some(Outcome::Filtered)
     }
 
     /// Whether a search for `outcome` finds the hook.
@@ -187,18 +206,21 @@ impl HistoryEntry {
             || (outcome > Outcome::Delivered && self.by_sink().any(|it| it == outcome))
     }
 
-    /// The outcome for each sink: delivered if any of its deliveries is, or else dead if any is, or else that of the latest.
+    /// The outcome for each sink. A success replaces the deliveries before it. Of the unsuccessful ones that remain, a dead
+    /// one decides, or else the latest.
     fn by_sink(&self) -> impl Iterator<Item = Outcome> {
         let mut sinks = BTreeMap::new();
-        for DeliveryEntry { sink, among, outcome, .. } in &self.deliveries {
-            let known = sinks.entry((sink, among)).or_insert(*outcome);
-            if *outcome == Outcome::Delivered
-                || !matches!(known, Outcome::Delivered | Outcome::Dead)
-            {
+        for DeliveryEntry { sink, among, outcome, attempts, ended_at, .. } in &self.deliveries {
+            let (known, delivered_at) = sinks.entry((sink, among)).or_insert((*outcome, None));
+            // The dead letter of an earlier copy can be replayed after this copy has failed.
+            let is_replaced = attempts.last().is_some_and(|last| Some(last.at) < *delivered_at);
+            if *outcome == Outcome::Delivered {
+                (*known, *delivered_at) = (*outcome, (*delivered_at).max(*ended_at));
+            } else if *known != Outcome::Dead && !is_replaced {
                 *known = *outcome;
             }
         }
-        sinks.into_values()
+        sinks.into_values().map(|(outcome, _)| outcome)
     }
 }
 

@@ -4,6 +4,7 @@
 //! [`model::history`](crate::model::history) has the rows. This module reads them, and deletes the oldest.
 
 mod config;
+mod coverage;
 mod entry;
 mod payloads;
 mod query;
@@ -11,6 +12,7 @@ pub(crate) mod read;
 pub(crate) mod sweeper;
 
 pub use config::HistoryConfig;
+pub(crate) use coverage::{Coverage, Reach};
 pub use entry::{HistoryEntry, Outcome};
 pub(crate) use payloads::{Hit, PayloadScan};
 pub use payloads::{PayloadCursor, PayloadPage};

@@ -63,6 +63,10 @@ pub struct PayloadPage {
     pub hooks: Vec<(HistoryEntry, Envelope)>,
     pub next_cursor: Option<PayloadCursor>,
     pub unreadable: Vec<Unreadable>,
+    /// The ranges of the entire search whose hooks may be neither stored nor archived, as of this page.
+    pub missing: Vec<Unreadable>,
+    /// The first selected sources with `unmatched: discard`. The hooks that they discard were never stored.
+    pub discarding_sources: Vec<String>,
     /// The number of hooks that were left out because the filter is undecided for them.
     pub undecided: u64,
     pub scanned_bytes: u64,

@@ -1,6 +1,7 @@
 //! A search of history, and its result.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
@@ -33,11 +34,20 @@ pub struct HistoryQuery {
 }
 
 impl HistoryQuery {
+    pub(crate) fn times(&self) -> RangeInclusive<u64> {
+        self.since_ms.unwrap_or(0)..=self.until_ms.unwrap_or(u64::MAX)
+    }
+
+    /// Whether the key is the complete id of this hook, so that no other hook is wanted.
+    pub(crate) fn names(&self, id: HookId) -> bool {
+        self.key.as_deref().and_then(HookId::parse_typed) == Some(id)
+    }
+
     /// Applies every field but `outcome` and `archived_only`.
     pub(crate) fn admits(&self, id: HookId, hook: &Summary<'_>) -> bool {
         let is =
             |wanted: &Option<String>, value| wanted.as_deref().is_none_or(|it| Some(it) == value);
-        (self.since_ms.unwrap_or(0)..=self.until_ms.unwrap_or(u64::MAX)).contains(&id.at_ms())
+        self.times().contains(&id.at_ms())
             && is(&self.source_id, Some(hook.source_id))
             && is(&self.tenant_id, Some(hook.tenant))
             && is(&self.event_type, hook.event_type)
@@ -105,11 +115,13 @@ pub struct HistoryPage {
     pub next_cursor: Option<HistoryCursor>,
     /// The hooks whose rows cannot be decoded, so that they may have matched.
     pub unreadable: Vec<Unreadable>,
+    /// The ranges of the entire search whose hooks history may lack.
+    pub missing: Vec<Unreadable>,
     /// The receive time of the oldest hook in history, in Unix milliseconds.
     pub oldest_at: Option<u64>,
 }
 
-/// A range of receive times that a search could not read, in Unix milliseconds.
+/// A range of receive times that a search did not cover, in Unix milliseconds.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct Unreadable {

@@ -48,7 +48,7 @@ impl View {
         id: HookId,
     ) -> Result<Option<HistoryEntry>, KvError> {
         let rows = store.scan(scan(FAMILY, HistoryKey::of_hook(id), usize::MAX))?.pairs;
-        HistoryEntry::read(store, id, &self.decode(id, &rows).0)
+        HistoryEntry::read(store, &self.sources, id, &self.decode(id, &rows).0)
     }
 
     /// A search by key first returns the hooks that point reads find. Its scan then skips them.
@@ -66,8 +66,7 @@ impl View {
                 self.add(store, query, (*id, &rows), &mut page)?;
             }
             if !page.hooks.is_empty() {
-                let is_id = |hook: &HistoryEntry| typed_id(query) == Some(hook.id);
-                let is_complete = page.hooks.iter().any(is_id);
+                let is_complete = page.hooks.iter().any(|hook| query.names(hook.id));
                 page.next_cursor = (!is_complete).then_some(HistoryCursor { before: None });
                 return Ok(page);
             }
@@ -126,7 +125,7 @@ impl View {
         if !is_complete {
             report_unreadable(id, &mut page.unreadable);
         }
-        let entry = HistoryEntry::read(store, id, &rows)?;
+        let entry = HistoryEntry::read(store, &self.sources, id, &rows)?;
         page.hooks.extend(entry.filter(|it| query.outcome.is_none_or(|of| it.has_outcome(of))));
         Ok(ENTRY_COST)
     }

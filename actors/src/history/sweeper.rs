@@ -4,7 +4,7 @@
 //! Tombstones slow a scan until they are compacted, so a sweep starts where the last one ended. A late attempt or a replay
 //! can write behind that position, so the sweeper starts over at intervals.
 //!
-//! * **Owns:** nothing. Killing it at any point loses nothing: the next sweep finds what is left.
+//! * **Owns:** `m:gap:history_deleted`. Killing it at any point loses nothing: the next sweep finds what is left.
 //! * **Talks to:** the store.
 //! * **Supervised by:** `services`, one_for_one.
 
@@ -22,6 +22,7 @@ use crate::model::failure::FailureClass;
 use crate::model::history::{FAMILY, HistoryKey, Part};
 use crate::model::units::DAY_MS;
 use crate::ports::{Clock, Event, Events, HistoryEvent, KvError, Lane};
+use crate::store::gaps::{Cause, Period};
 use crate::store::{StoreHandle, after, scan};
 use crate::supervision::{Crash, told_to_crash};
 
@@ -143,10 +144,19 @@ impl HistorySweeperState {
         self.report(bytes, HistoryKey::decode(&first).map(|key| key.id.at_ms()));
         let Some((reason, end)) = self.excess(&first, bytes).await? else { return Ok(false) };
         let (mut batch, mut hooks, mut next) = (Batch::default(), 0, first.clone());
+        let mut to_ms = None;
         for (key, _) in store.scan(scan(FAMILY, first..end, CHUNK_ROWS)).await?.pairs {
+            to_ms = to_ms.max(HistoryKey::decode(&key).map(|it| it.id.at_ms()));
             hooks += u64::from(HistoryKey::decode(&key).is_some_and(|it| it.part == Part::Summary));
             batch.delete(FAMILY, &key);
             next = after(&key);
+        }
+        if to_ms.is_some() {
+            Cause::HistoryDeleted.widen(
+                &store,
+                Period { to_ms, ..Period::default() },
+                &mut batch,
+            )?;
         }
         store.apply(batch, Lane::Background).await?;
         self.from = next;

@@ -16,6 +16,7 @@ mod checkpoint;
 mod config;
 mod disk_monitor;
 mod format;
+pub(crate) mod gaps;
 mod handle;
 mod not_open;
 mod offline;

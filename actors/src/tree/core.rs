@@ -28,7 +28,7 @@ impl Tree {
             Exhausted::Fail,
             vec![
                 self.store(),
-                self.after_predecessor(queue),
+                self.after_coverage(self.after_predecessor(queue)),
                 self.after_mode(ChildSpec::subtree("services", move || services.services())),
             ],
         )
@@ -52,6 +52,15 @@ impl Tree {
             Some(archive) => queue.after(move || archive.clone().continue_after_predecessor()),
             None => queue,
         }
+    }
+
+    /// Records whether history and the archive are on, before a new store gets its first seq. A drain accepts no hook.
+    fn after_coverage(&self, queue: ChildSpec) -> ChildSpec {
+        if self.options.is_draining {
+            return queue;
+        }
+        let (handles, archives) = (self.handles.clone(), self.writable_archive().is_some());
+        queue.after(move || handles.coverage().record_boot(archives))
     }
 
     /// Records the mode before `services` starts, and so before the first backup. A drain accepts no hook.

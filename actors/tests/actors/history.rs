@@ -104,6 +104,12 @@ async fn search(admin: &Admin, change: impl FnOnce(&mut HistoryQuery)) -> Vec<Ho
     }
 }
 
+/// Whether each hook lies in a gap of history.
+async fn in_gap<const N: usize>(admin: &Admin, ids: [HookId; N]) -> [bool; N] {
+    let gaps = admin.history(HistoryQuery::default(), None, 1).await.unwrap().missing;
+    ids.map(|id| gaps.iter().any(|gap| (gap.from..=gap.to).contains(&id.at_ms())))
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_way_in_which_a_delivery_ends_has_its_outcome() {
     let mut rig = Rig::new();
@@ -179,6 +185,43 @@ async fn a_redelivery_hides_a_dead_letter_only_if_it_reaches_the_same_sink() {
         assert_eq!(entry(&admin, id).await["outcome"], outcome);
         assert!(node.stop(Duration::from_secs(60)).await);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_redelivery_counts_until_a_later_attempt_succeeds() {
+    let rig = Rig::new();
+    let (node, admin) = rig.start().await;
+    let id = push(&node, "1").await;
+    let fetched = node.handles().archive.fetch(id, LocalSearch::All).await;
+    let Ok(Fetched::Found(hook)) = fetched else { panic!("the hook waits for the archive") };
+    for (answer, outcome) in
+        [(Some(Outcome::Permanent("no".to_owned())), Ended::Dead), (None, Ended::Delivered)]
+    {
+        rig.sink.answer(answer);
+        admin.redeliver(&hook).await.unwrap();
+        secs(1).await;
+        assert_eq!(search(&admin, |it| it.outcome = Some(outcome)).await, [id], "{outcome:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_names_each_period_without_history() {
+    let (mut rig, mut ids) = (Rig::new(), Vec::new());
+    for (at, is_on) in [false, true, false, false, true].into_iter().enumerate() {
+        rig.bench.options.history = is_on.then(HistoryConfig::default);
+        let (node, _) = rig.start().await;
+        ids.push(push(&node, &at.to_string()).await);
+        assert!(node.stop(Duration::from_secs(60)).await);
+    }
+    // A run without hooks leaves no gap.
+    rig.bench.options.history = None;
+    assert!(rig.start().await.0.stop(Duration::from_secs(60)).await);
+    rig.bench.options.history = Some(HistoryConfig::default());
+    let (_node, admin) = rig.start().await;
+    let mut query = HistoryQuery::default();
+    query.since_ms = Some(ids[4].at_ms());
+    assert!(admin.history(query, None, 1).await.unwrap().missing.is_empty());
+    assert_eq!(in_gap(&admin, ids.try_into().unwrap()).await, [true, false, true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -276,6 +319,7 @@ async fn retention_deletes_old_hooks_only_once_a_jump_of_the_clock_has_settled()
     rig.bench.clock.settle();
     secs(60).await;
     assert_eq!((search(&admin, |_| {}).await, rig.rows()), (vec![new], 2));
+    assert_eq!(in_gap(&admin, [old, new]).await, [true, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -396,7 +396,7 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
     assert_eq!((&newest["source_id"], &newest["tenant_id"]), (&json!("pen"), &json!("default")));
     assert_eq!((&other["source_id"], &other["tenant_id"]), (&json!("other"), &json!("acme")));
     assert_eq!(newest["reason"], ":no_match");
-    assert_eq!(admin.quarantine(0).await.unwrap(), json!({"entries": []}));
+    assert_eq!(admin.quarantine(0).await.unwrap(), json!({"entries": [], "more": true}));
 
     let left = || in_the_pen(&bench);
     let all = HeldFilter::default;
@@ -405,6 +405,7 @@ async fn held_hooks_are_listed_newest_first_and_purged_oldest_first() {
         let before = size(&node).bytes;
         let told = admin.purge_quarantine(&filter, limit).await.unwrap();
         assert_eq!(told["bytes"], before - size(&node).bytes);
+        assert_eq!(told["more"] == true, limit == 1);
         told["deleted"].as_u64().unwrap()
     };
     assert_eq!(purge(HeldFilter { source_id: Some("other".to_owned()), ..all() }, 1).await, 1);

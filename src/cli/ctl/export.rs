@@ -21,8 +21,8 @@ use super::super::print_error;
 use super::call::{Call, LONG_LIMIT};
 use super::client::Client;
 use super::confirm::counted;
-use super::render;
 use super::search::Selection;
+use super::{gaps, render};
 
 /// Enough for a segment of small hooks, so that the node reads it once.
 const PAGE_HOOKS: &str = "50000";
@@ -44,6 +44,11 @@ struct Page<'a> {
     next_cursor: Option<String>,
     unreadable: Vec<Range>,
     undecided: u64,
+    /// An older node has neither this nor the next.
+    #[serde(default)]
+    missing: Vec<Value>,
+    #[serde(default)]
+    discarding_sources: Value,
 }
 
 #[derive(Deserialize)]
@@ -180,6 +185,10 @@ impl Export {
             }
             cursor = page.next_cursor;
             if cursor.is_none() {
+                // Each page has those of the entire export.
+                page.missing.iter().for_each(|gap| gaps::report(prefix, gap));
+                self.is_complete &= page.missing.is_empty();
+                gaps::report_discarding(prefix, &page.discarding_sources);
                 return Ok(());
             }
         }

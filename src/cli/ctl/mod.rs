@@ -18,6 +18,7 @@ mod deliveries;
 mod dlq;
 mod export;
 mod fleet;
+mod gaps;
 mod jobs;
 mod limits;
 mod named;

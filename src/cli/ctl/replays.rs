@@ -17,12 +17,12 @@ use super::super::{print, print_error};
 use super::call::{Call, in_path};
 use super::client::Client;
 use super::confirm::{Confirm, Plan, counted};
-use super::count;
 use super::jobs::show;
 use super::limits::hook_rate;
 use super::named::Named;
 use super::render::{self, Shape};
 use super::time::TimeArg;
+use super::{count, gaps};
 
 /// The time between two requests of `--watch`.
 const POLL: Duration = Duration::from_millis(200);
@@ -90,7 +90,7 @@ pub(super) struct StartArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct WatchArg {
-    /// Show a progress bar until the job stops. Exits 0 if it is done without an error. Ctrl-C leaves it running
+    /// Show a progress bar until the job stops. Exits 0 if it is done without an error or a gap. Ctrl-C leaves it running
     #[arg(long)]
     pub(super) watch: bool,
 }
@@ -279,7 +279,12 @@ async fn start(
 }
 
 pub(super) fn create(request: Value) -> Call {
-    Call::post("/v1/replays").body(request).on_ok(warn_of_existing)
+    Call::post("/v1/replays").body(request).on_ok(warn_of_existing).verdict(warn_of_gaps)
+}
+
+fn warn_of_gaps(job: &Value) -> Option<ExitCode> {
+    job["missing"].as_array().into_iter().flatten().for_each(|gap| gaps::report("", gap));
+    None
 }
 
 /// The node returns a live job with the same filter instead of a new one. No job extends past its creation.
@@ -309,6 +314,9 @@ async fn list(client: &Client, json: bool) -> Result<ExitCode, String> {
 async fn follow(client: &Client, call: Call, json: bool) -> Result<ExitCode, String> {
     let mut job = Value::Object(call.object(client).await?);
     let id = render::cell(&job["id"]);
+    // Only the response to the job's creation has its gaps.
+    warn_of_gaps(&job);
+    let missing = job.get("missing").cloned();
     let style = ProgressStyle::with_template("[{bar:30}] {percent}% {msg} {elapsed}");
     let style = style.map_err(|error| error.to_string())?;
     let bar = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
@@ -342,6 +350,10 @@ async fn follow(client: &Client, call: Call, json: bool) -> Result<ExitCode, Str
         ));
     });
     let succeeded = job["state"] == "done" && job["error"].is_null() && dead.is_none();
+    let succeeded = succeeded && missing.is_none();
+    if let Some(missing) = missing {
+        job["missing"] = missing;
+    }
     let printed = show(job.as_object().cloned().unwrap_or_default(), json);
     Ok(if succeeded { printed } else { ExitCode::FAILURE })
 }

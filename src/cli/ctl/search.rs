@@ -16,6 +16,7 @@ use super::super::{print, print_error};
 use super::call::Call;
 use super::client::Client;
 use super::export::{page, report_undecided};
+use super::gaps;
 use super::named::Named;
 use super::render::{cell, field, printable, search_refusal};
 use super::time::TimeArg;
@@ -25,7 +26,7 @@ const PAGE_HOOKS: usize = 1_000;
 /// The most hooks that are listed for an ambiguous id.
 const CANDIDATES: usize = 10;
 
-const NOT_IN_HISTORY: &str = "Rejected and quarantined requests are not in history: see `ankusa ctl status` and \
+const NOT_IN_HISTORY: &str = "Rejected, quarantined and discarded requests are not in history: see `ankusa ctl status` and \
                               `ankusa ctl quarantine list`.";
 
 const BEFORE_HISTORY: &str =
@@ -123,9 +124,11 @@ struct Matches {
     /// Whether the search stopped before the oldest hook.
     more: bool,
     unreadable: Vec<Value>,
+    /// The gaps in the part of the range that the search has reached.
+    missing: Vec<Value>,
     /// The number of hooks for which the filter is undecided.
     undecided: u64,
-    /// The `oldest_at` of each node that responded.
+    /// The `oldest_at` and the `discarding_sources` of each node that responded.
     starts: Vec<Value>,
     errors: Vec<Value>,
 }
@@ -147,6 +150,9 @@ impl Search {
         while matches.hooks.len() > self.limit {
             matches.hooks.pop_first();
             matches.more = true;
+        }
+        if let Some(oldest) = matches.hooks.values().next().filter(|_| matches.more) {
+            matches.missing.retain(|gap| gap["to"].as_u64() >= oldest["received_at"].as_u64());
         }
         matches
     }
@@ -206,16 +212,18 @@ fn prefix(item: &Value) -> String {
 }
 
 impl Matches {
-    fn add(&mut self, node: Option<String>, pages: Vec<Value>, error: Option<Option<String>>) {
+    fn add(&mut self, node: Option<String>, mut pages: Vec<Value>, error: Option<Option<String>>) {
         let tagged = |mut item: Value| {
             if let (Some(node), Some(fields)) = (&node, item.as_object_mut()) {
                 fields.insert("node".to_owned(), json!(node));
             }
             item
         };
-        if let Some(last) = pages.last() {
+        if let Some(last) = pages.last_mut() {
             self.more |= !last["next_cursor"].is_null();
-            self.starts.push(tagged(json!({"oldest_at": last["oldest_at"]})));
+            let start = ["oldest_at", "discarding_sources"].map(|name| (name, last[name].take()));
+            self.starts.push(tagged(start.into_iter().collect()));
+            self.missing.extend(take_list(last, "missing").into_iter().map(tagged));
         }
         self.errors.extend(error.map(|why| tagged(json!({"error": why}))));
         for mut page in pages {
@@ -251,6 +259,13 @@ impl Matches {
                 let prefix = prefix(failure);
                 print_error(format_args!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(why)));
             }
+        }
+    }
+
+    fn report_gaps(&self) {
+        self.missing.iter().for_each(|gap| gaps::report(&prefix(gap), gap));
+        for start in &self.starts {
+            gaps::report_discarding(&prefix(start), &start["discarding_sources"]);
         }
     }
 
@@ -293,6 +308,7 @@ impl Matches {
             "more": self.more,
             "oldest_at": self.starts.iter().filter_map(|it| it["oldest_at"].as_u64()).min(),
             "unreadable": self.unreadable,
+            "missing": self.missing,
             "undecided": self.undecided,
             "errors": self.errors,
         })
@@ -328,7 +344,11 @@ pub(super) async fn run(
         print_error("older hooks may match too; --all lists them");
     }
     matches.report();
-    Ok(if is_complete { printed } else { ExitCode::FAILURE })
+    matches.report_gaps();
+    // Without --since, a search of history is for the hooks since its beginning.
+    let is_asked = |gap: &Value| gap["from"] != 0 || args.selection.filter.is_some();
+    let is_inconclusive = matches.hooks.is_empty() && matches.missing.iter().any(is_asked);
+    Ok(if is_complete && !is_inconclusive { printed } else { ExitCode::FAILURE })
 }
 
 /// Returns the id of the one hook that `typed` names, after the nodes did not find it as a hook id. `None` leaves their
@@ -352,6 +372,9 @@ pub(super) async fn identify(
         return Ok(None);
     }
     matches.report();
+    if matches.hooks.is_empty() {
+        matches.report_gaps();
+    }
     let typed = printable(typed);
     match (matches.hooks.len(), matches.is_complete()) {
         (0, false) => Ok(None),

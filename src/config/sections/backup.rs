@@ -141,6 +141,11 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
         warnings.lines.extend(unused.then(|| text.to_owned()));
         return;
     }
+    warnings.lines.extend(on_store_disk(config));
+}
+
+/// Returns a warning for each store of backups or segments that would be lost with the node's disk.
+pub(crate) fn on_store_disk(config: &Config) -> Vec<String> {
     let device = |path: &Path| {
         let path = std::path::absolute(path).ok()?;
         path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev())
@@ -159,7 +164,7 @@ pub(super) fn warnings(config: &Config, warnings: &mut Warnings) {
             root.display()
         ))
     };
-    warnings.lines.extend(config.object_stores().into_iter().filter_map(warning));
+    config.object_stores().into_iter().filter_map(warning).collect()
 }
 
 pub(super) fn warn_about_store(config: &Config, warnings: &mut Warnings) {

@@ -6,7 +6,7 @@
 pub(super) mod admin;
 pub(super) mod archive;
 mod audit;
-pub(super) mod backup;
+pub(crate) mod backup;
 mod batcher;
 pub(super) mod claim_check;
 pub(super) mod control;

@@ -84,6 +84,10 @@ pub(super) async fn find(
             } else if api.admin.history_of(id).await.is_ok_and(|entry| entry.is_some()) {
                 body["message"] =
                     json!("the hook is in history, but its body is no longer stored or archived");
+            } else if let Ok(Some(why)) = api.admin.why_missing(id).await {
+                body["message"] = json!(format!(
+                    "it may have arrived, because hooks of its time are missing: {why}"
+                ));
             }
             Err(Refusal::new(StatusCode::NOT_FOUND, &body))
         }

@@ -74,6 +74,8 @@ fn progress(page: &PayloadPage) -> Value {
     json!({
         "next_cursor": page.next_cursor.as_ref().map(ToString::to_string),
         "unreadable": page.unreadable,
+        "missing": page.missing,
+        "discarding_sources": page.discarding_sources,
         "oldest_at": null,
         "undecided": page.undecided,
         "scanned_bytes": page.scanned_bytes,

@@ -68,6 +68,12 @@ impl Search {
         self.pages.iter().flat_map(|page| &page.unreadable).map(|it| (it.from, it.to)).collect()
     }
 
+    /// Whether each hook lies in a gap of the last page.
+    fn lacks<const N: usize>(&self, ids: [HookId; N]) -> [bool; N] {
+        let gaps = &self.pages.last().unwrap().missing;
+        ids.map(|id| gaps.iter().any(|gap| (gap.from..=gap.to).contains(&id.at_ms())))
+    }
+
     fn undecided(&self) -> u64 {
         self.pages.iter().map(|page| page.undecided).sum()
     }
@@ -165,15 +171,43 @@ async fn a_cursor_of_another_store_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn retention_during_a_search_only_removes_hooks() {
     let rig = Rig::start(ArchiveConfig { retention_days: Some(2), ..config() }).await;
-    rig.segment(["a"]).await;
+    let [a] = rig.segment(["a"]).await;
     rig.bench.clock.step_ms(DAY_MS);
-    rig.segment(["b", "c"]).await;
+    let [b, _] = rig.segment(["b", "c"]).await;
     let mut search = Search::default();
     search.page(&rig, 1).await;
     rig.bench.clock.step_ms(DAY_MS);
     secs(3_700).await;
     let search = search.finish(&rig, 1).await;
     assert_eq!((search.text().as_str(), search.unreadable()), ("cb", vec![]));
+    assert_eq!(search.lacks([a, b]), [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_catalogue_rows_are_a_gap_until_a_reconcile() {
+    let rig = Rig::start(ArchiveConfig { catalogue_retention_days: 1, ..config() }).await;
+    let ids = rig.segment(["a"]).await;
+    rig.bench.clock.step_ms(2 * DAY_MS);
+    secs(3_700).await;
+    assert_eq!(Search::default().finish(&rig, 10).await.lacks(ids), [true]);
+    rig.reconcile(NodeFilter::Own).await;
+    assert_eq!(Search::default().finish(&rig, 10).await.lacks(ids), [false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_without_the_archive_is_a_gap_unless_all_of_its_hooks_are_stored() {
+    let (mut rig, mut ids) = (Rig::start(config()).await, Vec::new());
+    for (archives, has_delivery) in [(false, true), (true, false), (false, false), (true, false)] {
+        rig.bench.settings.roles.storage = archives;
+        rig = rig.power_cycle().await;
+        millis(1).await;
+        let hook = if has_delivery { rig.bench.hook("acme", "a") } else { rig.hook("a") };
+        ids.push(rig.commit(hook).await);
+    }
+    let (ids, mut search) = (ids.try_into().unwrap(), Search::default());
+    assert_eq!(Search::default().finish(&rig, 10).await.lacks(ids), [false, false, true, false]);
+    search.query.archived_only = true;
+    assert_eq!(search.finish(&rig, 10).await.lacks(ids), [true, false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,7 +65,7 @@ interface HistoryEntry {
 }
 interface HistoryPage {
   hooks: HistoryEntry[]; undecided?: number; next_cursor: string | null; unreadable: { from: number; to: number; reason: string }[];
-  oldest_at: number | null; scanned_bytes?: number;
+  missing?: HistoryPage['unreadable']; discarding_sources?: string[]; oldest_at: number | null; scanned_bytes?: number;
 }
 interface HistoryValues { sources?: string[]; tenants?: string[]; event_types?: string[] }
 interface Delivery {

@@ -140,6 +140,12 @@ table! {
     /// Followed by the segment key. Two u64: the times of the first and the last failure to delete an expired segment.
     pub const META_ARCHIVE_UNDELETED = b"m:archive_undeleted:", "archive", Needed, Kept, Kept;
 
+    // Searches.
+
+    /// Followed by the cause. JSON: the periods whose hooks history or the archive lacks.
+    #[doc(hidden)]
+    pub const META_GAP = b"m:gap:", "history", Needed, Kept, Kept;
+
     // Backups and restores.
 
     /// The store's identity in backups: 16 characters of lowercase base32.

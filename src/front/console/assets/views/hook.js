@@ -20,7 +20,7 @@ const OUTCOMES = {
   purged: ['Not delivered: purged', 'An operator deleted a delivery that had not succeeded.'],
   evicted: ['Not delivered: evicted', 'A dead letter was deleted at a limit of the dead-letter queue, after the hook was archived.'],
   expired: ['Not delivered: expired', "A message was deleted from a pull sink's queue after its expire_after_ms."],
-  filtered: ['Not sent: filtered', 'No sink selected this hook. It was accepted for the archive.'],
+  filtered: ['Not sent: filtered', 'No sink selected this hook, or only one that is not durable, such as a log sink.'],
   unknown: ['Outcome unknown', 'The end of a delivery was not recorded.'],
 };
 

@@ -40,11 +40,11 @@ async function load({ query, signal }, selection) {
   const all = { hooks: [], unreadable: [], next_cursor: query.cursor, oldest_at: null };
   for (let requests = 0; requests < PAGE_REQUESTS && !signal.aborted; requests++) {
     /** @type {HistoryPage} */
-    const { hooks, unreadable, next_cursor, oldest_at, scanned_bytes, undecided } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
+    const { hooks, unreadable, missing, discarding_sources, next_cursor, oldest_at, scanned_bytes, undecided } = await get('v1/history', { ...selection, cursor: all.next_cursor, limit: PAGE_ROWS - all.hooks.length });
     all.hooks.push(...hooks);
     all.unreadable.push(...unreadable);
     all.undecided = (all.undecided ?? 0) + (undecided ?? 0);
-    Object.assign(all, { next_cursor, oldest_at, scanned_bytes: (all.scanned_bytes ?? 0) + (scanned_bytes ?? 0) });
+    Object.assign(all, { missing, discarding_sources, next_cursor, oldest_at, scanned_bytes: (all.scanned_bytes ?? 0) + (scanned_bytes ?? 0) });
     // An id rarely has a second hook, and proving that it has none reads all of history.
     if (!next_cursor || all.hooks.length >= (selection.key ? 1 : PAGE_ROWS)) break;
   }
@@ -72,15 +72,19 @@ const listing = (rows) => card(null, h('div.recent', {}, table(rows, [
   ['Sinks', sinks],
 ])));
 
-/** @param {HistoryPage['unreadable']} ranges */
-const unreadable = (ranges) => ranges.length > 0 && notice('bad', 'Some hooks could not be read, and may match', [
-  ranges.slice(0, UNREADABLE_SHOWN).map(({ from, to, reason }) => [time(from), ' to ', time(to), `: ${reason}`, h('br')]),
+/** @param {string} tone @param {string} title @param {HistoryPage['unreadable']} ranges */
+const uncovered = (tone, title, ranges) => ranges.length > 0 && notice(tone, title, [
+  ranges.slice(0, UNREADABLE_SHOWN).map(({ from, to, reason }) => [from ? [time(from), ' to '] : 'Until ', time(to), `: ${reason}`, h('br')]),
   ranges.length > UNREADABLE_SHOWN && `${ranges.length - UNREADABLE_SHOWN} more ranges. Narrow the time range to see them.`]);
 
+/** Returns the gaps that the page has reached. @param {HistoryPage} found */
+const gaps = ({ missing = [], hooks, next_cursor }) => missing.filter(({ to }) => !next_cursor || to >= (hooks.at(-1)?.received_at ?? 0));
+
 /** Explains a page without hooks. @param {HistoryPage} found @param {Query} selection @param {boolean} isFirst */
-function nothing({ next_cursor, unreadable }, selection, isFirst) {
+function nothing({ next_cursor, unreadable, missing }, selection, isFirst) {
   if (next_cursor) return empty('No match yet', 'The search has not reached the oldest hook. Continue it, or narrow the time range.');
   if (unreadable.length > 0) return empty('No match among the readable hooks', null);
+  if (missing?.length) return empty('No match among the hooks that the node still has', null);
   if (!isFirst) return empty('No older hooks', null);
   const { source_id } = selection;
   return empty(Object.keys(selection).length > 0 ? 'No hooks match' : 'No hooks yet', [
@@ -101,9 +105,12 @@ function recent(page, { sources, tenants, event_types }) {
     const found = await load(page, selection);
     if (found.hooks.length === 0) await openListed(page);
     const extent = selection.filter ? `Searched ${bytes(found.scanned_bytes)} of stored and archived hooks.`
-      : found.oldest_at !== null && ['History has the hooks accepted since ', time(found.oldest_at), '.'];
+      : found.oldest_at !== null && ['History begins at ', time(found.oldest_at), '.'];
     return [
-      unreadable(found.unreadable),
+      uncovered('bad', 'Some hooks could not be read, and may match', found.unreadable),
+      uncovered('plain', 'Hooks of these times may be missing', gaps(found)),
+      Boolean(found.discarding_sources?.length) && notice('plain', 'Discarded hooks are not included',
+        `These sources have unmatched: discard: ${found.discarding_sources?.join(', ')}`),
       Boolean(found.undecided) && notice('plain', `Hooks left out that may match: ${found.undecided}`,
         'Their bodies cannot be parsed for the filter, or their event types or outcomes are unknown.'),
       found.hooks.length > 0 ? listing(found.hooks) : card(null, nothing(found, selection, isFirst)),

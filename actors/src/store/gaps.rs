@@ -1,0 +1,112 @@
+//! The rows `m:gap:<cause>`: the periods whose hooks history or the archive lacks. Each row has one writer.
+
+use serde::{Deserialize, Serialize};
+
+use super::StoreHandle;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::meta::META_GAP;
+use crate::ports::KvError;
+
+/// The most periods in a row. Above it, the two oldest are merged.
+const MAX_PERIODS: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The node ran without history. Written at a boot.
+    HistoryOff,
+    /// Written by the history sweeper.
+    HistoryDeleted,
+    /// The node ran without the role `storage`. Written at a boot.
+    ArchiveOff,
+    /// Retention removed catalogue rows. Written by the catalogue keeper.
+    ArchiveExpired,
+}
+
+/// A range of receive times, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Period {
+    pub(crate) from_ms: u64,
+    /// `None` while the period lasts.
+    pub(crate) to_ms: Option<u64>,
+    /// The first seq of the period and the one after its last; for [`Cause::ArchiveExpired`], the lowest and the highest
+    /// slot. `None` if hooks had no seq, or their seqs are unknown.
+    pub(crate) seqs: Option<(u64, u64)>,
+}
+
+impl Period {
+    /// A period that may contain any hook.
+    pub(crate) const ALL: Self = Self { from_ms: 0, to_ms: None, seqs: None };
+
+    fn union(self, other: Self) -> Self {
+        Self {
+            from_ms: self.from_ms.min(other.from_ms),
+            to_ms: self.to_ms.zip(other.to_ms).map(|(a, b)| a.max(b)),
+            seqs: self.seqs.zip(other.seqs).map(|(a, b)| (a.0.min(b.0), a.1.max(b.1))),
+        }
+    }
+}
+
+impl Cause {
+    fn key(self) -> Vec<u8> {
+        let name = match self {
+            Self::HistoryOff => "history_off",
+            Self::HistoryDeleted => "history_deleted",
+            Self::ArchiveOff => "archive_off",
+            Self::ArchiveExpired => "archive_expired",
+        };
+        [META_GAP, name.as_bytes()].concat()
+    }
+
+    /// Returns the periods, oldest first; `None` without a row. A corrupt row is one period that covers all time.
+    pub(crate) fn read(self, store: &StoreHandle) -> Result<Option<Vec<Period>>, KvError> {
+        let value = store.get(Cf::Default, &self.key())?;
+        Ok(value.map(|value| serde_json::from_slice(&value).unwrap_or_else(|_| vec![Period::ALL])))
+    }
+
+    pub(crate) fn write(self, mut periods: Vec<Period>, batch: &mut Batch) {
+        if periods.len() > MAX_PERIODS
+            && let [first, second, ..] = periods.as_mut_slice()
+        {
+            *second = first.union(*second);
+            periods.remove(0);
+        }
+        // Integers always serialize.
+        batch.put(Cf::Default, &self.key(), &serde_json::to_vec(&periods).unwrap_or_default());
+    }
+
+    /// Widens the row's single period to `period`, in the batch that deletes its hooks.
+    pub(crate) fn widen(
+        self,
+        store: &StoreHandle,
+        period: Period,
+        batch: &mut Batch,
+    ) -> Result<(), KvError> {
+        let known = self.read(store)?.into_iter().flatten().filter(|it| it.to_ms.is_some());
+        self.write(vec![known.fold(period, Period::union)], batch);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rows_keep_their_format() {
+        let golden: serde_json::Value =
+            serde_json::from_str(include_str!("../../../tests/golden/gaps.json")).unwrap();
+        let ended = Period { from_ms: 0, to_ms: Some(1_700_000_000_000), seqs: Some((1, 42)) };
+        let direct = Period { from_ms: 1_700_000_060_000, to_ms: None, seqs: None };
+        for (cause, periods) in [
+            (Cause::HistoryOff, vec![]),
+            (Cause::HistoryDeleted, vec![Period { seqs: None, ..ended }]),
+            (Cause::ArchiveOff, vec![ended, direct]),
+            (Cause::ArchiveExpired, vec![ended]),
+        ] {
+            let value = golden[String::from_utf8(cause.key()).unwrap()].as_str().unwrap();
+            assert_eq!(serde_json::to_string(&periods).unwrap(), value);
+            assert_eq!(serde_json::from_str::<Vec<Period>>(value).unwrap(), periods);
+        }
+    }
+}
