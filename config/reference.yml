@@ -204,6 +204,8 @@ health:
   # With wal.type none, the time that a sink's failed publish fails /ready unless a later one succeeds, in milliseconds,
   # >= 0. Set 0 if one tenant's sink must not take the node out of its load balancer.
   sink_error_window_ms: 5000
+  # The delivery target, in milliseconds, > 0. A delivery, the archive, an erase or a job that has waited longer needs attention.
+  late_after_ms: 900000
 
 batcher:
   # Parallel batchers, 1 to 64. One cannot keep two cores busy; many only contend for the single Writer.

@@ -1,6 +1,7 @@
 //! The operations behind the control socket and the admin port, and their JSON responses.
 
 mod archive;
+mod attention;
 mod audit;
 mod backup;
 mod catch_up;
@@ -38,6 +39,8 @@ use crate::handles::Handles;
 use crate::model::audit::Caller;
 use crate::settings::NodeSettings;
 
+#[doc(hidden)]
+pub use attention::DismissError;
 pub use backup::describe_run;
 pub use drain::Remaining;
 pub use dump::{Dump, DumpCursor};

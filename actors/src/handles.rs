@@ -25,6 +25,7 @@ use crate::history::Coverage;
 use crate::intake::IntakeHandle;
 use crate::lifecycle::LifecycleHandle;
 use crate::model::audit::Caller;
+use crate::monitor::MonitorHandle;
 use crate::ports::Clock;
 use crate::queue::{
     BatcherHandle, Ledger, ReplayCommitter, SyncedMark, SyncerHandle, WriterHandle,
@@ -86,6 +87,7 @@ pub struct Handles {
     pub sources: SourceStoreHandle,
     pub routes: RouteStoreHandle,
     pub readiness: Readiness,
+    pub(crate) monitor: MonitorHandle,
     /// Set before the tree is stopped, so that an actor can distinguish a stop from a restart.
     pub stopping: watch::Receiver<bool>,
 }
@@ -99,6 +101,10 @@ impl Handles {
     /// Whether the node opens a store. A claim gateway that runs alone does not.
     pub(crate) fn has_store(&self) -> bool {
         self.role_names != [CLAIM_CHECK_ROLE]
+    }
+
+    pub(crate) fn has_role(&self, name: &str) -> bool {
+        self.role_names.contains(&name)
     }
 
     pub(crate) fn new(
@@ -159,7 +165,8 @@ impl Handles {
             limits,
             quarantine,
             reaper: Slot::default(),
-            keys: KeysHandle::default(),
+            keys: KeysHandle::new(table.tallies()),
+            monitor: MonitorHandle { settings: options.health.clone(), ..MonitorHandle::default() },
             ingest: Arc::new(ingest),
             routes,
             sources: SourceStoreHandle::new(table, sources.store.is_some())

@@ -15,10 +15,13 @@ pub mod dispatch;
 pub mod edge;
 pub mod erase;
 mod handles;
+#[doc(hidden)]
+pub mod health;
 pub mod history;
 pub mod intake;
 pub mod lifecycle;
 pub mod migrate;
+mod monitor;
 pub mod node;
 pub mod queue;
 pub mod replay;

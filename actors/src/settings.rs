@@ -15,6 +15,7 @@ use crate::history::HistoryConfig;
 use crate::intake::IntakeSetup;
 use crate::lifecycle::LifecycleSink;
 use crate::model::value_version::ValueVersion;
+use crate::monitor::HealthSettings;
 use crate::ports::{Clock, Cpu, Engine, Entropy, Events, KeyClient};
 use crate::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use crate::store::StoreConfig;
@@ -114,4 +115,6 @@ pub struct NodeOptions {
     /// Without it, API-managed sources are in the local store.
     pub shared_sources: Option<SharedSetup>,
     pub secrets: SecretsSetup,
+    #[doc(hidden)]
+    pub health: HealthSettings,
 }

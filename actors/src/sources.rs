@@ -5,6 +5,8 @@
 //! returns is immutable.
 
 mod table;
+pub(crate) mod tallies;
+pub(crate) mod tally;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque, vec_deque};
 use std::fmt;

@@ -2,6 +2,88 @@
 #
 # Some counters appear at their first event, which increase() misses. Their rules add `unless ... offset` to catch it.
 groups:
+  # Every item of a node's attention list fires one of these two, unless a specific alert for it is pending or firing.
+  - name: ankusa-attention
+    rules:
+      - alert: AnkusaCritical
+        expr: >-
+          ankusa_attention{job="ankusa", severity="critical"} > 0
+          unless (ankusa_attention{kind=~"not_ready|health_unknown|source_accepting_none|source_rejecting"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
+          unless (ankusa_attention{kind=~"source_accepting_none|source_rejecting"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
+          unless (ankusa_attention{kind=~"source_unreadable|path_rejecting"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourcesUnreadable)"})
+          unless (ankusa_attention{kind=~"source_misconfigured"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourcesMisconfigured)"})
+          unless (ankusa_attention{kind=~"sinks_late"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DeliveriesLate)"})
+          unless (ankusa_attention{kind=~"dead_letters"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
+          unless (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(CatchUpLostHooks)"})
+          unless (ankusa_attention{kind=~"store_corrupt"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreCorrupt)"})
+          unless (ankusa_attention{kind=~"intake_gap|restore_needs_resend"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeGap)"})
+          unless (ankusa_attention{kind=~"intake_retention"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeRetention)"})
+          unless (ankusa_attention{kind=~"not_ready|store_not_current"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreNotCurrent)"})
+          unless (ankusa_attention{kind=~"backup_(stale|failing)"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupStale)"})
+          unless (ankusa_attention{kind=~"backup_corrupt"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupCorrupt)"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
+          runbook: docs/runbook.md#ankusacritical
+      # One node behind a load balancer can be silent, so only AnkusaSourceSilent reports that kind.
+      - alert: AnkusaWarning
+        expr: >-
+          ankusa_attention{job="ankusa", severity="warning", kind!="source_silent"} > 0
+          unless (ankusa_attention{kind=~"actor_restarted"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ActorsRestarting)"})
+          unless (ankusa_attention{kind=~"reload_failed"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ReloadFailed)"})
+          unless (ankusa_attention{kind=~"disk_low"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DiskFilling)"})
+          unless (ankusa_attention{kind=~"proxy_headers_rejected"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ProxyHeadersRejected)"})
+          unless (ankusa_attention{kind=~"source_rejecting|quarantined_hooks"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(VerificationFailing)"})
+          unless (ankusa_attention{kind=~"source_matching_none"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourceDiscardingAll)"})
+          unless (ankusa_attention{kind=~"keys_failing"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(KeyFetchFailing)"})
+          unless (ankusa_attention{kind=~"catch_up_(failing|late)"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(CatchUpFailing)"})
+          unless (ankusa_attention{kind=~"sinks_failing"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SinkFailing)"})
+          unless (ankusa_attention{kind=~"sinks_paused"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SinkPaused)"})
+          unless (ankusa_attention{kind=~"sinks_unpolled"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(QueueUnpolled)"})
+          unless (ankusa_attention{kind=~"dead_letters"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DeadLetters)"})
+          unless (ankusa_attention{kind=~"check_in_failing"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ClaimCheckInFailing)"})
+          unless (ankusa_attention{kind=~"lifecycle_(late|dropped)"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(LifecycleBehind|LifecycleDropped)"})
+          unless (ankusa_attention{kind=~"intake_stuck"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeStuck|IntakeReadLag)"})
+          unless (ankusa_attention{kind=~"archive_(late|failing)"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ArchiveBehind)"})
+          unless (ankusa_attention{kind=~"backups_diverged"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupsDiverged)"})
+          unless (ankusa_attention{kind=~"restore_incomplete"}
+          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(RestoreIncomplete)"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
+          runbook: docs/runbook.md#ankusawarning
   - name: ankusa-node
     rules:
       - alert: AnkusaDown
@@ -77,6 +159,7 @@ groups:
       - alert: AnkusaHooksRefused
         expr: >-
           sum by (job, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
+          unless on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -85,6 +168,7 @@ groups:
       - alert: AnkusaSourceAcceptingNone
         expr: >-
           ankusa_source_accepting_none{job="ankusa"} > 0
+          unless on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -146,6 +230,7 @@ groups:
       - alert: AnkusaCatchUpLostHooks
         expr: >-
           ankusa_catch_up_abandoned{job="ankusa"} + ankusa_catch_up_gap{job="ankusa"} > 0
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}) == 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} could not recover hooks of {{ $labels.source_id }} from GitHub"
@@ -229,6 +314,7 @@ groups:
         expr: >-
           time() - ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} < 3600
           and ankusa_intake_last_gap_timestamp_seconds{job="ankusa"} > 0
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"intake_gap"}) == 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found a gap in the intake log"
@@ -251,13 +337,15 @@ groups:
           runbook: docs/runbook.md#ankusaintakereadlag
   - name: ankusa-delivery
     rules:
+      # The target is health.late_after_ms. The second line is for nodes of 0.2.0 and earlier.
       - alert: AnkusaDeliveriesLate
         expr: >-
-          ankusa_queue_oldest_undelivered_age_seconds{job="ankusa"} > 900
+          max by (job, instance) (ankusa_attention{job="ankusa", kind="sinks_late", severity="critical"}) > 0
+          or (ankusa_queue_oldest_undelivered_age_seconds{job="ankusa"} > 900 unless on (job, instance) ankusa_attention)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has a hook that is undelivered after 15 minutes"
+          summary: "{{ $labels.instance }} has a hook that is undelivered after its delivery target"
           runbook: docs/runbook.md#ankusadeliverieslate
       - alert: AnkusaSinkFailing
         expr: >-
@@ -353,6 +441,7 @@ groups:
       - alert: AnkusaRestoreNeedsResend
         expr: >-
           ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} > 0 and time() - ankusa_restore_resend_until_timestamp_seconds{job="ankusa"} < 86400
+          unless on (job, instance) max by (job, instance) (ankusa_attention{kind=~"restore_needs_resend"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} may have lost acknowledged hooks in a restore"

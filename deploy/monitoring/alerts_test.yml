@@ -2,6 +2,50 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  # The other nodes page through a specific alert, or have dismissed their loss.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_attention{job="ankusa", instance="bad", kind="path_rejecting", severity="critical"}', values: 1x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="bad", kind="hooks_expired", severity="warning"}', values: 1x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="late", kind="sinks_late", severity="critical"}', values: 1x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="full", kind="not_ready", severity="critical"}', values: 1x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="full", kind="source_accepting_none", severity="critical"}', values: 1x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="good", kind="sinks_late", severity="critical"}', values: 0x60}
+      - {series: 'ankusa_attention{job="ankusa", instance="good", kind="catch_up_gap", severity="critical"}', values: 0x60}
+      - {series: 'ankusa_store_accepting{job="ankusa", instance="full"}', values: 0x60}
+      - {series: 'ankusa_source_accepting_none{job="ankusa", instance="full", source_id="a"}', values: 1x60}
+      - {series: 'ankusa_queue_oldest_undelivered_age_seconds{job="ankusa", instance="good"}', values: 5000x60}
+      - {series: 'ankusa_catch_up_gap{job="ankusa", instance="good", source_id="a"}', values: 1x60}
+      - {series: 'ankusa_catch_up_abandoned{job="ankusa", instance="good", source_id="a"}', values: 0x60}
+    alert_rule_test:
+      - alertname: AnkusaCritical
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, kind: path_rejecting, severity: critical}
+            exp_annotations:
+              summary: "bad needs attention: path_rejecting"
+              runbook: docs/runbook.md#ankusacritical
+      - alertname: AnkusaWarning
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: bad, kind: hooks_expired, severity: warning}
+            exp_annotations:
+              summary: "bad needs attention: hooks_expired"
+              runbook: docs/runbook.md#ankusawarning
+      - alertname: AnkusaDeliveriesLate
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: ankusa, instance: late, severity: critical}
+            exp_annotations:
+              summary: "late has a hook that is undelivered after its delivery target"
+              runbook: docs/runbook.md#ankusadeliverieslate
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{severity="critical"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{instance="bad"}', value: 1}
+          - {labels: '{instance="late"}', value: 1}
+          - {labels: '{instance="full"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'up{job="ankusa", instance="bad"}', values: 0x60}
@@ -432,7 +476,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: ankusa, instance: bad, severity: critical}
             exp_annotations:
-              summary: bad has a hook that is undelivered after 15 minutes
+              summary: bad has a hook that is undelivered after its delivery target
               runbook: docs/runbook.md#ankusadeliverieslate
   - interval: 1m
     input_series:

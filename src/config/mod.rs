@@ -17,14 +17,17 @@ pub(crate) mod urls;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use ankusa_actors::audit::AuditConfig;
 use ankusa_actors::dispatch::DispatchConfig;
 use ankusa_actors::edge::{QuarantineConfig, RateLimitsConfig};
+use ankusa_actors::health::HealthSettings;
 use ankusa_actors::history::HistoryConfig;
 use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::model::units::millis;
 use ankusa_actors::queue::{BatcherConfig, DedupeConfig, TenantsConfig};
 use ankusa_actors::store::StoreConfig;
 
@@ -91,6 +94,10 @@ pub struct Config {
     pub tracing: TracingConfig,
     pub wal: WalConfig,
     pub health: HealthConfig,
+    /// The key `health.late_after_ms`, or `None` for its default. It is here for the same reason as
+    /// [`Self::retry_max_elapsed_ms`].
+    #[serde(skip)]
+    pub late_after_ms: Option<u64>,
     pub batcher: BatcherConfig,
     pub queue: QueueConfig,
     pub store: StoreConfig,
@@ -138,7 +145,14 @@ impl Config {
         if let Some(max_elapsed_ms) = self.retry_max_elapsed_ms {
             json["dispatch"]["retry"]["max_elapsed_ms"] = max_elapsed_ms.into();
         }
+        json["health"]["late_after_ms"] = millis(self.health_settings().late_after).into();
         json
+    }
+
+    pub(crate) fn health_settings(&self) -> HealthSettings {
+        let mut settings = HealthSettings::default();
+        settings.late_after = self.late_after_ms.map_or(settings.late_after, Duration::from_millis);
+        settings
     }
 
     /// Returns this instance's directory, which contains the store and, by default, the control socket.

@@ -1,8 +1,8 @@
 //! Samples the state of the node for the gauges.
 //!
 //! * **Owns:** the samples of the last hour of traffic. It publishes them with the metrics, so they survive its restart.
-//!   If a value cannot be read, its gauge keeps the previous value. It also writes the stored times of `expect_every_ms`.
-//! * **Talks to:** the store (counters, sizes, those times), dispatch, the backlog counter.
+//!   If a value cannot be read, its gauge keeps the previous value.
+//! * **Talks to:** the store (counters, sizes); dispatch and the backlog counter, through a reading of the health.
 //! * **Supervised by:** `front`, one_for_one.
 
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::dispatch::{DlqSize, TENANTS_SHOWN};
+use ankusa_actors::health::Probe;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::counters::Field;
 use ankusa_actors::model::ids::TenantOrd;
@@ -21,7 +22,6 @@ use ankusa_actors::supervision::{Crash, told_to_crash};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
-use super::silence;
 use crate::telemetry::metrics::{DispatchGauges, Metrics, QueueGauges, RoomGauges};
 
 pub enum GaugesMsg {
@@ -82,17 +82,6 @@ impl Actor for Gauges {
         }
         Ok(())
     }
-
-    /// Ingest stops earlier and the store later, so this stores the time of each source's last hook.
-    async fn post_stop(
-        &self,
-        _myself: ActorRef<GaugesMsg>,
-        state: &mut GaugesState,
-    ) -> Result<(), ActorProcessingErr> {
-        let GaugesArgs { admin, metrics, clock, .. } = &state.args;
-        silence::store(&admin.handles, metrics, clock.now_ms(), 0).await;
-        Ok(())
-    }
 }
 
 /// Returns the number of unfinished deliveries, or in direct mode the number of hooks in flight.
@@ -109,9 +98,7 @@ impl GaugesState {
         self.count_restarts();
         let GaugesArgs { admin, metrics, data_dir, .. } = &self.args;
         metrics.traffic.record(backlog(admin));
-        metrics.track_stored_filters(&admin.handles.sources.table().now());
-        metrics.sample_sources(&admin.handles.sources.table().now().sources);
-        self.sample_silence().await;
+        self.sample_health().await;
         if let Ok(stats) = admin.store_stats().await {
             metrics.gauges.set_store(stats);
         }
@@ -127,10 +114,7 @@ impl GaugesState {
                 metrics.set_tenants_pending(queue.pending, self.named(&most));
             }
         }
-        metrics.archive.set_oldest_age_ms(admin.oldest_unarchived_age_ms().unwrap_or(0));
         metrics.backup.sample(&admin.handles.backup);
-        metrics.catch_up.set(&admin.catch_up_status());
-        admin.restore_report().iter().for_each(|report| metrics.archive.set_restore(report));
         if let Ok(backlog) = admin.handles.audit.backlog() {
             metrics.audit.set(admin.handles.audit.status(), backlog);
         }
@@ -165,17 +149,19 @@ impl GaugesState {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             metrics.gauges.set_disk(bytes(disk.f_bavail), bytes(disk.f_blocks));
         }
-        // Last, because it may wait for a count of the backlog.
-        if let Ok(report) = admin.sink_report().await {
-            metrics.sinks.set(&report);
-            metrics.keep_sinks(&report.sinks);
-        }
     }
 
-    async fn sample_silence(&self) {
-        let GaugesArgs { admin, metrics, clock, .. } = &self.args;
-        silence::store(&admin.handles, metrics, clock.now_ms(), silence::STORE_EVERY_MS).await;
-        metrics.sample_silence(&admin.handles.sources.table().now().sources);
+    async fn sample_health(&self) {
+        let GaugesArgs { admin, metrics, .. } = &self.args;
+        let health = admin.check(Probe::Skip).await;
+        metrics.attention.set(&health.findings);
+        metrics.sample_sources(&admin.handles.sources.table().now().sources, &health.sources);
+        metrics.sample_silence(&health.sources);
+        metrics.sinks.set(&health.sinks);
+        metrics.keep_sinks(&health.sinks.sinks);
+        metrics.catch_up.set(&health.catch_up);
+        metrics.archive.set_oldest_age_ms(health.unarchived_for_ms());
+        health.restore.iter().for_each(|restore| metrics.archive.set_restore(restore));
     }
 
     /// Resolves tenant ordinals to ids. Omits a tenant whose id cannot be read now.

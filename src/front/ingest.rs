@@ -7,13 +7,15 @@
 mod openapi;
 mod released;
 
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ankusa_actors::admin::Admin;
-use ankusa_actors::edge::{Admitted, Answer, BodyFailure, Ingest, Outgoing, RequestHead};
+use ankusa_actors::edge::{
+    Admitted, Answer, BodyFailure, ConnectionFailure, Ingest, Outgoing, RequestHead,
+};
 use ankusa_actors::model::network::Network;
 use ankusa_actors::spans;
 use ankusa_actors::supervision::{Crash, told_to_crash};
@@ -167,6 +169,15 @@ impl Serve for Arc<Edge> {
             }
             answer
         }
+    }
+
+    fn connection_failed(
+        &self,
+        failure: ConnectionFailure,
+        remote: Option<IpAddr>,
+        opening: &[u8],
+    ) {
+        self.ingest.count_connection(failure, remote, opening);
     }
 }
 

@@ -9,7 +9,6 @@ pub mod http;
 pub mod ingest;
 #[doc(hidden)]
 pub mod pull;
-mod silence;
 pub(crate) mod starting;
 
 // Released paths.

@@ -60,6 +60,7 @@ pub(crate) fn options(
         audit: config.audit.clone(),
         catch_up: Some(CatchUpSetup::new(Arc::clone(rules) as _, config.archive_config().node)),
         history: config.history,
+        health: config.health_settings(),
         backup: (config.backup.enabled && config.has_store()).then(|| objects.backup.clone()),
         claims: Some(objects.claims.clone()),
         intake: super::recovery::open_log(config)?,

@@ -78,6 +78,7 @@ impl Actor for Reloader {
         let changed = result.as_ref().ok().map(|reloaded| &reloaded.changed);
         pending.finish(result.is_ok(), json!({"changed": changed})).await;
         self.metrics.reloaded(result.is_ok());
+        self.admin.note_reload(result.is_ok());
         match &result {
             Ok(Reloaded { changed, warnings }) => {
                 warnings.iter().for_each(|warning| warn!("{warning}"));
@@ -102,9 +103,6 @@ impl Reloader {
         // The metrics must know a source before its first hook.
         self.metrics.reconfigure(&config);
         self.admin.reconfigure(&sources, &config.rate_limits);
-        for (id, spec) in &config.sources {
-            self.metrics.track_filters(id, spec);
-        }
         self.authorizer.configure(&config.admin);
         self.claim_authorizer.configure_claims(&config.claim_check.auth);
         logs::set_level(config.log.level);

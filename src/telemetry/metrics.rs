@@ -4,6 +4,7 @@
 //! sources and an atomic add, with no allocation. These series therefore exist, at zero, before their first event.
 
 mod archive;
+mod attention;
 mod audit;
 mod backup;
 mod blob;
@@ -26,7 +27,6 @@ mod limits;
 mod listeners;
 pub(super) mod logs;
 mod process;
-mod proxy_headers;
 mod pull_port;
 mod recovery;
 mod reload;
@@ -35,7 +35,6 @@ mod series;
 mod shards;
 mod silence;
 mod sinks;
-mod source_health;
 mod source_series;
 mod sources;
 mod store;
@@ -48,6 +47,7 @@ mod wal;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::counter::Counter;
@@ -63,6 +63,7 @@ use crate::config::{Config, Role};
 use crate::host::HostClock;
 
 pub use archive::ArchiveSeries;
+use attention::AttentionSeries;
 pub use audit::AuditSeries;
 pub use backup::BackupSeries;
 use blob::BlobSeries;
@@ -82,7 +83,6 @@ pub use lifecycle::LifecycleSeries;
 use limits::LimitSeries;
 use listeners::ListenerFamilies;
 pub use listeners::{Cut, HandshakeFailure, ListenerSeries, ParseFailure};
-pub(crate) use proxy_headers::RejectedHeaders;
 use pull_port::PullPortSeries;
 use recovery::RecoverySeries;
 use reload::ReloadSeries;
@@ -90,7 +90,6 @@ use replay::ReplaySeries;
 use series::{Family, SumCounter, count};
 use silence::SilenceSeries;
 pub use sinks::SinkSeries;
-pub(crate) use source_health::{SourceHealth, SourceState};
 use sources::SourceStoreSeries;
 use store::StoreSeries;
 pub use store_gauges::RoomGauges;
@@ -121,6 +120,7 @@ pub struct Metrics {
     /// Bytes of the bodies that are being received.
     pub body_memory: Gauge<u64, AtomicU64>,
     pub archive: ArchiveSeries,
+    pub(crate) attention: AttentionSeries,
     pub audit: AuditSeries,
     pub backup: BackupSeries,
     pub(crate) catch_up: CatchUpSeries,
@@ -220,7 +220,8 @@ impl Metrics {
         let serves_claims = config.has_role(Role::ClaimCheck);
         let metrics = Self {
             ingest: IngestSeries::new(to, config),
-            silence: SilenceSeries::new(to, config),
+            silence: SilenceSeries::new(to),
+            attention: AttentionSeries::new(to, config),
             limits: LimitSeries::new(to, config),
             wal: WalSeries::new(to),
             intake: IntakeSeries::new(to, config),
@@ -291,6 +292,7 @@ impl Metrics {
 
     /// Encodes all metrics in the format of [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
+        self.attention.check_age(Instant::now());
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = prometheus_text::encode(&mut text, &self.registry);

@@ -78,7 +78,7 @@ async fn hooks_get_503_while_the_broker_is_down_and_the_node_resumes_by_itself()
     node.boot().await;
     node.drained().await;
     assert_eq!(worker.seen().len(), 3, "{}", node.log());
-    assert!(node.ctl(&["status"]).await.out.contains("watermark"));
+    assert!(node.ctl(&["status", "--verbose"]).await.out.contains("watermark"));
 
     // A replacement in disk mode replays nothing, and must not hide that.
     node.kill();

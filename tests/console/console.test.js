@@ -267,6 +267,11 @@ test('a source that rejects its hooks needs attention, and filters show their co
   await go('Sources and sinks');
   for (const text of ['1 hook selected', '0 archived, 2 discarded', HOSTILE]) await see(text);
   assert.equal(await page.locator('main :is(img, script)').count(), 0);
+  await go('Overview');
+  const dismiss = page.getByRole('button', { name: 'Dismiss: Source github is accepting no hooks' });
+  await dismiss.click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Dismiss' }).click();
+  await dismiss.waitFor({ state: 'detached' });
 });
 
 test('a node that is not ready is shown even without its attention list', async (t) => {

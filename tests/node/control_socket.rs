@@ -186,7 +186,7 @@ async fn status_and_tree_say_how_the_node_is() {
                 "archive_pending": 0, "dedupe": 0, "dead_bytes": 0, "lanes": 0, "lanes_blocked": 0, "lane_members": 0},
             "dispatch": {"running": 0, "claimed": 0, "breakers_open": 0, "backlogs_resting": 0, "busy_delay_ms": 0}})
     );
-    let table = node.ctl(&["status"]).await;
+    let table = node.ctl(&["status", "--verbose"]).await;
     assert!(table.out.contains("\nqueue.scheduled             2\n"), "{}", table.out);
 
     let tree = node.ctl(&["tree", "--json"]).await.value();

@@ -103,6 +103,7 @@ async fn crashes_at_random_lose_nothing_and_leave_no_caller_waiting() {
             ("admin", 1),
             ("control", 1),
             ("gauges", 1),
+            ("health", 1),
         ];
         let children = children.into_iter().flat_map(|(child, times)| vec![child; times]);
         crash_under_load(seed, children.collect()).await;

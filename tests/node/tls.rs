@@ -68,6 +68,17 @@ async fn hooks_arrive_over_both_protocols_and_plain_ones_do_not() {
     let said = plain.rest().await;
     assert!(!said.starts_with(b"HTTP"), "{said:?}");
     assert_eq!(failures(&node, "protocol").await, 1);
+    // A client that does not trust the certificate.
+    let other = Authority::new("other").client(None, &[]);
+    assert!(connect(node.http_port, other).await.is_err());
+    until("both failures need attention", async || {
+        let list = node.ctl(&["attention"]).await.out;
+        ["Latest: tls_handshake_failed", "Latest: certificate_rejected"]
+            .iter()
+            .all(|it| list.contains(it))
+            .then_some(())
+    })
+    .await;
     // A client that trusts another authority fails the handshake.
     let stranger = Authority::new("another").client(None, &[]);
     assert!(Client::try_tls(node.http_port, stranger).await.is_err());

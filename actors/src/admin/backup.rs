@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::Admin;
 use crate::backup::RunReport;
+use crate::health::BackupHealth;
 use crate::model::units::millis;
 
 /// The result of a run, as `POST /v1/backup/now` and the status show it.
@@ -28,7 +29,8 @@ impl Admin {
     /// The last backup, failures and verifications since the node started. It sends no request to the object store.
     pub fn backup_status(&self) -> Value {
         let backup = &self.handles.backup;
-        let (status, superseded) = (backup.status(), backup.superseded_in());
+        let BackupHealth { status, is_fresh, is_current, advice, diverged, .. } =
+            BackupHealth::read(backup);
         let verified = status.verified.iter().map(|(target, (at, result))| {
             let shown = json!({"ago_ms": millis(at.elapsed()), "id": result["id"], "error": result["message"]});
             (target.as_str().to_owned(), shown)
@@ -37,10 +39,10 @@ impl Admin {
             "enabled": backup.settings().is_some(),
             "targets": backup.targets().iter().map(|target| target.name.as_str()).collect::<Vec<_>>(),
             "age_ms": backup.settings().map(|_| millis(status.age())),
-            "fresh": backup.is_fresh(),
-            "current": backup.is_current(),
-            "advice": superseded.values().next().or(status.last_error.as_ref().filter(|_| backup.is_current() == Some(false))),
-            "diverged": backup.targets().iter().map(|target| backup.diverged_in(target.name)).sum::<usize>(),
+            "fresh": is_fresh,
+            "current": is_current,
+            "advice": advice,
+            "diverged": diverged,
             "running": status.is_running,
             "last": status.last.as_ref().map(describe_run),
             "failures": status.failures,

@@ -1,4 +1,4 @@
-//! The `intake` part of `/ready`, `/v1/wal` and `ctl status`. It exists only in dual mode.
+//! The `intake` part of `/v1/wal` and `ctl status`. It exists only in dual mode.
 
 use serde_json::{Value, json};
 
@@ -6,14 +6,6 @@ use super::Admin;
 use crate::queue::dual::Hold;
 
 impl Admin {
-    /// The check fails while the log is unreachable or the acks are held. Otherwise the gate may need a request as its probe,
-    /// so a load balancer must keep sending some.
-    pub(super) fn intake_check(&self) -> Option<(&'static str, Option<&'static str>)> {
-        let intake = self.handles.ledger.intake()?;
-        let reason = intake.is_down().then_some("down").or(intake.hold().map(Hold::as_str));
-        Some(("intake", reason.or(intake.has_wrong_clock().then_some("wrong_clock"))))
-    }
-
     /// Adds the member `intake` to `object`.
     pub(super) fn with_intake(&self, mut object: Value) -> Value {
         let Some(intake) = self.handles.ledger.intake() else { return object };

@@ -60,10 +60,14 @@ pub struct CatchUpStatus {
     pub listed_at: Option<u64>,
     /// The hooks whose redelivery is pending or not yet confirmed.
     pub missing: u64,
+    /// Those of them whose redelivery has also failed.
+    pub failed_again: u64,
     /// The redeliveries that GitHub has accepted since the start.
     pub requested: u64,
     /// The hooks that were abandoned in the last day.
     pub abandoned: u64,
+    #[serde(skip)]
+    pub(crate) last_abandoned_ms: u64,
     /// A period that could not be listed, for a day after it was found.
     pub gap_from_at: Option<u64>,
     pub gap_to_at: Option<u64>,

@@ -7,8 +7,8 @@ use super::rows::{Gap, Missing, OVERLAP_MS, Progress, Rows};
 use crate::model::catch_up::{DeliveryPage, ListedDelivery, RETENTION_MS};
 use crate::store::restore_record::Window;
 
-/// The time for which a gap or an abandoned hook is reported.
-const REPORT_MS: u64 = 86_400_000;
+/// The time for which the rows keep a gap or an abandoned hook. It then moves to the record of losses.
+pub(super) const REPORT_MS: u64 = 86_400_000;
 
 /// The limit on the hooks that are tracked for a source. Older deliveries are reported as a gap.
 const MAX_TRACKED: usize = 100_000;
@@ -103,10 +103,12 @@ impl Listing {
         progress.restore = start.restores.last().copied();
         progress.position_ms = Some(now_ms);
         progress.gap.take_if(|gap| gap.found_ms.saturating_add(REPORT_MS) < now_ms);
+        let since_ms = start.options.and_then(|it| it.since_ms).unwrap_or(u64::MAX);
+        // This listing checks the period again.
+        progress.gap.take_if(|gap| since_ms.max(oldest_ms) <= gap.from_ms);
         if known_ms < oldest_ms {
             progress.gap = Some(Gap { from_ms: known_ms, to_ms: oldest_ms, found_ms: now_ms });
         }
-        let since_ms = start.options.and_then(|it| it.since_ms).unwrap_or(u64::MAX);
         Self {
             start,
             progress,
@@ -176,6 +178,11 @@ impl Listing {
         } else if is_success(delivery.status) && delivery.is_redelivery {
             raise(&mut self.received, &delivery);
         }
+    }
+
+    /// The period that this listing had to cover, and could not.
+    pub(super) fn unchecked(&self) -> Option<Gap> {
+        self.progress.gap.filter(|gap| gap.found_ms == self.start.now_ms)
     }
 
     /// Returns the rows that result from the pages so far. The progress advances only if the listing is complete.

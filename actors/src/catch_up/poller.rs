@@ -12,8 +12,8 @@ use tracing::{info, warn};
 use super::CatchUpArgs;
 use super::backoff::Backoff;
 use super::handle::{CatchUpActivity, CatchUpStatus, Run, RunError, RunOptions};
-use super::listing::{Listing, Start};
-use super::rows::{self, Rows};
+use super::listing::{Listing, REPORT_MS, Start};
+use super::rows::{self, Gap, Rows};
 use crate::model::archive::node_name;
 use crate::model::batch::Batch;
 use crate::model::catch_up::{ApiError, ApiRequest, ApiResponse, CatchUpSpec, DeliveryPage};
@@ -23,6 +23,7 @@ use crate::model::keys::{DedupeKey, Held};
 use crate::ports::{KvError, Lane};
 use crate::queue::erased_through;
 use crate::sources::Source;
+use crate::store::losses::{ABANDONED, Key, Loss, Losses, UNLISTED};
 use crate::store::restore_record::{LogFacts, RestoreRecord};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -336,7 +337,7 @@ impl Poller {
         }
         let next = listing.result(&self.rows);
         let options = self.running.as_ref().map(|run| run.options);
-        let result = options.map(|options| describe(&next, options));
+        let result = options.map(|options| describe(&next, listing.unchecked(), options));
         if !options.is_some_and(|options| options.is_dry_run) {
             self.save(next, args).await?;
             (self.has_listed, self.next_listing) = (true, Instant::now() + self.interval);
@@ -351,9 +352,9 @@ impl Poller {
 
     async fn save(&mut self, next: Rows, args: &CatchUpArgs) -> Result<(), KvError> {
         // Synced, because a reopen of the store must not lose rows that a later position relies on.
-        args.store
-            .apply_synced(self.rows.changes(&self.source_id, &next), Lane::Background)
-            .await?;
+        let mut batch = self.rows.changes(&self.source_id, &next);
+        self.aged_out(&next).write(&args.store, &mut batch);
+        args.store.apply_synced(batch, Lane::Background).await?;
         log_changes(&self.source_id, &self.rows, &next);
         self.failed.retain(|guid, _| next.missing.contains_key(guid));
         if next.missing.is_empty() {
@@ -361,6 +362,23 @@ impl Poller {
         }
         self.rows = next;
         Ok(())
+    }
+
+    /// Returns the abandoned hooks and the gap that `next` has dropped for their age, and not because they were repaired.
+    fn aged_out(&self, next: &Rows) -> Losses {
+        let (now_ms, mut losses) = (self.began.map_or(0, |(_, at_ms)| at_ms), Losses::default());
+        let is_old = |at_ms: &u64| at_ms.saturating_add(REPORT_MS) < now_ms;
+        let dropped =
+            self.rows.missing.iter().filter(|(guid, _)| !next.missing.contains_key(*guid));
+        for at_ms in dropped.filter_map(|(_, hook)| hook.abandoned_ms.filter(is_old)) {
+            losses.add(Key::new(&self.source_id, ABANDONED, ""), Loss::at(at_ms));
+        }
+        let dropped = self.rows.progress.gap.filter(|gap| next.progress.gap != Some(*gap));
+        if let Some(gap) = dropped.filter(|gap| is_old(&gap.found_ms)) {
+            let loss = Loss { hooks: 1, first_ms: gap.from_ms, last_ms: gap.to_ms };
+            losses.add(Key::new(&self.source_id, UNLISTED, ""), loss);
+        }
+        losses
     }
 
     pub(super) fn status(&self) -> CatchUpStatus {
@@ -378,13 +396,17 @@ impl Poller {
             return CatchUpStatus { source_id, state, ..CatchUpStatus::default() };
         }
         let abandoned = missing.values().filter(|hook| hook.abandoned_ms.is_some()).count();
+        let position_ms = progress.position_ms.unwrap_or(0);
         CatchUpStatus {
             source_id,
             state,
             listed_at: progress.position_ms,
             missing: (missing.len() - abandoned) as u64,
+            failed_again: missing.values().filter(|it| it.has_failed_again(position_ms)).count()
+                as u64,
             requested: self.requested,
             abandoned: abandoned as u64,
+            last_abandoned_ms: missing.values().filter_map(|it| it.abandoned_ms).max().unwrap_or(0),
             gap_from_at: progress.gap.map(|gap| gap.from_ms),
             gap_to_at: progress.gap.map(|gap| gap.to_ms),
             error: error.map(ToString::to_string),
@@ -411,7 +433,7 @@ fn log_changes(source: &str, before: &Rows, after: &Rows) {
 }
 
 /// Returns the result of a run: the missing hooks, oldest first.
-fn describe(rows: &Rows, options: RunOptions) -> Value {
+fn describe(rows: &Rows, unchecked: Option<Gap>, options: RunOptions) -> Value {
     let since_ms = options.since_ms.unwrap_or(0);
     let mut hooks: Vec<_> = rows.missing.iter().filter(|(_, it)| it.at_ms >= since_ms).collect();
     hooks.sort_by_key(|(_, hook)| (hook.at_ms, hook.delivery_id));
@@ -425,5 +447,6 @@ fn describe(rows: &Rows, options: RunOptions) -> Value {
             "abandoned": hook.abandoned_ms.is_some(),
         })
     });
-    json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run})
+    let unchecked = unchecked.map(|gap| json!({"from_at": gap.from_ms, "to_at": gap.to_ms}));
+    json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run, "unchecked": unchecked})
 }

@@ -72,6 +72,12 @@ impl Missing {
         wait_ms.is_none_or(|wait_ms| position_ms >= self.requested_ms.saturating_add(*wait_ms))
     }
 
+    /// Whether a redelivery has been requested, and has not arrived.
+    pub(super) fn has_failed_again(&self, position_ms: u64) -> bool {
+        self.abandoned_ms.is_none()
+            && (self.tries > 1 || (self.tries == 1 && self.has_waited(position_ms)))
+    }
+
     fn has_tries_left(&self) -> bool {
         self.is_deferred || self.tries < WAITS_MS.len()
     }

@@ -128,9 +128,9 @@ impl DirectHandle {
         }
     }
 
-    /// Returns the health of every sink, by source id and sink id. Empty while the actor restarts.
-    pub(crate) async fn health(&self) -> BTreeMap<(String, String), SinkHealth> {
-        self.call(DirectMsg::Health).await.unwrap_or_default()
+    /// Returns the health of every sink, by source id and sink id. `None` while the actor restarts.
+    pub(crate) async fn health(&self) -> Option<BTreeMap<(String, String), SinkHealth>> {
+        self.call(DirectMsg::Health).await
     }
 
     /// Returns once every publish that is in flight now has ended.

@@ -108,6 +108,7 @@ impl Ingest {
         let started = Instant::now();
         if let Some(Err((reason, answer))) = self.guard.as_ref().map(|guard| guard.check(head)) {
             // The guard logs its own denials.
+            self.count_unrouted(head, reason, &answer);
             self.events.emit(&Event::IngestRefused { reason });
             self.trace_rejected("", reason.as_str());
             return Err(answer);

@@ -30,9 +30,13 @@ impl Ingest {
 
     fn count(&self, source: &Source, selection: &Selection) {
         let (source_id, emit) = (&source.id, |event| self.events.emit(&Event::Filter(event)));
-        for sink in SinkRef::all(source).filter(|sink| selection.contains(sink.index)) {
-            let id = sink.sink.name().map_or_else(|| Cow::Owned(sink.id()), Cow::Borrowed);
-            self.events.emit(&Event::Filter(FilterEvent::Selected { source_id, sink: &id }));
+        let selected = SinkRef::all(source).filter(|sink| selection.contains(sink.index));
+        let ids =
+            selected.map(|it| it.sink.name().map_or_else(|| Cow::Owned(it.id()), Cow::Borrowed));
+        let ids: Vec<_> = ids.collect();
+        self.count_selection(source, selection, &ids);
+        for sink in &ids {
+            self.events.emit(&Event::Filter(FilterEvent::Selected { source_id, sink }));
         }
         if selection.is_matched() {
             emit(FilterEvent::Matched { source_id });

@@ -3,6 +3,7 @@
 //! It has two halves: [`Ingest::begin`] needs only the head, and [`Ingest::finish`] verifies the exact bytes and waits for
 //! the commit. An internal fault is always a 5xx with a Retry-After, because several senders never retry a 4xx.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -109,9 +110,13 @@ impl Ingest {
         {
             return self.finish_handshake(&admitted, Ok(reply));
         }
+        if failure.is_none() || source.on_verify_failure == OnVerifyFailure::AcceptFlag {
+            self.count_genuine((source, tenant_id.as_deref()), &head, now_ms);
+        }
         let decided =
-            self.decide((path, &admitted.source), tenant_id, head, body, now_ms, failure).await;
-        let decided = decided.unwrap_or_else(|refused| refused);
+            pin!(self.decide((path, &admitted.source), tenant_id, head, body, now_ms, failure));
+        let decided =
+            self.count_if_late(&source.id, decided).await.unwrap_or_else(|refused| refused);
         let durability = path.durability(decided.0);
         Outgoing { durability, ..self.conclude(&admitted, decided, failure) }
     }

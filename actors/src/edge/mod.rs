@@ -4,6 +4,7 @@ mod admit;
 mod answer;
 mod cells;
 mod config;
+mod counting;
 mod direct;
 mod filtered;
 pub mod guard;
@@ -25,6 +26,8 @@ pub mod source_store;
 pub use admit::{Admitted, BodyFailure};
 pub use answer::{Answer, Outgoing};
 pub use config::{IngestConfig, QuarantineConfig, RateLimitsConfig, Routing};
+#[doc(hidden)]
+pub use counting::ConnectionFailure;
 pub use guard::{Guard, RouteTable, RoutesNow, RoutesSettings};
 pub(crate) use ingest::AckPath;
 pub use ingest::Ingest;

@@ -42,11 +42,11 @@ impl Ingest {
                     self.postpone(admitted, IngestOutcome::Rejected, "confirmation_failed", &error)
                 })?;
                 info!(source = %source.id, %topic, "SNS subscription confirmed");
-                keys.note_subscription(&source.id, topic, false);
+                self.count_subscription(&source.id, topic, false);
             }
             Some(Ok(Content::Unsubscription { topic })) => {
                 warn!(source = %source.id, %topic, "SNS subscription deleted; the topic sends no more hooks");
-                keys.note_subscription(&source.id, topic, true);
+                self.count_subscription(&source.id, topic, true);
             }
             verdict => return Ok(verdict.map(|verdict| verdict.map(|_hook| ()))),
         }

@@ -1,4 +1,4 @@
-//! Reports the outcome of each request to the metrics, the log and live readers, and adapts the response to the provider.
+//! Reports the outcome of each request to the health, the metrics, the log and live readers, and adapts the response to the provider.
 
 use super::admit::Admitted;
 use super::answer::{Answer, Outgoing};
@@ -36,7 +36,7 @@ impl Ingest {
                     "quarantined"
                 });
                 let rejection = rejection(admitted, reason, &answer);
-                self.events.rejected(&Rejection { stored_as, ..rejection });
+                self.report(&Rejection { stored_as, ..rejection });
             }
             return answer.into();
         }
@@ -52,6 +52,7 @@ impl Ingest {
     pub(super) fn answered(&self, admitted: &Admitted, outcome: IngestOutcome) {
         let (source_id, took) = (&admitted.source.id, admitted.started.elapsed());
         spans::describe(|span| span.text("ankusa.outcome", outcome.as_str()));
+        self.count_outcome(source_id, outcome);
         self.events.emit(&Event::IngestAnswered { source_id, outcome, took });
     }
 
@@ -75,6 +76,7 @@ impl Ingest {
         name: &str,
         (reason, answer): (RefusedReason, Answer),
     ) -> Answer {
+        self.count_unrouted(head, reason, &answer);
         if head.method != "POST" && reason != RefusedReason::StoreUnavailable {
             return Answer::not_found();
         }
@@ -100,7 +102,12 @@ impl Ingest {
         answer: &Answer,
     ) {
         self.trace_rejected(&admitted.source.id, reason);
-        self.events.rejected(&Rejection { detail, ..rejection(admitted, reason, answer) });
+        self.report(&Rejection { detail, ..rejection(admitted, reason, answer) });
+    }
+
+    fn report(&self, rejection: &Rejection<'_>) {
+        self.count_rejection(rejection);
+        self.events.rejected(rejection);
     }
 
     pub(super) fn trace_rejected(&self, source_id: &str, reason: &str) {

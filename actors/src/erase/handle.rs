@@ -77,9 +77,19 @@ impl EraseHandle {
     /// # Errors
     /// The progress rows have not been read yet.
     pub fn erasing(&self, tenant: &str) -> Result<Option<Erasing>, KvError> {
-        let published = self.published.borrow();
-        let erasing = published.erasing.as_ref();
-        let erasing = erasing.ok_or_else(|| unavailable("the erases have not been read yet"))?;
-        Ok(erasing.get(tenant).cloned())
+        self.with_erases(|erases| erases.get(tenant).cloned())
+    }
+
+    /// Returns every erase in progress, by tenant.
+    pub(crate) fn all(&self) -> Result<BTreeMap<String, Erasing>, KvError> {
+        self.with_erases(Clone::clone)
+    }
+
+    fn with_erases<T>(
+        &self,
+        read: impl FnOnce(&BTreeMap<String, Erasing>) -> T,
+    ) -> Result<T, KvError> {
+        let erases = self.published.borrow().erasing.as_ref().map(read);
+        erases.ok_or_else(|| unavailable("the erases have not been read yet"))
     }
 }

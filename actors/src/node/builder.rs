@@ -22,6 +22,7 @@ pub struct NodeBuilder {
     settings: NodeSettings,
     options: NodeOptions,
     front: MakeFront,
+    is_monitored: bool,
 }
 
 impl NodeBuilder {
@@ -41,6 +42,7 @@ impl NodeBuilder {
             settings: Self::default_settings(),
             options: NodeOptions::default(),
             front: Arc::new(|_: &_| Front { before: Vec::new(), after: Vec::new() }),
+            is_monitored: false,
         }
     }
 
@@ -102,11 +104,23 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets whether the health monitor runs. By default it does not, because its writes would take the faults that a test has
+    /// prepared for others.
+    #[doc(hidden)]
+    pub fn monitored(mut self, is_monitored: bool) -> Self {
+        self.is_monitored = is_monitored;
+        self
+    }
+
     /// Starts the node.
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub async fn start(self, sources: impl Into<SourceSetup>) -> Result<Node, ActorProcessingErr> {
+    pub async fn start(
+        mut self,
+        sources: impl Into<SourceSetup>,
+    ) -> Result<Node, ActorProcessingErr> {
+        self.options.health.is_monitored = self.is_monitored;
         Node::start_with(self.ports, self.settings, self.options, sources, self.front).await
     }
 }

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwap;
 
-use super::{SourceSet, Sources, StoredSource};
+use super::tallies::Tallies;
+use super::{Found, SourceSet, Sources, StoredSource};
 use crate::model::stored_source::SourceName;
 use crate::ports::lock;
 
@@ -24,11 +25,23 @@ struct Sets {
     current: ArcSwap<SourceSet>,
     /// Oldest first. Only writers take this lock, which also serializes them.
     spares: Mutex<VecDeque<Arc<SourceSet>>>,
+    tallies: Tallies,
 }
 
 impl SourceTable {
     pub fn new(set: SourceSet) -> Self {
-        Self(Arc::new(Sets { current: ArcSwap::from_pointee(set), spares: Mutex::default() }))
+        let (spares, tallies) = Default::default();
+        Self(Arc::new(Sets { current: ArcSwap::from_pointee(set), spares, tallies }))
+    }
+
+    pub(crate) fn tallies(&self) -> &Tallies {
+        &self.0.tallies
+    }
+
+    /// Drops the tallies of the sources that no longer exist, so that a new source does not inherit one.
+    pub(crate) fn prune_tallies(&self) {
+        let set = self.now();
+        self.0.tallies.sources.retain(|id, _| !matches!(set.find(id), Found::Unknown));
     }
 
     pub fn now(&self) -> Arc<SourceSet> {
@@ -70,6 +83,9 @@ impl SourceTable {
             spares.pop_front();
         }
         spares.push_back(current);
+        if source.is_none() {
+            self.0.tallies.sources.remove(&name.source_id());
+        }
     }
 
     /// Releases the replaced and deleted sources in the spares, so that their sinks close their connections. Returns false
@@ -88,6 +104,7 @@ impl SourceTable {
         let mut spares = self.spares();
         self.0.current.store(Arc::new(build(&self.now())));
         spares.clear();
+        self.prune_tallies();
     }
 
     fn spares(&self) -> MutexGuard<'_, VecDeque<Arc<SourceSet>>> {

@@ -18,6 +18,7 @@ mod disk_monitor;
 mod format;
 pub(crate) mod gaps;
 mod handle;
+pub(crate) mod losses;
 mod not_open;
 mod offline;
 mod paging;

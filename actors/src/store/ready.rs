@@ -58,15 +58,8 @@ impl Readiness {
 
     /// Returns the reason that the store is not ready, or `None` if it is.
     pub async fn store_failure(&self) -> Option<FailureClass> {
-        let state = self.store.state();
-        if let Some(class) = state.failing {
+        if let Some(class) = self.known_failure() {
             return Some(class);
-        }
-        if !state.open {
-            return Some(FailureClass::NotRunning);
-        }
-        if !state.accepting {
-            return Some(FailureClass::NoSpace);
         }
         let (reply, result) = oneshot::channel();
         self.slot.cast(ProberMsg::Check(reply));
@@ -74,6 +67,13 @@ impl Readiness {
             Ok(failure) => failure,
             Err(_not_running) => self.probe().await,
         }
+    }
+
+    /// The part of [`Self::store_failure`] that needs no probe.
+    pub(crate) fn known_failure(&self) -> Option<FailureClass> {
+        let state = self.store.state();
+        let is_closed = (!state.open).then_some(FailureClass::NotRunning);
+        state.failing.or(is_closed).or((!state.accepting).then_some(FailureClass::NoSpace))
     }
 
     async fn probe(&self) -> Option<FailureClass> {

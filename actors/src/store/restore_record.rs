@@ -244,18 +244,12 @@ impl RestoreRecord {
         self.earlier.iter().copied().chain(self.resend(log)).collect()
     }
 
-    /// Returns the report; `None` if the store was never restored and its log has no gap.
-    pub(crate) fn report(&self, log: &LogFacts) -> Option<Value> {
-        self.window.or(log.gap)?;
-        let (resend, search) = (self.resend(log), self.search.as_ref());
-        let archive = search.map_or("none", |it| if it.is_complete { "read" } else { "pending" });
-        let log_state = match (log.gap, log.is_replayed, self.was_logged) {
-            (Some(_), _, _) => "gap",
-            (None, true, _) => "replayed",
-            (None, false, true) => "pending",
-            (None, false, false) => "none",
-        };
-        let mut advice = resend.map_or_else(
+    fn is_archive_pending(&self) -> bool {
+        self.search.as_ref().is_some_and(|search| !search.is_complete)
+    }
+
+    fn advice(&self, log: &LogFacts) -> String {
+        let mut advice = self.resend(log).map_or_else(
             || "No acknowledged hook was lost.".to_owned(),
             |Window { from_ms, to_ms }| {
                 let (from, to) = (format_instant(from_ms), format_instant(to_ms));
@@ -268,14 +262,28 @@ impl RestoreRecord {
             let (from, to) = (format_instant(*from_ms), format_instant(*to_ms));
             advice.push_str(&format!(" An earlier restore needed a resend from {from} to {to}."));
         }
-        if log_state == "pending" {
+        if self.was_logged && !log.is_replayed && log.gap.is_none() {
             advice.push_str(" The intake log is not replayed: start the node with wal.type dual.");
         }
-        if archive == "pending" {
+        if self.is_archive_pending() {
             advice.push_str(
                 " Part of the archive is not read yet; its hooks are queued once it is readable.",
             );
         }
+        advice
+    }
+
+    /// Returns the report; `None` if the store was never restored and its log has no gap.
+    pub(crate) fn report(&self, log: &LogFacts) -> Option<Value> {
+        self.window.or(log.gap)?;
+        let (resend, search) = (self.resend(log), self.search.as_ref());
+        let archive = search.map_or("none", |it| if it.is_complete { "read" } else { "pending" });
+        let log_state = match (log.gap, log.is_replayed, self.was_logged) {
+            (Some(_), _, _) => "gap",
+            (None, true, _) => "replayed",
+            (None, false, true) => "pending",
+            (None, false, false) => "none",
+        };
         Some(json!({
             "backup_id": self.backup_id,
             "backup_at": self.backup_at_ms.map(format_instant),
@@ -289,7 +297,32 @@ impl RestoreRecord {
             "log": log_state,
             "resend": resend.map(Window::describe),
             "earlier": self.earlier.iter().map(|window| window.describe()).collect::<Vec<_>>(),
-            "advice": advice,
+            "advice": self.advice(log),
+        }))
+    }
+}
+
+/// The part of the report that affects the health.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct RestoreHealth {
+    /// The end of the period for which providers must resend, in Unix milliseconds.
+    pub resend_until_ms: Option<u64>,
+    pub is_archive_pending: bool,
+    /// That period, after those of earlier restores.
+    pub(crate) windows: Vec<Window>,
+    pub(crate) advice: String,
+}
+
+impl RestoreHealth {
+    /// Returns `None` if the store has no report.
+    pub(crate) fn read(store: &StoreHandle) -> Result<Option<Self>, KvError> {
+        let (record, log) = (RestoreRecord::read(store)?, LogFacts::read(store)?);
+        Ok(record.window.or(log.gap).map(|_| Self {
+            resend_until_ms: record.resend(&log).map(|window| window.to_ms),
+            is_archive_pending: record.is_archive_pending(),
+            windows: record.resends(&log),
+            advice: record.advice(&log),
         }))
     }
 }

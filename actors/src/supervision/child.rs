@@ -130,7 +130,9 @@ impl ChildSpec {
         A: Actor,
         A::Msg: Crash,
     {
-        let start_slot = slot.clone();
+        let (id, start_slot) = (Arc::<str>::from(id), slot.clone());
+        #[cfg(feature = "sim")]
+        let make = super::freeze::freezable(make, Arc::clone(&id));
         let start = move |supervisor: ActorCell| -> StartFuture {
             let (actor, args) = make();
             let slot = start_slot.clone();
@@ -142,7 +144,7 @@ impl ChildSpec {
             })
         };
         let crash = crash_fn(slot.clone());
-        Self { id: Arc::from(id), shutdown, strategy, start: Box::new(start), crash }
+        Self { id, shutdown, strategy, start: Box::new(start), crash }
     }
 }
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::{Front, Tree};
 use crate::direct::{Direct, DirectArgs};
 use crate::edge::keys::{KeyFetcher, KeysArgs};
+use crate::health::monitor::Monitor;
 use crate::queue::batcher::{Batcher, BatcherArgs};
 use crate::supervision::{
-    Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Strategy, SupervisorArgs,
+    Backoff, ChildSpec, Exhausted, Intensity, Shutdown, Slot, Strategy, SupervisorArgs,
 };
 
 /// The ingest listener has drained by then, so no client waits for a publish that is still in flight.
@@ -17,6 +18,9 @@ const STOP_DIRECT: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 /// No handler of the key fetcher waits, and its requests in progress are abandoned.
 const STOP_KEYS: Shutdown = Shutdown::Stop(Duration::from_secs(1));
 
+/// The time limit for the monitor to finish a reading, and to write the tallies.
+const STOP_MONITOR: Shutdown = Shutdown::Stop(Duration::from_secs(5));
+
 /// The time limit for a batcher to hand over its buffered hooks.
 const DRAIN_BATCHER: Duration = Duration::from_secs(5);
 
@@ -24,7 +28,7 @@ impl Tree {
     /// Independent of `core`, so that the listeners can return 503 while it is down.
     pub(super) fn front(&self) -> SupervisorArgs {
         let Front { before, after } = (self.front)(&self.handles);
-        let before = before.into_iter().chain(self.key_fetcher());
+        let before = self.monitor().into_iter().chain(before).chain(self.key_fetcher());
         let batchers = self.handles.batchers.iter().enumerate();
         let batchers = batchers.map(|(ix, _)| self.batcher(ix));
         self.supervisor(
@@ -49,6 +53,13 @@ impl Tree {
             handle: handle.clone(),
         };
         Some(ChildSpec::new("direct", STOP_DIRECT, handle.slot(), move || (Direct, args.clone())))
+    }
+
+    fn monitor(&self) -> Option<ChildSpec> {
+        let handles = self.handles.clone();
+        let make = move || (Monitor, handles.clone());
+        let is_monitored = self.options.health.is_monitored && !self.options.is_draining;
+        is_monitored.then(|| ChildSpec::new("health", STOP_MONITOR, &Slot::default(), make))
     }
 
     fn key_fetcher(&self) -> Option<ChildSpec> {

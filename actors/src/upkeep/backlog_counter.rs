@@ -1,4 +1,4 @@
-//! Counts the backlog of each sink on request, for `ctl sinks` and the gauges.
+//! Counts the backlog of each sink on request, for the health.
 //!
 //! A count reads every unfinished row. So that a large backlog costs a bounded share of a core, a slow count is reused
 //! for a multiple of its duration, and callers that cannot wait get the previous one. An unchanged store is not read again.
@@ -22,6 +22,9 @@ use crate::supervision::{Crash, Slot, told_to_crash};
 /// A count that takes longer than this is slow.
 const SLOW: Duration = Duration::from_millis(100);
 
+/// A count that is due and has not finished within this time is overdue.
+const OVERDUE: Duration = Duration::from_secs(60);
+
 /// A slow count is reused for this multiple of its duration.
 const REUSE_FACTOR: u32 = 20;
 
@@ -38,11 +41,21 @@ impl Crash for BacklogCounterMsg {
     }
 }
 
+#[derive(Clone, Default)]
+struct Published {
+    /// The last count that succeeded.
+    counted: Option<Arc<Backlogs>>,
+    /// The time until which it is reused, if it was slow.
+    reused_until: Option<Instant>,
+    /// The error of the last count, if it failed.
+    error: Option<String>,
+}
+
 /// Cheap to clone; survives restarts.
 #[derive(Clone, Default)]
 pub struct BacklogHandle {
     slot: Slot<BacklogCounterMsg>,
-    last: watch::Sender<Option<Arc<Backlogs>>>,
+    last: watch::Sender<Published>,
 }
 
 impl BacklogHandle {
@@ -50,10 +63,26 @@ impl BacklogHandle {
         &self.slot
     }
 
-    /// Waits up to `limit` for a new count, and returns the latest one that has succeeded.
+    /// Requests a new count, and returns the latest one that has succeeded. Waits up to `limit`, unless counts are slow.
     pub(crate) async fn latest(&self, limit: Duration) -> Option<Arc<Backlogs>> {
-        let _ = timeout(limit, self.slot.call(BacklogCounterMsg::Count)).await;
-        self.last.borrow().clone()
+        let is_slow = self.last.borrow().reused_until.is_some();
+        let _ = timeout(
+            if is_slow { SLOW / 10 } else { limit },
+            self.slot.call(BacklogCounterMsg::Count),
+        )
+        .await;
+        self.last.borrow().counted.clone()
+    }
+
+    /// Returns the reason that the latest count cannot be relied on.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let Published { counted, reused_until, error } = self.last.borrow().clone();
+        error.map_or(Ok(()), Err)?;
+        let counted_at = counted.ok_or("the first count has not finished")?.counted_at;
+        // The pause after a slow count is a multiple of its duration, so it is also a limit for the next one.
+        let pause = reused_until.map(|until| until - counted_at).unwrap_or_default();
+        let is_overdue = counted_at.elapsed() > 2 * pause + OVERDUE;
+        if is_overdue { Err("their count does not finish".to_owned()) } else { Ok(()) }
     }
 }
 
@@ -110,20 +139,24 @@ impl BacklogCounterState {
         let BacklogCounterArgs { clock, store, handle } = &self.args;
         let (began, now_ms, changes) = (Instant::now(), clock.now_ms(), store.changes());
         if self.counted == Some(changes) {
-            handle.last.send_modify(|last| {
-                last.iter_mut().for_each(|last| Arc::make_mut(last).counted_at_ms = now_ms);
+            return handle.last.send_modify(|last| {
+                for counted in last.counted.iter_mut().map(Arc::make_mut) {
+                    (counted.counted_at_ms, counted.counted_at) = (now_ms, began);
+                }
             });
-            return;
         }
-        // The store reports its own failures.
-        if let Ok(counted) = store.read_snapshot(move |store| Backlogs::count(store, now_ms)).await
-        {
-            handle.last.send_replace(Some(Arc::new(counted)));
-            self.counted = Some(changes);
-        }
-        let took = began.elapsed();
+        let last = handle.last.borrow().counted.clone();
+        let count = store
+            .read_snapshot(move |store| Backlogs::count(store, (now_ms, began), last.as_deref()));
+        let (result, took) = (count.await, began.elapsed());
         if took > SLOW {
             self.next_count = Instant::now() + took * REUSE_FACTOR;
         }
+        self.counted = result.is_ok().then_some(changes);
+        handle.last.send_modify(|last| {
+            last.reused_until = (took > SLOW).then_some(self.next_count);
+            last.error = result.as_ref().err().map(ToString::to_string);
+            last.counted = result.ok().map(Arc::new).or(last.counted.take());
+        });
     }
 }

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use ankusa_actors::admin::Admin;
 use ankusa_actors::catch_up::{CatchUpActivity, CatchUpSetup, CatchUpStatus, RunError, RunOptions};
+use ankusa_actors::health::Probe;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::catch_up::{ApiRequest, ApiResponse, CatchUpSpec};
 use ankusa_actors::model::cf::Cf;
@@ -234,6 +235,24 @@ async fn a_hook_is_abandoned_after_five_tries_or_a_413_until_an_operator_retries
     secs(NEXT_LISTING_S).await;
     let CatchUpStatus { missing, abandoned, requested, .. } = status(&bench, &node);
     assert_eq!((missing, abandoned, requested), (0, 0, 7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_hooks_and_gaps_stay_listed_after_their_rows_have_aged_out() {
+    let (bench, github) = setup();
+    github.send_hooks(&[("large", 413)]);
+    let node = bench.start().await;
+    secs(60).await;
+    github.skip_hours(100);
+    let result = admin(&bench, &node).catch_up("src", RunOptions::default()).await.unwrap();
+    assert!(result["unchecked"]["from_at"].is_u64(), "{result}");
+    github.skip_hours(30);
+    secs(NEXT_LISTING_S).await;
+    let CatchUpStatus { abandoned, gap_to_at, .. } = status(&bench, &node);
+    assert_eq!((abandoned, gap_to_at), (0, None));
+    let items = admin(&bench, &node).check(Probe::Skip).await.findings.items(|_| true);
+    let ids: Vec<_> = items.iter().map(|item| item.id.as_str()).collect();
+    assert_eq!(ids, ["catch_up_abandoned:src", "catch_up_gap:src"]);
 }
 
 #[tokio::test(start_paused = true)]

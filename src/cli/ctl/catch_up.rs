@@ -1,9 +1,13 @@
 //! `ankusa ctl catch-up`.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
+use ankusa_actors::model::input::format_instant;
 use clap::Args;
+use serde_json::Value;
 
+use super::super::print_error;
 use super::call::{Call, with_query};
 use super::render::Shape;
 use super::time::TimeArg;
@@ -38,6 +42,16 @@ impl CatchUpArgs {
             ("dry_run", Some(self.dry_run.to_string())),
         ];
         let call = Call::post(with_query("/v1/catch-up", query));
-        call.shape(Shape::Rows("hooks")).timeout(LISTING_LIMIT)
+        call.shape(Shape::Rows("hooks")).timeout(LISTING_LIMIT).verdict(fail_if_incomplete)
     }
+}
+
+fn fail_if_incomplete(result: &Value) -> Option<ExitCode> {
+    let [from, to] =
+        ["from_at", "to_at"].map(|end| result["unchecked"][end].as_u64().map(format_instant));
+    print_error(format_args!(
+        "incomplete: the deliveries from {} to {} were not checked, because there are too many or GitHub no longer has them",
+        from?, to?
+    ));
+    Some(ExitCode::FAILURE)
 }

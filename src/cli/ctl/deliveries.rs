@@ -19,7 +19,7 @@ const DELIVERY_COLUMNS: [&str; 8] =
 const ATTEMPT_COLUMNS: [&str; 6] = ["number", "at", "took_ms", "status", "error", "response"];
 /// The fields of a delivery's row that history lacks.
 const ROW_FIELDS: [&str; 3] = ["state", "next_attempt_at", "held_by"];
-const SINK_COLUMNS: [&str; 9] = [
+const SINK_COLUMNS: [&str; 10] = [
     "source_id",
     "sink",
     "destination",
@@ -27,6 +27,7 @@ const SINK_COLUMNS: [&str; 9] = [
     "breaker",
     "backlog",
     "oldest",
+    "dead",
     "last_success_at",
     "last_error",
 ];

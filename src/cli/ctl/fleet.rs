@@ -20,8 +20,9 @@ use super::deliveries::{self, RetryArgs};
 use super::dlq::DlqVerb;
 use super::render::{self, Shape};
 use super::replays::{self, ReplaysVerb};
+use super::status::{self, StatusArgs};
 use super::verbs::Verb;
-use super::{chunked, count, jobs, search, status, usage};
+use super::{attention, chunked, count, jobs, search, usage};
 
 /// The timeout of a hook lookup on one node, which may search the archive for two minutes.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(600);
@@ -39,11 +40,13 @@ pub(super) async fn run(nodes: &[Client], verb: &Verb, json: bool) -> Result<Exi
         return Ok(usage(&format!("--url {repeated} is given twice")));
     }
     let call = async |call: Call| Responses::of(nodes, async |node| call.object(node).await).await;
-    Ok(if let Verb::Status = verb {
+    Ok(if let Verb::Status(args) = verb {
         let read = async |node: &Client| {
-            Ok(status::with_health(node, Call::get("/v1/node").object(node).await?).await)
+            Ok(status::with_health(node, Call::get("/v1/node").object(node).await?, json).await)
         };
-        Responses::of(nodes, read).await.show(json, Responses::statuses)
+        let responses = Responses::of(nodes, read).await;
+        let shown = responses.show(json, |all| all.statuses(args));
+        args.exit_code(responses.results().map(|(_, status)| status), shown)
     } else if let Verb::Search(args) = verb {
         return search::run(nodes, args, json).await;
     } else if let Verb::Hook(args) = verb {
@@ -229,15 +232,15 @@ impl<'a> Responses<'a> {
     }
 
     /// One attention list for all nodes, and then a section for each.
-    fn statuses(&self) -> String {
+    fn statuses(&self, args: &StatusArgs) -> String {
         let unreachable = self.0.iter().filter_map(|(node, result)| {
-            Some((format!("{node}: "), status::unread(result.as_ref().err()?)))
+            Some((format!("{node}: "), attention::unread(result.as_ref().err()?)))
         });
         let unreachable: Vec<_> = unreachable.collect();
-        let lists = self.results().map(|(node, it)| (format!("{node}: "), it));
+        let lists = self.results().map(|(node, it)| (format!("{node}: "), status::list(it)));
         let lists = lists.chain(unreachable.iter().map(|(prefix, it)| (prefix.clone(), it)));
-        let sections = self.results().map(|(node, it)| heading(node) + &status::details(it));
-        status::attention(lists) + &sections.collect::<Vec<_>>().join("\n")
+        let sections = self.results().map(|(node, it)| heading(node) + &args.details(it));
+        attention::text(lists) + "\n" + &sections.collect::<Vec<_>>().join("\n")
     }
 
     /// Every node's rows under `key`, each with its node.

@@ -4,6 +4,7 @@
 //! `--json`.
 
 mod archive;
+mod attention;
 mod audit;
 mod backup;
 mod blob;

@@ -1,26 +1,65 @@
-//! `ankusa ctl status`: what needs attention, the node's state, and the health of its sources.
+//! `ankusa ctl status`: what needs attention, and the health of the sources and sinks.
 
 use std::process::ExitCode;
 
+use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::super::http::read_body;
 use super::super::print;
+use super::attention::{self, elements};
 use super::call::Call;
 use super::client::Client;
+use super::deliveries::sink_table;
 use super::render::{cell, field};
 use super::{facts, table};
 
 type Object = Map<String, Value>;
 
-/// The members that `ctl` adds to the node's status.
+/// The members that `ctl` adds to the node's status. The sinks are only for the text.
 const ATTENTION: &str = "attention";
 const SOURCE_HEALTH: &str = "source_health";
+const SINKS: &str = "sinks";
 
-/// The number of sources shown. The node returns those with problems first.
-const SOURCES_SHOWN: usize = 20;
+/// The number of sources shown, and of sinks. Those with problems come first.
+const SHOWN: usize = 20;
 
-pub(super) async fn run(client: &Client, json: bool) -> Result<ExitCode, String> {
+#[derive(Debug, Args)]
+pub(super) struct StatusArgs {
+    /// Exit 1 if an item is critical, or if a check could not run
+    #[arg(long)]
+    check: bool,
+    /// Also show the node's roles, store state, queue counters, backups and last restore
+    #[arg(long, short)]
+    verbose: bool,
+}
+
+impl StatusArgs {
+    /// Returns `printed`, unless `--check` fails for one of the statuses.
+    pub(super) fn exit_code<'a>(
+        &self,
+        statuses: impl IntoIterator<Item = &'a Object>,
+        printed: ExitCode,
+    ) -> ExitCode {
+        let passes = statuses.into_iter().map(list).all(attention::passes);
+        if passes || !self.check { printed } else { ExitCode::FAILURE }
+    }
+
+    /// Formats everything in a status but its attention list.
+    pub(super) fn details(&self, status: &Object) -> String {
+        let mut status = status.clone();
+        let [_, sources, sinks] =
+            [ATTENTION, SOURCE_HEALTH, SINKS].map(|it| status.shift_remove(it).unwrap_or_default());
+        let internals = if self.verbose { facts(&status.into()) } else { String::new() };
+        (internals + &source_health(&sources) + &sink_health(&sinks)).trim_start().to_owned()
+    }
+}
+
+pub(super) async fn run(
+    client: &Client,
+    args: &StatusArgs,
+    json: bool,
+) -> Result<ExitCode, String> {
     let is_remote = matches!(client, Client::Remote(_));
     let call = Call::get(if is_remote { "/v1/node" } else { "/v1/status" });
     let response = call.send(client).await?;
@@ -30,65 +69,47 @@ pub(super) async fn run(client: &Client, json: bool) -> Result<ExitCode, String>
     let (_, body) = read_body(response).await.map_err(|error| error.to_string())?;
     let status = serde_json::from_slice(&body)
         .map_err(|error| format!("cannot read the node's response: {error}"))?;
-    let status = with_health(client, status).await;
-    if json {
-        return Ok(print(&format!("{}\n", Value::Object(status))));
-    }
-    Ok(print(&(attention([(String::new(), &status)]) + &details(&status))))
+    let status = with_health(client, status, json).await;
+    let text = if json {
+        format!("{}\n", json!(status))
+    } else {
+        attention::text([(String::new(), list(&status))]) + "\n" + &args.details(&status)
+    };
+    Ok(args.exit_code([&status], print(&text)))
 }
 
-/// Adds the attention list and the health of the sources. The status is still useful without them: the node may be older, or
-/// the token may lack a scope.
-pub(super) async fn with_health(client: &Client, mut status: Object) -> Object {
+/// Adds the attention list and the health of the sources and sinks. The status is still useful without them: the node may be
+/// older, or the token may lack a scope.
+pub(super) async fn with_health(client: &Client, mut status: Object, json: bool) -> Object {
     let list = Call::get("/v1/attention");
-    let sources = Call::get(format!("/v1/source-health?limit={SOURCES_SHOWN}"));
-    let (list, sources) = tokio::join!(list.object(client), sources.object(client));
-    status.extend(list.map_or_else(|why| unread(&why), |list| only_attention(list.into())));
+    let sources = Call::get(format!("/v1/source-health?limit={SHOWN}"));
+    let sinks =
+        async { if json { None } else { Call::get("/v1/sinks").object(client).await.ok() } };
+    let (list, sources, sinks) = tokio::join!(list.object(client), sources.object(client), sinks);
+    status.insert(
+        ATTENTION.to_owned(),
+        list.map_or_else(|why| attention::unread(&why), Value::Object),
+    );
     status.insert(SOURCE_HEALTH.to_owned(), json!(sources.ok()));
+    status.extend(sinks.and_then(|mut sinks| sinks.remove_entry(SINKS)));
     status
 }
 
-/// Returns the status of a node whose attention list cannot be read.
-pub(super) fn unread(why: &str) -> Object {
-    only_attention(json!({"items": [], "unchecked": [format!("Cannot read the list: {why}")]}))
+/// Returns the attention list of a status.
+pub(super) fn list(status: &Object) -> &Value {
+    status.get(ATTENTION).unwrap_or(&Value::Null)
 }
 
-fn only_attention(list: Value) -> Object {
-    Object::from_iter([(ATTENTION.to_owned(), list)])
-}
-
-fn elements(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-/// Formats the lists of several statuses as one, critical items first. Each status comes with the prefix of its lines.
-pub(super) fn attention<'a>(statuses: impl IntoIterator<Item = (String, &'a Object)>) -> String {
-    let mut lines = Vec::new();
-    for (prefix, status) in statuses {
-        let list = status.get(ATTENTION).unwrap_or(&Value::Null);
-        for item in elements(&list["items"]) {
-            let [severity, title, detail] =
-                ["severity", "title", "detail"].map(|it| cell(&item[it]));
-            let separator = if detail.is_empty() { "" } else { ". " };
-            let line = format!("  {severity:<9}  {prefix}{title}{separator}{detail}\n");
-            lines.push((u8::from(severity != "critical"), line));
-        }
-        let unchecked = |why| (2, format!("  unchecked  {prefix}{}\n", cell(why)));
-        lines.extend(elements(&list["unchecked"]).map(unchecked));
+/// Formats the sinks as a table that follows a blank line. Empty if there are none.
+fn sink_health(sinks: &Value) -> String {
+    let mut sinks: Vec<&Value> = elements(sinks).collect();
+    sinks.sort_by_key(|sink| matches!(sink["state"].as_str(), Some("ok" | "idle" | "disabled")));
+    let shown = sink_table(sinks.iter().copied().take(SHOWN).cloned().collect());
+    match sinks.len() {
+        0 => String::new(),
+        1..=SHOWN => format!("\n{shown}"),
+        total => format!("\n{shown}{SHOWN} of {total} sinks, those with problems first\n"),
     }
-    if lines.is_empty() {
-        return "Nothing needs attention\n\n".to_owned();
-    }
-    lines.sort_by_key(|(rank, _)| *rank);
-    format!("Needs attention\n{}\n", lines.into_iter().map(|(_, line)| line).collect::<String>())
-}
-
-/// Formats everything in a status but its attention list.
-pub(super) fn details(status: &Object) -> String {
-    let mut status = status.clone();
-    status.shift_remove(ATTENTION);
-    let health = status.shift_remove(SOURCE_HEALTH).unwrap_or_default();
-    facts(&status.into()) + &source_health(&health)
 }
 
 /// Formats a response of `/v1/source-health` as a table that follows a blank line. Empty if it has no sources.
@@ -121,22 +142,4 @@ pub(super) fn source_health(health: &Value) -> String {
         text += &format!("{shown} of {total} sources, those with problems first\n");
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lists_of_several_nodes_are_merged_and_stay_text() {
-        let status = |severity: &str, detail: &str, unchecked: &[&str]| {
-            let item = json!({"severity": severity, "title": "Title", "detail": detail});
-            only_attention(json!({"items": [item], "unchecked": unchecked}))
-        };
-        let (a, b) =
-            (status("warning", "", &["No scope"]), status("critical", "x\n\u{1b}[2J", &[]));
-        let expected = "Needs attention\n  critical   b: Title. x\\n\\u{1b}[2J\n  warning    a: Title\n  \
-                        unchecked  a: No scope\n\n";
-        assert_eq!(attention([("a: ".to_owned(), &a), ("b: ".to_owned(), &b)]), expected);
-    }
 }

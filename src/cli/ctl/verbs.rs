@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::super::EXIT_WRONG_COUNTERS;
 use super::archive::{self, ArchiveVerb, HookArgs};
+use super::attention::{self, AttentionArgs};
 use super::audit::{self, AuditArgs};
 use super::backup::{self, BackupVerb};
 use super::blob::{self, BlobVerb};
@@ -28,7 +29,7 @@ use super::routes::{self, RoutesVerb};
 use super::search::{self, SearchArgs};
 use super::secrets::{self, SecretsVerb};
 use super::sources::{self, SourcesVerb};
-use super::status;
+use super::status::{self, StatusArgs};
 use super::stop::{self, StopArgs};
 use super::tail::{self, TailArgs};
 use super::tenants::{self, TenantsArgs};
@@ -38,8 +39,10 @@ const RECOUNT_LIMIT: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Show what needs attention, the node's roles, store state and queue counters, and the health of its sources
-    Status,
+    /// Show what needs attention, and the health of the sources and sinks
+    Status(StatusArgs),
+    /// Show what needs attention, or dismiss an item
+    Attention(AttentionArgs),
     /// Show the supervision tree with states, restarts and last failures
     Tree,
     /// Show the readiness checks. Exits 0 if the node is ready
@@ -212,7 +215,8 @@ impl Verb {
             Self::Crash { child } => {
                 Call::post(with_query("/v1/crash", [("child", Some(child.clone()))]))
             }
-            Self::Status => return status::run(client, json).await,
+            Self::Status(args) => return status::run(client, args, json).await,
+            Self::Attention(args) => return attention::run(client, args, json).await,
             Self::Stop(args) => return stop::run(client, args, json).await,
             Self::RateLimits(verb) => return verb.run(client, json).await,
             Self::Quarantine(verb) => return verb.run(client, json).await,

@@ -23,6 +23,7 @@ use figment::{Figment, Metadata, Profile, Provider};
 use serde::Deserialize;
 
 use super::error::Findings;
+use super::sections::health;
 use super::sections::{admin, claim_check, dispatch, intake, wal};
 use super::{
     ClientAuth, Config, ConfigError, ConfigErrors, Environment, LifecycleConfig, Role,
@@ -108,6 +109,7 @@ impl Config {
         let environment = environment.of_stores();
         ConfigErrors::none_of(stores::complete(&mut shaped, &environment))?;
         let max_elapsed_ms = dispatch::take_max_elapsed(&mut shaped);
+        let late_after_ms = health::take_late_after(&mut shaped);
         let mut config = Self::deserialize(&shaped).map_err(|error| {
             // An unexpanded value that is invalid was omitted, and its key may be required.
             let causes = ConfigErrors::none_of(findings.unexpanded.clone()).err();
@@ -121,7 +123,7 @@ impl Config {
             config.source_store.kind = SourceStoreType::Redis;
         }
         config.http.max_body_bytes_is_set = limits_bodies;
-        config.retry_max_elapsed_ms = max_elapsed_ms;
+        (config.retry_max_elapsed_ms, config.late_after_ms) = (max_elapsed_ms, late_after_ms);
         // The default number of attempts would end the retries before their time limit.
         if max_elapsed_ms.is_some() && !limits_attempts {
             config.dispatch.retry.max_attempts = MAX_COUNT;

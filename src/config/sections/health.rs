@@ -1,9 +1,10 @@
 //! Section `health`.
 
 use ankusa_actors::direct::DirectConfig;
+use figment::value::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::config::schema::{Kind, MS_OR_ZERO};
+use crate::config::schema::{Kind, MS, MS_OR_ZERO};
 
 /// Section `health`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,4 +23,12 @@ impl Default for HealthConfig {
 #[rustfmt::skip]
 pub(super) const KEYS: &[(&str, Kind)] = &[
     ("sink_error_window_ms", MS_OR_ZERO),
+    ("late_after_ms", MS),
 ];
+
+/// Removes `health.late_after_ms` from a valid tree, and returns it. See [`crate::config::Config::late_after_ms`].
+pub(in crate::config) fn take_late_after(root: &mut Value) -> Option<u64> {
+    let Value::Dict(_, root) = root else { return None };
+    let Value::Dict(_, health) = root.get_mut("health")? else { return None };
+    u64::try_from(health.remove("late_after_ms")?.to_u128()?).ok()
+}

@@ -183,7 +183,7 @@ pub(super) fn warn_about_other_modes(config: &Config, warnings: &mut Warnings) {
             "wal.sink_concurrency",
             "wal.breaker_failures",
             "wal.breaker_open_ms",
-            "health",
+            "health.sink_error_window_ms",
         ];
         warnings.unused(&keys, "wal.type is not none");
         return;

@@ -57,7 +57,11 @@ pub(super) fn not_empty(text: &str) -> Option<String> {
 }
 
 /// Reads the query of a POST. A `sink` or `id` in the body would be ignored, and the request applied to more.
-fn of_post(query: Option<&str>, body: &Body, names: &[&str]) -> Result<Fields, InvalidFilter> {
+pub(super) fn of_post(
+    query: Option<&str>,
+    body: &Body,
+    names: &[&str],
+) -> Result<Fields, InvalidFilter> {
     if body.is_end_stream() {
         Fields::read(query, names)
     } else {
@@ -125,16 +129,7 @@ async fn sinks(State(api): State<Api>, RawQuery(query): RawQuery) -> Answer {
     let fields = Fields::read(query.as_deref(), &["source_id", "tenant_id"])?;
     let (source, tenant) =
         (fields.parsed("source_id", not_empty)?, fields.parsed("tenant_id", name)?);
-    let mut report = api.admin.sinks(source.as_deref(), tenant.as_deref()).await?;
-    let set = api.admin.handles.sources.table().now();
-    for sink in report["sinks"].as_array_mut().into_iter().flatten() {
-        let source = sink["source_id"].as_str().and_then(|id| set.sources.get(id));
-        let selected = source
-            .zip(sink["sink"].as_str())
-            .and_then(|(source, id)| api.metrics.selected(source, id));
-        sink["selected"] = json!(selected);
-    }
-    Ok(Json(report))
+    Ok(Json(api.admin.sinks(source.as_deref(), tenant.as_deref()).await?))
 }
 
 async fn pause(State(api): State<Api>, RawQuery(query): RawQuery, body: Body) -> Answer {

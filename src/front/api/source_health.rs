@@ -1,6 +1,7 @@
 //! The admin route for the health of sources.
 
 use ankusa_actors::admin::SinkError;
+use ankusa_actors::health::Probe;
 use ankusa_actors::model::ids::is_name;
 use ankusa_actors::sources::Found;
 use axum::Json;
@@ -30,12 +31,11 @@ async fn list(State(api): State<Api>, RawQuery(query): RawQuery) -> Result<Json<
     if id.as_ref().is_some_and(|id| matches!(set.find(id), Found::Unknown)) {
         return Err(SinkError::SourceNotFound.into());
     }
-    api.metrics.track_stored_filters(&set);
-    let selected = set.sources.iter().filter(|source| {
-        id.as_ref().is_none_or(|id| *id == source.id)
-            && tenant.as_ref().is_none_or(|tenant| *tenant == source.tenant)
+    let mut sources = api.admin.check(Probe::Skip).await.sources;
+    sources.retain(|source| {
+        id.as_ref().is_none_or(|id| *id == source.source_id)
+            && tenant.as_ref().is_none_or(|tenant| *tenant == source.tenant_id)
     });
-    let mut sources: Vec<_> = selected.map(|source| api.metrics.source_health(source)).collect();
     let total = sources.len();
     sources.sort_by_key(|health| health.state);
     sources.truncate(limit);

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
+use ankusa_actors::edge::ConnectionFailure;
 use bytes::{Bytes, BytesMut};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -66,7 +67,7 @@ pub(super) async fn serve<S: Serve>(
     let _open = Open::of(&terms.series);
     let begun = tokio::select! {
         biased;
-        begun = begin(accepted, remote, proxy, terms) => begun,
+        begun = begin(accepted, remote, proxy, terms, &service) => begun,
         _ = stopped.wait_for(|stopped| *stopped) => None,
     };
     let Some(Begun { socket, read_ahead, is_http2, origin }) = begun else { return };
@@ -78,6 +79,7 @@ pub(super) async fn serve<S: Serve>(
     let limits = &terms.limits;
     let patience = Patience { head: limits.header_timeout, write: limits.idle_timeout };
     let series = &terms.series;
+    let opening = read_ahead.clone();
     let (stream, heads) = HeadWatch::new(socket, read_ahead, follow, patience, Arc::clone(series));
     match &limits.http2 {
         Some(own) if is_http2 => {
@@ -94,7 +96,7 @@ pub(super) async fn serve<S: Serve>(
             Box::pin(serving).await;
         }
         Some(_) | None => {
-            let service = service_fn(|mut request: Request<Incoming>| {
+            let requests = service_fn(|mut request: Request<Incoming>| {
                 if heads.next_is_ambiguous() {
                     series.parse_failed(ParseFailure::Ambiguous);
                     request.extensions_mut().insert(Ambiguous);
@@ -102,7 +104,7 @@ pub(super) async fn serve<S: Serve>(
                 Call::begin(&calls).until(service.serve(request, origin.clone()))
             });
             let connection = http1_of(limits, S::ALLOWS_HALF_CLOSE)
-                .serve_connection(TokioIo::new(stream), service);
+                .serve_connection(TokioIo::new(stream), requests);
             let mut connection = pin!(connection);
             let served = match finish(connection.as_mut(), &mut stopped).await {
                 Some(served) => served,
@@ -114,6 +116,8 @@ pub(super) async fn serve<S: Serve>(
             if let Err(error) = served {
                 if error.is_timeout() {
                     series.cut(Cut::Idle);
+                } else if error.is_parse() {
+                    service.connection_failed(ConnectionFailure::Http, origin.remote, &opening);
                 }
                 debug!(%error, "a connection ended early");
             }
@@ -152,14 +156,19 @@ async fn begin(
     mut remote: Option<IpAddr>,
     proxy: Option<IpAddr>,
     terms: &Terms,
+    service: &impl Serve,
 ) -> Option<Begun> {
     if let (Accepted::Tcp(stream), Some(proxy)) = (&mut accepted, proxy) {
-        remote = Some(proxied::client(stream, proxy, terms).await?);
+        remote = Some(proxied::client(stream, proxy, terms, service).await?);
     }
     let plain = Origin { remote, peer: None };
     let mut socket = match (accepted, &terms.tls) {
         (Accepted::Tcp(stream), Some(tls)) => {
-            let encrypted = tls.handshake(stream).await?;
+            let encrypted = tls
+                .handshake(stream, |failure, opening| {
+                    service.connection_failed(failure, remote, opening)
+                })
+                .await?;
             return Some(Begun {
                 socket: Socket::Tls(Box::new(encrypted.stream)),
                 read_ahead: Bytes::new(),
@@ -170,12 +179,9 @@ async fn begin(
         (Accepted::Tcp(stream), None) => Socket::Tcp(stream),
         (Accepted::Unix(stream), _) => Socket::Unix(stream),
     };
-    if terms.limits.http2.is_none() {
-        return Some(Begun { socket, read_ahead: Bytes::new(), is_http2: false, origin: plain });
-    }
     match read_ahead(&mut socket, &terms.limits).await {
         Ok(read_ahead) => {
-            let is_http2 = read_ahead.starts_with(PREFACE);
+            let is_http2 = terms.limits.http2.is_some() && read_ahead.starts_with(PREFACE);
             Some(Begun { socket, read_ahead, is_http2, origin: plain })
         }
         Err(NoBeginning::Late(cut)) => {

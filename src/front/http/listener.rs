@@ -11,6 +11,7 @@ use std::os::unix::net::UnixListener as StdUnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::model::network::Network;
 use ankusa_actors::model::peer_identity::PeerIdentity;
 use bytes::Bytes;
@@ -109,6 +110,16 @@ pub trait Serve: Clone + Send + Sync + 'static {
     #[must_use]
     fn for_local_user(&self, _uid: u32) -> Self {
         self.clone()
+    }
+
+    /// Reports a connection that failed before a request could be read. `opening` is the start of the bytes that it sent.
+    #[doc(hidden)]
+    fn connection_failed(
+        &self,
+        _failure: ConnectionFailure,
+        _remote: Option<IpAddr>,
+        _opening: &[u8],
+    ) {
     }
 }
 

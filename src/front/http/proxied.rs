@@ -6,13 +6,14 @@
 use std::io;
 use std::net::IpAddr;
 
+use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::model::proxy_protocol::{ProxyHeader, ProxyHeaderError};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use super::listener::Terms;
+use super::listener::{Serve, Terms};
 use crate::telemetry::metrics::Cut;
 
 /// Enough for a usual header in one read.
@@ -20,7 +21,12 @@ const PEEK_BYTES: usize = 256;
 
 /// Consumes the header, and returns the client's address, or `proxy` if the header names none. Returns `None` if the
 /// connection must be closed.
-pub(super) async fn client(stream: &mut TcpStream, proxy: IpAddr, terms: &Terms) -> Option<IpAddr> {
+pub(super) async fn client(
+    stream: &mut TcpStream,
+    proxy: IpAddr,
+    terms: &Terms,
+    service: &impl Serve,
+) -> Option<IpAddr> {
     let Terms { limits, series, .. } = terms;
     // A proxy may delay the header until its client sends data.
     if timeout(limits.idle_timeout, stream.readable()).await.is_err() {
@@ -28,11 +34,9 @@ pub(super) async fn client(stream: &mut TcpStream, proxy: IpAddr, terms: &Terms)
         return None;
     }
     match timeout(limits.header_timeout, read(stream)).await {
-        Ok(Ok(Ok(header))) => {
-            series.proxy_header_accepted();
-            return Some(header.client.unwrap_or(proxy));
-        }
+        Ok(Ok(Ok(header))) => return Some(header.client.unwrap_or(proxy)),
         Ok(Ok(Err(error))) => {
+            service.connection_failed(ConnectionFailure::ProxyHeader, Some(proxy), &[]);
             // A misconfigured proxy fails on every connection, so the log thins out.
             let total = series.proxy_header_rejected();
             if total.is_power_of_two() {

@@ -9,6 +9,7 @@ mod load;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::model::peer_identity::PeerIdentity;
 use ankusa_actors::ports::lock;
 use rustls::ServerConfig;
@@ -24,6 +25,9 @@ pub use load::{TlsError, load};
 
 use crate::config::TlsConfig;
 use crate::telemetry::metrics::{HandshakeFailure, ListenerSeries};
+
+/// Enough for the request line of a client that does not use TLS.
+const OPENING_BYTES: usize = 256;
 
 /// The ALPN id with which a client selects HTTP/2 over TLS.
 const ALPN_HTTP2: &[u8] = b"h2";
@@ -105,17 +109,30 @@ impl Tls {
         }
     }
 
-    /// Performs the handshake of one connection, within its timeout.
-    pub(super) async fn handshake(&self, stream: TcpStream) -> Option<Encrypted> {
+    /// Performs the handshake of one connection, within its timeout. `report` gets a failure that shows a disagreement, and
+    /// the first bytes that the client sent.
+    pub(super) async fn handshake(
+        &self,
+        stream: TcpStream,
+        report: impl Fn(ConnectionFailure, &[u8]),
+    ) -> Option<Encrypted> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.in_force.borrow()));
         let limit = Duration::from_millis(self.config.handshake_timeout_ms);
         let failed = |failure| {
             self.series.handshake_failed(failure);
             None
         };
-        let stream = match timeout(limit, acceptor.accept(stream)).await {
+        let (mut opening, mut peeked) = ([0; OPENING_BYTES], 0);
+        let accept = async {
+            peeked = stream.peek(&mut opening).await?;
+            acceptor.accept(stream).await
+        };
+        let stream = match timeout(limit, accept).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return failed(failure_of(&error)),
+            Ok(Err(error)) => {
+                disagreement(&error).into_iter().for_each(|it| report(it, &opening[..peeked]));
+                return failed(failure_of(&error));
+            }
             Err(_elapsed) => return failed(HandshakeFailure::Timeout),
         };
         let (_, session) = stream.get_ref();
@@ -128,6 +145,25 @@ impl Tls {
         };
         Some(Encrypted { stream, is_http2, peer })
     }
+}
+
+/// Returns `None` for a client that only closed its connection, as a TCP health check does.
+fn disagreement(error: &std::io::Error) -> Option<ConnectionFailure> {
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateExpired, CertificateRevoked, CertificateUnknown, UnknownCA,
+    };
+    let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    let is_certificate = matches!(
+        error,
+        rustls::Error::AlertReceived(
+            BadCertificate
+                | CertificateExpired
+                | CertificateRevoked
+                | CertificateUnknown
+                | UnknownCA
+        )
+    );
+    Some(if is_certificate { ConnectionFailure::Certificate } else { ConnectionFailure::Tls })
 }
 
 fn failure_of(error: &std::io::Error) -> HandshakeFailure {

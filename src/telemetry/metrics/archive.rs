@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use ankusa_actors::health::RestoreHealth;
 use ankusa_actors::ports::ArchiveEvent;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -61,9 +62,9 @@ impl ArchiveSeries {
         self.oldest_age.set(age_ms as f64 / 1_000.0);
     }
 
-    pub(crate) fn set_restore(&self, report: &serde_json::Value) {
-        self.restore_pending.set((report["archive"] == "pending").into());
-        self.resend_until.set(report["resend"]["to_ms"].as_i64().unwrap_or(0) / 1_000);
+    pub(crate) fn set_restore(&self, restore: &RestoreHealth) {
+        self.restore_pending.set(restore.is_archive_pending.into());
+        self.resend_until.set((restore.resend_until_ms.unwrap_or(0) / 1_000).cast_signed());
     }
 
     pub(super) fn emit(&self, event: ArchiveEvent) {

@@ -9,20 +9,17 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use ankusa_actors::admin::SinkStatus;
-use ankusa_actors::model::source::SourceSpec;
+use ankusa_actors::health::{SourceHealth, SourceState};
 use ankusa_actors::ports::lock;
-use ankusa_actors::ports::{
-    Clock, FilterEvent, IngestOutcome, KeysEvent, RefusedReason, Rejection,
-};
-use ankusa_actors::sources::{Source, SourceSet, Sources};
+use ankusa_actors::ports::{FilterEvent, IngestOutcome, KeysEvent, RefusedReason, Rejection};
+use ankusa_actors::sources::Sources;
 
 use super::filters::FilterFamilies;
 use super::series::{Family, OTHER};
 use super::shards::Shards;
 use super::source_series::{SourceFamilies, SourceSeries};
-use super::{Metrics, Registrar, SourceHealth, SourceState};
+use super::{Metrics, Registrar};
 use crate::config::Config;
-use crate::host::HostClock;
 use crate::sources::misconfigured;
 use crate::telemetry::rejections::RejectionLog;
 
@@ -63,10 +60,8 @@ impl IngestSeries {
         let refused = to
             .counters("ankusa_ingest_refused", "Requests rejected before verification, by reason");
         let sources = Shards::new();
-        for (id, spec) in &config.sources {
-            let series = families.of(id);
-            series.filters.track(spec);
-            sources.set(id, Some(&series));
+        for id in config.sources.keys() {
+            sources.set(id, Some(&families.of(id)));
         }
         Self {
             families,
@@ -102,7 +97,6 @@ impl IngestSeries {
     /// Logs a rejection, and counts it if its source is known and the hook was not stored.
     pub(super) fn rejected(&self, rejection: &Rejection<'_>) {
         self.rejection_log.write(rejection);
-        self.with(rejection.source_id, |it| it.results.rejected(rejection, HostClock.now_ms()));
         if !rejection.source_id.is_empty() && rejection.stored_as.is_none() {
             let source_id = self.label(rejection.source_id);
             self.rejected.of([("source_id", source_id), ("reason", rejection.reason)]).inc();
@@ -125,8 +119,6 @@ impl IngestSeries {
         let families = &self.filters;
         if let FilterEvent::Selected { source_id, sink } = event {
             self.with(source_id, |it| it.filters.selected(families, source_id, sink));
-        } else if let FilterEvent::Matched { source_id } = event {
-            self.with(source_id, |it| it.filters.matched());
         } else if let FilterEvent::Unmatched { source_id, is_discarded } = event {
             self.with(source_id, |it| it.filters.unmatched(families, source_id, is_discarded));
         } else if let FilterEvent::Undecided { source_id } = event {
@@ -197,45 +189,12 @@ impl IngestSeries {
 }
 
 impl Metrics {
-    pub(crate) fn source_health(&self, source: &Source) -> SourceHealth {
-        let health = self.ingest.with(&source.id, |series| {
-            let filters = source.selector().has_filters().then(|| series.filters.counts());
-            series.results.health(filters, self.expect_every_ms(source), HostClock.now_ms())
-        });
-        let health = health.unwrap_or_default();
-        SourceHealth {
-            source_id: source.id.clone(),
-            tenant_id: source.tenant.clone(),
-            state: if source.switches.is_off { SourceState::Disabled } else { health.state },
-            ..health
-        }
-    }
-
-    /// Returns the number of hooks that were selected for a sink, or `None` if its source has no filters.
-    pub(crate) fn selected(&self, source: &Source, sink: &str) -> Option<u64> {
-        let selected = self.ingest.with(&source.id, |series| series.filters.selected_for(sink));
-        selected.filter(|_| source.selector().has_filters())
-    }
-
-    /// Restarts the count behind `matching_none` if the source's filters differ from those of the previous call.
-    pub(crate) fn track_filters(&self, source_id: &str, spec: &SourceSpec) {
-        self.ingest.with(source_id, |series| series.filters.track(spec));
-    }
-
-    /// Calls [`Self::track_filters`] for each API source. These are polled, because a change through another node emits
-    /// no event for its source.
-    pub(crate) fn track_stored_filters(&self, set: &SourceSet) {
-        for stored in set.stored.values() {
-            self.track_filters(&stored.source.id, &stored.spec);
-        }
-    }
-
     /// Exports which of these sources accept no hooks, and how many are misconfigured.
-    pub(crate) fn sample_sources(&self, sources: &Sources) {
+    pub(crate) fn sample_sources(&self, sources: &Sources, health: &[SourceHealth]) {
         self.sources.misconfigured(misconfigured(sources).count());
-        let samples = sources.iter().map(|source| {
-            let accepts_none = self.source_health(source).state == SourceState::AcceptingNone;
-            ([("source_id", source.id.as_str())], u64::from(accepts_none))
+        let samples = health.iter().map(|source| {
+            let accepts_none = source.state == SourceState::AcceptingNone;
+            ([("source_id", source.source_id.as_str())], u64::from(accepts_none))
         });
         self.ingest.accepting_none.set_all(samples, u64::saturating_add, |it, sum| _ = it.set(sum));
     }

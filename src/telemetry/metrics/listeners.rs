@@ -2,18 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::Registrar;
-use super::proxy_headers::{LastHeaders, RejectedHeaders};
 use super::series::Family;
 use super::series::count;
-
-use ankusa_actors::ports::lock;
 
 /// The reason that a request head was rejected: the `kind` label of `ankusa_http_parse_failures_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,7 +121,6 @@ impl ListenerFamilies {
                 .map(|(kind, name)| (kind, self.parse_failures.of([label, ("kind", name)])))
                 .into(),
             proxy_headers: self.parse_failures.of([label, ("kind", "proxy_protocol")]),
-            last_proxy_headers: Arc::default(),
             cuts: CUTS.map(|(cut, name)| (cut, self.cuts.of([label, ("reason", name)]))).into(),
             evicted: self.cuts.of([label, ("reason", "evicted")]),
             handshake_failures: HANDSHAKE_FAILURES
@@ -147,7 +141,6 @@ pub struct ListenerSeries {
     at_limit: Counter,
     parse_failures: BTreeMap<ParseFailure, Counter>,
     proxy_headers: Counter,
-    last_proxy_headers: Arc<Mutex<LastHeaders>>,
     cuts: BTreeMap<Cut, Counter>,
     evicted: Counter,
     handshake_failures: BTreeMap<HandshakeFailure, Counter>,
@@ -180,16 +173,7 @@ impl ListenerSeries {
 
     /// Records a missing or malformed PROXY protocol header, and returns their number so far.
     pub(crate) fn proxy_header_rejected(&self) -> u64 {
-        lock(&self.last_proxy_headers).reject(Instant::now());
         self.proxy_headers.inc() + 1
-    }
-
-    pub(crate) fn proxy_header_accepted(&self) {
-        lock(&self.last_proxy_headers).accept(Instant::now());
-    }
-
-    pub(crate) fn recent_proxy_headers(&self) -> RejectedHeaders {
-        lock(&self.last_proxy_headers).state(Instant::now())
     }
 
     pub fn cut(&self, why: Cut) {

@@ -37,10 +37,6 @@ impl Metrics {
         series.last_successful.set(u64::from(is_ok));
     }
 
-    pub(crate) fn has_reload_failed(&self) -> bool {
-        self.reloads.last_successful.get() == 0
-    }
-
     /// Creates the series of the sources and tenants of a reloaded configuration, and drops those of removed sources.
     pub(crate) fn reconfigure(&self, config: &Config) {
         self.detail.set_owners(config);

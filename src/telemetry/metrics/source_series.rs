@@ -1,19 +1,17 @@
-//! Per-source series: request outcomes and durations, and the counts behind its health.
+//! Per-source series: request outcomes and durations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ankusa_actors::ports::{Clock, IngestOutcome};
+use ankusa_actors::ports::IngestOutcome;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::filters::FilterSeries;
 use super::series::Family;
 use super::series::count;
-use super::source_health::Results;
 use super::{Registrar, histogram};
-use crate::host::HostClock;
 
 const OUTCOMES: [IngestOutcome; 20] = [
     IngestOutcome::Committed,
@@ -45,7 +43,6 @@ pub(super) struct SourceSeries {
     quarantine_rate_limited: Counter,
     quarantine_full: Counter,
     duration: Histogram,
-    pub(super) results: Results,
     pub(super) filters: FilterSeries,
 }
 
@@ -57,14 +54,12 @@ impl SourceSeries {
             quarantine_rate_limited: Counter::default(),
             quarantine_full: Counter::default(),
             duration: histogram(),
-            results: Results::default(),
             filters: FilterSeries::default(),
         }
     }
 
     pub(super) fn answered(&self, outcome: IngestOutcome, took: Duration) {
         count(&self.outcomes, &outcome);
-        self.results.answered(outcome, HostClock.now_ms());
         if outcome == IngestOutcome::QuarantineRateLimited {
             self.quarantine_rate_limited.inc();
         } else if outcome == IngestOutcome::QuarantineFull {
@@ -110,7 +105,6 @@ impl SourceFamilies {
             quarantine_rate_limited: self.quarantine_rate_limited.of([("source_id", id)]),
             quarantine_full: self.quarantine_full.of([("source_id", id)]),
             duration: self.durations.of([("source_id", id)]),
-            results: Results::default(),
             filters: FilterSeries::default(),
         })
     }

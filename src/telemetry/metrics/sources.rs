@@ -108,9 +108,4 @@ impl Metrics {
             }
         }
     }
-
-    /// Whether the last attempt to read the shared sources failed.
-    pub(crate) fn is_source_store_down(&self) -> bool {
-        self.sources.shared_down.get() == 1
-    }
 }

@@ -6,7 +6,7 @@ use ankusa_actors::admin::{Backlog, SinkReport, SinkStatus};
 use ankusa_actors::audit::AuditStatus;
 use ankusa_actors::catch_up::CatchUpStatus;
 use ankusa_actors::dispatch::{QueueStatus, SinkHealth};
-use ankusa_actors::model::expectation::Expectation;
+use ankusa_actors::health::{Findings, SourceHealth};
 use ankusa_actors::model::failure::FailureClass;
 use ankusa_actors::model::pull::PullPolicy;
 use ankusa_actors::ports::BrokerEvent;
@@ -17,7 +17,7 @@ use ankusa_actors::ports::{
 };
 use ankusa_actors::ports::{ClaimReadEvent, FilterEvent, HistoryEvent, KeysEvent};
 use ankusa_actors::ports::{IntakeClass, IntakeEvent, IntakeHalf, IntakeRefusal, IntakeRisks};
-use ankusa_actors::sources::Source;
+use ankusa_actors::sources::Sources;
 
 use super::*;
 use crate::config::Environment;
@@ -51,6 +51,12 @@ fn blob_done(
 }
 
 /// A report of one failing sink that has every series.
+fn source_health(id: &str) -> SourceHealth {
+    let mut health = SourceHealth::default();
+    id.clone_into(&mut health.source_id);
+    health
+}
+
 fn sink_report() -> SinkReport {
     let (mut backlog, mut health) = (Backlog::default(), SinkHealth::default());
     (backlog.rows, backlog.oldest_ms) = (42, Some(500));
@@ -266,11 +272,12 @@ fn every_series_comes_out_as_documented() {
     metrics.claim_reads.active().inc();
     metrics.claim_reads.responded("200", "ok", ms(3));
     metrics.pull_port.responded("ReceiveMessage", "ok");
-    metrics.sample_sources(&[Source::new("a", Vec::new())].into_iter().collect());
-    let mut expected = Source::new("b", Vec::new());
-    expected.answers.expect_every_ms = Some(43_000);
-    metrics.track_silence(&expected, Expectation::new(44_000, Some(45_000)), 46_000);
-    metrics.sample_silence(&[expected].into_iter().collect());
+    metrics.sample_sources(&Sources::default(), &[source_health("a")]);
+    let mut expected = source_health("b");
+    (expected.expect_every_ms, expected.expected_since) = (Some(43_000), Some(44_000));
+    expected.last_accepted_at = Some(45_000);
+    metrics.sample_silence(&[expected]);
+    metrics.attention.set(&Findings::default());
     metrics.backup.set_age(Duration::from_secs(39));
     metrics.backup.set_standing("primary", true, 2);
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/metrics.txt");
@@ -368,7 +375,7 @@ fn a_source_of_the_api_has_series_for_as_long_as_it_is_there() {
     metrics.emit(&Event::VerifyFailed { source_id: &id, provider: "p", scheme: "s" });
     metrics.emit(&Event::Filter(FilterEvent::Selected { source_id: &id, sink: "log:0" }));
     metrics.emit(&Event::Filter(FilterEvent::Unmatched { source_id: &id, is_discarded: false }));
-    metrics.sample_sources(&[Source::new(&id, Vec::new())].into_iter().collect());
+    metrics.sample_sources(&Sources::default(), &[source_health(&id)]);
     let committed = r#"{instance="one",source_id="acme.new",outcome="committed"} 2"#.to_owned();
     assert!(samples(&metrics.encode(), "ankusa_ingest_requests_total").contains(&committed));
     assert_eq!(samples(&metrics.encode(), "ankusa_sources_stored"), ["{instance=\"one\"} 1"]);

@@ -27,6 +27,7 @@ use crate::model::pull::PULL_MODULE;
 use crate::model::sink_binding::RowSink;
 use crate::ports::{KvError, Sink};
 use crate::store::StoreHandle;
+use crate::store::losses::{Key, Loss, Losses, MISSING};
 
 /// The metrics label for a row without a sink.
 const NO_SINK: &str = "none";
@@ -114,6 +115,8 @@ pub(crate) struct Claimable {
     pub(crate) parked_replays: Vec<String>,
     /// Markers of rows whose hook is missing.
     pub(crate) cleared: Vec<ClearedKey>,
+    /// Those rows, by their sinks.
+    pub(crate) losses: Losses,
     /// The new keys of the rows that wait in pull queues.
     pub(crate) filed: Vec<DueKey>,
     /// The tenants whose unrouted rows were replaced.
@@ -173,7 +176,13 @@ impl Claiming<'_> {
         let is_head = lane.is_some();
         let job = match (row, hook) {
             (StoredRow::Missing, _) => Err(Change::NoRow),
-            (_, None) => Err(Change::NoHook),
+            (StoredRow::Unreadable(..), None) => Err(Change::NoHook),
+            (StoredRow::Read(row), None) => {
+                let sink_id = stored_sink_id(RowSink::of(claimed.sink, &row));
+                let key = Key::new(row.source_id.as_deref().unwrap_or_default(), MISSING, &sink_id);
+                into.losses.add(key, Loss::at(self.attempts.shown_ms(self.now_ms)));
+                Err(Change::NoHook)
+            }
             (StoredRow::Read(row), Some(Ok(envelope))) => {
                 if is_as_committed(&row, due.key.at_ms) {
                     into.stamp_ms = into.stamp_ms.max(row.at_ms);

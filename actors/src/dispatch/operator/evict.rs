@@ -10,6 +10,8 @@ use serde_json::json;
 
 use super::purge::{hook_size, tenant_id};
 use crate::audit::AuditHandle;
+use crate::dispatch::rows::sink_ref::describe_sink;
+use crate::dispatch::rows::stored::decode_row;
 use crate::model::audit::Entry;
 use crate::model::cf::Cf;
 use crate::model::counters::Field;
@@ -18,8 +20,11 @@ use crate::model::history::{End, Ending};
 use crate::model::ids::{HookId, Seq, TenantOrd};
 use crate::model::keys::{DeadKey, DeadValue};
 use crate::model::ops::Ops;
+use crate::model::sink_binding::RowSink;
 use crate::ports::{DlqEviction, Event, Events, KvError};
 use crate::queue::reclaim::Owed;
+use crate::sources::SourceSet;
+use crate::store::losses::{EVICTED, Key, Loss, Losses};
 use crate::store::{RowWriter, StoreHandle};
 
 /// A number of dead letters, and the stored size of their hooks, counted once per row.
@@ -114,6 +119,7 @@ pub(crate) async fn evict(
     writer: &mut RowWriter,
     audit: Option<&AuditHandle>,
     step: &EvictStep,
+    sources: &SourceSet,
     at_ms: u64,
     events: &dyn Events,
 ) -> Result<DlqSize, KvError> {
@@ -124,13 +130,23 @@ pub(crate) async fn evict(
         tokio::join!(store.multi_get(Cf::Index, listed), store.multi_get(Cf::Deliveries, rows));
     let (before, mut evicted) = (DlqSize::read(store)?, DlqSize::default());
     let (mut ops, mut deleted, mut markers) = (Ops::default(), BTreeSet::new(), Vec::new());
-    let mut groups = BTreeMap::<(TenantOrd, DlqEviction), Group>::new();
+    let (mut groups, mut losses) =
+        (BTreeMap::<(TenantOrd, DlqEviction), Group>::new(), Losses::default());
     for ((key, listed), row) in step.keys.iter().zip(listed?).zip(rows?) {
         let Some(reason) = step.rule.reason(*key, before.above(evicted)) else { break };
         let Some(dead) = listed.as_deref().and_then(DeadValue::decode) else { continue };
         let Some(tenant) = dead.tenant else { continue };
         let mut one = DlqSize { rows: 1, bytes: 0 };
         if let Some(row) = row {
+            if reason != DlqEviction::Purge {
+                let sink_id = describe_sink(
+                    sources,
+                    dead.source_id,
+                    RowSink::of(key.sink, &decode_row(&row)),
+                )
+                .0;
+                losses.add(Key::new(dead.source_id, EVICTED, &sink_id), Loss::at(key.at_ms));
+            }
             let size = DeliveryRow::decode(&row).map(|row| row.size);
             let size = size.or_else(|_unreadable| hook_size(store, key.seq))?;
             markers.push(ops.purge_dead(key, tenant, size));
@@ -153,6 +169,7 @@ pub(crate) async fn evict(
     let seqs: BTreeSet<Seq> = deleted.iter().map(|row| row.seq).collect();
     let owed = Owed::look(store, &seqs).await?;
     owed.clear(&deleted, markers, &mut ops);
+    losses.write(store, ops.batch_mut());
     let mut named = Vec::new();
     for ((tenant, reason), group) in groups {
         named.push((tenant_id(store, tenant)?, reason, group));

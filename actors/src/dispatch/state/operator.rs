@@ -18,7 +18,8 @@ impl DispatchState {
             return Err(not_settled());
         }
         let at_ms = self.clock.shown_ms(self.clock.now_ms());
-        evict(&mut self.writer, self.audit.as_ref(), step, at_ms, self.args.events.as_ref()).await
+        let (sources, events) = (self.args.sources.now(), self.args.events.as_ref());
+        evict(&mut self.writer, self.audit.as_ref(), step, &sources, at_ms, events).await
     }
 
     /// Removes a chunk of a tenant's rows.

@@ -23,6 +23,7 @@ use crate::model::ops::Ops;
 use crate::model::pull::{MAX_LEASES, MAX_RESPONSE_BYTES, META_RECEIPTS, QueueId, Receipt};
 use crate::ports::{Event, KvError};
 use crate::spans;
+use crate::store::losses::{EXPIRED, Key, Loss, Losses};
 use crate::store::not_settled;
 
 /// The bytes of hooks in one response. Base64 makes them a third larger.
@@ -204,7 +205,7 @@ impl DispatchState {
         let (now_ms, mut expired) = (self.clock.now_ms(), Vec::new());
         let mut next_ms = now_ms.saturating_add(after_ms.min(EXPIRY_CHECK_MS));
         let end = End { ending: Ending::Expired, at_ms: self.clock.shown_ms(now_ms) };
-        let retention_ms = self.clock.retention_ms();
+        let (retention_ms, mut losses) = (self.clock.retention_ms(), Losses::default());
         for (due, job) in self.load_jobs(id, dues, &mut ops).await? {
             let steps = job.row.at_ms.saturating_add(after_ms).div_ceil(EXPIRY_STEP_MS);
             let left_ms = steps.saturating_mul(EXPIRY_STEP_MS).saturating_sub(retention_ms);
@@ -218,10 +219,15 @@ impl DispatchState {
             }
             debug!(source = %job.envelope.source_id, sink_id = %job.target.id, hook = %job.envelope.id, "a message expired undelivered");
             self.replays.expired(&job.row);
+            losses.add(
+                Key::new(&job.envelope.source_id, EXPIRED, &job.target.id),
+                Loss::at(end.at_ms),
+            );
             expired.push((due.key.row(), ops.purge_due(&due.key, due.value), job.lane));
         }
         self.drop_empty(id, &tenants, &mut ops);
         let rows = expired.len() as u64;
+        losses.write(self.writer.store(), ops.batch_mut());
         self.delete_waiting(expired, ops).await?;
         if let Some(queue) = self.pull.by_id.get_mut(&id) {
             queue.expired += rows;

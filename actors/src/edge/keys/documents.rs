@@ -1,6 +1,5 @@
 //! The published state of one source: its key set or certificates, each with its own error and next fetch.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +21,6 @@ const MAX_FAILED: usize = 4;
 pub(super) struct SourceKeys {
     /// In the order of their latest fetches, newest first.
     pub(super) documents: Vec<Document>,
-    /// Each SNS topic whose subscription was deleted, and the time of the message.
-    pub(super) unsubscribed: BTreeMap<String, Instant>,
 }
 
 pub(super) struct Document {

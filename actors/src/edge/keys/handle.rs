@@ -11,6 +11,7 @@ use super::documents::{Proof, SourceKeys};
 use super::{FETCH_INTERVAL, KeysMsg};
 use crate::model::verify::{Content, Reason, Request, Signed};
 use crate::sources::Source;
+use crate::sources::tallies::Tallies;
 use crate::supervision::Slot;
 
 /// The longest time that a request waits for a fetch. The fetch continues, so that a retry finds the key.
@@ -49,9 +50,18 @@ impl NoKey {
 pub struct KeysHandle {
     slot: Slot<KeysMsg>,
     pub(super) published: watch::Sender<BTreeMap<String, SourceKeys>>,
+    tallies: Tallies,
 }
 
 impl KeysHandle {
+    pub(crate) fn new(tallies: &Tallies) -> Self {
+        Self {
+            slot: Slot::default(),
+            published: watch::Sender::default(),
+            tallies: tallies.clone(),
+        }
+    }
+
     pub(crate) const fn slot(&self) -> &Slot<KeysMsg> {
         &self.slot
     }
@@ -62,19 +72,13 @@ impl KeysHandle {
         sources.iter().filter_map(|(id, keys)| Some((id.clone(), keys.error()?))).collect()
     }
 
-    /// Returns the id of each source that has recently lost an SNS subscription, and one such topic.
+    /// Returns the id of each source that has lost an SNS subscription, and one such topic.
     pub fn unsubscribed(&self) -> Vec<(String, String)> {
-        let sources = self.published.borrow();
-        let topic = |keys: &SourceKeys| keys.unsubscribed.keys().next().cloned();
-        sources.iter().filter_map(|(id, keys)| Some((id.clone(), topic(keys)?))).collect()
-    }
-
-    pub(crate) fn note_subscription(&self, source_id: &str, topic: String, is_deleted: bool) {
-        self.slot.cast(KeysMsg::Subscription {
-            source_id: source_id.to_owned(),
-            topic,
-            is_deleted,
-        });
+        let sources = self.tallies.sources.select(|tally| !tally.unsubscribed.is_empty());
+        sources
+            .into_iter()
+            .filter_map(|(id, it)| Some((id, it.unsubscribed.into_keys().next()?)))
+            .collect()
     }
 
     /// Verifies a request that arrived at the time `at_ms`, and fetches its key if necessary. Returns

@@ -44,9 +44,6 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The time limit of a request to a provider. It is below [`FETCH_INTERVAL`], so fetches do not overlap.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A deleted subscription needs attention for this long.
-const UNSUBSCRIBED_FOR: Duration = Duration::from_secs(86_400);
-
 const MAX_DOCUMENT_BYTES: usize = 256 << 10;
 
 /// With this many fetches in progress, none starts for a certificate that has never verified a hook.
@@ -68,8 +65,6 @@ pub(crate) enum KeysMsg {
     Fetched(String, KeyUrl, Instant, Result<KeySet, NoKey>),
     /// A certificate has verified a hook, or the store has recorded that.
     Proven(String, KeyUrl, Proof),
-    /// A source's subscription to a topic was confirmed or deleted.
-    Subscription { source_id: String, topic: String, is_deleted: bool },
     /// Request the confirmation URL of a verified subscription.
     Confirm(String, RpcReplyPort<Result<(), String>>),
     /// Drop the keys that no source uses, and start the fetches that are due.
@@ -157,15 +152,6 @@ impl Actor for KeyFetcher {
             KeysMsg::Proven(source_id, url, proof) => {
                 state.publish(source_id, |keys| keys.prove(&url, proof));
                 state.save();
-            }
-            KeysMsg::Subscription { source_id, topic, is_deleted } => {
-                state.publish(source_id, |keys| {
-                    if is_deleted {
-                        keys.unsubscribed.insert(topic, Instant::now());
-                    } else {
-                        keys.unsubscribed.remove(&topic);
-                    }
-                })
             }
             KeysMsg::Confirm(url, reply) => state.confirm(url, reply),
             KeysMsg::Tick => {
@@ -326,8 +312,7 @@ impl KeysState {
                 };
                 let urls = keys.sweep(now, |url| remote.is_none_or(|it| it.uses(url)));
                 due.extend(urls.into_iter().map(|url| (source_id.clone(), url)));
-                keys.unsubscribed.retain(|_, at| now < *at + UNSUBSCRIBED_FOR);
-                !keys.documents.is_empty() || !keys.unsubscribed.is_empty()
+                !keys.documents.is_empty()
             });
         });
         self.budgets.retain(|_, budget| budget.prune(now));

@@ -11,6 +11,8 @@ use crate::ports::{Entropy, KvError};
 use crate::sources::{SourceTable, StoredSource};
 use crate::supervision::Slot;
 
+use tokio::sync::watch;
+
 /// A requested change. `expected` is the revision that the caller last saw.
 #[derive(Debug)]
 pub enum SourceChange {
@@ -59,6 +61,8 @@ pub struct SourceStoreHandle {
     pub(super) allow_undecryptable: bool,
     /// `None` if the sources are in the local store.
     pub(super) shared: Option<SharedSetup>,
+    /// Whether the last attempt to read the shared sources failed.
+    pub(super) is_down: watch::Sender<bool>,
 }
 
 impl SourceStoreHandle {
@@ -71,7 +75,12 @@ impl SourceStoreHandle {
             encryption: None,
             allow_undecryptable: false,
             shared: None,
+            is_down: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        *self.is_down.borrow()
     }
 
     /// Returns a handle whose changes are recorded in `audit`, in the name of its caller.

@@ -47,6 +47,8 @@ pub struct Bench {
     pub stored_sources: Option<StoreSetup>,
     /// False for tests that deliberately write invalid rows.
     pub stays_sound: bool,
+    /// Whether the node runs the health monitor.
+    pub is_monitored: bool,
 }
 
 impl Default for Bench {
@@ -77,6 +79,7 @@ impl Bench {
             sources: Arc::default(),
             stored_sources: None,
             stays_sound: true,
+            is_monitored: false,
         }
     }
 
@@ -106,6 +109,7 @@ impl Bench {
             .settings(self.settings.clone())
             .options(self.options.clone())
             .front(Arc::clone(&self.front))
+            .monitored(self.is_monitored)
     }
 
     pub fn hook(&self, tenant: &str, body: &str) -> NewHook {

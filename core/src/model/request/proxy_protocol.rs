@@ -40,6 +40,12 @@ pub enum ProxyHeaderError {
 }
 
 impl ProxyHeader {
+    /// Whether these bytes begin with the signature of a header.
+    #[doc(hidden)]
+    pub fn is_start_of(bytes: &[u8]) -> bool {
+        bytes.starts_with(V1_SIGNATURE) || bytes.starts_with(V2_SIGNATURE)
+    }
+
     /// Parses the first bytes of a connection. Returns `None` if more are needed, in which case all of them belong to the
     /// header. A header has at most 65,551 bytes.
     ///

@@ -136,6 +136,19 @@ impl CatchUpSpec {
         format!("{host} {} {id}", if number.is_some() { "hook" } else { "app" })
     }
 
+    /// Returns the id of the webhook or the app that sent a request, if it is not the one that is polled. `header` returns a
+    /// header of the request.
+    #[doc(hidden)]
+    pub fn other_sender<'a>(&self, header: impl Fn(&str) -> Option<&'a [u8]>) -> Option<u64> {
+        let (polled, name) = match &self.app_id {
+            Some(app_id) => (app_id.as_str(), "x-github-hook-installation-target-id"),
+            None => (self.path().rsplit('/').next()?, "x-github-hook-id"),
+        };
+        let sender: u64 = std::str::from_utf8(header(name)?).ok()?.parse().ok()?;
+        // An app's client id is not a number, and no header has it.
+        (polled.parse::<u64>().ok()? != sender).then_some(sender)
+    }
+
     /// Identifies the credentials, to which GitHub's rate limits apply.
     pub fn account(&self) -> String {
         let secret = self.token.as_deref().or(self.private_key.as_deref()).unwrap_or_default();

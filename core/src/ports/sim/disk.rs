@@ -86,6 +86,8 @@ struct State {
     room: Room,
     /// The number of the open in which a compaction failed.
     compaction_failed_in: Option<u64>,
+    /// The row whose reads fail.
+    corrupt: Option<(Cf, Vec<u8>)>,
 }
 
 impl State {
@@ -326,6 +328,25 @@ impl SimDisk {
     /// Waits for the read delay. Point reads skip it.
     pub(super) async fn pass_read(&self) {
         self.pass(SimOp::Read).await;
+    }
+
+    /// Makes every read that includes this row fail, as a flipped bit would. `None` repairs it.
+    #[doc(hidden)]
+    pub fn corrupt_row(&self, row: Option<(Cf, Vec<u8>)>) {
+        self.state().corrupt = row;
+    }
+
+    pub(super) fn check_rows<'a>(
+        &self,
+        cf: Cf,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), KvError> {
+        let state = self.state();
+        let is_corrupt = |(of, row): &(Cf, Vec<u8>)| *of == cf && keys.any(|key| key == row);
+        if state.corrupt.as_ref().is_some_and(is_corrupt) {
+            return Err(injected(FailureClass::Corruption, "read"));
+        }
+        Ok(())
     }
 
     pub(super) fn read<T>(

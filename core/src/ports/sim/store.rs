@@ -94,11 +94,13 @@ impl Kv for SimKv {
     }
 
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.disk.check_rows(cf, [key].into_iter())?;
         self.disk.read(self.open, "get", |image| image.family(cf).get(key).cloned())
     }
 
     async fn multi_get(&self, cf: Cf, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, KvError> {
         self.disk.pass_read().await;
+        self.disk.check_rows(cf, keys.iter().map(Vec::as_slice))?;
         self.disk.read(self.open, "multi_get", |image| {
             keys.iter().map(|key| image.family(cf).get(key).cloned()).collect()
         })
@@ -106,7 +108,11 @@ impl Kv for SimKv {
 
     async fn scan(&self, scan: Scan) -> Result<Page, KvError> {
         self.disk.pass_read().await;
-        self.disk.read(self.open, "scan", |image| page(image.family(scan.cf), &scan))
+        checked(
+            &self.disk,
+            scan.cf,
+            self.disk.read(self.open, "scan", |image| page(image.family(scan.cf), &scan))?,
+        )
     }
 
     async fn verify(&self, cf: Cf, from: Vec<u8>, max_bytes: u64) -> Result<Verified, KvError> {
@@ -201,15 +207,25 @@ struct SimMoment<'a> {
 
 impl Moment for SimMoment<'_> {
     fn scan(&self, scan: Scan) -> Result<Page, KvError> {
-        self.disk.read(self.open, "scan", |_now| page(self.image.family(scan.cf), &scan))
+        checked(
+            self.disk,
+            scan.cf,
+            self.disk.read(self.open, "scan", |_now| page(self.image.family(scan.cf), &scan))?,
+        )
     }
 
     fn multi_get(&self, cf: Cf, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, KvError> {
         let family = self.image.family(cf);
+        self.disk.check_rows(cf, keys.iter().map(Vec::as_slice))?;
         self.disk.read(self.open, "multi_get", |_now| {
             keys.iter().map(|key| family.get(key).cloned()).collect()
         })
     }
+}
+
+fn checked(disk: &SimDisk, cf: Cf, page: Page) -> Result<Page, KvError> {
+    disk.check_rows(cf, page.pairs.iter().map(|(key, _)| key.as_slice()))?;
+    Ok(page)
 }
 
 fn page(family: &Family, scan: &Scan) -> Page {

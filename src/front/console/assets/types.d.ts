@@ -85,7 +85,7 @@ interface Job {
 }
 interface Sink {
   source_id: string; tenant_id: string; sink: string; type: string; destination: string | null; state: string;
-  breaker: string | null; backlog: number | null; oldest_age_ms: number | null; last_success_at: number | null;
+  breaker: string | null; backlog: number | null; dead: number | null; oldest_age_ms: number | null; last_success_at: number | null;
   last_error_at: number | null; last_error: string | null; last_response: string | null; selected: number | null;
   pull: { leases: number; waiting_requests: number; last_poll_at: number | null; expired: number } | null;
 }
@@ -108,7 +108,7 @@ interface SourceHealth {
 interface CatchUp {
   source_id: string; state: string; listed_at: number | null; missing: number; requested: number; abandoned: number; error: string | null;
 }
-interface Attention { severity: string; title: string; detail: string; view: string | null; source_id: string | null }
+interface Attention { severity: string; title: string; detail: string; view: string | null; source_id: string | null; id?: string; dismissible?: boolean }
 interface TreeChild {
   id: string; parent: string; strategy: string | null; state: string; for_ms: number; restarts: number;
   last_failure: string | null;

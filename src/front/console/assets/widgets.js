@@ -6,8 +6,8 @@ import { clock, explain, words } from './format.js';
 
 const TONES = {
   good: ['ok', 'ready', 'running', 'accepted', 'delivered', 'done', 'live', 'latest'],
-  warn: ['paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none'],
-  bad: ['failing', 'dead', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none'],
+  warn: ['paused', 'unpolled', 'scheduled', 'retrying', 'failed', 'quarantined', 'quarantine', 'draining', 'starting', 'dropped', 'interrupted', 'half_open', 'rejecting', 'silent', 'matching_none', 'stalled', 'impaired'],
+  bad: ['failing', 'dead', 'purged', 'evicted', 'expired', 'down', 'rejected', 'unavailable', 'unreachable', 'open', 'accepting_none', 'late'],
 };
 
 /** Returns the class that colours a state. @param {string} state */

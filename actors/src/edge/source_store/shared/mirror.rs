@@ -283,6 +283,9 @@ impl SharedStoreState {
     }
 
     pub(super) fn emit(&self, event: SharedSourcesEvent) {
+        if event != SharedSourcesEvent::Refilled {
+            self.args.handle.is_down.send_replace(event == SharedSourcesEvent::Failed);
+        }
         self.args.events.emit(&Event::SharedSources(event));
     }
 }

@@ -18,6 +18,7 @@ mod test;
 mod tests;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 pub use self::event_type::{EVENT_TYPE_HEADER, preset_names};
 use self::field::{Field, Fields};
@@ -27,6 +28,7 @@ pub use self::reader::{decoded_body, form_fields, query_fields};
 pub use self::standalone::HookFilter;
 use super::stored_headers::StoredHeaders;
 use super::verify::VerifySpecError;
+use crate::model::digest::sha256_hex;
 use crate::model::envelope::Envelope;
 use crate::model::sink_spec::SinkSpec;
 use crate::model::source::SourceSpec;
@@ -53,6 +55,7 @@ pub struct Selector {
     keepers: Vec<usize>,
     unmatched: Unmatched,
     conflict: Option<String>,
+    fingerprint: u64,
 }
 
 /// The sinks that get one hook. The default is every sink.
@@ -90,10 +93,25 @@ impl Selector {
         }
         let has_durable = spec.sinks.iter().any(SinkSpec::is_durable);
         let sinks = spec.sinks.iter().enumerate();
-        let keepers =
+        let keepers: Vec<_> =
             sinks.filter(|(_, it)| it.is_durable() || !has_durable).map(|(at, _)| at).collect();
         let unmatched = spec.unmatched.unwrap_or_default();
-        Ok(Self { fields, filters, keepers, unmatched, conflict: None })
+        let of_keepers: Vec<_> = keepers.iter().map(|at| spec.sinks[*at].filter()).collect();
+        let digest = sha256_hex(json!([spec.event_type, of_keepers]).to_string().as_bytes());
+        let fingerprint = u64::from_str_radix(&digest[..12], 16).unwrap_or(0);
+        Ok(Self { fields, filters, keepers, unmatched, conflict: None, fingerprint })
+    }
+
+    /// Returns the indexes of the sinks that count as keeping a hook.
+    #[doc(hidden)]
+    pub fn keepers(&self) -> &[usize] {
+        &self.keepers
+    }
+
+    /// Identifies the event type and the filters of the [keepers](Self::keepers). It is stored.
+    #[doc(hidden)]
+    pub const fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 
     /// Returns the sinks that get `hook`. Reads the body at most once, and only if a result depends on it.

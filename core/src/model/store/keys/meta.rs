@@ -103,7 +103,16 @@ table! {
     pub const META_CATCH_UP = b"m:ran:catch_up:", "catch_up", Housekeeping, Kept, Deleted;
     /// Followed by the source id. Two u64 for `expect_every_ms`: the time since which hooks are expected, and that of the
     /// last accepted hook, or 0.
-    pub const META_EXPECTED = b"m:expected:", "front", Needed, Kept, DeletedByOwner;
+    pub const META_EXPECTED = b"m:expected:", "health", Needed, Kept, DeletedByOwner;
+
+    // Health.
+
+    /// Followed by `source:`, `path:`, `sender:` or `proxy:`, and a name. JSON: the latest accepted and failed requests.
+    pub const META_REQUESTS = b"m:requests:", "health", Housekeeping, Kept, DeletedByOwner;
+    /// Followed by the source id, the kind and the sink id, with a NUL between them. JSON: hooks that ended undelivered.
+    pub const META_LOST = b"m:lost:", "health", Needed, Kept, Deleted;
+    /// Followed by the same. JSON: the extent of a problem when an operator dismissed it.
+    pub const META_DISMISSED = b"m:dismissed:", "health", Needed, Kept, Deleted;
 
     // Erases.
 

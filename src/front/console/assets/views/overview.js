@@ -1,6 +1,7 @@
 // The overview: what needs attention, then traffic and storage.
 
-import { ApiError, get, send } from '../api.js';
+import { action } from '../actions.js';
+import { ApiError, change, get, send } from '../api.js';
 import { chart } from '../chart.js';
 import { h } from '../dom.js';
 import { bytes, count, duration, explain, number, words } from '../format.js';
@@ -8,15 +9,26 @@ import { heading, region, route, stat } from '../widgets.js';
 
 const UNKNOWN = 'Not available';
 
-/** Shows the node's list. @param {Attention[]} items @param {string[]} unchecked the reasons that some checks did not run */
-function attention(items, unchecked) {
-  /** @param {string} tone @param {string} title @param {Child} detail @param {string | null} [href] */
-  const notice = (tone, title, detail, href) => h(`li.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), h('p', {}, detail)),
-    href && h('a', { href, 'aria-label': `Review: ${title}` }, 'Review →'));
+/** @param {Attention} item @param {() => void} after */
+const dismiss = ({ id, title }, after) => action({
+  label: 'Dismiss', target: title, after, run: () => change('POST', 'v1/attention/dismiss', { id }).then(() => `Dismissed: ${title}`),
+  question: [`Dismiss “${title}”?`, 'This repairs nothing. The item returns if it happens again, and the audit trail records the dismissal.'],
+});
+
+/**
+ * Shows the node's list.
+ * @param {Attention[]} items @param {string[]} reasons the reasons that some checks did not run @param {() => void} after
+ */
+function attention(items, reasons, after) {
+  const unchecked = reasons.filter((reason) => !items.some(({ detail }) => detail.includes(reason)));
+  /** @param {string} tone @param {string} title @param {Child} detail @param {string | null} [href] @param {Child} [button] */
+  const notice = (tone, title, detail, href, button) => h(`li.notice.${tone}`, {}, h('div', {}, h('strong', {}, title), h('p', {}, detail)),
+    href && h('a', { href, 'aria-label': `Review: ${title}` }, 'Review →'), button);
   return h('ul.attention', { 'aria-label': 'Needs attention' },
-    items.map(({ severity, title, detail, view, source_id }) => notice(severity === 'critical' ? 'bad' : 'warn', title, detail, view && route(view, { source_id }))),
+    items.map((item) => notice(item.severity === 'critical' ? 'bad' : 'warn', item.title, item.detail,
+      item.view && route(item.view, { source_id: item.source_id }), item.dismissible ? dismiss(item, after) : null)),
     unchecked.length > 0 && notice('plain', 'Some checks did not run', unchecked.join(' · ')),
-    items.length + unchecked.length === 0 && notice('good', 'Nothing needs attention', 'The node is ready, and no source or sink is failing.'));
+    items.length + unchecked.length === 0 && notice('good', 'Nothing needs attention', 'No hook is being rejected, is late or has ended undelivered.'));
 }
 
 /**
@@ -69,7 +81,7 @@ export function overview(page, isDirect) {
     const intervals = traffic?.intervals ?? [];
     for (const reason of list?.unchecked ?? []) unchecked.add(reason);
     return [
-      attention(list?.items ?? notReady(ready), [...unchecked].sort()),
+      attention(list?.items ?? notReady(ready), [...unchecked].sort(), view.refresh),
       h('div.grid', {},
         chart('Ack rate', intervals, number, [[({ acks, from, to }) => (1000 * acks) / Math.max(1000, to - from), 'per second']]),
         chart('Ack latency', intervals, duration, [[(own) => own.p50_ms, 'p50'], [(own) => own.p99_ms, 'p99']]),

@@ -7,7 +7,7 @@ import { count, duration, number, words } from '../format.js';
 import { badge, card, empty, failure, filterOf, filters, go, heading, region, route, table, time } from '../widgets.js';
 
 const SHOWN = 50;
-const UNHEALTHY = ['accepting_none', 'rejecting', 'silent', 'matching_none'];
+const HEALTHY = ['ok', 'idle', 'disabled'];
 /** @type {Parameters<typeof filters>[2]} */
 const FIELDS = [['source_id', 'Source', 'any'], ['tenant_id', 'Tenant', 'any']];
 
@@ -97,7 +97,8 @@ export function sourceCards(page, query, isDirect) {
       table(sinks, [
         ['Sink', (own) => [h('div', {}, own.sink), h('div.muted.wrap', {}, own.destination ?? own.type),
           selection(own, page.id ? null : source?.sinks[sinks.indexOf(own)]?.filter)]],
-        ['Health', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && badge(own.breaker, `breaker ${words(own.breaker)}`), consumers(own)]],
+        ['Health', (own) => [badge(own.state), own.breaker && own.breaker !== 'closed' && badge(own.breaker, `breaker ${words(own.breaker)}`), consumers(own),
+          own.dead ? h('div', {}, h('a', { href: route('dead-letters', { source_id: id }) }, count(own.dead, 'dead letter'))) : null]],
         ['Backlog', (own) => (own.backlog
           ? [h('a', { href: route('hooks/unfinished', { source_id: id }) }, number(own.backlog)), h('div.muted', {}, `oldest ${duration(own.oldest_age_ms)}`)] : number(own.backlog))],
         ['Last success', (own) => time(own.last_success_at)],
@@ -112,8 +113,8 @@ export function sourceCards(page, query, isDirect) {
     if (sinks.length === 0) return card(null, empty('No sources', 'Add one under sources in the configuration file, or create a runtime source.'));
     // Failing sources come first only if some would be hidden, so that rows do not move under the pointer.
     const groups = [...Map.groupBy(sinks, (own) => own.source_id)];
-    const isFailing = (/** @type {Sink[]} */ own) => Number(UNHEALTHY.includes(health.get(own[0].source_id)?.state ?? '')
-      || own.some(({ state }) => ['failing', 'paused', 'unpolled'].includes(state)));
+    const isFailing = (/** @type {Sink[]} */ own) => Number([health.get(own[0].source_id)?.state ?? 'ok', ...own.map(({ state }) => state)]
+      .some((state) => !HEALTHY.includes(state)));
     if (groups.length > SHOWN) groups.sort(([, a], [, b]) => isFailing(b) - isFailing(a));
     return [await Promise.all(groups.slice(0, SHOWN).map((group) => section(group, health.get(group[0]), catching.sources.find((own) => own.source_id === group[0])))),
       groups.length > SHOWN && h('p.muted', {}, `Showing ${SHOWN} of ${number(groups.length)} sources, failing and paused ones first. Use the filters to find others.`)];

@@ -1,0 +1,64 @@
+//! The attention list, and the dismissal of its items.
+
+use serde_json::{Value, json};
+
+use super::{Admin, AdminError};
+use crate::health::{Health, Probe};
+use crate::model::audit::Entry;
+use crate::model::batch::Batch;
+use crate::store::losses::Dismissal;
+
+/// The number of findings that the audit row and the response of a dismissal name.
+const NAMED: usize = 100;
+
+/// The reason that nothing was dismissed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DismissError {
+    #[error("item_not_found")]
+    NotFound,
+    /// The item ends only when its cause does.
+    #[error("not_dismissible")]
+    NotDismissible,
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+impl Admin {
+    /// Reads the health of the node. It waits for no actor for longer than a few seconds.
+    #[doc(hidden)]
+    pub async fn check(&self, probe: Probe) -> Health {
+        Health::read(&self.handles, probe).await
+    }
+
+    /// Records the result of a reload of the configuration.
+    #[doc(hidden)]
+    pub fn note_reload(&self, is_ok: bool) {
+        self.handles.monitor.memory.send_modify(|memory| memory.has_reload_failed = !is_ok);
+    }
+
+    /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids.
+    ///
+    /// # Errors
+    /// After a store error, repeat the call.
+    #[doc(hidden)]
+    pub async fn dismiss(&self, id: &str) -> Result<Value, DismissError> {
+        let health = self.check(Probe::Skip).await;
+        let found = health.findings.open.iter().filter(|it| it.kind.name() == id || it.id() == id);
+        let (mut batch, mut dismissed) = (Batch::default(), Vec::new());
+        let mut error = DismissError::NotFound;
+        for finding in found {
+            error = DismissError::NotDismissible;
+            let Some(seen) = finding.extent else { continue };
+            Dismissal { seen, at_ms: health.now_ms }.write(&finding.key, &mut batch);
+            dismissed.push(finding.id());
+        }
+        if dismissed.is_empty() {
+            return Err(error);
+        }
+        let result =
+            json!({"dismissed": dismissed[..dismissed.len().min(NAMED)], "total": dismissed.len()});
+        let entry = Entry::new("attention.dismiss", id).detail(result.clone());
+        self.handles.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
+        Ok(result)
+    }
+}

@@ -1,0 +1,138 @@
+//! The health of the node, measured by what happens to hooks.
+//!
+//! [`Health`] is one reading of every area. The attention list, the states of sources and sinks, and the gauges are
+//! functions of it. A *finding* is one problem of one source, sink or other subject; an *item* shows one or several findings.
+//!
+//! | Module | Findings |
+//! | --- | --- |
+//! | `refusals` | Are hooks refused? |
+//! | `delays` | Is work stuck? |
+//! | `losses` | Did a hook end undelivered? |
+//! | `causes` | Known symptoms, which add a cause and a remedy |
+//!
+//! Invariants:
+//!
+//! 1. The three questions never depend on an actor's report of its own errors, or on `causes`.
+//! 2. A fact that cannot be read is a finding. A reading waits for no actor for longer than a few seconds.
+//! 3. A loss is listed until it is repaired or dismissed, and again when it grows.
+
+mod causes;
+mod copies;
+mod delays;
+mod findings;
+mod items;
+mod kinds;
+mod losses;
+pub(crate) mod monitor;
+mod read;
+mod ready;
+mod refusals;
+mod silence;
+mod sinks;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod words;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+pub(crate) use self::copies::BackupHealth;
+use self::copies::{ArchiveHealth, IntakeHealth};
+pub use self::findings::{Findings, Severity};
+pub use self::items::Item;
+pub use self::kinds::Kind;
+pub use self::ready::Probe;
+pub(crate) use self::ready::ReadyChecks;
+pub(crate) use self::sinks::SinkFacts;
+pub use self::sinks::{SinkReport, SinkStatus};
+pub use self::sources::{SourceHealth, SourceState};
+use crate::catch_up::CatchUpStatus;
+use crate::dispatch::inspect::backlog::Backlog;
+use crate::erase::Erasing;
+use crate::lifecycle::LifecycleStatus;
+pub use crate::monitor::HealthSettings;
+use crate::monitor::Memory;
+use crate::ports::DiskRoom;
+use crate::replay::JobView;
+use crate::sources::tally::{Burst, PathTally, Requests};
+use crate::store::losses::{Dismissal, Key, Losses};
+pub use crate::store::restore_record::RestoreHealth;
+use crate::supervision::ChildReport;
+use crate::upkeep::ScrubSnapshot;
+
+/// One reading of the node. An area that the node does not have, or that is in [`Self::unknown`], is `None` or empty.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Health {
+    /// Unix milliseconds.
+    pub now_ms: u64,
+    pub(crate) settings: HealthSettings,
+    pub(crate) memory: Memory,
+    /// A sentence for each fact that could not be read.
+    pub unknown: Vec<String>,
+    pub(crate) ready: Option<ReadyChecks>,
+    pub(crate) tree: Vec<ChildReport>,
+    pub(crate) disk: Option<DiskRoom>,
+    pub(crate) scrub: ScrubSnapshot,
+    /// The last synced seq, while a later hook waits for its fsync.
+    pub(crate) committing_after: Option<u64>,
+    pub(crate) intake: Option<IntakeHealth>,
+
+    /// In id order.
+    pub sources: Vec<SourceHealth>,
+    /// The id of each stored source that cannot be used, and the reason.
+    pub(crate) unreadable_sources: Vec<(String, String)>,
+    /// The id of each source whose public keys cannot be fetched, and the error.
+    pub(crate) key_failures: Vec<(String, String)>,
+    pub(crate) is_source_store_down: bool,
+    /// The paths and senders that have had a failure.
+    pub(crate) paths: BTreeMap<String, PathTally>,
+    pub(crate) senders: BTreeMap<IpAddr, Requests>,
+    pub(crate) proxies: BTreeMap<String, Burst>,
+    pub catch_up: Vec<CatchUpStatus>,
+
+    pub sinks: SinkReport,
+    /// The rows of sinks that no longer exist, by source id and sink id.
+    pub(crate) orphans: BTreeMap<(String, String), Backlog>,
+    /// Whether some sinks could not be measured.
+    pub(crate) lacks_sinks: bool,
+    /// The node's counter, which is known before the first count by sink.
+    pub(crate) dead: Option<u64>,
+    pub(crate) quarantined: u64,
+    pub(crate) check_in_error: Option<String>,
+
+    pub(crate) archive: Option<ArchiveHealth>,
+    pub(crate) backup: Option<BackupHealth>,
+    pub restore: Option<RestoreHealth>,
+    /// The status of the publisher, and the number of changes that it has not passed.
+    pub(crate) lifecycle: Option<(LifecycleStatus, u64)>,
+    pub(crate) erases: BTreeMap<String, Erasing>,
+    pub(crate) replays: Vec<JobView>,
+
+    pub(crate) losses: Losses,
+    pub(crate) dismissals: BTreeMap<Key, Dismissal>,
+    /// The result of [`Self::evaluate`].
+    pub findings: Findings,
+}
+
+impl Health {
+    /// Returns the answers to the three questions, without the rules that explain them.
+    pub fn outcomes(&self) -> Findings {
+        self.find(&[refusals::find, delays::find, losses::find])
+    }
+
+    /// Computes the findings, and from them the states of the sources and sinks.
+    fn evaluate(mut self) -> Self {
+        self.findings = self.find(&[refusals::find, delays::find, losses::find, causes::find]);
+        sources::set_states(&mut self.sources, &self.findings);
+        sinks::set_attention(&mut self.sinks.sinks, &self.findings);
+        self
+    }
+
+    /// The age of the oldest hook that waits to be archived, in milliseconds.
+    pub fn unarchived_for_ms(&self) -> u64 {
+        let oldest_ms = self.archive.as_ref().and_then(|archive| archive.oldest_ms);
+        oldest_ms.map_or(0, |at_ms| self.now_ms.saturating_sub(at_ms))
+    }
+}

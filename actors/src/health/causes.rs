@@ -1,0 +1,217 @@
+//! The rules that recognize a known symptom, and add its cause and remedy to the list. They often report it before a hook is
+//! affected, but a refusal, a delay or a loss is found without them.
+
+use std::time::Duration;
+
+use super::findings::Severity::{Critical, Warning};
+use super::findings::{Finder, Subject};
+use super::words::{about, count, singular_or, size};
+use super::{Health, Kind};
+use crate::catch_up::CatchUpActivity;
+use crate::model::replay::{JobKind, JobStatus};
+use crate::model::units::millis;
+use crate::supervision::ChildState;
+
+/// Disk space is low below one part in this many.
+const LOW_DISK_PARTS: u64 = 10;
+
+/// A restart needs attention for this long.
+const RECENT_RESTART: Duration = Duration::from_secs(3_600);
+
+/// A shorter outage of the object store is only a warning.
+const BUCKET_GRACE: Duration = Duration::from_secs(300);
+
+pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
+    for rule in [readiness, node, store, sources, sinks, copies, waiting] {
+        rule(health, to);
+    }
+}
+
+fn readiness(health: &Health, to: &mut Finder<'_>) {
+    let Some(ready) = &health.ready else { return };
+    let is_superseded = ready.failures().any(|failure| failure == ("backup", "not_current"));
+    if is_superseded {
+        let advice = health.backup.as_ref().and_then(|it| it.advice.clone());
+        to.add(Kind::StoreNotCurrent, Critical, Subject::Node)
+            .title("This store is not current")
+            .detail(advice.or_else(|| ready.advice.clone()).unwrap_or_default());
+    }
+    let failures =
+        ready.failures().map(|(check, why)| format!("{check}: {}", why.replace('_', " ")));
+    let mut parts: Vec<_> = failures.collect();
+    if ready.status() != "ready" && !(is_superseded && parts.len() == 1) {
+        parts.insert(0, ready.status().to_owned());
+        parts.extend(ready.advice.clone());
+        let finding = to.add(Kind::NotReady, Critical, Subject::Node);
+        finding.title("The node is not accepting hooks").detail(parts.join("; "));
+    }
+}
+
+fn node(health: &Health, to: &mut Finder<'_>) {
+    for child in &health.tree {
+        let (id, age) = (&*child.id, child.since.elapsed());
+        let finding = if child.state == ChildState::Down {
+            to.add(Kind::ActorDown, Critical, Subject::Part(id)).title(format!("{id} is down"))
+        } else if child.last_failure.is_some() && age < RECENT_RESTART {
+            let title = format!("{id} restarted {} ago", about(millis(age)));
+            to.add(Kind::ActorRestarted, Warning, Subject::Part(id)).title(title)
+        } else {
+            continue;
+        };
+        finding.detail(child.last_failure.clone().unwrap_or_default());
+    }
+    if health.memory.has_reload_failed {
+        to.add(Kind::ReloadFailed, Warning, Subject::Node).title("The last reload failed").detail(
+            "The previous configuration is still active. The log and `ankusa ctl reload` show the error.",
+        );
+    }
+    if let Some(error) = &health.check_in_error {
+        let finding = to.add(Kind::CheckInFailing, Warning, Subject::Node);
+        finding.title("Large bodies cannot be written to the claim stores").detail(error);
+    }
+}
+
+fn store(health: &Health, to: &mut Finder<'_>) {
+    if let Some(disk) = health.disk.filter(|it| it.free_bytes < it.total_bytes / LOW_DISK_PARTS) {
+        let detail = format!("{} of {} is free.", size(disk.free_bytes), size(disk.total_bytes));
+        to.add(Kind::DiskLow, Warning, Subject::Node).title("Disk space is low").detail(detail);
+    }
+    // A new round starts without findings, so those of the last round count until it ends.
+    if !health.scrub.findings.is_empty() || health.scrub.last.is_some_and(|it| it.findings > 0) {
+        to.add(Kind::StoreCorrupt, Critical, Subject::Node)
+            .title("The store has a corrupt file")
+            .detail("Reads of the hooks in it fail. `ankusa ctl scrub` names the file.");
+    }
+    if health.intake.as_ref().is_some_and(|it| it.is_retention_at_risk) {
+        to.add(Kind::IntakeRetention, Critical, Subject::Node)
+            .title("The intake log is deleting records that the last backup needs")
+            .detail("Repair the backups, or raise the retention of the log.");
+    }
+}
+
+fn sources(health: &Health, to: &mut Finder<'_>) {
+    for (id, reason) in &health.unreadable_sources {
+        let finding = to.add(Kind::SourceUnreadable, Critical, Subject::Source(id));
+        finding.detail(format!("Its hooks get 503: {reason}"));
+    }
+    if health.is_source_store_down {
+        to.add(Kind::SourceStoreDown, Warning, Subject::Node)
+            .title("The shared sources cannot be read from Redis")
+            .detail(
+                "This node keeps its last copy. A source that was created since then gets 404.",
+            );
+    }
+    for (id, error) in &health.key_failures {
+        let finding = to.add(Kind::KeysFailing, Warning, Subject::Source(id));
+        finding.detail(format!("Hooks that need a new key get 503: {error}"));
+    }
+    for source in health.sources.iter().filter(|source| !source.is_off) {
+        let subject = Subject::Source(&source.source_id);
+        if let Some(conflict) = &source.conflict {
+            let finding = to.add(Kind::SourceMisconfigured, Critical, subject);
+            finding.detail(format!("Some hooks get 503 or reach the wrong sinks: {conflict}"));
+        }
+        if let Some((polled, other)) = &source.tally.other_webhook
+            && source.polled_webhook.as_ref() == Some(polled)
+        {
+            to.add(Kind::CatchUpOtherWebhook, Warning, subject)
+                .detail(format!(
+                    "Catch-up polls {polled}, but hooks come from {other}, whose missed hooks are never found. Correct \
+                     catch_up."
+                ))
+                .dismissible(*other, !*other);
+        }
+    }
+    for status in &health.catch_up {
+        let Some(error) = &status.error else { continue };
+        let is_denied = status.state == CatchUpActivity::Denied;
+        let (kind, severity) = if is_denied {
+            (Kind::CatchUpDenied, Critical)
+        } else {
+            (Kind::CatchUpFailing, Warning)
+        };
+        to.add(kind, severity, Subject::Source(&status.source_id)).detail(error);
+    }
+}
+
+/// A failing sink is only a warning: a worker may be restarting. It is critical once its hooks are late, dead or refused.
+fn sinks(health: &Health, to: &mut Finder<'_>) {
+    for sink in health.sinks.sinks.iter().filter(|sink| !sink.is_disabled) {
+        let subject = Subject::Sink(&sink.source_id, &sink.sink_id);
+        if sink.paused_at_ms.is_some() {
+            to.add(Kind::SinksPaused, Warning, subject);
+        } else if sink.is_unpolled() {
+            to.add(Kind::SinksUnpolled, Warning, subject);
+        } else if sink.is_failing() {
+            let failure = sink.health.as_ref().and_then(|it| it.last_failure.as_ref());
+            let error = failure.map(|it| it.error.chars().take(120).collect::<String>());
+            to.add(Kind::SinksFailing, Warning, subject).detail(error.unwrap_or_default());
+        }
+    }
+    for (id, sink) in health.lifecycle.iter().flat_map(|(status, _)| &status.sinks) {
+        if sink.dropped > 0 && sink.consecutive_failures > 0 {
+            to.add(Kind::LifecycleDropped, Warning, Subject::Part(id))
+                .title(format!("Lifecycle sink {id} dropped {}", count(sink.dropped, "event")))
+                .detail(sink.last_error.clone().unwrap_or_default());
+        }
+    }
+}
+
+fn copies(health: &Health, to: &mut Finder<'_>) {
+    if let Some(status) = health.archive.as_ref().map(|it| &it.status).filter(|it| it.failures > 0)
+    {
+        to.add_escalating(Kind::ArchiveFailing, Subject::Node, BUCKET_GRACE)
+            .title("The archive is failing")
+            .detail(status.last_error.clone().unwrap_or_default());
+    }
+    if let Some(restore) = health.restore.as_ref().filter(|it| it.is_archive_pending) {
+        let finding = to.add(Kind::RestoreIncomplete, Warning, Subject::Node);
+        finding.title("A restore has not read the archive yet").detail(&restore.advice);
+    }
+    let Some(backup) = &health.backup else { return };
+    if backup.status.failures > 0 && !backup.is_superseded {
+        to.add_escalating(Kind::BackupFailing, Subject::Node, BUCKET_GRACE)
+            .title("Backups are failing")
+            .detail(backup.status.last_error.clone().unwrap_or_default());
+    }
+    if let diverged @ 1.. = backup.diverged {
+        let subject = singular_or(diverged, "It", "They");
+        to.add(Kind::BackupsDiverged, Warning, Subject::Node)
+            .title(count(diverged, "diverged backup"))
+            .detail(format!("{subject} may hold hooks that this store never had."));
+    }
+    for (target, error) in backup.verification_errors() {
+        let finding = to.add(Kind::BackupCorrupt, Critical, Subject::Part(target));
+        finding.title(format!("The {target} backup failed verification")).detail(error);
+    }
+    if let Some(error) = &backup.rollback_check_error {
+        let finding = to.add(Kind::RollbackCheckFailing, Warning, Subject::Node);
+        finding.title("The check for a rollback of the volume is failing").detail(error);
+    }
+    if backup.awaits_erase_markers {
+        to.add(Kind::RestoreWaiting, Warning, Subject::Node)
+            .title("The search of the archive is waiting for the erase markers")
+            .detail(
+                "Hooks that this store lacks are not queued until the markers are read and applied. Check the access to \
+                 the backup's object store.",
+            );
+    }
+}
+
+/// Hooks and jobs that wait for an operator.
+fn waiting(health: &Health, to: &mut Finder<'_>) {
+    if let hooks @ 1.. = health.quarantined {
+        let subject = singular_or(hooks, "Its signature", "Their signatures");
+        to.add(Kind::QuarantinedHooks, Warning, Subject::Node)
+            .title(count(hooks, "quarantined hook"))
+            .detail(format!("{subject} could not be verified."));
+    }
+    for job in health.replays.iter().map(|it| &it.job).filter(|job| job.state == JobStatus::Paused)
+    {
+        let finding = to.add(Kind::ReplayPaused, Warning, Subject::Part(&job.id.to_string()));
+        finding.title("A replay job is paused").detail(job.error.clone().unwrap_or_default());
+        if job.kind == JobKind::Quarantine {
+            finding.view = "quarantine";
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The status of the other copies of the hooks: the archive, the backups and the intake log.
+
+use std::time::Duration;
+
+use crate::archive::CompactorStatus;
+use crate::backup::{BackupHandle, BackupStatus};
+use crate::dispatch::rows::stored::read_hook;
+use crate::handles::Handles;
+use crate::model::cf::Cf;
+use crate::model::ids::Seq;
+use crate::model::keys::ArchiveKey;
+use crate::ports::{KvError, Moment};
+use crate::queue::dual::{IntakeHandle, Retention};
+use crate::store::scan;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ArchiveHealth {
+    pub(super) status: CompactorStatus,
+    /// The time for which a hook waits for its segment to fill. `None` if only a flush writes segments.
+    pub(super) roll: Option<Duration>,
+    pub(super) pending: u64,
+    /// The oldest unarchived hook and its receive time. They come from the store, because the Compactor may be stuck.
+    pub(super) oldest_seq: Option<Seq>,
+    pub(super) oldest_ms: Option<u64>,
+}
+
+impl ArchiveHealth {
+    pub(super) fn read(
+        handles: &Handles,
+        store: &dyn Moment,
+        pending: u64,
+    ) -> Result<Self, KvError> {
+        let config = handles.archive.archive().map(|archive| archive.config());
+        let roll_ms = config.filter(|it| it.interval_ms > 0).map(|it| it.roll_ms + it.interval_ms);
+        let (status, roll) = (handles.archive.status(), roll_ms.map(Duration::from_millis));
+        let mut archive = Self { status, roll, pending, ..Self::default() };
+        // Without obligations, the scan would only pass over tombstones.
+        if pending > 0 {
+            let first = store.scan(scan(Cf::Index, ArchiveKey::all(), 1))?.pairs.pop();
+            archive.oldest_seq = first.and_then(|(key, _)| ArchiveKey::decode(&key)).map(|it| it.0);
+            let hook = archive.oldest_seq.map(|seq| read_hook(store, seq)).transpose()?;
+            archive.oldest_ms = hook.flatten().map(|hook| hook.received_at_ms);
+        }
+        Ok(archive)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct BackupHealth {
+    pub(crate) status: BackupStatus,
+    pub(super) interval: Duration,
+    /// `None` without `backup.max_age_ms`.
+    pub(crate) is_fresh: Option<bool>,
+    pub(crate) is_current: Option<bool>,
+    /// Another copy of the store is current in a target.
+    pub(super) is_superseded: bool,
+    pub(crate) advice: Option<String>,
+    pub(crate) diverged: u64,
+    pub(super) rollback_check_error: Option<String>,
+    pub(super) awaits_erase_markers: bool,
+}
+
+impl BackupHealth {
+    pub(crate) fn read(backup: &BackupHandle) -> Self {
+        let (status, is_current) = (backup.status(), backup.is_current());
+        let superseded = backup.superseded_in().into_values().next();
+        Self {
+            interval: backup.settings().map(|settings| settings.interval).unwrap_or_default(),
+            is_fresh: backup.is_fresh(),
+            is_current,
+            is_superseded: superseded.is_some(),
+            advice: superseded.or(status.last_error.clone().filter(|_| is_current == Some(false))),
+            diverged: backup.targets().iter().map(|it| backup.diverged_in(it.name) as u64).sum(),
+            rollback_check_error: backup.rollback_check_error(),
+            awaits_erase_markers: backup.awaits_erase_markers(),
+            status,
+        }
+    }
+
+    /// The targets whose last verification failed, and the errors.
+    pub(super) fn verification_errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let verified = self.status.verified.iter();
+        verified.filter_map(|(target, (_, result))| {
+            Some((target.as_str(), result["message"].as_str()?))
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IntakeHealth {
+    /// The number of gaps, and the time of the last.
+    pub(super) last_gap: Option<(u64, u64)>,
+    pub(super) is_retention_at_risk: bool,
+    pub(super) stuck: usize,
+    pub(super) read_lag: Duration,
+    pub(super) error: Option<String>,
+}
+
+impl IntakeHealth {
+    pub(super) fn read(intake: &IntakeHandle) -> Self {
+        let (status, log) = (intake.status(), intake.log_state());
+        Self {
+            last_gap: log.last_gap_ms.map(|at_ms| (log.gaps, at_ms)),
+            is_retention_at_risk: intake.retention() != Retention::Ok,
+            stuck: status.pending.stuck,
+            read_lag: intake.read_lag(),
+            error: status.error.map(|error| error.to_string()),
+        }
+    }
+}

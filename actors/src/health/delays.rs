@@ -1,0 +1,200 @@
+//! Is work stuck? The age of the oldest unfinished item in each area, or the time for which its position has not moved.
+
+use std::time::Duration;
+
+use super::findings::Severity::{Critical, Warning};
+use super::findings::{Finder, GRACE, Subject};
+use super::words::{about, count};
+use super::{Health, Kind, SinkStatus};
+use crate::catch_up::CatchUpActivity;
+use crate::dispatch::inspect::backlog::Backlog;
+use crate::model::replay::JobStatus;
+use crate::model::units::millis;
+
+/// A sink that has delivered nothing for this long, while a hook waited, is making no progress.
+const STALLED_MS: u64 = 60_000;
+
+/// The longest regular time between two listings of catch-up.
+const LISTING_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A backup is stale after three intervals and this margin, as in the alert rules.
+const BACKUP_MARGIN: Duration = Duration::from_secs(300);
+
+/// The monitor has stopped if its last check is this old.
+const MONITOR_SILENCE: Duration = Duration::from_secs(120);
+
+pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
+    unknown(health, to);
+    health.sinks.sinks.iter().for_each(|sink| of_sink(health, sink, to));
+    for ((source_id, sink_id), backlog) in &health.orphans {
+        late(health, Subject::Sink(source_id, sink_id), *backlog, false, to);
+    }
+    if let Some(seq) = health.committing_after
+        && to.unchanged_for(Kind::CommitsStuck, Subject::Node, seq) >= GRACE
+    {
+        to.add(Kind::CommitsStuck, Critical, Subject::Node)
+            .title("Hooks are waiting for a commit that does not finish")
+            .detail("Check the disk, and `ankusa ctl tree`.");
+    }
+    copies(health, to);
+    catch_up(health, to);
+    jobs(health, to);
+}
+
+fn unknown(health: &Health, to: &mut Finder<'_>) {
+    let has_stopped = health.memory.checked.is_some_and(|at| at.elapsed() >= MONITOR_SILENCE);
+    if has_stopped {
+        to.add(Kind::HealthUnknown, Critical, Subject::Part("monitor"))
+            .title("The health monitor is not running")
+            .detail("Stuck work may be missing from this list. Check `ankusa ctl tree`.");
+    }
+    if !health.unknown.is_empty() {
+        to.add_escalating(Kind::HealthUnknown, Subject::Node, GRACE)
+            .title("A part of the health cannot be measured")
+            .detail(health.unknown.join(". "));
+    }
+}
+
+/// Returns whether the backlog is late. One that `may_wait` is only a warning.
+fn late(
+    health: &Health,
+    subject: Subject<'_>,
+    backlog: Backlog,
+    may_wait: bool,
+    to: &mut Finder<'_>,
+) -> bool {
+    let late_after = health.settings.late_after;
+    let is_late = backlog.rows > 0 && backlog.waited_ms > millis(late_after);
+    if is_late {
+        // After a stop of the node, a pause or a jump of the clock, the backlog gets a moment to drain.
+        let finding = if may_wait {
+            to.add(Kind::SinksLate, Warning, subject)
+        } else {
+            to.add_escalating(Kind::SinksLate, subject, GRACE.min(late_after))
+        };
+        finding.detail(format!(
+            "{} waiting, the oldest for {}",
+            backlog.rows,
+            about(backlog.waited_ms)
+        ));
+    }
+    is_late
+}
+
+fn of_sink(health: &Health, sink: &SinkStatus, to: &mut Finder<'_>) {
+    let subject = Subject::Sink(&sink.source_id, &sink.sink_id);
+    let (backlog, is_paused) = (sink.backlog.unwrap_or_default(), sink.paused_at_ms.is_some());
+    if health.lacks_sinks && !sink.is_disabled {
+        to.add(Kind::SinksUnknown, Warning, subject);
+    }
+    if late(health, subject, backlog, is_paused || sink.expires, to) {
+        return;
+    }
+    let last_success_ms = sink.health.as_ref().and_then(|it| it.last_success_ms);
+    let has_progress = last_success_ms.is_some_and(|at| health.now_ms.abs_diff(at) < STALLED_MS);
+    // A consumer may work on a leased message for a long time.
+    let is_waiting = backlog.rows > sink.queue().map_or(0, |queue| queue.leases);
+    let is_explained = is_paused || sink.is_failing() || sink.is_unpolled();
+    if is_waiting && backlog.waited_ms >= STALLED_MS && !has_progress && !is_explained {
+        to.add(Kind::SinksStalled, Warning, subject).detail(format!("{} waiting", backlog.rows));
+    }
+}
+
+fn copies(health: &Health, to: &mut Finder<'_>) {
+    let late_after = health.settings.late_after;
+    if let Some(archive) = &health.archive
+        && let Some((seq, roll)) = archive.oldest_seq.zip(archive.roll)
+    {
+        let age = Duration::from_millis(health.unarchived_for_ms());
+        let age = age.max(to.unchanged_for(Kind::ArchiveLate, Subject::Node, seq.0));
+        if age > roll + late_after {
+            let (hooks, age) = (count(archive.pending, "hook"), about(millis(age)));
+            to.add(Kind::ArchiveLate, Warning, Subject::Node)
+                .title("The archive is behind")
+                .detail(format!("It lacks {hooks}, the oldest for {age}."));
+        }
+    }
+    let Some(backup) = health.backup.as_ref().filter(|it| !it.is_superseded) else { return };
+    let (age, title) = (backup.status.age(), "The last backup is too old");
+    if backup.is_fresh == Some(false) {
+        let finding = to.add(Kind::BackupStale, Critical, Subject::Node);
+        finding.title(title).detail("It is older than backup.max_age_ms.");
+    } else if age > backup.interval * 3 + BACKUP_MARGIN {
+        // After a long stop, the first backup needs a moment.
+        let finding = to.add_escalating(Kind::BackupStale, Subject::Node, 3 * GRACE);
+        finding.title(title).detail(format!("It is {} old.", about(millis(age))));
+    }
+}
+
+fn catch_up(health: &Health, to: &mut Finder<'_>) {
+    for source in health.sources.iter().filter(|it| it.polled_webhook.is_some() && !it.is_off) {
+        let found = health.catch_up.binary_search_by(|it| it.source_id.cmp(&source.source_id));
+        let status = found.ok().map(|at| &health.catch_up[at]);
+        if status.is_some_and(|it| it.state == CatchUpActivity::OtherNode) {
+            continue;
+        }
+        let subject = Subject::Source(&source.source_id);
+        let position = status.and_then(|it| it.listed_at).unwrap_or(0);
+        let waited = to.unchanged_for(Kind::CatchUpLate, subject, position);
+        if waited > LISTING_INTERVAL + health.settings.late_after {
+            to.add(Kind::CatchUpLate, Warning, subject).detail(format!(
+                "No listing of GitHub's deliveries has finished for {}, so missed hooks are not found.",
+                about(millis(waited))
+            ));
+        }
+    }
+}
+
+fn jobs(health: &Health, to: &mut Finder<'_>) {
+    let late_after = health.settings.late_after;
+    // The wall clock covers the time before a restart.
+    let since = |at_ms: u64| Duration::from_millis(health.now_ms.saturating_sub(at_ms));
+    for (tenant, erasing) in &health.erases {
+        let (subject, progress) = (Subject::Part(tenant), &erasing.progress);
+        let age = to.unchanged_for(Kind::EraseLate, subject, 0).max(since(progress.started_at_ms));
+        if age > late_after {
+            let error = erasing.error.as_deref().unwrap_or_default();
+            to.add(Kind::EraseLate, Warning, subject)
+                .title(format!(
+                    "The erase of {tenant} has not finished after {}",
+                    about(millis(age))
+                ))
+                .detail(
+                    format!("It is at the stage {}. {error}", progress.stage.as_str()).trim_end(),
+                );
+        }
+    }
+    for view in health.replays.iter().filter(|it| it.job.state == JobStatus::Running) {
+        let id = view.job.id.to_string();
+        let waited =
+            to.unchanged_for(Kind::ReplayStuck, Subject::Part(&id), view.job.counts.scanned);
+        if waited > late_after {
+            let cause = view
+                .waiting
+                .as_ref()
+                .map(|(wait, error)| error.as_deref().unwrap_or(wait.as_str()));
+            to.add(Kind::ReplayStuck, Warning, Subject::Part(&id))
+                .title(format!(
+                    "Replay job {id} has made no progress for {}",
+                    about(millis(waited))
+                ))
+                .detail(cause.unwrap_or_default());
+        }
+    }
+    if let Some((status, backlog @ 1..)) = &health.lifecycle {
+        let waited =
+            to.unchanged_for(Kind::LifecycleLate, Subject::Node, status.cursor.unwrap_or(0));
+        if waited.max(status.oldest_ms.map(since).unwrap_or_default()) > late_after {
+            to.add(Kind::LifecycleLate, Warning, Subject::Node)
+                .title(format!("Lifecycle events are behind by {}", count(*backlog, "change")))
+                .detail(status.error.clone().unwrap_or_default());
+        }
+    }
+    if let Some(intake) =
+        health.intake.as_ref().filter(|it| it.stuck > 0 || it.read_lag > late_after)
+    {
+        to.add(Kind::IntakeStuck, Warning, Subject::Node)
+            .title("Hooks are in only one of the store and the intake log")
+            .detail(intake.error.clone().unwrap_or_default());
+    }
+}

@@ -1,0 +1,171 @@
+//! Did a hook end undelivered? Each finding comes from a durable fact, and can be dismissed.
+
+use super::findings::Severity::{Critical, Warning};
+use super::findings::{Finder, Severity, Subject};
+use super::words::count;
+use super::{Health, Kind, SourceHealth};
+use crate::dispatch::inspect::backlog::Backlog;
+use crate::model::input::format_instant;
+use crate::model::replay::JobStatus;
+use crate::store::losses::{Loss, Losses};
+
+/// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
+const MANY_DEAD: u64 = 10;
+
+/// The number of hooks after which filters that have selected none, or decided none, need attention.
+const MANY_UNMATCHED: u64 = 50;
+
+/// The same for one sink. Its events may be rare.
+const MANY_UNSELECTED: u64 = 1_000;
+
+pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
+    dead_letters(health, to);
+    recorded(health, to);
+    health.sources.iter().filter(|it| !it.is_off).for_each(|source| filters(source, to));
+    if let Some(restore) = &health.restore
+        && let Some(window) = restore.windows.last()
+    {
+        let (from, until) = (format_instant(window.from_ms), format_instant(window.to_ms));
+        let earlier = format!("An earlier restore needed a resend from {from} to {until}.");
+        to.add(Kind::RestoreNeedsResend, Critical, Subject::Node)
+            .title("A restore may have lost hooks")
+            .detail(if restore.resend_until_ms.is_some() {
+                restore.advice.clone()
+            } else {
+                earlier
+            })
+            .dismissible(restore.windows.len() as u64, window.to_ms);
+    }
+    if let Some((gaps, at_ms)) = health.intake.as_ref().and_then(|it| it.last_gap) {
+        to.add(Kind::IntakeGap, Critical, Subject::Node)
+            .title("The intake log has a gap")
+            .detail(format!(
+                "The node could not read a part of the log at {}.",
+                format_instant(at_ms)
+            ))
+            .dismissible(gaps, at_ms);
+    }
+    for job in health.replays.iter().map(|it| &it.job).filter(|job| job.state == JobStatus::Failed)
+    {
+        let id = job.id.to_string();
+        to.add(Kind::ReplayFailed, Warning, Subject::Part(&id))
+            .title(format!("Replay job {id} failed before it had sent every hook"))
+            .detail(job.error.clone().unwrap_or_default())
+            .dismissible(1, 0);
+    }
+}
+
+fn dead_letters(health: &Health, to: &mut Finder<'_>) {
+    // The count by sink can be older than the counter.
+    if health.dead == Some(0) {
+        return;
+    }
+    let mut counted = 0;
+    let mut add = |subject, backlog: Backlog, is_critical: bool| {
+        if backlog.dead > 0 {
+            let severity = Severity::critical_if(is_critical || backlog.dead >= MANY_DEAD);
+            let finding = to.add(Kind::DeadLetters, severity, subject);
+            finding
+                .detail(backlog.dead.to_string())
+                .dismissible(backlog.dead, backlog.last_dead_ms);
+            finding.hooks = backlog.dead;
+            counted += backlog.dead;
+        }
+    };
+    for sink in &health.sinks.sinks {
+        // A broker does not judge the content of a hook, so its rejection is a configuration error.
+        let is_broker = !matches!(sink.kind, "http" | "pull" | "log");
+        add(
+            Subject::Sink(&sink.source_id, &sink.sink_id),
+            sink.backlog.unwrap_or_default(),
+            is_broker,
+        );
+    }
+    for ((source_id, sink_id), backlog) in &health.orphans {
+        add(Subject::Sink(source_id, sink_id), *backlog, false);
+    }
+    if let Some(dead) = health.dead.filter(|_| counted == 0) {
+        to.add(Kind::DeadLetters, Severity::critical_if(dead >= MANY_DEAD), Subject::Node).hooks =
+            dead;
+    }
+}
+
+/// Returns the stored losses, and those that catch-up still tracks.
+fn all_losses(health: &Health) -> Losses {
+    let mut losses = health.losses.clone();
+    for status in &health.catch_up {
+        let subject = Subject::Source(&status.source_id);
+        if let hooks @ 1.. = status.abandoned {
+            losses.add(
+                subject.key(Kind::CatchUpAbandoned),
+                Loss { hooks, ..Loss::at(status.last_abandoned_ms) },
+            );
+        }
+        if let Some((first_ms, last_ms)) = status.gap_from_at.zip(status.gap_to_at) {
+            losses.add(subject.key(Kind::CatchUpGap), Loss { hooks: 1, first_ms, last_ms });
+        }
+    }
+    losses
+}
+
+fn recorded(health: &Health, to: &mut Finder<'_>) {
+    for (key, loss) in all_losses(health).0 {
+        // A later release may have recorded another kind.
+        let kind = Kind::ALL.iter().copied().find(|kind| kind.name() == key.kind);
+        let (kind, id) = (kind.unwrap_or(Kind::HooksMissing), &key.source_id);
+        let subject =
+            if key.name.is_empty() { Subject::Source(id) } else { Subject::Sink(id, &key.name) };
+        let seen = health.dismissals.get(&key).map_or(0, |dismissal| dismissal.seen.count);
+        let hooks = loss.hooks.saturating_sub(seen).max(1);
+        let (first, last) = (format_instant(loss.first_ms), format_instant(loss.last_ms));
+        let (severity, detail) = if kind == Kind::CatchUpAbandoned {
+            let remedy = format!("Fix the cause, then run `ankusa ctl catch-up {id} --since 7d`.");
+            (Critical, format!("Catch-up abandoned {}. {remedy}", count(hooks, "hook")))
+        } else if kind == Kind::CatchUpGap {
+            (Critical, format!("Catch-up could not check the deliveries from {first} to {last}."))
+        } else {
+            let is_many = kind == Kind::DeadLettersEvicted && hooks >= MANY_DEAD;
+            (
+                Severity::critical_if(is_many || kind == Kind::HooksMissing),
+                format!("{hooks}, the last at {last}"),
+            )
+        };
+        if kind == Kind::DeadLettersEvicted {
+            // The operator has seen these hooks while they were dead letters.
+            let as_dead = subject.key(Kind::DeadLetters);
+            if health.dismissals.get(&as_dead).is_some_and(|it| it.seen.last_ms >= loss.last_ms) {
+                to.found.dismissals_used.extend([as_dead, key]);
+                continue;
+            }
+        }
+        to.add(kind, severity, subject)
+            .detail(detail)
+            .dismissible(loss.hooks, loss.last_ms)
+            .hooks = hooks;
+    }
+}
+
+/// These findings end when the filters change.
+fn filters(source: &SourceHealth, to: &mut Finder<'_>) {
+    let (id, results) = (&source.source_id, &source.tally.selections);
+    let (subject, last_ms) = (Subject::Source(id), source.last_accepted_at.unwrap_or(0));
+    if !results.has_matched && results.unmatched >= MANY_UNMATCHED {
+        to.add(Kind::SourceMatchingNone, Warning, subject)
+            .detail(format!("Its filters matched none of {} hooks.", results.unmatched))
+            .dismissible(results.unmatched, last_ms);
+    } else if results.hooks >= MANY_UNMATCHED && results.undecided == results.hooks {
+        to.add(Kind::SourceUnfiltered, Warning, subject)
+            .detail(format!(
+                "None of {} bodies could be parsed, so its sinks get hooks that they may not want.",
+                results.hooks
+            ))
+            .dismissible(results.hooks, last_ms);
+    } else if results.hooks >= MANY_UNSELECTED {
+        for sink_id in &source.never_selected {
+            // With other filters one of the two numbers is larger, so a dismissal lasts until the filters change.
+            to.add(Kind::SinksUnselected, Warning, Subject::Sink(id, sink_id))
+                .detail(format!("its filter matched none of {} hooks", results.hooks))
+                .dismissible(results.fingerprint, !results.fingerprint);
+        }
+    }
+}

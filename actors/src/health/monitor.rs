@@ -1,0 +1,224 @@
+//! Keeps the part of the health that needs a memory: it times unfinished work, and stores the tallies of requests.
+//!
+//! A reading of the health never waits for this actor, and reports if it has stopped.
+//!
+//! * **Owns:** the rows of the tallies and of `expect_every_ms`, and the timers. It publishes the timers, so they survive its
+//!   restart.
+//! * **Talks to:** the store; dispatch and the backlog counter, through [`Health::read`].
+//! * **Supervised by:** `front`, one_for_one: it keeps measuring while the core is down.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::{Instant, timeout};
+
+use super::{Health, Probe, silence};
+use crate::handles::Handles;
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::erase::{EraseKey, Erased};
+use crate::model::keys::meta::{META_REQUESTS, rows_under};
+use crate::model::units::DAY_MS;
+use crate::ports::{KvError, Lane, Moment};
+use crate::sources::tallies::RowChanges;
+use crate::store::losses::Key;
+use crate::store::scan;
+use crate::supervision::{Crash, told_to_crash};
+
+/// The time between two writes of the tallies. A crash loses at most their changes in this time.
+const TICK: Duration = Duration::from_secs(2);
+
+/// The time between two readings, which is the resolution of the timers.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+
+/// The time limit of each use of the store, so that a disk that hangs does not stop the timers.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+
+/// A path or a sender is forgotten this long after its last request.
+const REMEMBER_MS: u64 = 7 * DAY_MS;
+
+/// A dismissal is deleted once its finding has been absent for this long.
+const UNUSED_FOR: Duration = Duration::from_secs(3_600);
+
+pub(crate) enum MonitorMsg {
+    Tick,
+    /// Panic, for a drill.
+    Crash,
+}
+
+impl Crash for MonitorMsg {
+    fn crash() -> Self {
+        Self::Crash
+    }
+}
+
+pub(crate) struct MonitorState {
+    handles: Handles,
+    /// The changes whose write has not succeeded yet.
+    unwritten: RowChanges,
+    next_check: Instant,
+    /// The dismissals without a finding, and the time since which they have had none.
+    unused: BTreeMap<Key, Instant>,
+}
+
+pub(crate) struct Monitor;
+
+impl Actor for Monitor {
+    type Msg = MonitorMsg;
+    type State = MonitorState;
+    type Arguments = Handles;
+
+    /// Loads the tallies before the ingest port starts to change them.
+    async fn pre_start(
+        &self,
+        myself: ActorRef<MonitorMsg>,
+        handles: Handles,
+    ) -> Result<MonitorState, ActorProcessingErr> {
+        handles.monitor.memory.send_modify(|it| _ = it.checked.get_or_insert(Instant::now()));
+        let (unwritten, unused) = Default::default();
+        let mut state = MonitorState { handles, unwritten, next_check: Instant::now(), unused };
+        state.load().await;
+        myself.cast(MonitorMsg::Tick)?;
+        Ok(state)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<MonitorMsg>,
+        message: MonitorMsg,
+        state: &mut MonitorState,
+    ) -> Result<(), ActorProcessingErr> {
+        let MonitorMsg::Tick = message else { told_to_crash() };
+        state.load().await;
+        if Instant::now() >= state.next_check {
+            state.maintain(false).await;
+            state.check().await;
+        }
+        state.save(false).await;
+        myself.send_after(TICK, || MonitorMsg::Tick);
+        Ok(())
+    }
+
+    /// Ingest stops earlier and the store later, so this stores the last request of each source.
+    async fn post_stop(
+        &self,
+        _myself: ActorRef<MonitorMsg>,
+        state: &mut MonitorState,
+    ) -> Result<(), ActorProcessingErr> {
+        state.maintain(true).await;
+        state.save(true).await;
+        Ok(())
+    }
+}
+
+impl MonitorState {
+    async fn load(&mut self) {
+        let Handles { store, monitor, sources, .. } = &self.handles;
+        if monitor.memory.borrow().has_loaded || !self.handles.has_store() {
+            return;
+        }
+        let tallies = sources.table().tallies().clone();
+        let load = store.read_live(move |store| {
+            let rows = store.scan(scan(Cf::Default, rows_under(META_REQUESTS), usize::MAX))?.pairs;
+            let undecodable = rows.into_iter().filter(|(key, value)| !tallies.load(key, value));
+            Ok(undecodable.map(|(key, _)| (key, None)).collect::<RowChanges>())
+        });
+        let error = match timeout(STORE_WAIT, load).await {
+            Ok(Ok(mut deletions)) => {
+                self.unwritten.append(&mut deletions);
+                None
+            }
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_elapsed) => Some("no response".to_owned()),
+        };
+        monitor.memory.send_modify(|it| (it.has_loaded, it.load_error) = (error.is_none(), error));
+    }
+
+    /// Drops old tallies, and writes the times of `expect_every_ms`. The next call repeats a write that fails.
+    async fn maintain(&self, is_final: bool) {
+        let (store, handles) = (&self.handles.store, self.handles.clone());
+        let pass = async {
+            let batch = store.read_live(move |store| {
+                forget(&handles, store)?;
+                silence::changes(&handles, store, is_final)
+            });
+            if let Ok(batch) = batch.await
+                && !batch.is_empty()
+                && store.state().takes_hooks()
+            {
+                // The store reports its own failures.
+                let _ = store.apply(batch, Lane::Background).await;
+            }
+        };
+        let _ = timeout(STORE_WAIT, pass).await;
+    }
+
+    /// Writes the tallies that have changed. The next call repeats a write that fails.
+    async fn save(&mut self, is_final: bool) {
+        let store = &self.handles.store;
+        if !store.state().takes_hooks() {
+            return;
+        }
+        let (mut batch, tallies) =
+            (Batch::default(), self.handles.sources.table().tallies().clone());
+        let take = move || {
+            let mut changes = RowChanges::new();
+            tallies.take_changes(is_final, &mut changes);
+            changes
+        };
+        if self.unwritten.is_empty() || is_final {
+            self.unwritten
+                .extend(self.handles.archive.cpu().run_blocking(take).await.unwrap_or_default());
+        }
+        for (key, value) in &self.unwritten {
+            match value {
+                Some(value) => batch.put(Cf::Default, key, value),
+                None => batch.delete(Cf::Default, key),
+            }
+        }
+        // A node that refuses every hook has no other fsync.
+        if !batch.is_empty()
+            && let Ok(Ok(())) =
+                timeout(STORE_WAIT, store.apply_synced(batch, Lane::Background)).await
+        {
+            self.unwritten.clear();
+        }
+    }
+
+    async fn check(&mut self) {
+        let Health { findings, dismissals, unknown, .. } =
+            Health::read(&self.handles, Probe::Skip).await;
+        let now = Instant::now();
+        self.next_check = now + CHECK_EVERY;
+        let unused = dismissals.into_keys().filter(|key| !findings.dismissals_used.contains(key));
+        let since = |key: Key| (self.unused.get(&key).copied().unwrap_or(now), key);
+        self.unused =
+            unused.filter(|_| unknown.is_empty()).map(since).map(|(at, key)| (key, at)).collect();
+        let old = self.unused.iter().filter(|(_, since)| now >= **since + UNUSED_FOR);
+        self.unwritten.extend(old.map(|(key, _)| (key.dismissal(), None)));
+        let timers = Arc::new(findings.timers);
+        self.handles.monitor.memory.send_modify(|it| (it.checked, it.timers) = (Some(now), timers));
+    }
+}
+
+/// Drops the tallies of removed sources and erased tenants, and those that have had no request for a week.
+fn forget(handles: &Handles, store: &dyn Moment) -> Result<(), KvError> {
+    handles.sources.table().prune_tallies();
+    let tallies = handles.sources.table().tallies();
+    let oldest_ms = handles.ingest.clock.retention_ms().saturating_sub(REMEMBER_MS);
+    tallies.senders.retain(|_, sender| sender.last_ms() >= oldest_ms);
+    let mut erased = Erased::default();
+    for (key, value) in store.scan(scan(Cf::Default, EraseKey::all(), usize::MAX))?.pairs {
+        if let Some(key) = EraseKey::decode(&key) {
+            erased.raise(key.tenant(), key.erases_through(&value).unwrap_or(Erased::EVERYTHING));
+        }
+    }
+    tallies.paths.retain(|_, path| {
+        let requests = &path.requests;
+        let is_erased = erased.covers(&path.tenant, requests.last_accepted_ms.unwrap_or(0));
+        requests.last_ms() >= oldest_ms && !is_erased
+    });
+    Ok(())
+}

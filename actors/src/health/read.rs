@@ -1,0 +1,175 @@
+//! Reads the [`Health`]. The waits run concurrently and have limits, and the computation runs off the runtime.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::copies::{ArchiveHealth, BackupHealth, IntakeHealth};
+use super::sinks::{REPORT_WAIT, SinkFacts};
+use super::{Health, Probe, ReadyChecks, RestoreHealth, SourceHealth};
+use crate::dispatch::Pauses;
+use crate::handles::Handles;
+use crate::model::counters::Field;
+use crate::ports::{KvError, Moment};
+use crate::sources::SourceSet;
+use crate::store::losses::{Dismissal, Key, Losses};
+
+/// The longest wait for the checks of `/ready`. It exceeds the timeout of their probe.
+const READY_WAIT: Duration = Duration::from_secs(6);
+
+const NO_RESPONSE: &str = "no response";
+
+/// The facts that come from the store. One that is unreadable does not hide the others.
+struct Stored {
+    dead: Result<u64, KvError>,
+    archive: Result<ArchiveHealth, KvError>,
+    restore: Result<Option<RestoreHealth>, KvError>,
+    unpublished: Result<u64, KvError>,
+    losses: Result<Losses, KvError>,
+    dismissals: Result<BTreeMap<Key, Dismissal>, KvError>,
+}
+
+impl Stored {
+    fn read(handles: &Handles, store: &dyn Moment) -> Self {
+        let counters = handles.store.node_counters();
+        let counter = |field: Field| {
+            counters.clone().map(|counts| u64::try_from(counts[field.index()]).unwrap_or(0))
+        };
+        let pending = counter(Field::ArchivePending);
+        Self {
+            dead: counter(Field::Dead),
+            archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
+            restore: RestoreHealth::read(&handles.store),
+            unpublished: if handles.audit.publishes() { handles.audit.backlog() } else { Ok(0) },
+            losses: Losses::read_all(store),
+            dismissals: Dismissal::read_all(store),
+        }
+    }
+}
+
+/// Returns the result of a read of the store, or the reason that there is none.
+async fn limited<T>(read: impl Future<Output = Result<T, KvError>>) -> Result<T, String> {
+    let read = timeout(REPORT_WAIT, read).await.map_err(|_elapsed| NO_RESPONSE.to_owned())?;
+    read.map_err(|error| error.to_string())
+}
+
+impl Health {
+    /// Reads the node. It never fails: whatever cannot be read is in [`Self::unknown`].
+    pub(crate) async fn read(handles: &Handles, probe: Probe) -> Self {
+        let of_store = async {
+            if !handles.has_store() {
+                return None;
+            }
+            let own = handles.clone();
+            let stored = handles.store.read_live(move |store| Ok(Stored::read(&own, store)));
+            let (pauses, sinks) = (Pauses::read(&handles.store), SinkFacts::read(handles, true));
+            Some(tokio::join!(biased; limited(stored), limited(pauses), sinks))
+        };
+        let ready = timeout(READY_WAIT, ReadyChecks::read(handles, probe));
+        let (ready, of_store) = tokio::join!(biased; ready, of_store);
+        let own = handles.clone();
+        let compute = move || {
+            let mut health = Self::of_node(&own);
+            health.ready = health.known("readiness", ready.map_err(|_elapsed| NO_RESPONSE));
+            if let Some((stored, pauses, sinks)) = of_store {
+                let set = own.sources.table().now();
+                health.add_sources(&own, &set);
+                health.add_sinks(&own, &set, pauses, sinks);
+                health.add_work(&own);
+                health.add_stored(&own, stored);
+            }
+            health.evaluate()
+        };
+        handles.archive.cpu().run_blocking(compute).await.unwrap_or_else(|| {
+            let mut health = Self::of_node(handles);
+            health.known("health", Err::<(), _>("its computation was interrupted"));
+            health.evaluate()
+        })
+    }
+
+    fn known<T>(&mut self, what: &str, result: Result<T, impl Display>) -> Option<T> {
+        result
+            .inspect_err(|error| self.unknown.push(format!("Cannot read the {what}: {error}")))
+            .ok()
+    }
+
+    fn of_node(handles: &Handles) -> Self {
+        let mut health = Self {
+            now_ms: handles.ingest.clock.now_ms(),
+            settings: handles.monitor.settings.clone(),
+            memory: handles.monitor.memory.borrow().clone(),
+            tree: handles.board.report(),
+            ..Self::default()
+        };
+        let load_error = health.memory.load_error.clone();
+        health.known("requests from before the restart", load_error.map_or(Ok(()), Err));
+        health
+    }
+
+    fn add_sources(&mut self, handles: &Handles, set: &SourceSet) {
+        let (tallies, is_edge) = (handles.sources.table().tallies(), handles.has_role("edge"));
+        self.known(
+            "runtime sources",
+            if set.is_loading { Err("they are not loaded yet") } else { Ok(()) },
+        );
+        let sources = set.sources.iter().map(|source| {
+            SourceHealth::new(source, tallies.sources.get(&source.id).unwrap_or_default(), is_edge)
+        });
+        self.sources = sources.collect();
+        self.unreadable_sources =
+            set.unreadable.iter().map(|(name, why)| (name.source_id(), why.clone())).collect();
+        self.key_failures = handles.keys.failures();
+        self.is_source_store_down = handles.sources.is_down();
+        self.paths = tallies.paths.select(|path| path.requests.last_rejection.is_some());
+        self.senders = tallies.senders.select(|sender| sender.last_rejection.is_some());
+        self.proxies = tallies.proxies.select(|_| true);
+        self.catch_up = handles.catch_up.status.borrow().to_vec();
+    }
+
+    fn add_sinks(
+        &mut self,
+        handles: &Handles,
+        set: &SourceSet,
+        pauses: Result<Pauses, String>,
+        facts: SinkFacts,
+    ) {
+        let pauses = self.known("pauses of the sinks", pauses).unwrap_or_default();
+        let delivers = handles.direct.is_some() || handles.has_role("dispatch");
+        let has_response = facts.health.is_some() || !delivers;
+        let responded = if has_response { Ok(()) } else { Err("dispatch did not respond") };
+        let responded = self.known("health of the sinks", responded);
+        let counted = self.known("backlogs of the sinks", handles.backlogs.check());
+        self.lacks_sinks = responded.and(counted).is_none();
+        self.orphans = facts.backlogs.as_ref().map(|it| it.orphans(set)).unwrap_or_default();
+        self.sinks = facts.report(set, &pauses, self.now_ms);
+    }
+
+    fn add_work(&mut self, handles: &Handles) {
+        self.disk = handles.store.state().room;
+        self.scrub = handles.scrub.snapshot();
+        self.committing_after = (handles.ledger.open_groups() > 0).then(|| handles.mark.get().0);
+        self.intake = handles.ledger.intake().map(IntakeHealth::read);
+        self.quarantined = handles.quarantine.size().map_or(0, |size| size.entries);
+        self.check_in_error = handles.check_in.as_ref().and_then(|it| it.status().error);
+        self.backup = handles.backup.settings().map(|_| BackupHealth::read(&handles.backup));
+        self.erases = self.known("erases", handles.erases.all()).unwrap_or_default();
+        if handles.has_role("dispatch") {
+            self.replays = self.known("replay jobs", handles.replays.list()).unwrap_or_default();
+        }
+    }
+
+    fn add_stored(&mut self, handles: &Handles, stored: Result<Stored, String>) {
+        self.lacks_sinks |= !stored.as_ref().is_ok_and(|stored| stored.losses.is_ok());
+        let Some(stored) = self.known("store", stored) else { return };
+        self.dead = self.known("queue counters", stored.dead);
+        self.archive = self.known("archive's status", stored.archive);
+        self.restore = self.known("report of the restore", stored.restore).flatten();
+        let unpublished = self.known("backlog of lifecycle events", stored.unpublished);
+        let unpublished = unpublished.filter(|_| handles.audit.publishes());
+        self.lifecycle = unpublished.map(|changes| (handles.lifecycle.status(), changes));
+        self.losses = self.known("record of losses", stored.losses).unwrap_or_default();
+        self.dismissals = self.known("dismissals", stored.dismissals).unwrap_or_default();
+    }
+}

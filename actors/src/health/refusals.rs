@@ -1,0 +1,209 @@
+//! Are hooks refused? The failed requests of each source, path and sender against the accepted ones, and the hooks that a
+//! provider reports as missing.
+//!
+//! A series of failures is counted in requests instead of time, so the rule applies equally to a source with three hooks per
+//! day and to one with thousands per second.
+
+use std::net::IpAddr;
+
+use super::findings::Severity::{Critical, Warning};
+use super::findings::{Finder, Severity, Subject};
+use super::words::{count, exactly};
+use super::{Health, Kind, SourceHealth};
+use crate::model::input::format_instant;
+use crate::sources::tally::{BURST_MS, Burst, Requests};
+
+/// This many failures in a row are a series. Fewer can be a scanner's.
+const SERIES: u64 = 3;
+
+/// A series is critical if the last accepted hook is this old. A rate limit admits hooks between its rejections.
+const ACCEPTED_WITHIN_MS: u64 = 60_000;
+
+/// Doubtful failures between accepted hooks count from this number, if they are at least one request in [`DOUBTFUL_PARTS`].
+const MANY_DOUBTFUL: u64 = 10;
+const DOUBTFUL_PARTS: u64 = 100;
+
+pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
+    for source in health.sources.iter().filter(|source| !source.is_off) {
+        of_source(source, health.now_ms, to);
+    }
+    paths(health, to);
+    senders(health, to);
+    proxies(health, to);
+    for status in health.catch_up.iter().filter(|status| status.missing > 0) {
+        let subject = Subject::Source(&status.source_id);
+        let finding = to.add_escalating(Kind::CatchUpMissing, subject, health.settings.late_after);
+        let (missing, failed) = (count(status.missing, "hook"), status.failed_again);
+        if failed > 0 {
+            finding.severity = Critical;
+            finding.detail(format!(
+                "GitHub failed to deliver {missing}, and {failed} also when it was asked again. Check the webhook's URL, \
+                 DNS, the certificate and the load balancer."
+            ));
+        } else {
+            finding.detail(format!(
+                "GitHub failed to deliver {missing}. Catch-up is requesting redeliveries."
+            ));
+        }
+    }
+}
+
+/// The verdict on some requests.
+struct Refusals {
+    /// The latest requests have all failed, and no hook is being accepted.
+    is_total: bool,
+    severity: Severity,
+    detail: String,
+}
+
+fn refusals(requests: &Requests, now_ms: u64) -> Option<Refusals> {
+    let (last, in_a_row) = (requests.last_rejection.as_ref()?, requests.failed_in_a_row);
+    let (recent, recent_failed) = (requests.recent, requests.recent_failed());
+    let is_lasting = in_a_row > 0 || now_ms.abs_diff(last.at) < BURST_MS;
+    let fails_most = is_lasting && recent_failed > 1 && recent_failed * 2 > recent;
+    let hooks = requests.hooks.current(now_ms);
+    let is_many = |it: &Burst| it.failed >= MANY_DOUBTFUL.max(it.accepted / DOUBTFUL_PARTS);
+    let which = if in_a_row >= SERIES {
+        format!("The last {in_a_row} requests were rejected or quarantined")
+    } else if fails_most {
+        format!("{recent_failed} of the last {recent} requests were rejected or quarantined")
+    } else {
+        let burst = hooks.or(requests.doubtful.current(now_ms).filter(is_many))?;
+        format!(
+            "{} failed since {}",
+            count(burst.failed, "request"),
+            format_instant(burst.first_ms)
+        )
+    };
+    let is_accepting =
+        requests.last_accepted_ms.is_some_and(|at| now_ms.abs_diff(at) < ACCEPTED_WITHIN_MS);
+    let is_total = in_a_row >= SERIES && !is_accepting;
+    // A limit that an operator has set works as intended.
+    let is_limit = matches!(last.status, Some(413 | 429));
+    let is_sustained = hooks.is_some_and(|it| it.is_sustained(now_ms)) && !is_limit;
+    let status = last.status.map(|status| format!(" ({status})")).unwrap_or_default();
+    let detail =
+        format!("{which}. Latest: {}{status} at {}.", last.reason, format_instant(last.at));
+    Some(Refusals { is_total, severity: Severity::critical_if(is_total || is_sustained), detail })
+}
+
+fn of_source(source: &SourceHealth, now_ms: u64, to: &mut Finder<'_>) {
+    let (subject, tally) = (Subject::Source(&source.source_id), &source.tally);
+    if let Some(Refusals { is_total, severity, detail }) = refusals(&tally.requests, now_ms) {
+        let kind = if is_total { Kind::SourceAcceptingNone } else { Kind::SourceRejecting };
+        let last_ms = tally.requests.last_rejection.as_ref().map_or(0, |last| last.at);
+        to.add(kind, severity, subject).detail(detail).dismissible(0, last_ms);
+    }
+    // A time far in the future counts as old, so that a clock that was set back does not hide the silence.
+    if let Some((every_ms, since)) = source.expect_every_ms.zip(source.expected_since)
+        && source
+            .last_accepted_at
+            .into_iter()
+            .chain([since])
+            .all(|at| now_ms.abs_diff(at) > every_ms)
+    {
+        to.add(Kind::SourceSilent, Warning, subject).detail(format!(
+            "This node has accepted no hook since {}, and expects one within {}.",
+            format_instant(source.last_accepted_at.unwrap_or(since)),
+            exactly(every_ms)
+        ));
+    }
+    if let Some(last_ms) = tally.unsubscribed.values().max() {
+        let topics: Vec<_> = tally.unsubscribed.keys().map(String::as_str).collect();
+        to.add(Kind::SnsUnsubscribed, Critical, subject)
+            .detail(format!(
+                "{} sends no hooks until you subscribe the source's URL again.",
+                topics.join(", ")
+            ))
+            .dismissible(0, *last_ms);
+    }
+}
+
+fn paths(health: &Health, to: &mut Finder<'_>) {
+    for (path, tally) in &health.paths {
+        let (id, requests) = (&tally.source_id, &tally.requests);
+        let source = health.sources.binary_search_by(|it| it.source_id.cmp(id));
+        let source = source.ok().map(|at| &health.sources[at]);
+        let is_unreadable = health.unreadable_sources.iter().any(|(other, _)| other == id);
+        let is_gone = source.is_none_or(|source| source.is_off) && !is_unreadable;
+        let Some(found) = refusals(requests, health.now_ms) else { continue };
+        // An operator has disabled the source, or deleted it through the API. Only such a source has a dot in its id.
+        let is_intended = is_gone && (source.is_some() || id.contains('.'));
+        let has_stopped = requests.failed_in_a_row >= SERIES;
+        let severity = if has_stopped && is_gone {
+            Severity::critical_if(!is_intended)
+        } else {
+            found.severity
+        };
+        let cause = match source {
+            _ if !is_gone => "Check the routes, their IP rules, http.prefix and the TLS settings.",
+            Some(_) => "The source is disabled. Enable it, or remove the provider's webhook.",
+            None => "The source no longer exists. Restore it, or change the provider's URL.",
+        };
+        // A dismissal retires a path that has stopped, however often its provider still sends.
+        let last_ms =
+            if has_stopped { requests.last_accepted_ms.unwrap_or(0) } else { requests.last_ms() };
+        let last_ms = last_ms.min(requests.last_rejection.as_ref().map_or(0, |last| last.at));
+        to.add(
+            Kind::PathRejecting,
+            if is_intended { Warning } else { severity },
+            Subject::Path(id, path),
+        )
+        .title(format!("Hooks to {path} are rejected before they reach source {id}"))
+        .detail(format!("{} {cause}", found.detail))
+        .dismissible((!has_stopped).into(), last_ms);
+    }
+}
+
+/// Whether the address may be a load balancer's, which also forwards the connections of scanners.
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(it) => it.is_private() || it.is_loopback() || it.to_bits() >> 22 == 0x191,
+        IpAddr::V6(it) => it.is_unique_local() || it.is_unspecified(),
+    }
+}
+
+fn senders(health: &Health, to: &mut Finder<'_>) {
+    let now_ms = health.now_ms;
+    for (network, requests) in &health.senders {
+        let last = requests.last_rejection.as_ref().filter(|it| now_ms.abs_diff(it.at) < BURST_MS);
+        let Some((last, found)) = last.zip(refusals(requests, now_ms)) else { continue };
+        let is_certain = !is_private(*network) || requests.hooks.current(now_ms).is_some();
+        if is_certain || requests.doubtful.failed.min(requests.failed_in_a_row) >= MANY_DOUBTFUL {
+            let name = format!("{network}/{}", if network.is_ipv4() { 24 } else { 48 });
+            let severity = if is_certain { found.severity } else { Warning };
+            to.add(Kind::ConnectionsFailing, severity, Subject::Part(&name))
+                .title(format!("Connections from {name}, which has sent hooks before, are failing"))
+                .detail(format!(
+                    "{} Check the certificate, and that both sides agree on TLS.",
+                    found.detail
+                ))
+                .dismissible(0, last.at);
+        }
+    }
+}
+
+fn proxies(health: &Health, to: &mut Finder<'_>) {
+    let last_accepted_ms = health.sources.iter().filter_map(|it| it.last_accepted_at).max();
+    for (problem, burst) in &health.proxies {
+        let Some(burst) = burst.current(health.now_ms) else { continue };
+        let (title, remedy) = match problem.as_str() {
+            "missing" => (
+                "from trusted proxies have no valid PROXY protocol header",
+                "Enable the protocol on the proxy, or remove it from http.trusted_proxies.",
+            ),
+            _ if burst.failed < SERIES => continue,
+            _ => (
+                "start with a PROXY protocol header that the node does not expect",
+                "Set http.proxy_protocol, and list the peer in http.trusted_proxies. A load balancer must connect from \
+                 its own address.",
+            ),
+        };
+        let is_total = last_accepted_ms.is_none_or(|at_ms| at_ms <= burst.first_ms);
+        let which = if is_total { "Connections" } else { "Some connections" };
+        to.add(Kind::ProxyHeadersRejected, Severity::critical_if(is_total), Subject::Part(problem))
+            .title(format!("{which} {title}"))
+            .detail(format!("They are closed, and the log names the peer. {remedy}"))
+            .dismissible(0, burst.last_ms);
+    }
+}

@@ -1,0 +1,207 @@
+//! The health of each sink: the results of its attempts, and its backlog.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{Findings, Health, Kind};
+use crate::dispatch::inspect::backlog::{Backlog, Backlogs};
+use crate::dispatch::{Pauses, QueueStatus, SinkHealth, SinkRef};
+use crate::handles::Handles;
+use crate::sources::SourceSet;
+
+/// The longest wait for dispatch and for a count of the backlogs. A report omits or reuses what takes longer.
+pub(super) const REPORT_WAIT: Duration = Duration::from_secs(2);
+
+/// A queue has no consumer after this long without a poll. It is three times the longest long poll.
+const NO_CONSUMER_MS: u64 = 60_000;
+
+/// The same while it has a lease, whose consumer may be too busy to poll.
+const NO_BUSY_CONSUMER_MS: u64 = 15 * 60_000;
+
+/// The state of one sink.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SinkStatus {
+    pub source_id: String,
+    /// The owner of the source.
+    pub tenant_id: String,
+    pub sink_id: String,
+    pub kind: &'static str,
+    pub destination: Option<String>,
+    pub is_disabled: bool,
+    /// Unix milliseconds.
+    pub paused_at_ms: Option<u64>,
+    /// `None` if dispatch is not running or did not respond in time.
+    pub health: Option<SinkHealth>,
+    /// `None` until the first count has finished.
+    pub backlog: Option<Backlog>,
+    /// It is a queue with `expire_after_ms`, whose messages are meant to wait.
+    pub(super) expires: bool,
+    /// The kinds of its findings.
+    pub(super) attention: Vec<Kind>,
+}
+
+/// The state of all sinks. Times are Unix milliseconds.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SinkReport {
+    pub sinks: Vec<SinkStatus>,
+    /// The backlog of the node.
+    pub backlog: Option<Backlog>,
+    pub counted_at_ms: Option<u64>,
+    pub now_ms: u64,
+}
+
+impl SinkStatus {
+    /// Whether the last attempt failed.
+    pub fn is_failing(&self) -> bool {
+        // A consumer that has gone leaves failed leases behind, and is reported as missing instead.
+        !self.lacks_consumer()
+            && self.health.as_ref().is_some_and(|health| health.consecutive_failures > 0)
+    }
+
+    /// The state of a pull sink's queue.
+    pub fn queue(&self) -> Option<QueueStatus> {
+        self.health.as_ref()?.pull
+    }
+
+    /// Whether this is an active pull sink that no consumer polls.
+    pub fn lacks_consumer(&self) -> bool {
+        !self.is_disabled
+            && self.paused_at_ms.is_none()
+            && self.queue().is_some_and(|it| {
+                it.idle_ms >= if it.leases == 0 { NO_CONSUMER_MS } else { NO_BUSY_CONSUMER_MS }
+            })
+    }
+
+    /// Whether the sink [lacks a consumer](Self::lacks_consumer) and has a backlog.
+    pub fn is_unpolled(&self) -> bool {
+        self.lacks_consumer() && self.backlog.is_some_and(|backlog| backlog.rows > 0)
+    }
+
+    fn state(&self) -> &'static str {
+        let has = |kind| self.attention.contains(&kind);
+        match &self.health {
+            _ if self.is_disabled => "disabled",
+            _ if self.paused_at_ms.is_some() => "paused",
+            _ if self.is_unpolled() => "unpolled",
+            _ if self.is_failing() => "failing",
+            _ if has(Kind::SinksLate) => "late",
+            _ if has(Kind::SinksStalled) => "stalled",
+            _ if has(Kind::SinksUnknown) => "unknown",
+            _ if !self.attention.is_empty() => "impaired",
+            Some(health) if health.succeeded > 0 => "ok",
+            Some(_) => "idle",
+            None => "unknown",
+        }
+    }
+
+    fn to_json(&self, selected: Option<u64>, now_ms: u64) -> Value {
+        let health = self.health.as_ref();
+        let failure = health.and_then(|health| health.last_failure.as_ref());
+        let oldest_ms = self.backlog.and_then(|backlog| backlog.oldest_ms);
+        json!({
+            "source_id": self.source_id,
+            "tenant_id": self.tenant_id,
+            "sink": self.sink_id,
+            "type": self.kind,
+            "destination": self.destination,
+            "state": self.state(),
+            "paused_at": self.paused_at_ms,
+            "breaker": health.map(|health| health.breaker),
+            "backlog": self.backlog.map(|backlog| backlog.rows),
+            "oldest_age_ms": oldest_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
+            "consecutive_failures": health.map(|health| health.consecutive_failures),
+            "last_success_at": health.and_then(|health| health.last_success_ms),
+            "last_error_at": failure.map(|failure| failure.at_ms),
+            "last_error": failure.map(|failure| &failure.error),
+            "last_response": failure.and_then(|failure| failure.response.as_ref()),
+            "pull": self.queue().map(|queue| json!({
+                "leases": queue.leases,
+                "waiting_requests": queue.waiting_requests,
+                "last_poll_at": queue.last_poll_ms,
+                "expired": queue.expired,
+            })),
+            "selected": selected,
+            "dead": self.backlog.map(|backlog| backlog.dead),
+            "attention": self.attention.iter().map(|kind| kind.name()).collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// The responses of the actors that know about sinks.
+pub(crate) struct SinkFacts {
+    /// By source id and sink id. `None` if the actor that delivers did not respond in time.
+    pub(super) health: Option<BTreeMap<(String, String), SinkHealth>>,
+    pub(super) backlogs: Option<Arc<Backlogs>>,
+}
+
+impl SinkFacts {
+    pub(crate) async fn read(handles: &Handles, with_backlogs: bool) -> Self {
+        let health = async {
+            match &handles.direct {
+                Some(direct) => direct.health().await,
+                None => handles.dispatch.health().await.ok(),
+            }
+        };
+        let count =
+            async { if with_backlogs { handles.backlogs.latest(REPORT_WAIT).await } else { None } };
+        let (health, backlogs) = tokio::join!(biased; timeout(REPORT_WAIT, health), count);
+        Self { health: health.ok().flatten(), backlogs }
+    }
+
+    pub(crate) fn report(self, set: &SourceSet, pauses: &Pauses, now_ms: u64) -> SinkReport {
+        let (mut health, backlogs) = (self.health.unwrap_or_default(), self.backlogs);
+        let by_sink = backlogs.as_ref().map(|backlogs| backlogs.by_sink(set));
+        let sinks = set.sources.iter().flat_map(|source| SinkRef::all(source)).map(|found| {
+            let SinkRef { source, index, sink } = found;
+            let backlog = by_sink.as_ref().map(|all| all.get(&(source.id.as_str(), index)));
+            let key = (source.id.clone(), found.id());
+            SinkStatus {
+                health: health.remove(&key),
+                source_id: key.0,
+                tenant_id: source.tenant.clone(),
+                sink_id: key.1,
+                kind: sink.kind(),
+                destination: sink.destination().map(str::to_owned),
+                is_disabled: source.switches.is_off || source.switches.sinks_off.contains(&index),
+                paused_at_ms: pauses.paused_at(found),
+                backlog: backlog.map(|backlog| backlog.copied().unwrap_or_default()),
+                expires: sink.pulled().is_some_and(|policy| policy.expire_after_ms.is_some()),
+                attention: Vec::new(),
+            }
+        });
+        SinkReport {
+            sinks: sinks.collect(),
+            backlog: backlogs.as_ref().map(|backlogs| backlogs.total()),
+            counted_at_ms: backlogs.as_ref().map(|backlogs| backlogs.counted_at_ms),
+            now_ms,
+        }
+    }
+}
+
+/// Gives each sink the kinds of its findings. `sinks` is in the order of the source ids.
+pub(super) fn set_attention(sinks: &mut [SinkStatus], findings: &Findings) {
+    for finding in findings.open.iter().filter(|finding| finding.is_of_sink) {
+        let key = &finding.key;
+        let first = sinks.partition_point(|sink| sink.source_id < key.source_id);
+        let mut of_source =
+            sinks[first..].iter_mut().take_while(|it| it.source_id == key.source_id);
+        if let Some(sink) = of_source.find(|sink| sink.sink_id == key.name) {
+            sink.attention.push(finding.kind);
+        }
+    }
+}
+
+impl Health {
+    /// Returns an element of `GET /v1/sinks`.
+    pub(crate) fn describe_sink(&self, sink: &SinkStatus) -> Value {
+        let source = self.sources.binary_search_by(|it| it.source_id.cmp(&sink.source_id));
+        let selected = source.ok().and_then(|at| self.sources[at].selected(&sink.sink_id));
+        sink.to_json(selected, self.now_ms)
+    }
+}

@@ -1,0 +1,157 @@
+//! The health of each source, as the API returns it.
+
+use serde::Serialize;
+
+use super::findings::Findings;
+use super::kinds::Kind;
+use crate::dispatch::SinkRef;
+use crate::sources::Source;
+use crate::sources::tally::{LastRejection, Selections, SourceTally};
+
+/// The states of a source, most serious first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SourceState {
+    AcceptingNone,
+    Rejecting,
+    Silent,
+    MatchingNone,
+    /// It has a finding of another kind.
+    Impaired,
+    Ok,
+    #[default]
+    Idle,
+    Disabled,
+}
+
+/// The results of one source's filters since the node started.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct FilterCounts {
+    unmatched_archived: u64,
+    unmatched_discarded: u64,
+    undecided: u64,
+}
+
+/// Times are Unix milliseconds. The totals count from the start of the node.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct SourceHealth {
+    pub source_id: String,
+    pub tenant_id: String,
+    pub state: SourceState,
+    accepted: u64,
+    duplicate: u64,
+    rejected: u64,
+    quarantined: u64,
+    pub last_accepted_at: Option<u64>,
+    /// `None` if the node expects no hooks of the source.
+    pub expect_every_ms: Option<u64>,
+    /// The time at which it began to expect them.
+    pub expected_since: Option<u64>,
+    last_rejection: Option<LastRejection>,
+    /// The requests that were rejected or quarantined since the last accepted one.
+    failed_in_a_row: u64,
+    recent: u32,
+    recent_failed: u32,
+    /// `None` if no sink has a filter.
+    filters: Option<FilterCounts>,
+    /// The kinds of its findings, without those of its sinks.
+    attention: Vec<&'static str>,
+    #[serde(skip)]
+    pub(super) tally: SourceTally,
+    #[serde(skip)]
+    pub(super) is_off: bool,
+    /// The reason that its filters cannot work on this node.
+    #[serde(skip)]
+    pub(super) conflict: Option<String>,
+    /// The webhook whose deliveries catch-up lists.
+    #[serde(skip)]
+    pub(super) polled_webhook: Option<String>,
+    /// The ids of the enabled sinks that the current filters have selected for no hook.
+    #[serde(skip)]
+    pub(super) never_selected: Vec<String>,
+}
+
+/// Returns the source's `expect_every_ms`, unless this node cannot accept its hooks.
+pub(super) fn expect_every_ms(source: &Source, is_edge: bool) -> Option<u64> {
+    source.answers.expect_every_ms.filter(|_| is_edge && !source.switches.is_off)
+}
+
+impl SourceHealth {
+    pub(super) fn new(source: &Source, mut tally: SourceTally, is_edge: bool) -> Self {
+        let selector = source.selector();
+        if tally.selections.fingerprint != selector.fingerprint() {
+            tally.selections = Selections::default();
+        }
+        let keepers = selector.keepers().iter().zip(&tally.selections.was_selected);
+        let unselected =
+            keepers.filter(|(at, was)| !**was && !source.switches.sinks_off.contains(at));
+        let never_selected = unselected.filter_map(|(at, _)| SinkRef::all(source).nth(*at));
+        let (totals, requests) = (&tally.totals, &tally.requests);
+        let expect_every_ms = expect_every_ms(source, is_edge);
+        Self {
+            source_id: source.id.clone(),
+            tenant_id: source.tenant.clone(),
+            state: SourceState::Idle,
+            accepted: totals.accepted,
+            duplicate: totals.duplicate,
+            rejected: totals.rejected,
+            quarantined: totals.quarantined,
+            last_accepted_at: requests.last_accepted_ms,
+            expect_every_ms,
+            expected_since: expect_every_ms.and(tally.expected_since_ms),
+            last_rejection: requests.last_rejection.clone(),
+            failed_in_a_row: requests.failed_in_a_row,
+            recent: requests.recent,
+            recent_failed: requests.recent_failed(),
+            filters: selector.has_filters().then_some(FilterCounts {
+                unmatched_archived: totals.unmatched_archived,
+                unmatched_discarded: totals.unmatched_discarded,
+                undecided: totals.undecided,
+            }),
+            attention: Vec::new(),
+            is_off: source.switches.is_off,
+            conflict: selector.conflict().map(str::to_owned),
+            polled_webhook: source
+                .answers
+                .catch_up
+                .as_ref()
+                .filter(|_| is_edge)
+                .map(|it| it.webhook()),
+            never_selected: never_selected.map(|sink| sink.id()).collect(),
+            tally,
+        }
+    }
+
+    /// Returns the number of hooks that were selected for a sink, or `None` if the source has no filters.
+    pub(crate) fn selected(&self, sink_id: &str) -> Option<u64> {
+        self.filters.map(|_| self.tally.totals.selected.get(sink_id).copied().unwrap_or(0))
+    }
+}
+
+/// Sets the state of each source from its findings. `sources` is in id order.
+pub(super) fn set_states(sources: &mut [SourceHealth], findings: &Findings) {
+    for source in sources.iter_mut().filter(|it| it.last_accepted_at.is_some()) {
+        source.state = SourceState::Ok;
+    }
+    for finding in findings.open.iter().filter(|finding| !finding.is_of_sink) {
+        let found = sources.binary_search_by(|it| it.source_id.cmp(&finding.key.source_id));
+        let Ok(at) = found else { continue };
+        let state = [
+            (Kind::SourceAcceptingNone, SourceState::AcceptingNone),
+            (Kind::SourceRejecting, SourceState::Rejecting),
+            (Kind::PathRejecting, SourceState::Rejecting),
+            (Kind::SourceSilent, SourceState::Silent),
+            (Kind::SourceMatchingNone, SourceState::MatchingNone),
+        ];
+        let state = state.into_iter().find(|(kind, _)| *kind == finding.kind);
+        let source = &mut sources[at];
+        source.state = source.state.min(state.map_or(SourceState::Impaired, |(_, state)| state));
+        if source.attention.last() != Some(&finding.kind.name()) {
+            source.attention.push(finding.kind.name());
+        }
+    }
+    for source in sources.iter_mut().filter(|it| it.is_off) {
+        source.state = SourceState::Disabled;
+    }
+}

@@ -1,0 +1,44 @@
+//! Formats the numbers in the text of items.
+
+pub(super) fn count(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", singular_or(count, "", "s"))
+}
+
+pub(super) const fn singular_or(count: u64, one: &'static str, many: &'static str) -> &'static str {
+    if count == 1 { one } else { many }
+}
+
+const UNITS: [(u64, &str); 4] =
+    [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+
+/// Formats a duration in the largest unit of which it has at least two, rounded down.
+pub(super) fn about(ms: u64) -> String {
+    let (unit_ms, unit) = UNITS.into_iter().find(|it| ms >= 2 * it.0).unwrap_or(UNITS[3]);
+    count(ms / unit_ms, unit)
+}
+
+/// Formats a duration in the largest unit that divides it.
+pub(super) fn exactly(ms: u64) -> String {
+    let whole = UNITS.into_iter().find(|(unit_ms, _)| ms.is_multiple_of(*unit_ms));
+    let (unit_ms, unit) = whole.unwrap_or((1, "millisecond"));
+    count(ms / unit_ms, unit)
+}
+
+/// Formats a size in whole MiB, or from 1 GiB on in tenths of a GiB. Both are rounded down.
+pub(super) fn size(bytes: u64) -> String {
+    let mib = bytes >> 20;
+    match (mib / 1_024, mib % 1_024 * 10 / 1_024) {
+        (0, _) => format!("{mib} MiB"),
+        (gib, 0) => format!("{gib} GiB"),
+        (gib, tenths) => format!("{gib}.{tenths} GiB"),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn sizes_and_durations_are_rounded_down() {
+    let sizes = [1_023, 1_024, 20_479].map(|mib| size(mib << 20));
+    assert_eq!(sizes, ["1023 MiB", "1 GiB", "19.9 GiB"]);
+    assert_eq!([1_999, 119_999, 7_300_000].map(about), ["1 second", "119 seconds", "2 hours"]);
+    assert_eq!([1_500, 21_600_000].map(exactly), ["1500 milliseconds", "6 hours"]);
+}

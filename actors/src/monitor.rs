@@ -1,0 +1,46 @@
+//! The settings of the [health monitor](crate::health), and the handle through which its memory is read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The settings of the health.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HealthSettings {
+    /// The delivery target: the age at which unfinished work is late.
+    pub late_after: Duration,
+    /// False for a simulation in which the monitor's writes would take the faults that are meant for others.
+    pub(crate) is_monitored: bool,
+}
+
+impl Default for HealthSettings {
+    fn default() -> Self {
+        Self { late_after: Duration::from_secs(900), is_monitored: true }
+    }
+}
+
+/// The position of each unfinished piece of work, by a name, and the time since which it has been there.
+pub(crate) type Timers = BTreeMap<String, (u64, Instant)>;
+
+/// The facts that a single reading of the node cannot show.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Memory {
+    /// The end of the monitor's last check; `None` if it has never run.
+    pub(crate) checked: Option<Instant>,
+    pub(crate) timers: Arc<Timers>,
+    /// The reason that the stored tallies have not been read.
+    pub(crate) load_error: Option<String>,
+    pub(crate) has_loaded: bool,
+    pub(crate) has_reload_failed: bool,
+}
+
+/// Cheap to clone; survives restarts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MonitorHandle {
+    pub(crate) settings: HealthSettings,
+    pub(crate) memory: watch::Sender<Memory>,
+}

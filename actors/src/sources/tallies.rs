@@ -1,0 +1,336 @@
+//! The tallies of all sources, paths and senders. Every request updates them, and the health monitor stores them.
+//!
+//! A path or a sender gets an entry only when it delivers a genuine hook. A scanner therefore allocates nothing, and its
+//! failures count for nothing.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::tally::{Burst, Evidence, LastRejection, PathTally, Requests, SourceTally};
+use crate::model::keys::meta::META_REQUESTS;
+use crate::ports::lock;
+
+/// Requests to different sources rarely wait for each other, or for a reader.
+const SHARDS: usize = 64;
+
+/// The limits on the entries. Beyond them, the entry that was used least recently is dropped.
+const MAX_PATHS: usize = 65_536;
+const MAX_SENDERS: usize = 4_096;
+
+/// A change that only makes a time more recent is stored this rarely.
+const STORE_EVERY: Duration = Duration::from_secs(3_600);
+
+/// The rows to write, by key. `None` deletes one.
+pub(crate) type RowChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Unsaved {
+    #[default]
+    Nothing,
+    Routine,
+    /// It changes the health.
+    News,
+}
+
+#[derive(Debug, Default)]
+struct Entry<T> {
+    value: T,
+    unsaved: Unsaved,
+    /// `None` if it has no row.
+    saved: Option<Instant>,
+    /// The shard's count of updates at the last one of this entry.
+    used: u64,
+}
+
+#[derive(Debug)]
+struct Shard<K, T> {
+    entries: BTreeMap<K, Entry<T>>,
+    /// The dropped entries that still have a row.
+    dropped: Vec<K>,
+    updates: u64,
+}
+
+/// A map whose entries are stored as the rows `m:requests:<name>:<key>`.
+#[derive(Debug)]
+pub(crate) struct Table<K, T> {
+    name: &'static str,
+    max_per_shard: usize,
+    shards: Box<[Mutex<Shard<K, T>>]>,
+}
+
+impl<K: Ord + Hash + Clone + ToString + FromStr, T: Default + Serialize + DeserializeOwned>
+    Table<K, T>
+{
+    fn new(name: &'static str, max_entries: usize) -> Self {
+        let shard = |_| Shard { entries: BTreeMap::new(), dropped: Vec::new(), updates: 0 };
+        let shards = (0..SHARDS).map(shard).map(Mutex::new).collect();
+        Self { name, max_per_shard: max_entries / SHARDS, shards }
+    }
+
+    fn shard<Q: Hash + ?Sized>(&self, key: &Q) -> MutexGuard<'_, Shard<K, T>> {
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        lock(&self.shards[usize::from(hasher.finish().to_le_bytes()[0]) % SHARDS])
+    }
+
+    /// Changes an entry, which is created if necessary. `change` returns whether the health may have changed.
+    pub(crate) fn update<Q>(&self, key: &Q, change: impl FnOnce(&mut T) -> bool)
+    where
+        K: Borrow<Q>,
+        Q: Ord + Hash + ToOwned<Owned = K> + ?Sized,
+    {
+        let shard = &mut *self.shard(key);
+        shard.updates += 1;
+        let used = shard.updates;
+        let apply = |entry: &mut Entry<T>| {
+            let unsaved = if change(&mut entry.value) { Unsaved::News } else { Unsaved::Routine };
+            (entry.unsaved, entry.used) = (entry.unsaved.max(unsaved), used);
+        };
+        if let Some(entry) = shard.entries.get_mut(key) {
+            return apply(entry);
+        }
+        if shard.entries.len() >= self.max_per_shard {
+            let oldest = shard.entries.values().map(|entry| entry.used).min();
+            let mut oldest = shard.entries.extract_if(.., |_, entry| Some(entry.used) == oldest);
+            shard.dropped.extend(oldest.next().and_then(|(key, entry)| entry.saved.map(|_| key)));
+        }
+        apply(shard.entries.entry(key.to_owned()).or_default());
+    }
+
+    /// Like [`Self::update`], but creates nothing. Returns false if there is no entry.
+    pub(crate) fn update_known<Q>(&self, key: &Q, change: impl FnOnce(&mut T) -> bool) -> bool
+    where
+        K: Borrow<Q>,
+        Q: Ord + Hash + ?Sized,
+    {
+        let shard = &mut *self.shard(key);
+        let Some(entry) = shard.entries.get_mut(key) else { return false };
+        if change(&mut entry.value) {
+            shard.updates += 1;
+            (entry.unsaved, entry.used) = (Unsaved::News, shard.updates);
+        }
+        true
+    }
+
+    pub(crate) fn get<Q>(&self, key: &Q) -> Option<T>
+    where
+        K: Borrow<Q>,
+        Q: Ord + Hash + ?Sized,
+        T: Clone,
+    {
+        self.shard(key).entries.get(key).map(|entry| entry.value.clone())
+    }
+
+    /// Returns copies of the entries that `is_wanted` selects.
+    pub(crate) fn select(&self, is_wanted: impl Fn(&T) -> bool) -> BTreeMap<K, T>
+    where
+        T: Clone,
+    {
+        let mut selected = BTreeMap::new();
+        for shard in &self.shards {
+            let shard = lock(shard);
+            let wanted = shard.entries.iter().filter(|(_, entry)| is_wanted(&entry.value));
+            selected.extend(wanted.map(|(key, entry)| (key.clone(), entry.value.clone())));
+        }
+        selected
+    }
+
+    pub(crate) fn remove(&self, key: &K) {
+        let shard = &mut *self.shard(key);
+        shard
+            .dropped
+            .extend(shard.entries.remove(key).and_then(|entry| entry.saved.map(|_| key.clone())));
+    }
+
+    pub(crate) fn retain(&self, is_kept: impl Fn(&K, &T) -> bool) {
+        for shard in &self.shards {
+            let shard = &mut *lock(shard);
+            let gone = shard.entries.extract_if(.., |key, entry| !is_kept(key, &entry.value));
+            shard.dropped.extend(gone.filter_map(|(key, entry)| entry.saved.map(|_| key)));
+        }
+    }
+
+    fn row_key(&self, key: &K) -> Vec<u8> {
+        [META_REQUESTS, self.name.as_bytes(), b":", key.to_string().as_bytes()].concat()
+    }
+
+    fn take_changes(&self, at_least: Unsaved, into: &mut RowChanges) {
+        let now = Instant::now();
+        for shard in &self.shards {
+            let shard = &mut *lock(shard);
+            into.extend(shard.dropped.drain(..).map(|key| (self.row_key(&key), None)));
+            for (key, entry) in &mut shard.entries {
+                let is_old = entry.saved.is_none_or(|at| now >= at + STORE_EVERY);
+                if entry.unsaved >= if is_old { Unsaved::Routine } else { at_least } {
+                    into.insert(self.row_key(key), serde_json::to_vec(&entry.value).ok());
+                    (entry.unsaved, entry.saved) = (Unsaved::Nothing, Some(now));
+                }
+            }
+        }
+    }
+
+    /// Adds the entry of a row, unless it has been used meanwhile. Returns `None` if this table cannot decode the row.
+    fn load(&self, name: &str, key: &str, value: &[u8]) -> Option<()> {
+        let key = key.parse::<K>().ok().filter(|_| name == self.name)?;
+        let (value, saved) = (serde_json::from_slice(value).ok()?, Some(Instant::now()));
+        self.shard(&key).entries.entry(key).or_insert(Entry { value, saved, ..Entry::default() });
+        Some(())
+    }
+}
+
+/// Cheap to clone; survives restarts of every actor.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tallies(Arc<Tables>);
+
+#[derive(Debug)]
+pub(crate) struct Tables {
+    pub(crate) sources: Table<String, SourceTally>,
+    /// Without a trailing slash.
+    pub(crate) paths: Table<String, PathTally>,
+    /// By [`network`]. Their failures are the connections that ended before a request was read.
+    pub(crate) senders: Table<IpAddr, Requests>,
+    /// The connections with a PROXY protocol header that is `missing` or `unexpected`.
+    pub(crate) proxies: Table<String, Burst>,
+}
+
+impl Default for Tables {
+    fn default() -> Self {
+        Self {
+            sources: Table::new("source", usize::MAX),
+            paths: Table::new("path", MAX_PATHS),
+            senders: Table::new("sender", MAX_SENDERS),
+            proxies: Table::new("proxy", usize::MAX),
+        }
+    }
+}
+
+impl std::ops::Deref for Tallies {
+    type Target = Tables;
+
+    fn deref(&self) -> &Tables {
+        &self.0
+    }
+}
+
+/// Returns the /24 or /48 of an address. A provider sends from many neighbouring addresses.
+pub(crate) fn network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits() >> 8 << 8).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),
+    }
+}
+
+pub(crate) fn without_slash(path: &str) -> &str {
+    path.strip_suffix('/').unwrap_or(path)
+}
+
+impl Tables {
+    /// Counts a request that reached no source. Returns false if its path has accepted no hook.
+    pub(crate) fn refuse_path(
+        &self,
+        (method, path): (&str, &str),
+        rejection: LastRejection,
+        evidence: Evidence,
+    ) -> bool {
+        self.paths.update_known(without_slash(path), |tally| {
+            let is_hook = method == tally.method || !is_crawler(method);
+            if is_hook {
+                tally.requests.fail(rejection, evidence);
+            }
+            is_hook
+        })
+    }
+
+    /// Returns the rows to write. Without `is_final`, it postpones the changes that do not affect the health.
+    pub(crate) fn take_changes(&self, is_final: bool, into: &mut RowChanges) {
+        let at_least = if is_final { Unsaved::Routine } else { Unsaved::News };
+        self.sources.take_changes(at_least, into);
+        self.paths.take_changes(at_least, into);
+        self.senders.take_changes(at_least, into);
+        self.proxies.take_changes(at_least, into);
+    }
+
+    /// Adds a stored row. Returns false if it cannot be decoded.
+    pub(crate) fn load(&self, key: &[u8], value: &[u8]) -> bool {
+        let key = key.strip_prefix(META_REQUESTS).and_then(|key| std::str::from_utf8(key).ok());
+        let Some((name, key)) = key.and_then(|key| key.split_once(':')) else { return false };
+        let loaded = self.sources.load(name, key, value);
+        let loaded = loaded.or_else(|| self.paths.load(name, key, value));
+        let loaded = loaded.or_else(|| self.senders.load(name, key, value));
+        loaded.or_else(|| self.proxies.load(name, key, value)).is_some()
+    }
+}
+
+/// Whether crawlers and link previews use this method.
+pub(crate) fn is_crawler(method: &str) -> bool {
+    matches!(method, "GET" | "HEAD" | "OPTIONS")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Map, Value};
+
+    use super::*;
+
+    fn changes(tallies: &Tallies, is_final: bool) -> RowChanges {
+        let mut rows = RowChanges::new();
+        tallies.take_changes(is_final, &mut rows);
+        rows
+    }
+
+    #[test]
+    fn the_rows_keep_their_format() {
+        let golden: Map<String, Value> =
+            serde_json::from_str(include_str!("../../../tests/golden/health.json")).unwrap();
+        let rows = golden.iter().filter(|(key, _)| key.as_bytes().starts_with(META_REQUESTS));
+        let rows =
+            rows.map(|(key, value)| (key.clone().into_bytes(), value.to_string().into_bytes()));
+        let (rows, tallies) = (rows.collect::<Vec<_>>(), Tallies::default());
+        assert!(rows.iter().all(|(key, value)| tallies.load(key, value)));
+        tallies.sources.update("github", |_| true);
+        tallies.paths.update("/webhooks/github", |_| true);
+        tallies.senders.update(&IpAddr::from([192, 0, 2, 0]), |_| true);
+        tallies.proxies.update("missing", |_| true);
+        let expected = rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        assert_eq!(changes(&tallies, false), expected);
+    }
+
+    #[test]
+    fn a_routine_change_is_stored_when_it_is_new_and_at_a_stop() {
+        let tallies = Tallies::default();
+        let stored = [(false, false), (false, false), (false, true), (true, false)].map(|it| {
+            tallies.sources.update("a", |_| it.0);
+            changes(&tallies, it.1).len()
+        });
+        assert_eq!(stored, [1, 0, 1, 1]);
+    }
+
+    #[test]
+    fn unknown_paths_are_not_kept_and_known_ones_only_up_to_the_limit() {
+        let tallies = Tallies::default();
+        let rejection = LastRejection { reason: "unknown_source".into(), status: Some(404), at: 1 };
+        assert!(!tallies.refuse_path(("POST", "/.env"), rejection, Evidence::Hook));
+        assert!(tallies.paths.select(|_| true).is_empty());
+
+        let table = Table::<String, Burst>::new("path", 2 * SHARDS);
+        table.update("idle", |_| false);
+        table.take_changes(Unsaved::News, &mut RowChanges::new());
+        for number in 0..5_000 {
+            table.update("busy", |_| false);
+            table.update(number.to_string().as_str(), |_| false);
+        }
+        let (kept, mut rows) = (table.select(|_| true), RowChanges::new());
+        assert!(kept.len() == 2 * SHARDS && kept.contains_key("busy"));
+        table.take_changes(Unsaved::News, &mut rows);
+        assert_eq!(rows[&table.row_key(&"idle".to_owned())], None);
+    }
+}

@@ -1,0 +1,195 @@
+//! The results of the requests to one source, to one path or from one sender. Pure data: [`super::tallies`] shares it.
+//!
+//! Times are Unix milliseconds. They are compared by their distance, so that a clock that was set back does not make an old
+//! success look recent. The serialized fields are a stored format; the skipped ones count from the start of the process.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::filter::{Selection, Selector};
+
+/// The number of latest requests that count as recent.
+const RECENT: u32 = 20;
+
+/// A burst ends this long after its last failure.
+pub(crate) const BURST_MS: u64 = 3_600_000;
+
+/// A run ends this long after its last failure, and is sustained once it has lasted as long.
+const RUN_MS: u64 = 300_000;
+
+/// The last request that was rejected or quarantined.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastRejection {
+    pub(crate) reason: Cow<'static, str>,
+    /// `None` if no response was sent.
+    pub(crate) status: Option<u16>,
+    pub(crate) at: u64,
+}
+
+/// Failures that follow each other within [`BURST_MS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Burst {
+    pub(crate) failed: u64,
+    /// The requests that were accepted since the first failure.
+    pub(crate) accepted: u64,
+    pub(crate) first_ms: u64,
+    pub(crate) last_ms: u64,
+    /// The start of the latest failures that follow each other within [`RUN_MS`].
+    run_ms: u64,
+}
+
+impl Burst {
+    pub(crate) fn add(&mut self, now_ms: u64) {
+        if self.current(now_ms).is_none() {
+            *self = Self { first_ms: now_ms, ..Self::default() };
+        }
+        if now_ms.abs_diff(self.last_ms) > RUN_MS {
+            self.run_ms = now_ms;
+        }
+        (self.failed, self.last_ms) = (self.failed.saturating_add(1), now_ms);
+    }
+
+    pub(crate) fn current(self, now_ms: u64) -> Option<Self> {
+        (self.failed > 0 && now_ms.abs_diff(self.last_ms) < BURST_MS).then_some(self)
+    }
+
+    pub(crate) fn is_sustained(self, now_ms: u64) -> bool {
+        now_ms.abs_diff(self.last_ms) <= RUN_MS && self.last_ms.abs_diff(self.run_ms) >= RUN_MS
+    }
+}
+
+/// The confidence that a request which failed was a genuine hook.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// A scanner would not get this response, so one is enough to report.
+    Hook,
+    /// Anyone can cause it, for example with a wrong signature.
+    Doubtful,
+}
+
+/// The accepted and the failed requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Requests {
+    pub(crate) last_accepted_ms: Option<u64>,
+    pub(crate) last_rejection: Option<LastRejection>,
+    pub(crate) failed_in_a_row: u64,
+    /// The number of recent requests, and one bit for each, the latest lowest. It is set if the request failed.
+    pub(crate) recent: u32,
+    recent_bits: u32,
+    pub(crate) hooks: Burst,
+    pub(crate) doubtful: Burst,
+}
+
+impl Requests {
+    /// Returns whether this ends or dilutes a failure.
+    pub(crate) fn accept(&mut self, now_ms: u64) -> bool {
+        let had_failures = self.recent_bits != 0;
+        (self.last_accepted_ms, self.failed_in_a_row) = (Some(now_ms), 0);
+        self.doubtful.accepted = self.doubtful.accepted.saturating_add(1);
+        self.push(false);
+        had_failures
+    }
+
+    pub(crate) fn fail(&mut self, rejection: LastRejection, evidence: Evidence) {
+        match evidence {
+            Evidence::Hook => self.hooks.add(rejection.at),
+            Evidence::Doubtful => self.doubtful.add(rejection.at),
+        }
+        self.failed_in_a_row = self.failed_in_a_row.saturating_add(1);
+        self.last_rejection = Some(rejection);
+        self.push(true);
+    }
+
+    fn push(&mut self, has_failed: bool) {
+        self.recent = RECENT.min(self.recent.saturating_add(1));
+        self.recent_bits = ((self.recent_bits << 1) | u32::from(has_failed)) & ((1 << RECENT) - 1);
+    }
+
+    pub(crate) const fn recent_failed(&self) -> u32 {
+        self.recent_bits.count_ones()
+    }
+
+    /// The time of the last request.
+    pub(crate) fn last_ms(&self) -> u64 {
+        self.last_accepted_ms.max(self.last_rejection.as_ref().map(|it| it.at)).unwrap_or(0)
+    }
+}
+
+/// The results of a source's filters since they last changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Selections {
+    /// [`Selector::fingerprint`] of those filters.
+    pub(crate) fingerprint: u64,
+    pub(crate) hooks: u64,
+    pub(crate) unmatched: u64,
+    pub(crate) undecided: u64,
+    pub(crate) has_matched: bool,
+    /// Whether each of [`Selector::keepers`] was ever selected.
+    pub(crate) was_selected: Vec<bool>,
+}
+
+impl Selections {
+    /// Returns whether a restart must not lose the change.
+    pub(crate) fn add(&mut self, selector: &Selector, selection: &Selection) -> bool {
+        let (fingerprint, keepers) = (selector.fingerprint(), selector.keepers());
+        if self.fingerprint != fingerprint {
+            *self =
+                Self { fingerprint, was_selected: vec![false; keepers.len()], ..Self::default() };
+        }
+        let mut is_news = !self.has_matched || self.undecided == self.hooks;
+        self.hooks = self.hooks.saturating_add(1);
+        self.unmatched = self.unmatched.saturating_add(selection.is_missed().into());
+        self.undecided = self.undecided.saturating_add(selection.is_undecided().into());
+        self.has_matched |= selection.is_matched();
+        for (was_selected, sink) in self.was_selected.iter_mut().zip(keepers) {
+            is_news |= !*was_selected && selection.contains(*sink);
+            *was_selected |= selection.contains(*sink);
+        }
+        is_news
+    }
+}
+
+/// A source's requests since the process started.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) accepted: u64,
+    pub(crate) duplicate: u64,
+    pub(crate) rejected: u64,
+    pub(crate) quarantined: u64,
+    pub(crate) unmatched_archived: u64,
+    pub(crate) unmatched_discarded: u64,
+    pub(crate) undecided: u64,
+    /// By sink id.
+    pub(crate) selected: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SourceTally {
+    pub(crate) requests: Requests,
+    pub(crate) selections: Selections,
+    /// The SNS topics that have deleted their subscription, and the times.
+    pub(crate) unsubscribed: BTreeMap<String, u64>,
+    /// The webhook that catch-up polled, and another one that sent a hook meanwhile.
+    pub(crate) other_webhook: Option<(String, u64)>,
+    /// The time since which hooks are expected. Its row is an [`Expectation`](crate::model::expectation::Expectation).
+    #[serde(skip)]
+    pub(crate) expected_since_ms: Option<u64>,
+    #[serde(skip)]
+    pub(crate) totals: Totals,
+}
+
+/// A path that has accepted a hook. Its failures are the requests that no longer reach a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PathTally {
+    pub(crate) source_id: String,
+    pub(crate) tenant: String,
+    pub(crate) method: String,
+    pub(crate) requests: Requests,
+}

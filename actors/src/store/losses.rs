@@ -1,0 +1,182 @@
+//! The durable record of hooks that ended undelivered and left no row, and of the items that an operator has dismissed.
+//!
+//! A loss is written in the batch that deletes its hooks, so a crash cannot separate the two. Each kind has one writer. The
+//! counts only grow: a dismissal is another row, which states how much of the loss the operator has seen.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{StoreHandle, scan};
+use crate::model::batch::Batch;
+use crate::model::cf::Cf;
+use crate::model::keys::meta::{META_DISMISSED, META_LOST, rows_under};
+use crate::ports::{KvError, Moment};
+
+/// The kinds of loss. They are stored, and are also the kinds of their items.
+pub(crate) const EXPIRED: &str = "hooks_expired";
+pub(crate) const EVICTED: &str = "dead_letters_evicted";
+pub(crate) const MISSING: &str = "hooks_missing";
+pub(crate) const ABANDONED: &str = "catch_up_abandoned";
+pub(crate) const UNLISTED: &str = "catch_up_gap";
+
+/// Identifies a loss or a dismissal. The source is first, so that an erase finds the rows of a tenant's sources.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    /// Empty for the node.
+    pub(crate) source_id: String,
+    pub(crate) kind: String,
+    /// A sink id, a path or another name within the source. It may be empty.
+    pub(crate) name: String,
+}
+
+impl Key {
+    pub(crate) fn new(source_id: &str, kind: &str, name: &str) -> Self {
+        Self { source_id: source_id.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
+    }
+
+    fn encode(&self, prefix: &[u8]) -> Vec<u8> {
+        [prefix, format!("{}\0{}\0{}", self.source_id, self.kind, self.name).as_bytes()].concat()
+    }
+
+    fn decode(prefix: &[u8], key: &[u8]) -> Option<Self> {
+        let mut parts = std::str::from_utf8(key.strip_prefix(prefix)?).ok()?.splitn(3, '\0');
+        Some(Self::new(parts.next()?, parts.next()?, parts.next()?))
+    }
+
+    pub(crate) fn dismissal(&self) -> Vec<u8> {
+        self.encode(META_DISMISSED)
+    }
+}
+
+/// The hooks that one sink or source has lost in one way, and their period in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Loss {
+    pub(crate) hooks: u64,
+    pub(crate) first_ms: u64,
+    pub(crate) last_ms: u64,
+}
+
+/// An undecodable row still shows that something was lost.
+impl Default for Loss {
+    fn default() -> Self {
+        Self::at(0)
+    }
+}
+
+impl Loss {
+    pub(crate) const fn at(at_ms: u64) -> Self {
+        Self { hooks: 1, first_ms: at_ms, last_ms: at_ms }
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            hooks: self.hooks.saturating_add(other.hooks),
+            first_ms: self.first_ms.min(other.first_ms),
+            last_ms: self.last_ms.max(other.last_ms),
+        }
+    }
+}
+
+/// The extent of a problem. Either number grows when the problem does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extent {
+    pub(crate) count: u64,
+    pub(crate) last_ms: u64,
+}
+
+/// The default, for an undecodable row, hides no problem that has a count or a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Dismissal {
+    pub(crate) seen: Extent,
+    pub(crate) at_ms: u64,
+}
+
+impl Dismissal {
+    /// After the clock was set back, a further problem can have an earlier time, so any difference counts.
+    pub(crate) fn covers(&self, extent: Extent, now_ms: u64) -> bool {
+        let has_grown = extent.count > self.seen.count || extent.last_ms > self.seen.last_ms;
+        extent == self.seen || (!has_grown && now_ms >= self.at_ms)
+    }
+
+    pub(crate) fn write(&self, key: &Key, batch: &mut Batch) {
+        // Integers always serialize.
+        batch.put(Cf::Default, &key.dismissal(), &serde_json::to_vec(self).unwrap_or_default());
+    }
+
+    pub(crate) fn read_all(store: &dyn Moment) -> Result<BTreeMap<Key, Self>, KvError> {
+        read_all(store, META_DISMISSED)
+    }
+}
+
+/// Losses by their keys: those of one batch, or all that are stored.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Losses(pub(crate) BTreeMap<Key, Loss>);
+
+impl Losses {
+    pub(crate) fn add(&mut self, key: Key, loss: Loss) {
+        self.0.entry(key).and_modify(|sum| *sum = sum.plus(loss)).or_insert(loss);
+    }
+
+    /// Adds these losses to the stored ones. An unreadable row is replaced, so that it does not stop the writer's work.
+    pub(crate) fn write(&self, store: &StoreHandle, batch: &mut Batch) {
+        for (key, loss) in &self.0 {
+            let key = key.encode(META_LOST);
+            let stored = store.get(Cf::Default, &key).ok().flatten();
+            let stored = stored.and_then(|value| serde_json::from_slice(&value).ok());
+            let sum = stored.map_or(*loss, |stored| loss.plus(stored));
+            batch.put(Cf::Default, &key, &serde_json::to_vec(&sum).unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn read_all(store: &dyn Moment) -> Result<Self, KvError> {
+        read_all(store, META_LOST).map(Self)
+    }
+}
+
+fn read_all<T: DeserializeOwned + Default>(
+    store: &dyn Moment,
+    prefix: &[u8],
+) -> Result<BTreeMap<Key, T>, KvError> {
+    let rows = store.scan(scan(Cf::Default, rows_under(prefix), usize::MAX))?.pairs;
+    let decode = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        Some((Key::decode(prefix, key)?, serde_json::from_slice(value).unwrap_or_default()))
+    };
+    Ok(rows.iter().filter_map(decode).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_rows_keep_their_format() {
+        let golden: Value =
+            serde_json::from_str(include_str!("../../../tests/golden/health.json")).unwrap();
+        let key = Key::new("github", EXPIRED, "dev");
+        let row = |prefix| golden[std::str::from_utf8(&key.encode(prefix)).unwrap()].to_string();
+        let dismissal = Dismissal { seen: Extent { count: 2, last_ms: 7 }, at_ms: 8 };
+        assert_eq!(serde_json::to_string(&dismissal).unwrap(), row(META_DISMISSED));
+        assert_eq!(serde_json::to_string(&Loss::at(5).plus(Loss::at(7))).unwrap(), row(META_LOST));
+        assert_eq!(Key::decode(META_LOST, &key.encode(META_LOST)), Some(key));
+    }
+
+    #[test]
+    fn a_dismissal_covers_only_what_was_seen() {
+        let dismissal = Dismissal { seen: Extent { count: 5, last_ms: 90 }, at_ms: 100 };
+        for (count, last_ms, now_ms, is_covered) in [
+            (5, 90, 200, true),
+            (3, 80, 200, true),
+            (6, 90, 200, false),
+            (1, 91, 200, false),
+            // The clock was set back.
+            (5, 90, 50, true),
+            (1, 40, 50, false),
+        ] {
+            assert_eq!(dismissal.covers(Extent { count, last_ms }, now_ms), is_covered);
+        }
+    }
+}

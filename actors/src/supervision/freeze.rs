@@ -1,0 +1,75 @@
+//! Freezes one actor in a simulation: it stays alive and reports no error, but handles no message.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+
+thread_local! {
+    /// A simulation runs on one thread.
+    static FROZEN: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// Freezes the child with this id on this thread, and thaws any other.
+pub fn freeze(child: Option<&str>) {
+    FROZEN.set(child.map(str::to_owned));
+}
+
+/// An actor, and its id.
+pub(super) struct Freezable<A>(A, Arc<str>);
+
+pub(super) fn freezable<A, T>(
+    make: impl Fn() -> (A, T),
+    id: Arc<str>,
+) -> impl Fn() -> (Freezable<A>, T) {
+    move || {
+        let (actor, args) = make();
+        (Freezable(actor, Arc::clone(&id)), args)
+    }
+}
+
+type Handled = Result<(), ActorProcessingErr>;
+
+impl<A: Actor> Actor for Freezable<A> {
+    type Msg = A::Msg;
+    type State = A::State;
+    type Arguments = A::Arguments;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<A::Msg>,
+        args: A::Arguments,
+    ) -> Result<A::State, ActorProcessingErr> {
+        self.0.pre_start(myself, args).await
+    }
+
+    async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Handled {
+        self.0.post_start(myself, state).await
+    }
+
+    async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Handled {
+        self.0.post_stop(myself, state).await
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<A::Msg>,
+        message: A::Msg,
+        state: &mut A::State,
+    ) -> Handled {
+        while FROZEN.with_borrow(|frozen| frozen.as_deref() == Some(&*self.1)) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.0.handle(myself, message, state).await
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<A::Msg>,
+        event: SupervisionEvent,
+        state: &mut A::State,
+    ) -> Handled {
+        self.0.handle_supervisor_evt(myself, event, state).await
+    }
+}

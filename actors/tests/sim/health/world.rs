@@ -1,0 +1,286 @@
+//! A monitored node with its providers, workers and an operator who reads the attention list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ankusa_actors::admin::Admin;
+use ankusa_actors::archive::{ArchiveConfig, ArchiveSetup};
+use ankusa_actors::backup::{BackupSettings, BackupSetup};
+use ankusa_actors::dispatch::{DispatchHandle, Report, SinkSelection, Verdict};
+use ankusa_actors::edge::RequestHead;
+use ankusa_actors::health::{Item, Probe, Severity};
+use ankusa_actors::model::cf::Cf;
+use ankusa_actors::model::dedupe::DedupeSpec;
+use ankusa_actors::model::delivery::{DeliveryRow, RowState};
+use ankusa_actors::model::keys::DeliveryKey;
+use ankusa_actors::model::pull::{PullPolicy, QueueName};
+use ankusa_actors::ports::sim::{SimBlob, SimDisk, SimSink};
+use ankusa_actors::ports::{Outcome, Sink};
+use ankusa_actors::sources::Source;
+use ankusa_actors::supervision::freeze;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::ledger::{Ledger, Mood, OF_LOSSES, Worker};
+use crate::common::{Bench, secs};
+use crate::process::Process;
+use crate::simulation::Chance;
+
+/// The last one has a pull queue.
+pub const SOURCES: [&str; 3] = ["shop", "chat", "feed"];
+
+/// The time between two readings of the list.
+const READ_EVERY_S: u64 = 45;
+
+/// A provider treats a later response as a failure.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(11);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    pub late_after_s: u64,
+    pub has_copies: bool,
+    pub expire_after_ms: Option<u64>,
+    pub max_dead: Option<u64>,
+}
+
+impl Setup {
+    pub const PLAIN: Self =
+        Self { late_after_s: 900, has_copies: false, expire_after_ms: None, max_dead: None };
+
+    pub fn draw(chance: &mut Chance) -> Self {
+        let (has_copies, expire_after_ms) = (chance.one_in(2), chance.pick(&[None, Some(100_000)]));
+        Self {
+            has_copies,
+            expire_after_ms,
+            max_dead: chance.pick(&[None, None, Some(1)]),
+            ..Self::PLAIN
+        }
+    }
+}
+
+pub struct World {
+    pub bench: Bench,
+    pub blob: Arc<SimBlob>,
+    pub ledger: Ledger,
+    /// An item of this severity is a violation.
+    pub forbidden: Option<Severity>,
+    setup: Setup,
+    process: Process,
+    /// The requests and the consumer, which end with the process.
+    clients: JoinSet<()>,
+    sent: usize,
+    was_clock_set_back: bool,
+}
+
+fn head(method: &str, path: &str, key: &str) -> RequestHead {
+    let (method, path, headers) =
+        (method.to_owned(), path.to_owned(), vec![("x-id".into(), key.to_owned().into())]);
+    RequestHead {
+        method,
+        path,
+        query: None,
+        headers,
+        content_length: None,
+        remote: None,
+        peer: None,
+    }
+}
+
+async fn consume(dispatch: DispatchHandle, ledger: Ledger) {
+    let queue = QueueName { source_id: SOURCES[2].to_owned(), sink: "q".to_owned() };
+    loop {
+        let received = dispatch.receive(queue.clone(), 1, Duration::from_secs(20), None).await;
+        for message in received.map(|it| it.messages).unwrap_or_default() {
+            let verdict = match ledger.work(SOURCES[2], &message.delivery).await {
+                Outcome::Ok => Verdict::Delete,
+                _ if ledger.mood(SOURCES[2]) == Mood::Returns => Verdict::Return,
+                outcome @ (Outcome::Retry(_)
+                | Outcome::RetryAfter { .. }
+                | Outcome::Permanent(_)) => {
+                    Verdict::Report(Report { outcome, status: None, response: None })
+                }
+            };
+            let _ = dispatch.decide(queue.clone(), vec![(message.receipt, verdict)]).await;
+        }
+        secs(2).await;
+    }
+}
+
+impl World {
+    pub async fn start(setup: Setup) -> Self {
+        let (mut bench, blob) = (Bench::default(), SimBlob::empty());
+        (bench.is_monitored, bench.stays_sound, bench.settings.roles.dispatch) =
+            (true, false, true);
+        bench.options.health.late_after = Duration::from_secs(setup.late_after_s);
+        if setup.has_copies {
+            (bench.settings.roles.storage, bench.options.dlq.max_rows) = (true, setup.max_dead);
+            bench.options.archive =
+                Some(ArchiveSetup { blob: blob.clone(), config: ArchiveConfig::default() });
+            let settings = BackupSettings::default();
+            bench.options.backup =
+                Some(BackupSetup { primary: blob.clone(), secondary: None, settings });
+        }
+        let (process, clients, ledger) = (Process::new(&bench), JoinSet::new(), Ledger::new());
+        ledger.note(&format!("{setup:?}"));
+        let mut world = Self {
+            bench,
+            blob,
+            ledger,
+            forbidden: None,
+            setup,
+            process,
+            clients,
+            sent: 0,
+            was_clock_set_back: false,
+        };
+        world.set_sources(None);
+        world.boot().await;
+        world
+    }
+
+    fn set_sources(&mut self, renamed: Option<&str>) {
+        let dedupe: DedupeSpec = serde_json::from_value(json!({"header": "x-id"})).unwrap();
+        let policy = PullPolicy {
+            visibility_timeout_ms: 60_000,
+            expire_after_ms: self.setup.expire_after_ms,
+        };
+        let source = |id: &'static str| {
+            let worker: Arc<dyn Sink> = Arc::new(Worker(self.ledger.clone(), id));
+            let sink = if id == SOURCES[2] { Arc::new(SimSink::pull("q", policy)) } else { worker };
+            let id = if renamed == Some(id) { "renamed" } else { id };
+            Source { dedupe: Some(dedupe.build().unwrap()), ..Source::new(id, vec![sink]) }
+        };
+        self.bench.sources = Arc::new(SOURCES.map(source).into_iter().collect());
+    }
+
+    async fn boot(&mut self) {
+        if let Err(error) = self.process.try_boot(&self.bench).await {
+            self.ledger.note(&format!("the node does not boot: {error}"));
+            self.bench.disk.corrupt_row(None);
+            self.process.boot(&self.bench).await;
+        }
+        self.clients.spawn(consume(self.admin().handles.dispatch, self.ledger.clone()));
+        if self.was_clock_set_back {
+            // Neither clock knows the age of a hook any more, so its wait counts from here.
+            self.ledger.lock().shown.extend(SOURCES.map(|source| (source, Instant::now())));
+        }
+    }
+
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.process.node().handles().clone(), self.bench.settings.clone(), "sim")
+    }
+
+    /// Stops the node, cleanly if `how` is `None`, and starts it after `down_s`.
+    pub async fn restart(&mut self, how: Option<fn(&SimDisk)>, down_s: u64) {
+        self.read().await;
+        self.ledger.note(&format!("restart, clean: {}, down for {down_s} s", how.is_none()));
+        self.clients.shutdown().await;
+        freeze(None);
+        match how {
+            Some(how) => self.process.end(&self.bench, how).await,
+            None => self.process.stop().await,
+        }
+        secs(down_s).await;
+        self.boot().await;
+    }
+
+    /// Sends a hook. Those with the same `key` are duplicates.
+    pub fn send(&mut self, source: &'static str, key: Option<&str>) {
+        self.sent += 1;
+        let (body, handles, ledger) =
+            (format!("hook-{}", self.sent), self.admin().handles, self.ledger.clone());
+        let head = head("POST", &format!("/webhooks/{source}"), key.unwrap_or(&body));
+        let late_after = self.bench.options.health.late_after;
+        self.clients.spawn(async move {
+            let response = async {
+                match handles.ingest.begin(&head) {
+                    Ok(admitted) => handles.receive(admitted, head, body.clone().into()).await,
+                    Err(outgoing) => outgoing,
+                }
+            };
+            match timeout(PROVIDER_TIMEOUT, response).await.map(|it| it.answer) {
+                Ok(answer) if format!("{answer:?}").contains("duplicate") => {}
+                Ok(answer) if answer.status() == Some(201) => {
+                    ledger.accepted(source, body, late_after)
+                }
+                other => ledger.refused(source, &format!("{:?}", other.map(|it| it.status()))),
+            }
+        });
+    }
+
+    pub fn scan(&self, method: &str, path: &str) {
+        assert!(self.process.node().handles().ingest.begin(&head(method, path, "")).is_err());
+    }
+
+    pub fn rename(&mut self, source: Option<&str>) {
+        self.ledger.note(&format!("renamed: {source:?}"));
+        self.set_sources(source);
+        self.admin().reconfigure(&self.bench.sources, &self.bench.settings.rate_limits);
+    }
+
+    pub async fn pause(&self, source: &str) {
+        let only = SinkSelection { source_id: source.to_owned(), sink_id: String::new() };
+        let paused = timeout(Duration::from_secs(5), self.admin().set_paused(only, true)).await;
+        self.ledger.note(&format!("paused {source}: {paused:?}"));
+    }
+
+    pub fn step_clock(&mut self, by_ms: i64) {
+        self.ledger.note(&format!("the clock jumps by {by_ms} ms"));
+        self.was_clock_set_back |= by_ms < 0;
+        self.bench.clock.step_ms(by_ms);
+    }
+
+    pub fn heal(&mut self) {
+        freeze(None);
+        self.bench.disk.heal();
+        self.bench.disk.corrupt_row(None);
+        self.bench.disk.resize(1 << 40, 1 << 41);
+        self.blob.heal();
+        self.ledger.lock().moods.clear();
+        self.ledger.note("healed");
+    }
+
+    /// Dismisses every loss. Afterwards, only the hooks that still wait need an item.
+    pub async fn dismiss_losses(&self) {
+        for kind in OF_LOSSES {
+            let result = timeout(Duration::from_secs(10), self.admin().dismiss(kind)).await;
+            self.ledger.note(&format!("dismissed {kind}: {result:?}"));
+        }
+        let waits = |(key, row): &(Vec<u8>, Vec<u8>)| {
+            let is_pending =
+                DeliveryRow::decode(row).is_ok_and(|row| row.state == RowState::Pending);
+            DeliveryKey::decode(key).filter(|_| is_pending).map(|key| key.seq.0)
+        };
+        let seqs: Vec<_> = self.bench.disk.rows(Cf::Deliveries).iter().filter_map(waits).collect();
+        let waiting: Vec<_> =
+            self.bench.stored().into_iter().filter(|(seq, _)| seqs.contains(seq)).collect();
+        self.ledger.lock().undelivered.retain(|body, _| waiting.iter().any(|(_, it)| it == body));
+    }
+
+    /// Reads the list, checks both properties, and returns all items.
+    pub async fn read(&self) -> Vec<Item> {
+        let health = self.admin().check(Probe::Skip).await;
+        let (outcomes, all) = (health.outcomes().items(|_| true), health.findings.items(|_| true));
+        SOURCES.into_iter().for_each(|source| self.ledger.check(source, &outcomes));
+        if let Some(item) = all.iter().find(|item| Some(item.severity) == self.forbidden) {
+            self.ledger.object(format!("a false alarm: {item:?}"));
+        }
+        all
+    }
+
+    /// Advances the time, and reads the list meanwhile. A node that exits is restarted, as by a service manager.
+    pub async fn advance(&mut self, mut seconds: u64) {
+        loop {
+            let step = seconds.min(READ_EVERY_S);
+            if self.process.fails_within(step * 1_000).await {
+                self.restart(Some(SimDisk::kill), 1).await;
+            }
+            self.read().await;
+            seconds -= step;
+            if seconds == 0 {
+                return;
+            }
+        }
+    }
+}

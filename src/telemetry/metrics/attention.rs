@@ -1,0 +1,66 @@
+//! The series `ankusa_attention`: the number of problems of each kind and severity.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+
+use ankusa_actors::health::{Findings, Kind, Severity};
+use ankusa_actors::ports::lock;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::Registrar;
+use super::series::Family;
+use crate::config::Config;
+
+/// A sample is overdue this long after its interval has passed.
+const OVERDUE: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(crate) struct AttentionSeries {
+    findings: Family<Gauge<u64, AtomicU64>>,
+    sampled: Mutex<Option<Instant>>,
+    max_age: Duration,
+}
+
+impl AttentionSeries {
+    pub(super) fn new(to: &mut Registrar, config: &Config) -> Self {
+        let help = "Sources, sinks or other parts that need attention, by kind and severity";
+        Self {
+            findings: to.add("ankusa_attention", help, Family::new(Gauge::default)),
+            sampled: Mutex::default(),
+            max_age: Duration::from_millis(config.admin.gauge_interval_ms) + OVERDUE,
+        }
+    }
+
+    fn set_one(&self, kind: Kind, severity: Severity, findings: u64) {
+        self.findings.of([("kind", kind.name()), ("severity", severity.name())]).set(findings);
+    }
+
+    /// Sets every series, so that an alert rule can distinguish a healthy node from one of an earlier release.
+    pub(crate) fn set(&self, findings: &Findings) {
+        for &kind in Kind::ALL {
+            for severity in [Severity::Critical, Severity::Warning] {
+                self.set_one(kind, severity, findings.count(kind, severity));
+            }
+        }
+        *lock(&self.sampled) = Some(Instant::now());
+    }
+
+    /// A sampler that hangs would otherwise keep exporting its last zeros.
+    pub(super) fn check_age(&self, now: Instant) {
+        if lock(&self.sampled).is_some_and(|at| now.saturating_duration_since(at) > self.max_age) {
+            self.set_one(Kind::HealthUnknown, Severity::Critical, 1);
+        }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn an_overdue_sample_is_critical() {
+    let metrics = super::Metrics::new(&Config::default());
+    let unknown = r#"kind="health_unknown",severity="critical"} 1"#;
+    metrics.attention.set(&Findings::default());
+    assert!(!metrics.encode().contains(unknown));
+    metrics.attention.check_age(Instant::now() + 2 * metrics.attention.max_age);
+    assert!(metrics.encode().contains(unknown));
+}
