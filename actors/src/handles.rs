@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use crate::archive::{Archive, ArchiveHandle, Searcher};
+use crate::archive::{Archive, ArchiveHandle, Protection, Searcher};
 use crate::audit::AuditHandle;
 use crate::backup::BackupHandle;
 use crate::catch_up::CatchUpHandle;
@@ -95,7 +95,8 @@ pub struct Handles {
 impl Handles {
     pub(crate) fn coverage(&self) -> Coverage {
         let now_ms = self.ingest.clock.now_ms();
-        Coverage { store: self.store.clone(), is_direct: self.direct.is_some(), now_ms }
+        let (is_direct, is_superseded) = (self.direct.is_some(), self.backup.is_superseded());
+        Coverage { store: self.store.clone(), is_direct, is_superseded, now_ms }
     }
 
     /// Whether the node opens a store. A claim gateway that runs alone does not.
@@ -130,11 +131,10 @@ impl Handles {
         let check_in = options.claims.as_ref().map(|stores| check_in(stores, ports));
         let routes = RouteStoreHandle::default().on_behalf_of(&audit);
         let ingest = ingest(ports, settings, &table, &routes, &batchers, &limits, &quarantine);
-        let Ports { cpu, clock, events, .. } = ports;
+        let Ports { cpu, events, .. } = ports;
         let backup = BackupHandle::new(options.backup.as_ref(), (cpu, events), audit.changes());
-        let mark = SyncedMark::default();
-        let archive = options.archive.as_ref().map(|it| Archive::new(it, &store, cpu, clock));
-        let restore_watcher = Slot::default();
+        let archive = archive(ports, options, &store);
+        let (mark, restore_watcher) = (SyncedMark::default(), Slot::default());
         Self {
             mode: options.mode.clone(),
             role_names: role_names(settings, options),
@@ -248,6 +248,16 @@ fn direct(mode: &Mode) -> Option<DirectHandle> {
         Mode::Direct(config) => Some(DirectHandle::new(config)),
         Mode::Disk | Mode::Dual => None,
     }
+}
+
+fn archive(ports: &Ports, options: &NodeOptions, store: &StoreHandle) -> Option<Archive> {
+    let protection = match (&options.intake, &options.backup) {
+        (Some(_), _) => Protection::Log,
+        (None, Some(_)) => Protection::Backups,
+        (None, None) => Protection::None,
+    };
+    let archive = Archive::new(options.archive.as_ref()?, store, &ports.cpu, &ports.clock);
+    Some(archive.protected_by(protection))
 }
 
 fn searcher(watcher: &Slot<WatcherMsg>) -> Searcher {

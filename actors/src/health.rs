@@ -30,7 +30,7 @@ mod refusals;
 mod silence;
 mod sinks;
 mod sources;
-#[cfg(test)]
+#[cfg(all(test, feature = "sim"))]
 mod tests;
 mod words;
 
@@ -56,6 +56,7 @@ use crate::monitor::Memory;
 use crate::ports::DiskRoom;
 use crate::replay::JobView;
 use crate::sources::tally::{Burst, PathTally, Requests};
+use crate::store::gaps::Period;
 use crate::store::losses::{Dismissal, Key, Losses};
 pub use crate::store::restore_record::RestoreHealth;
 use crate::supervision::ChildReport;
@@ -85,11 +86,12 @@ pub struct Health {
     pub(crate) unreadable_sources: Vec<(String, String)>,
     /// The id of each source whose public keys cannot be fetched, and the error.
     pub(crate) key_failures: Vec<(String, String)>,
+    pub(crate) has_source_store: bool,
     pub(crate) is_source_store_down: bool,
     /// The paths and senders that have had a failure.
     pub(crate) paths: BTreeMap<String, PathTally>,
     pub(crate) senders: BTreeMap<IpAddr, Requests>,
-    pub(crate) proxies: BTreeMap<String, Burst>,
+    pub(crate) port: BTreeMap<String, Burst>,
     pub catch_up: Vec<CatchUpStatus>,
 
     pub sinks: SinkReport,
@@ -105,6 +107,8 @@ pub struct Health {
     pub(crate) archive: Option<ArchiveHealth>,
     pub(crate) backup: Option<BackupHealth>,
     pub restore: Option<RestoreHealth>,
+    /// The periods of earlier stores that were not restored, oldest first.
+    pub(crate) replaced: Vec<Period>,
     /// The status of the publisher, and the number of changes that it has not passed.
     pub(crate) lifecycle: Option<(LifecycleStatus, u64)>,
     pub(crate) erases: BTreeMap<String, Erasing>,

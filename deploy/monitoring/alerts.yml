@@ -2,39 +2,41 @@
 #
 # Some counters appear at their first event, which increase() misses. Their rules add `unless ... offset` to catch it.
 groups:
-  # Every item of a node's attention list fires one of these two, unless a specific alert for it is pending or firing.
+  # Every item of a node's attention list fires one of these two, unless a specific alert for it is firing.
   - name: ankusa-attention
     rules:
+      # The specific alerts wait at most 5 minutes, so they fire first. Counting minutes also catches an item that flaps.
       - alert: AnkusaCritical
         expr: >-
           ankusa_attention{job="ankusa", severity="critical"} > 0
+          and count_over_time((ankusa_attention{severity="critical"} > 0)[15m:1m]) > 5
           unless (ankusa_attention{kind=~"not_ready|health_unknown|source_accepting_none|source_rejecting"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"})
           unless (ankusa_attention{kind=~"source_accepting_none|source_rejecting"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(HooksRefused|SourceAcceptingNone)"})
           unless (ankusa_attention{kind=~"source_unreadable|path_rejecting"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourcesUnreadable)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesUnreadable)"})
           unless (ankusa_attention{kind=~"source_misconfigured"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourcesMisconfigured)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourcesMisconfigured)"})
           unless (ankusa_attention{kind=~"sinks_late"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DeliveriesLate)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeliveriesLate)"})
           unless (ankusa_attention{kind=~"dead_letters"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BrokerMisconfigured|DeadLetterQueueFull)"})
           unless (ankusa_attention{kind=~"catch_up_(abandoned|gap)"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(CatchUpLostHooks)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpLostHooks)"})
           unless (ankusa_attention{kind=~"store_corrupt"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreCorrupt)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreCorrupt)"})
           unless (ankusa_attention{kind=~"intake_gap|restore_needs_resend"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeGap)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeGap)"})
           unless (ankusa_attention{kind=~"intake_retention"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeRetention)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeRetention)"})
           unless (ankusa_attention{kind=~"not_ready|store_not_current"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreNotCurrent)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreNotCurrent)"})
           unless (ankusa_attention{kind=~"backup_(stale|failing)"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupStale)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupStale)"})
           unless (ankusa_attention{kind=~"backup_corrupt"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupCorrupt)"})
-        for: 2m
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupCorrupt)"})
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
@@ -44,41 +46,41 @@ groups:
         expr: >-
           ankusa_attention{job="ankusa", severity="warning", kind!="source_silent"} > 0
           unless (ankusa_attention{kind=~"actor_restarted"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ActorsRestarting)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ActorsRestarting)"})
           unless (ankusa_attention{kind=~"reload_failed"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ReloadFailed)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ReloadFailed)"})
           unless (ankusa_attention{kind=~"disk_low"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DiskFilling)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DiskFilling)"})
           unless (ankusa_attention{kind=~"proxy_headers_rejected"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ProxyHeadersRejected)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ProxyHeadersRejected)"})
           unless (ankusa_attention{kind=~"source_rejecting|quarantined_hooks"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(VerificationFailing)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(VerificationFailing)"})
           unless (ankusa_attention{kind=~"source_matching_none"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SourceDiscardingAll)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SourceDiscardingAll)"})
           unless (ankusa_attention{kind=~"keys_failing"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(KeyFetchFailing)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(KeyFetchFailing)"})
           unless (ankusa_attention{kind=~"catch_up_(failing|late)"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(CatchUpFailing)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(CatchUpFailing)"})
           unless (ankusa_attention{kind=~"sinks_failing"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SinkFailing)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkFailing)"})
           unless (ankusa_attention{kind=~"sinks_paused"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(SinkPaused)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(SinkPaused)"})
           unless (ankusa_attention{kind=~"sinks_unpolled"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(QueueUnpolled)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(QueueUnpolled)"})
           unless (ankusa_attention{kind=~"dead_letters"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(DeadLetters)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(DeadLetters)"})
           unless (ankusa_attention{kind=~"check_in_failing"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ClaimCheckInFailing)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ClaimCheckInFailing)"})
           unless (ankusa_attention{kind=~"lifecycle_(late|dropped)"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(LifecycleBehind|LifecycleDropped)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(LifecycleBehind|LifecycleDropped)"})
           unless (ankusa_attention{kind=~"intake_stuck"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(IntakeStuck|IntakeReadLag)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(IntakeStuck|IntakeReadLag)"})
           unless (ankusa_attention{kind=~"archive_(late|failing)"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(ArchiveBehind)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(ArchiveBehind)"})
           unless (ankusa_attention{kind=~"backups_diverged"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(BackupsDiverged)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupsDiverged)"})
           unless (ankusa_attention{kind=~"restore_incomplete"}
-          and on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(RestoreIncomplete)"})
+          and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(RestoreIncomplete)"})
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -159,7 +161,7 @@ groups:
       - alert: AnkusaHooksRefused
         expr: >-
           sum by (job, instance, outcome) (rate(ankusa_ingest_requests_total{job="ankusa", outcome!~"committed|discarded|duplicate|handshake|keys_unavailable|quarantined|rejected|unknown|.*rate_limited"}[5m])) > 0
-          unless on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
+          unless on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull)"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -168,7 +170,7 @@ groups:
       - alert: AnkusaSourceAcceptingNone
         expr: >-
           ankusa_source_accepting_none{job="ankusa"} > 0
-          unless on (job, instance) ALERTS{job="ankusa", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
+          unless on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -2,6 +2,14 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  # An item that flaps, and a specific alert that stays pending.
+  - interval: 1m
+    input_series:
+      - {series: 'ankusa_attention{job="ankusa", instance="bad", kind="sinks_late", severity="critical"}', values: 1x3 0 1x3 0 1x3 0 1x3}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{alertname="AnkusaCritical"}', value: 1}]
   # The other nodes page through a specific alert, or have dismissed their loss.
   - interval: 1m
     input_series:

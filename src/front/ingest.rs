@@ -185,6 +185,8 @@ impl Edge {
     async fn answer(&self, request: Request<Incoming>, origin: Origin) -> Outcome {
         let (parts, body) = request.into_parts();
         if let Some(refusal) = self.refuse_head(&parts) {
+            let line = format!("{} {}", parts.method, parts.uri.path());
+            self.ingest.count_connection(ConnectionFailure::Http, origin.remote, line.as_bytes());
             return closing(refusal);
         }
         if matches!(parts.method, Method::GET | Method::HEAD)

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::common::node::demo;
+use crate::common::node::{demo, sink};
+use crate::common::store::copy_files;
 use crate::common::worker::{Answer, Worker};
 use crate::common::{TestNode, until};
 
@@ -91,6 +92,94 @@ async fn losses_and_refusals_page_across_a_restart_until_they_are_dismissed() {
     node.boot().await;
     assert_eq!(node.ctl(&["status", "--check"]).await.code, Some(0));
     assert_pages(&node, &[]).await;
+    // The source still exists, so its path is not retired.
+    assert_eq!(node.post("/webhooks/demo", b"{}").await.status, 404);
+    assert_eq!(critical(&node).await, [ids[0]]);
+}
+
+#[tokio::test]
+async fn a_source_without_its_route_or_its_method_is_listed() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let routes = json!({"enabled": true, "seed": [{"id": "demo", "path": "/webhooks/demo", "methods": ["GET"]}]});
+    let sources = json!({"demo": {"methods": ["GET"], "sinks": [sink(&worker)]}, "new": {"sinks": [sink(&worker)]}});
+    let mut node = TestNode::start(json!({"routes": routes, "sources": sources})).await;
+    assert_eq!(node.get("/webhooks/demo").await.status, 201);
+    node.configure(json!({"sources": {"demo": {"methods": ["POST"]}}}));
+    assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
+    for _ in 0..3 {
+        assert_eq!(node.get("/webhooks/demo").await.status, 404);
+        assert_eq!(node.post("/webhooks/new", b"{}").await.status, 404);
+    }
+    assert_eq!(
+        critical(&node).await,
+        ["path_rejecting:/webhooks/demo", "source_accepting_none:new"]
+    );
+}
+
+#[tokio::test]
+async fn a_client_that_waits_at_the_limit_on_connections_is_listed() {
+    let http = json!({"max_connections": 1, "body_timeout_ms": 600_000});
+    let worker = Worker::start(Answer::status(200)).await;
+    let node = TestNode::start(json!({"http": http, "sources": demo(&worker)})).await;
+    let mut slow = node.client().await;
+    let head = b"POST /webhooks/demo HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n{";
+    slow.send(head).await.unwrap();
+    let mut waiting = node.client().await;
+    waiting.send(head).await.unwrap();
+    until("it is listed", async || {
+        node.ctl(&["attention"]).await.out.contains("connections_failing:limit").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_gap() {
+    let (worker, bucket) = (Worker::start(Answer::status(200)).await, tempfile::tempdir().unwrap());
+    let storage = json!({"type": "local", "local": {"root": bucket.path()}});
+    let mut node = TestNode::start(json!({"storage": storage, "sources": demo(&worker)})).await;
+    let (data, snapshot) = (node.path("data"), node.path("snapshot"));
+    for is_copied in [true, false] {
+        node.accepted(b"{}").await;
+        assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+        assert_eq!((critical(&node).await, node.ctl(&["export"]).await.code), (vec![], Some(0)));
+        node.stop().await;
+        if is_copied {
+            copy_files(&data, &snapshot);
+            node.boot().await;
+        }
+    }
+    for is_rolled_back in [true, false] {
+        std::fs::remove_dir_all(&data).unwrap();
+        if is_rolled_back {
+            copy_files(&snapshot, &data);
+        }
+        node.boot().await;
+        until("it is listed", async || (critical(&node).await == ["store_replaced"]).then_some(()))
+            .await;
+        let export = node.ctl(&["export"]).await;
+        assert!(export.code == Some(1) && export.err.contains("lost or rolled back"), "{export:?}");
+        assert_eq!(node.ctl(&["attention", "dismiss", "store_replaced"]).await.code, Some(0));
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_head_counts_for_its_path() {
+    let node = TestNode::demo(&Worker::start(Answer::status(200)).await).await;
+    node.accepted(b"{}").await;
+    let long = format!("x-long: {}\r\n", "a".repeat(200_000));
+    for (failures, (header, status)) in
+        (1..).zip([("host: b\r\n", 400), ("no colon\r\n", 400), (&long, 431)])
+    {
+        let head =
+            format!("POST /webhooks/demo HTTP/1.1\r\nhost: a\r\n{header}content-length: 0\r\n\r\n");
+        assert_eq!(node.ask(head.as_bytes()).await.unwrap().status, status);
+        let expected = ["1 request failed", "2 of the last 3", "The last 3"][failures - 1];
+        until(expected, async || {
+            node.ctl(&["attention"]).await.out.contains(expected).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -247,3 +247,17 @@ async fn without_history_a_search_names_the_remedy() {
     let hook = node.ctl(&["--json", "hook", &id]).await.value();
     assert_eq!((&hook["history"], &hook["event_type"]), (&Value::Null, &json!("paid")));
 }
+
+#[tokio::test]
+async fn an_export_fails_if_the_outcome_of_an_archived_hook_is_unknown() {
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = start(&worker, json!({"history": false, "storage": {"type": "local"}})).await;
+    post(&node, "demo", "evt_1", "paid").await;
+    node.ctl(&["archive", "flush"]).await;
+    until("it is delivered", async || node.hooks().await.is_empty().then_some(())).await;
+    node.stop().await;
+    node.configure(json!({"history": true}));
+    node.boot().await;
+    let export = node.ctl(&["export", "--outcome", "delivered"]).await;
+    assert!(export.code == Some(1) && export.err.contains("left out 1 hook"), "{export:?}");
+}

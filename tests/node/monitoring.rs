@@ -83,7 +83,8 @@ impl Prometheus {
     }
 
     async fn labels(&self) -> Labels {
-        let mut labels = Labels::new();
+        let of_alerts = ["alertname", "alertstate", "job", "instance"].map(str::to_owned);
+        let mut labels = Labels::from([("ALERTS".to_owned(), of_alerts.into())]);
         for series in self.query(r#"{job="ankusa"}"#).await {
             let metric = series["metric"].as_object().unwrap();
             let name = metric["__name__"].as_str().unwrap().to_owned();

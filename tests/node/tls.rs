@@ -69,8 +69,9 @@ async fn hooks_arrive_over_both_protocols_and_plain_ones_do_not() {
     assert!(!said.starts_with(b"HTTP"), "{said:?}");
     assert_eq!(failures(&node, "protocol").await, 1);
     // A client that does not trust the certificate.
-    let other = Authority::new("other").client(None, &[]);
-    assert!(connect(node.http_port, other).await.is_err());
+    for _ in 0..3 {
+        assert!(connect(node.http_port, Authority::new("other").client(None, &[])).await.is_err());
+    }
     until("both failures need attention", async || {
         let list = node.ctl(&["attention"]).await.out;
         ["Latest: tls_handshake_failed", "Latest: certificate_rejected"]

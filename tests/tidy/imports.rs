@@ -11,7 +11,7 @@ const RULE: &str = "imports";
 const COMMON: [&str; 8] =
     ["canary", "model", "ports", "supervision", "sources", "spans", "steady", "sync"];
 /// The only places that know all processes.
-const ASSEMBLY: [&str; 5] = ["settings", "handles", "admin", "tree", "node"];
+const ASSEMBLY: [&str; 6] = ["settings", "handles", "health", "admin", "tree", "node"];
 /// What touches the world: each knows nothing but its port.
 const ADAPTERS: [&str; 7] =
     ["rocks", "sinks", "intake", "redis_sources", "host", SHARED[0], SHARED[1]];

@@ -36,7 +36,7 @@ impl Admin {
         self.handles.monitor.memory.send_modify(|memory| memory.has_reload_failed = !is_ok);
     }
 
-    /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids.
+    /// Durably hides the findings with this id, or of this kind, until they grow. Returns their ids, and the number of their hooks.
     ///
     /// # Errors
     /// After a store error, repeat the call.
@@ -45,18 +45,18 @@ impl Admin {
         let health = self.check(Probe::Skip).await;
         let found = health.findings.open.iter().filter(|it| it.kind.name() == id || it.id() == id);
         let (mut batch, mut dismissed) = (Batch::default(), Vec::new());
-        let mut error = DismissError::NotFound;
+        let (mut error, mut hooks) = (DismissError::NotFound, 0_u64);
         for finding in found {
             error = DismissError::NotDismissible;
             let Some(seen) = finding.extent else { continue };
             Dismissal { seen, at_ms: health.now_ms }.write(&finding.key, &mut batch);
             dismissed.push(finding.id());
+            hooks = hooks.saturating_add(finding.hooks);
         }
         if dismissed.is_empty() {
             return Err(error);
         }
-        let result =
-            json!({"dismissed": dismissed[..dismissed.len().min(NAMED)], "total": dismissed.len()});
+        let result = json!({"dismissed": dismissed[..dismissed.len().min(NAMED)], "total": dismissed.len(), "hooks": hooks});
         let entry = Entry::new("attention.dismiss", id).detail(result.clone());
         self.handles.audit.commit(batch, [entry]).await.map_err(AdminError::from)?;
         Ok(result)

@@ -1,9 +1,10 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
-//! the node's predecessor.
+//! the node's predecessor. Without backups, it also compares the store with the archive at each start.
 //!
-//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile` and `m:gap:archive_expired`.
+//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired` and
+//!   `m:gap:store_replaced`.
 //! * **Talks to:** the store, the object store, and the Compactor, which inserts the rows.
-//! * **Supervised by:** `services`, one_for_one. Both jobs can be interrupted at any point and repeated.
+//! * **Supervised by:** `services`, one_for_one. Its jobs can be interrupted at any point and repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +13,11 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, ReconcileReport};
+use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, Protection, ReconcileReport};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::keys::META_ARCHIVE_RECONCILE;
+use crate::model::ids::Seq;
+use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
 use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
@@ -26,7 +28,7 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 const RECONCILE_RETRY: Duration = Duration::from_secs(60);
 
 pub enum CatalogueKeeperMsg {
-    /// Catalogue the predecessor's segments, if that is pending.
+    /// Catalogue the predecessor's segments if that is pending, or else check for a rollback.
     Reconcile,
     ApplyRetention,
     /// Panic, for a drill.
@@ -49,6 +51,8 @@ pub struct CatalogueKeeperArgs {
 
 pub struct CatalogueKeeperState {
     args: CatalogueKeeperArgs,
+    /// The time and the next seq at the start; `None` if a rollback is not checked here.
+    start: Option<(u64, Seq)>,
 }
 
 pub struct CatalogueKeeper;
@@ -66,7 +70,12 @@ impl Actor for CatalogueKeeper {
         myself.cast(CatalogueKeeperMsg::Reconcile)?;
         // With a full interval, a node that restarts every hour would never apply it.
         myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
-        Ok(CatalogueKeeperState { args })
+        let Archive { store, clock, protection, .. } = &args.archive;
+        let next_seq = store.get(Cf::Default, META_NEXT_SEQ).ok().flatten();
+        let next_seq =
+            next_seq.as_deref().and_then(read_u64).filter(|_| *protection == Protection::None);
+        let start = next_seq.map(|seq| (clock.now_ms(), Seq(seq)));
+        Ok(CatalogueKeeperState { args, start })
     }
 
     async fn handle(
@@ -95,7 +104,7 @@ impl CatalogueKeeperState {
                     let ReconcileReport { days, days_done, .. } = *report.borrow();
                     let has_ended = days > 0 && days_done == days;
                     let wait = if has_ended { RETENTION_INTERVAL } else { RECONCILE_RETRY };
-                    warn!(%error, retry_in_s = wait.as_secs(), "cannot catalogue this node's earlier segments");
+                    warn!(%error, retry_in_s = wait.as_secs(), "cannot compare the catalogue with this node's earlier segments");
                     myself.send_after(wait, || CatalogueKeeperMsg::Reconcile);
                 }
             }
@@ -113,10 +122,12 @@ impl CatalogueKeeperState {
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
         if archive.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_none() {
-            return Ok(());
+            let Some(start) = self.start else { return Ok(()) };
+            return archive.check_rollback(start).await;
         }
         archive.reconcile(compactor, &NodeFilter::Own, report).await?;
         let mut batch = Batch::default();
+        archive.settle_predecessor(&mut batch).await?;
         batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
         archive.store.apply(batch, Lane::Background).await?;
         let ReconcileReport { catalogued, conflicts, skipped, .. } = *report.borrow();

@@ -29,6 +29,7 @@ mod lineage;
 mod matcher;
 mod nearby;
 mod reconcile;
+mod replaced;
 mod retention;
 mod selection;
 mod survey;
@@ -46,6 +47,7 @@ pub(crate) use handle::Searcher;
 pub use handle::{ArchiveHandle, CompactorStatus, FlushReport};
 pub(crate) use matcher::{Matcher, as_shown};
 pub use reconcile::{NodeFilter, ReconcileReport};
+pub(crate) use replaced::Protection;
 pub(crate) use selection::SelectedSegment;
 pub(crate) use survey::{Rank, Survey, Surveyed};
 pub(crate) use unseen::{ArchivedHook, KnownHooks};
@@ -62,6 +64,7 @@ pub struct Archive {
     store: StoreHandle,
     config: Arc<ArchiveConfig>,
     clock: Arc<dyn Clock>,
+    protection: Protection,
 }
 
 impl Archive {
@@ -76,7 +79,12 @@ impl Archive {
             store: store.clone(),
             config: Arc::new(setup.config.clone()),
             clock: Arc::clone(clock),
+            protection: Protection::None,
         }
+    }
+
+    pub(crate) fn protected_by(self, protection: Protection) -> Self {
+        Self { protection, ..self }
     }
 
     pub fn config(&self) -> &ArchiveConfig {

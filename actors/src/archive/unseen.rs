@@ -124,8 +124,8 @@ impl Archive {
         Ok(self.oldest_first(unseen).await)
     }
 
-    /// Whether another copy of the store has archived a hook from `next_seq` on, which this store had not used at its start.
-    pub(crate) async fn is_ahead_of(&self, next_seq: Seq) -> Result<bool, ArchiveError> {
+    /// Returns the highest seq from `next_seq` on, which this store had not used at its start, that another copy has archived.
+    pub(crate) async fn highest_unknown(&self, next_seq: Seq) -> Result<Option<Seq>, ArchiveError> {
         let (lineage, mut days) = (self.registered_lineage().await?, self.bucket.days().await?);
         let (search, mut listed) = (ArchiveSearch::default(), Vec::new());
         // An unmounted directory lists as empty.
@@ -141,16 +141,17 @@ impl Archive {
         // Read after the listing and before the catalogue, so that this store's own segment is in one of the two.
         let own = self.upload_in_progress()?.map(|name| name.key());
         let searched = RestoreRecord::read(&self.store)?.search.unwrap_or_default().uncatalogued;
+        listed.sort_by_key(|it| std::cmp::Reverse(it.name.last));
         for Listed { name, .. } in listed {
             let key = name.key();
             if (next_seq.0..=MAX_PLAUSIBLE_SEQ).contains(&name.last.0)
                 && own.iter().chain(&searched).all(|known| *known != key)
                 && !self.is_catalogued(name.first, &key).await?
             {
-                return Ok(true);
+                return Ok(Some(name.last));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     async fn list_day(

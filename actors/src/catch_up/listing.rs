@@ -26,6 +26,8 @@ pub(super) struct Start {
     /// GitHub's clock, and the node's.
     pub(super) now_ms: u64,
     pub(super) node_ms: u64,
+    /// The time of the oldest delivery that GitHub can still have.
+    pub(super) retained_ms: u64,
     /// The windows of the restore report, oldest first.
     pub(super) restores: Vec<Window>,
     /// The tenant's hooks up to this time were erased, and must not return.
@@ -105,7 +107,7 @@ impl Listing {
         progress.gap.take_if(|gap| gap.found_ms.saturating_add(REPORT_MS) < now_ms);
         let since_ms = start.options.and_then(|it| it.since_ms).unwrap_or(u64::MAX);
         // This listing checks the period again.
-        progress.gap.take_if(|gap| since_ms.max(oldest_ms) <= gap.from_ms);
+        progress.gap.take_if(|gap| since_ms.max(start.retained_ms) <= gap.from_ms);
         if known_ms < oldest_ms {
             progress.gap = Some(Gap { from_ms: known_ms, to_ms: oldest_ms, found_ms: now_ms });
         }
@@ -185,6 +187,12 @@ impl Listing {
         self.progress.gap.filter(|gap| gap.found_ms == self.start.now_ms)
     }
 
+    /// The time at which GitHub's list begins, if the operator has requested older deliveries.
+    pub(super) fn retained_since(&self) -> Option<u64> {
+        let since_ms = self.start.options?.since_ms?;
+        Some(self.start.retained_ms).filter(|at_ms| since_ms.saturating_add(OVERLAP_MS) < *at_ms)
+    }
+
     /// Returns the rows that result from the pages so far. The progress advances only if the listing is complete.
     pub(super) fn result(&self, rows: &Rows) -> Rows {
         let Self { received, too_large, deferred, .. } = self;
@@ -241,7 +249,8 @@ mod tests {
             let mut page = ApiResponse { status: 200, headers: Vec::new(), body }.page().unwrap();
             page.next = Some("older".to_owned());
             let (restores, node_ms) = (Vec::new(), now_ms);
-            let start = Start { now_ms, node_ms, restores, erased_ms: None, options: None };
+            let start =
+                Start { now_ms, node_ms, retained_ms: 0, restores, erased_ms: None, options: None };
             let mut listing = Listing::new(&rows, start);
             listing.add(page, &rows, |_| false);
             assert_eq!(

@@ -13,7 +13,7 @@ use super::CatchUpArgs;
 use super::backoff::Backoff;
 use super::handle::{CatchUpActivity, CatchUpStatus, Run, RunError, RunOptions};
 use super::listing::{Listing, REPORT_MS, Start};
-use super::rows::{self, Gap, Rows};
+use super::rows::{self, Rows};
 use crate::model::archive::node_name;
 use crate::model::batch::Batch;
 use crate::model::catch_up::{ApiError, ApiRequest, ApiResponse, CatchUpSpec, DeliveryPage};
@@ -304,6 +304,7 @@ impl Poller {
         let start = Start {
             now_ms,
             node_ms,
+            retained_ms: now_ms.saturating_sub(self.spec.retention_ms()),
             restores,
             erased_ms: erased_through(store, &self.tenant)?,
             options: self.running.as_ref().map(|run| run.options),
@@ -337,7 +338,7 @@ impl Poller {
         }
         let next = listing.result(&self.rows);
         let options = self.running.as_ref().map(|run| run.options);
-        let result = options.map(|options| describe(&next, listing.unchecked(), options));
+        let result = options.map(|options| describe(&next, &listing, options));
         if !options.is_some_and(|options| options.is_dry_run) {
             self.save(next, args).await?;
             (self.has_listed, self.next_listing) = (true, Instant::now() + self.interval);
@@ -353,7 +354,7 @@ impl Poller {
     async fn save(&mut self, next: Rows, args: &CatchUpArgs) -> Result<(), KvError> {
         // Synced, because a reopen of the store must not lose rows that a later position relies on.
         let mut batch = self.rows.changes(&self.source_id, &next);
-        self.aged_out(&next).write(&args.store, &mut batch);
+        self.aged_out(&next).write(&args.store, &mut batch)?;
         args.store.apply_synced(batch, Lane::Background).await?;
         log_changes(&self.source_id, &self.rows, &next);
         self.failed.retain(|guid, _| next.missing.contains_key(guid));
@@ -375,8 +376,7 @@ impl Poller {
         }
         let dropped = self.rows.progress.gap.filter(|gap| next.progress.gap != Some(*gap));
         if let Some(gap) = dropped.filter(|gap| is_old(&gap.found_ms)) {
-            let loss = Loss { hooks: 1, first_ms: gap.from_ms, last_ms: gap.to_ms };
-            losses.add(Key::new(&self.source_id, UNLISTED, ""), loss);
+            losses.add(Key::new(&self.source_id, UNLISTED, ""), gap.loss());
         }
         losses
     }
@@ -391,25 +391,29 @@ impl Poller {
             None if self.has_listed => CatchUpActivity::Ok,
             None => CatchUpActivity::Starting,
         };
-        let source_id = self.source_id.clone();
-        if let Some(state) = self.idle {
-            return CatchUpStatus { source_id, state, ..CatchUpStatus::default() };
-        }
         let abandoned = missing.values().filter(|hook| hook.abandoned_ms.is_some()).count();
+        // A loss is reported even if this node no longer polls.
+        let losses = CatchUpStatus {
+            source_id: self.source_id.clone(),
+            state: self.idle.unwrap_or(state),
+            abandoned: abandoned as u64,
+            last_abandoned_ms: missing.values().filter_map(|it| it.abandoned_ms).max().unwrap_or(0),
+            gap_from_at: progress.gap.map(|gap| gap.from_ms),
+            gap_to_at: progress.gap.map(|gap| gap.to_ms),
+            ..CatchUpStatus::default()
+        };
+        if self.idle.is_some() {
+            return losses;
+        }
         let position_ms = progress.position_ms.unwrap_or(0);
         CatchUpStatus {
-            source_id,
-            state,
             listed_at: progress.position_ms,
             missing: (missing.len() - abandoned) as u64,
             failed_again: missing.values().filter(|it| it.has_failed_again(position_ms)).count()
                 as u64,
             requested: self.requested,
-            abandoned: abandoned as u64,
-            last_abandoned_ms: missing.values().filter_map(|it| it.abandoned_ms).max().unwrap_or(0),
-            gap_from_at: progress.gap.map(|gap| gap.from_ms),
-            gap_to_at: progress.gap.map(|gap| gap.to_ms),
             error: error.map(ToString::to_string),
+            ..losses
         }
     }
 }
@@ -433,7 +437,7 @@ fn log_changes(source: &str, before: &Rows, after: &Rows) {
 }
 
 /// Returns the result of a run: the missing hooks, oldest first.
-fn describe(rows: &Rows, unchecked: Option<Gap>, options: RunOptions) -> Value {
+fn describe(rows: &Rows, listing: &Listing, options: RunOptions) -> Value {
     let since_ms = options.since_ms.unwrap_or(0);
     let mut hooks: Vec<_> = rows.missing.iter().filter(|(_, it)| it.at_ms >= since_ms).collect();
     hooks.sort_by_key(|(_, hook)| (hook.at_ms, hook.delivery_id));
@@ -447,6 +451,7 @@ fn describe(rows: &Rows, unchecked: Option<Gap>, options: RunOptions) -> Value {
             "abandoned": hook.abandoned_ms.is_some(),
         })
     });
-    let unchecked = unchecked.map(|gap| json!({"from_at": gap.from_ms, "to_at": gap.to_ms}));
-    json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run, "unchecked": unchecked})
+    let unchecked =
+        listing.unchecked().map(|gap| json!({"from_at": gap.from_ms, "to_at": gap.to_ms}));
+    json!({"hooks": shown.collect::<Vec<_>>(), "total": hooks.len(), "dry_run": options.is_dry_run, "unchecked": unchecked, "retained_since": listing.retained_since()})
 }

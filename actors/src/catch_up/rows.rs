@@ -13,6 +13,8 @@ use crate::model::catch_up::RETENTION_MS;
 use crate::model::cf::Cf;
 use crate::model::keys::meta::{META_CATCH_UP, rows_under};
 use crate::ports::{KvError, Lane};
+use crate::queue::erased_through;
+use crate::store::losses::{ABANDONED, Key, Loss, Losses, UNLISTED};
 use crate::store::restore_record::Window;
 use crate::store::{StoreHandle, scan};
 
@@ -44,6 +46,12 @@ pub(super) struct Gap {
     pub(super) from_ms: u64,
     pub(super) to_ms: u64,
     pub(super) found_ms: u64,
+}
+
+impl Gap {
+    pub(super) const fn loss(self) -> Loss {
+        Loss { hooks: 1, first_ms: self.from_ms, last_ms: self.to_ms }
+    }
 }
 
 /// A hook that the node lacks.
@@ -169,11 +177,24 @@ impl Rows {
     }
 }
 
+/// Deletes the rows of a source. Its missing hooks and its gap move to the record of losses, unless its tenant is erased.
 async fn delete(store: &StoreHandle, source_id: &str) -> Result<(), KvError> {
-    let mut batch = Batch::default();
-    for (key, _) in store.scan(scan(Cf::Default, range(source_id), usize::MAX)).await?.pairs {
+    let (mut batch, mut losses) = (Batch::default(), Losses::default());
+    for (key, value) in store.scan(scan(Cf::Default, range(source_id), usize::MAX)).await?.pairs {
         batch.delete(Cf::Default, &key);
+        if let Ok(hook) = serde_json::from_slice::<Missing>(&value) {
+            losses.add(
+                Key::new(source_id, ABANDONED, ""),
+                Loss::at(hook.abandoned_ms.unwrap_or(hook.at_ms)),
+            );
+        } else if let Ok(Progress { gap: Some(gap), .. }) = serde_json::from_slice(&value) {
+            losses.add(Key::new(source_id, UNLISTED, ""), gap.loss());
+        }
     }
+    let erased = source_id.split_once('.').map(|(tenant, _)| erased_through(store, tenant));
+    let erased_ms = erased.transpose()?.flatten();
+    losses.0.retain(|_, loss| Some(loss.last_ms) > erased_ms);
+    losses.write(store, &mut batch)?;
     store.apply_synced(batch, Lane::Background).await
 }
 

@@ -14,6 +14,7 @@ use crate::model::ids::{DEFAULT_TENANT, LIFECYCLE_SOURCE, is_name};
 use crate::model::source::OnVerifyFailure;
 use crate::model::verify::{Reason, Verifier};
 use crate::ports::{Event, IngestOutcome, RefusedReason};
+use crate::sources::tallies::is_crawler;
 use crate::sources::{Found, Source};
 use crate::spans;
 
@@ -74,6 +75,10 @@ impl Ingest {
         let handshake = handshake::of_head(source, head);
         if handshake.is_none() && !source.answers.conventions.accepts(&head.method) {
             let answer = Answer::not_found();
+            if is_crawler(&head.method) {
+                // It counts only if the path has accepted hooks with this method.
+                self.count_unrouted(head, RefusedReason::RouteMethod, &answer);
+            }
             self.rejected(&admitted, "method_not_allowed", Some(&head.method), &answer);
             return Err(answer.into());
         }
@@ -190,7 +195,7 @@ impl Ingest {
     }
 
     /// The tenant, if the URL names one, and the source. One trailing slash is ignored.
-    fn resolve<'a>(&self, path: &'a str) -> Option<(Option<&'a str>, &'a str)> {
+    pub(super) fn resolve<'a>(&self, path: &'a str) -> Option<(Option<&'a str>, &'a str)> {
         let rest = path.strip_prefix(self.config.prefix.as_str())?.strip_prefix('/')?;
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let (tenant, source_id) = match self.config.routing {

@@ -11,18 +11,16 @@ use tracing::field::display;
 use tracing::warn;
 
 use super::answer::Answer;
+use super::config::Routing;
 use super::ingest::Ingest;
 use super::request_head::RequestHead;
 use crate::model::filter::Selection;
 use crate::model::ids::DEFAULT_TENANT;
 use crate::model::proxy_protocol::ProxyHeader;
 use crate::ports::{IngestOutcome, RefusedReason, Rejection};
-use crate::sources::Source;
 use crate::sources::tallies::{is_crawler, network, without_slash};
 use crate::sources::tally::{Evidence, LastRejection};
-
-/// Most providers have closed the connection by then.
-const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::sources::{Found, Source};
 
 /// The reason that a connection ended without a request.
 #[doc(hidden)]
@@ -30,12 +28,19 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum ConnectionFailure {
     /// A trusted proxy sent no valid PROXY protocol header.
     ProxyHeader,
+    /// It has waited for [`Self::PATIENCE`] at the limit on connections. It may still be served.
+    Limit,
     /// The client rejected the node's certificate.
     Certificate,
     /// The TLS handshake failed for another reason.
     Tls,
     /// The bytes are not a valid request, or its head is too large.
     Http,
+}
+
+impl ConnectionFailure {
+    /// Most providers have closed the connection by then.
+    pub const PATIENCE: Duration = Duration::from_secs(10);
 }
 
 impl Ingest {
@@ -70,6 +75,23 @@ impl Ingest {
                     tally.other_webhook = Some((polled, other));
                 }
                 is_news
+            });
+        }
+    }
+
+    /// Remembers the usual path of each source, for a store whose hooks an older release has accepted.
+    pub(crate) fn assume_paths(&self) {
+        let (prefix, now_ms) = (&self.config.prefix, self.clock.now_ms());
+        for source in self.sources.now().sources.iter().filter(|it| !it.switches.is_off) {
+            let path = match self.config.routing {
+                Routing::Path => format!("{prefix}/{}", source.id),
+                Routing::TenantPath => format!("{prefix}/{}/{}", source.tenant, source.id),
+            };
+            self.sources.tallies().paths.update(&path, |path| {
+                (path.source_id, path.tenant) = (source.id.clone(), source.tenant.clone());
+                "POST".clone_into(&mut path.method);
+                path.requests.last_accepted_ms = Some(now_ms);
+                true
             });
         }
     }
@@ -118,7 +140,23 @@ impl Ingest {
         let is_stranger = reason == RefusedReason::IpDenied;
         let evidence = if is_stranger { Evidence::Doubtful } else { Evidence::Hook };
         let rejection = self.rejection(reason.as_str(), answer.status());
-        self.sources.tallies().refuse_path((&head.method, &head.path), rejection, evidence);
+        let tallies = self.sources.tallies();
+        let is_known = tallies.refuse_path((&head.method, &head.path), rejection.clone(), evidence);
+        // A source that has never accepted a hook may lack its route.
+        if !is_known
+            && reason == RefusedReason::NoRoute
+            && !is_crawler(&head.method)
+            && let Some((_, id)) = self.resolve(&head.path)
+            && self.sources.look(|set| matches!(set.find(id), Found::Source(_)))
+        {
+            tallies.sources.update(id, |tally| {
+                let is_new = tally.requests.last_accepted_ms.is_none();
+                if is_new {
+                    tally.requests.fail(rejection, Evidence::Doubtful);
+                }
+                is_new
+            });
+        }
     }
 
     /// Awaits a response, and counts it as a failure if it is too late. A response that never comes has no other count.
@@ -127,7 +165,7 @@ impl Ingest {
         source_id: &str,
         mut response: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        if let Ok(response) = timeout(PROVIDER_TIMEOUT, response.as_mut()).await {
+        if let Ok(response) = timeout(ConnectionFailure::PATIENCE, response.as_mut()).await {
             return response;
         }
         let rejection = self.rejection("response_timeout", None);
@@ -181,9 +219,9 @@ impl Ingest {
         opening: &[u8],
     ) {
         let tallies = self.sources.tallies();
-        let count_proxy = |problem: &str| {
+        let count_port = |problem: &str| {
             let mut total = 0;
-            tallies.proxies.update(problem, |burst| {
+            tallies.port.update(problem, |burst| {
                 burst.add(self.clock.now_ms());
                 total = burst.failed;
                 true
@@ -192,12 +230,16 @@ impl Ingest {
         };
         let (reason, evidence) = match failure {
             ConnectionFailure::ProxyHeader => {
-                count_proxy("missing");
+                count_port("missing");
+                return;
+            }
+            ConnectionFailure::Limit => {
+                count_port("limit");
                 return;
             }
             _ if ProxyHeader::is_start_of(opening) => {
                 // A misconfigured proxy fails on every connection, so the log thins out.
-                let (total, peer) = (count_proxy("unexpected"), remote.map(display));
+                let (total, peer) = (count_port("unexpected"), remote.map(display));
                 if total.is_power_of_two() {
                     warn!(
                         peer,

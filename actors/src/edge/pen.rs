@@ -31,6 +31,9 @@ use crate::queue::{CommitAnswer, Inbox, Refusal, Reply, Waiting, closed_through,
 use crate::store::StoreHandle;
 use crate::supervision::{Doorbell, Slot};
 
+/// The audited action of a deletion by age.
+pub(super) const RETENTION: &str = "quarantine.retention";
+
 /// The number of buckets from which refilled ones are evicted.
 const SWEEP_FROM: usize = 1_024;
 
@@ -199,8 +202,7 @@ impl QuarantineHandle {
         limit: usize,
     ) -> Result<PenSize, KvError> {
         let jobs = self.store.live_replay_jobs(JobKind::Quarantine).await?;
-        self.purge_except(filter, limit, &jobs, Entry::new("quarantine.retention", "quarantine"))
-            .await
+        self.purge_except(filter, limit, &jobs, Entry::new(RETENTION, "quarantine")).await
     }
 
     async fn purge_except(

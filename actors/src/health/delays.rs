@@ -116,11 +116,11 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     }
     let Some(backup) = health.backup.as_ref().filter(|it| !it.is_superseded) else { return };
     let (age, title) = (backup.status.age(), "The last backup is too old");
+    // After a long stop, the first backup needs a moment.
     if backup.is_fresh == Some(false) {
-        let finding = to.add(Kind::BackupStale, Critical, Subject::Node);
+        let finding = to.add_escalating(Kind::BackupStale, Subject::Node, GRACE);
         finding.title(title).detail("It is older than backup.max_age_ms.");
     } else if age > backup.interval * 3 + BACKUP_MARGIN {
-        // After a long stop, the first backup needs a moment.
         let finding = to.add_escalating(Kind::BackupStale, Subject::Node, 3 * GRACE);
         finding.title(title).detail(format!("It is {} old.", about(millis(age))));
     }

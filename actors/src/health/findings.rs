@@ -69,7 +69,7 @@ pub(crate) struct Finding {
     pub(super) title: String,
     pub(super) detail: String,
     pub(super) view: &'static str,
-    pub(super) hooks: u64,
+    pub(crate) hooks: u64,
     /// `None` if it cannot be dismissed, because it ends only when its cause does.
     pub(crate) extent: Option<Extent>,
 }

@@ -80,7 +80,7 @@ kinds! {
     SinksFailing "sinks_failing", "sinks", "sources", Sinks("failing");
     SinksPaused "sinks_paused", "sinks", "sources", Sinks("paused");
     SinksUnpolled "sinks_unpolled", "sinks", "sources", Sinks("waiting for a consumer");
-    SinksUnselected "sinks_unselected", "sinks", "sources", Sinks("never selected");
+    SinksUnselected "sinks_unselected", "sinks", "sources", Sinks("not being selected");
     CheckInFailing "check_in_failing", "node", "", Own;
     CatchUpDenied "catch_up_denied", "sinks", "sources", Sources("denied access to GitHub");
     CatchUpFailing "catch_up_failing", "sinks", "sources", Sources("failing to catch up");
@@ -99,6 +99,7 @@ kinds! {
     BackupsDiverged "backups_diverged", "backup", "backups", Own;
     BackupCorrupt "backup_corrupt", "backup", "backups", Own;
     RestoreNeedsResend "restore_needs_resend", "backup", "backups", Own;
+    StoreReplaced "store_replaced", "backup", "", Own;
     RestoreIncomplete "restore_incomplete", "backup", "backups", Own;
     RollbackCheckFailing "rollback_check_failing", "backup", "", Own;
     RestoreWaiting "restore_waiting", "backup", "", Own;
@@ -111,6 +112,8 @@ kinds! {
     HooksMissing "hooks_missing", "queue", "",
         Hooks("missing hook", "The store had a delivery without its hook. Check it with `ankusa ctl scrub`.");
     QuarantinedHooks "quarantined_hooks", "metrics", "quarantine", Own;
+    QuarantineExpired "quarantine_expired", "metrics", "quarantine",
+        Hooks("expired quarantined hook", "A hook is deleted undelivered after quarantine.retention_days.");
     ReplayPaused "replay_paused", "replays", "dead-letters", Own;
     ReplayStuck "replay_stuck", "replays", "dead-letters", Own;
     ReplayFailed "replay_failed", "replays", "dead-letters", Own;

@@ -12,10 +12,10 @@ use crate::store::losses::{Loss, Losses};
 /// From this number on, the dead letters of one sink are an incident and not a few bad hooks.
 const MANY_DEAD: u64 = 10;
 
-/// The number of hooks after which filters that have selected none, or decided none, need attention.
+/// The number of hooks in a row after which filters that have selected none, or decided none, need attention.
 const MANY_UNMATCHED: u64 = 50;
 
-/// The same for one sink. Its events may be rare.
+/// The same for filters that have matched before, and for one sink. Their events may be rare.
 const MANY_UNSELECTED: u64 = 1_000;
 
 pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
@@ -35,6 +35,18 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
                 earlier
             })
             .dismissible(restore.windows.len() as u64, window.to_ms);
+    }
+    if let Some(period) = health.replaced.last() {
+        let until_ms = period.to_ms.unwrap_or(0);
+        to.add(Kind::StoreReplaced, Critical, Subject::Node)
+            .title("The volume was lost or rolled back, and no backup was restored")
+            .detail(format!(
+                "The archive has hooks of this node that its store never had. Have the providers resend their hooks \
+                 from {} to {}, and replay the archived hooks that may be undelivered.",
+                format_instant(period.from_ms),
+                format_instant(until_ms)
+            ))
+            .dismissible(health.replaced.len() as u64, until_ms);
     }
     if let Some((gaps, at_ms)) = health.intake.as_ref().and_then(|it| it.last_gap) {
         to.add(Kind::IntakeGap, Critical, Subject::Node)
@@ -130,14 +142,6 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
                 format!("{hooks}, the last at {last}"),
             )
         };
-        if kind == Kind::DeadLettersEvicted {
-            // The operator has seen these hooks while they were dead letters.
-            let as_dead = subject.key(Kind::DeadLetters);
-            if health.dismissals.get(&as_dead).is_some_and(|it| it.seen.last_ms >= loss.last_ms) {
-                to.found.dismissals_used.extend([as_dead, key]);
-                continue;
-            }
-        }
         to.add(kind, severity, subject)
             .detail(detail)
             .dismissible(loss.hooks, loss.last_ms)
@@ -145,27 +149,30 @@ fn recorded(health: &Health, to: &mut Finder<'_>) {
     }
 }
 
-/// These findings end when the filters change.
+/// These findings end with a match, or when the filters change.
 fn filters(source: &SourceHealth, to: &mut Finder<'_>) {
     let (id, results) = (&source.source_id, &source.tally.selections);
     let (subject, last_ms) = (Subject::Source(id), source.last_accepted_at.unwrap_or(0));
-    if !results.has_matched && results.unmatched >= MANY_UNMATCHED {
+    // With other filters one of the two numbers is larger, so a dismissal of rare events lasts until the filters change.
+    let rare = (results.fingerprint, !results.fingerprint);
+    let (many, extent) = if results.has_matched {
+        (MANY_UNSELECTED, rare)
+    } else {
+        (MANY_UNMATCHED, (results.unmatched, last_ms))
+    };
+    if results.unmatched >= many {
         to.add(Kind::SourceMatchingNone, Warning, subject)
-            .detail(format!("Its filters matched none of {} hooks.", results.unmatched))
-            .dismissible(results.unmatched, last_ms);
-    } else if results.hooks >= MANY_UNMATCHED && results.undecided == results.hooks {
+            .detail(format!("Its filters matched none of the last {} hooks.", results.unmatched))
+            .dismissible(extent.0, extent.1);
+    } else if let hooks @ MANY_UNMATCHED.. = results.undecided {
         to.add(Kind::SourceUnfiltered, Warning, subject)
-            .detail(format!(
-                "None of {} bodies could be parsed, so its sinks get hooks that they may not want.",
-                results.hooks
-            ))
-            .dismissible(results.hooks, last_ms);
-    } else if results.hooks >= MANY_UNSELECTED {
-        for sink_id in &source.never_selected {
-            // With other filters one of the two numbers is larger, so a dismissal lasts until the filters change.
+            .detail(format!("None of the last {hooks} bodies could be parsed, so its sinks get hooks that they may not want."))
+            .dismissible(hooks, last_ms);
+    } else {
+        for (sink_id, hooks) in source.unselected.iter().filter(|it| it.1 >= MANY_UNSELECTED) {
             to.add(Kind::SinksUnselected, Warning, Subject::Sink(id, sink_id))
-                .detail(format!("its filter matched none of {} hooks", results.hooks))
-                .dismissible(results.fingerprint, !results.fingerprint);
+                .detail(format!("its filter matched none of the last {hooks} hooks"))
+                .dismissible(rare.0, rare.1);
         }
     }
 }

@@ -19,8 +19,10 @@ use crate::handles::Handles;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::erase::{EraseKey, Erased};
+use crate::model::ids::Seq;
 use crate::model::keys::meta::{META_REQUESTS, rows_under};
-use crate::model::units::DAY_MS;
+use crate::model::keys::{META_NEXT_SEQ, read_u64};
+use crate::model::units::{DAY_MS, millis};
 use crate::ports::{KvError, Lane, Moment};
 use crate::sources::tallies::RowChanges;
 use crate::store::losses::Key;
@@ -35,6 +37,10 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// The time limit of each use of the store, so that a disk that hangs does not stop the timers.
 const STORE_WAIT: Duration = Duration::from_secs(2);
+
+/// While the disk is too full for hooks, the tallies are written this rarely, and only with this much free space.
+const SAVE_EVERY_IF_FULL: Duration = Duration::from_secs(60);
+const MIN_FREE_BYTES: u64 = 1 << 20;
 
 /// A path or a sender is forgotten this long after its last request.
 const REMEMBER_MS: u64 = 7 * DAY_MS;
@@ -59,6 +65,9 @@ pub(crate) struct MonitorState {
     /// The changes whose write has not succeeded yet.
     unwritten: RowChanges,
     next_check: Instant,
+    next_save_if_full: Instant,
+    /// The last reading of the clock, in Unix milliseconds, and its time.
+    clock: (u64, Instant),
     /// The dismissals without a finding, and the time since which they have had none.
     unused: BTreeMap<Key, Instant>,
 }
@@ -78,7 +87,10 @@ impl Actor for Monitor {
     ) -> Result<MonitorState, ActorProcessingErr> {
         handles.monitor.memory.send_modify(|it| _ = it.checked.get_or_insert(Instant::now()));
         let (unwritten, unused) = Default::default();
-        let mut state = MonitorState { handles, unwritten, next_check: Instant::now(), unused };
+        let (now, now_ms) = (Instant::now(), handles.ingest.clock.now_ms());
+        let (next_check, next_save_if_full, clock) = (now, now, (now_ms, now));
+        let mut state =
+            MonitorState { handles, unwritten, next_check, next_save_if_full, clock, unused };
         state.load().await;
         myself.cast(MonitorMsg::Tick)?;
         Ok(state)
@@ -92,6 +104,7 @@ impl Actor for Monitor {
     ) -> Result<(), ActorProcessingErr> {
         let MonitorMsg::Tick = message else { told_to_crash() };
         state.load().await;
+        state.follow_clock().await;
         if Instant::now() >= state.next_check {
             state.maintain(false).await;
             state.check().await;
@@ -107,6 +120,7 @@ impl Actor for Monitor {
         _myself: ActorRef<MonitorMsg>,
         state: &mut MonitorState,
     ) -> Result<(), ActorProcessingErr> {
+        state.follow_clock().await;
         state.maintain(true).await;
         state.save(true).await;
         Ok(())
@@ -115,13 +129,19 @@ impl Actor for Monitor {
 
 impl MonitorState {
     async fn load(&mut self) {
-        let Handles { store, monitor, sources, .. } = &self.handles;
+        let Handles { store, monitor, sources, ingest, .. } = &self.handles;
         if monitor.memory.borrow().has_loaded || !self.handles.has_store() {
             return;
         }
-        let tallies = sources.table().tallies().clone();
+        let (tallies, ingest) = (sources.table().tallies().clone(), Arc::clone(ingest));
+        let has_hooks =
+            store.get(Cf::Default, META_NEXT_SEQ).ok().flatten().as_deref().and_then(read_u64)
+                > Some(Seq::FIRST.0);
         let load = store.read_live(move |store| {
             let rows = store.scan(scan(Cf::Default, rows_under(META_REQUESTS), usize::MAX))?.pairs;
+            if rows.is_empty() && has_hooks {
+                ingest.assume_paths();
+            }
             let undecodable = rows.into_iter().filter(|(key, value)| !tallies.load(key, value));
             Ok(undecodable.map(|(key, _)| (key, None)).collect::<RowChanges>())
         });
@@ -134,6 +154,23 @@ impl MonitorState {
             Err(_elapsed) => Some("no response".to_owned()),
         };
         monitor.memory.send_modify(|it| (it.has_loaded, it.load_error) = (error.is_none(), error));
+    }
+
+    /// After a step back, hooks have receive times outside of the gaps that last. The next call repeats a write that fails.
+    async fn follow_clock(&mut self) {
+        let (coverage, (last_ms, last)) = (self.handles.coverage(), self.clock);
+        let (now, elapsed_ms) = (Instant::now(), millis(last.elapsed()));
+        let (before_ms, after_ms) =
+            (last_ms + elapsed_ms, coverage.now_ms.saturating_sub(elapsed_ms));
+        let has_stepped = self.handles.has_store() && coverage.now_ms + millis(TICK) < before_ms;
+        if !has_stepped
+            || matches!(
+                timeout(STORE_WAIT, coverage.record_step(before_ms, after_ms)).await,
+                Ok(Ok(()))
+            )
+        {
+            self.clock = (coverage.now_ms, now);
+        }
     }
 
     /// Drops old tallies, and writes the times of `expect_every_ms`. The next call repeats a write that fails.
@@ -157,9 +194,16 @@ impl MonitorState {
 
     /// Writes the tallies that have changed. The next call repeats a write that fails.
     async fn save(&mut self, is_final: bool) {
-        let store = &self.handles.store;
-        if !store.state().takes_hooks() {
-            return;
+        let (store, now) = (&self.handles.store, Instant::now());
+        let state = store.state();
+        if !state.takes_hooks() {
+            // The refusals of a full disk must survive a restart too, but the last space is for deliveries.
+            let has_room =
+                state.open && state.room.is_some_and(|it| it.free_bytes >= MIN_FREE_BYTES);
+            if !has_room || !(is_final || now >= self.next_save_if_full) {
+                return;
+            }
+            self.next_save_if_full = now + SAVE_EVERY_IF_FULL;
         }
         let (mut batch, tallies) =
             (Batch::default(), self.handles.sources.table().tallies().clone());

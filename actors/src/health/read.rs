@@ -14,6 +14,7 @@ use crate::handles::Handles;
 use crate::model::counters::Field;
 use crate::ports::{KvError, Moment};
 use crate::sources::SourceSet;
+use crate::store::gaps::{Cause, Period};
 use crate::store::losses::{Dismissal, Key, Losses};
 
 /// The longest wait for the checks of `/ready`. It exceeds the timeout of their probe.
@@ -26,6 +27,7 @@ struct Stored {
     dead: Result<u64, KvError>,
     archive: Result<ArchiveHealth, KvError>,
     restore: Result<Option<RestoreHealth>, KvError>,
+    replaced: Result<Option<Vec<Period>>, KvError>,
     unpublished: Result<u64, KvError>,
     losses: Result<Losses, KvError>,
     dismissals: Result<BTreeMap<Key, Dismissal>, KvError>,
@@ -42,6 +44,7 @@ impl Stored {
             dead: counter(Field::Dead),
             archive: pending.and_then(|pending| ArchiveHealth::read(handles, store, pending)),
             restore: RestoreHealth::read(&handles.store),
+            replaced: Cause::StoreReplaced.read(&handles.store),
             unpublished: if handles.audit.publishes() { handles.audit.backlog() } else { Ok(0) },
             losses: Losses::read_all(store),
             dismissals: Dismissal::read_all(store),
@@ -121,10 +124,11 @@ impl Health {
         self.unreadable_sources =
             set.unreadable.iter().map(|(name, why)| (name.source_id(), why.clone())).collect();
         self.key_failures = handles.keys.failures();
+        self.has_source_store = handles.sources.takes_changes;
         self.is_source_store_down = handles.sources.is_down();
         self.paths = tallies.paths.select(|path| path.requests.last_rejection.is_some());
         self.senders = tallies.senders.select(|sender| sender.last_rejection.is_some());
-        self.proxies = tallies.proxies.select(|_| true);
+        self.port = tallies.port.select(|_| true);
         self.catch_up = handles.catch_up.status.borrow().to_vec();
     }
 
@@ -166,6 +170,9 @@ impl Health {
         self.dead = self.known("queue counters", stored.dead);
         self.archive = self.known("archive's status", stored.archive);
         self.restore = self.known("report of the restore", stored.restore).flatten();
+        self.replaced =
+            self.known("record of earlier stores", stored.replaced).flatten().unwrap_or_default();
+        self.replaced.retain(Period::has_hooks);
         let unpublished = self.known("backlog of lifecycle events", stored.unpublished);
         let unpublished = unpublished.filter(|_| handles.audit.publishes());
         self.lifecycle = unpublished.map(|changes| (handles.lifecycle.status(), changes));

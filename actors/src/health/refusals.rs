@@ -11,6 +11,7 @@ use super::findings::{Finder, Severity, Subject};
 use super::words::{count, exactly};
 use super::{Health, Kind, SourceHealth};
 use crate::model::input::format_instant;
+use crate::ports::RefusedReason;
 use crate::sources::tally::{BURST_MS, Burst, Requests};
 
 /// This many failures in a row are a series. Fewer can be a scanner's.
@@ -29,7 +30,7 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
     }
     paths(health, to);
     senders(health, to);
-    proxies(health, to);
+    port(health, to);
     for status in health.catch_up.iter().filter(|status| status.missing > 0) {
         let subject = Subject::Source(&status.source_id);
         let finding = to.add_escalating(Kind::CatchUpMissing, subject, health.settings.late_after);
@@ -128,30 +129,33 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
         let is_gone = source.is_none_or(|source| source.is_off) && !is_unreadable;
         let Some(found) = refusals(requests, health.now_ms) else { continue };
         // An operator has disabled the source, or deleted it through the API. Only such a source has a dot in its id.
-        let is_intended = is_gone && (source.is_some() || id.contains('.'));
+        let is_intended =
+            is_gone && (source.is_some() || (id.contains('.') && health.has_source_store));
         let has_stopped = requests.failed_in_a_row >= SERIES;
-        let severity = if has_stopped && is_gone {
-            Severity::critical_if(!is_intended)
-        } else {
-            found.severity
+        let is_certain = has_stopped && (is_gone || requests.hooks.failed >= SERIES);
+        // The purpose of the IP rules is to deny strangers.
+        let last = requests.last_rejection.as_ref();
+        let is_stranger = last.is_some_and(|it| it.reason == RefusedReason::IpDenied.as_str());
+        let severity = match found.severity {
+            _ if is_intended || (is_stranger && requests.failed_in_a_row < MANY_DOUBTFUL) => {
+                Warning
+            }
+            _ if is_certain => Critical,
+            severity => severity,
         };
         let cause = match source {
             _ if !is_gone => "Check the routes, their IP rules, http.prefix and the TLS settings.",
             Some(_) => "The source is disabled. Enable it, or remove the provider's webhook.",
             None => "The source no longer exists. Restore it, or change the provider's URL.",
         };
-        // A dismissal retires a path that has stopped, however often its provider still sends.
-        let last_ms =
-            if has_stopped { requests.last_accepted_ms.unwrap_or(0) } else { requests.last_ms() };
-        let last_ms = last_ms.min(requests.last_rejection.as_ref().map_or(0, |last| last.at));
-        to.add(
-            Kind::PathRejecting,
-            if is_intended { Warning } else { severity },
-            Subject::Path(id, path),
-        )
-        .title(format!("Hooks to {path} are rejected before they reach source {id}"))
-        .detail(format!("{} {cause}", found.detail))
-        .dismissible((!has_stopped).into(), last_ms);
+        // A dismissal retires the path of a source that is gone, however often its provider still sends. The count lets that
+        // state outgrow the dismissal of an earlier warning.
+        let is_retired = has_stopped && is_gone;
+        let last_ms = if is_retired { requests.last_accepted_ms } else { last.map(|it| it.at) };
+        to.add(Kind::PathRejecting, severity, Subject::Path(id, path))
+            .title(format!("Hooks to {path} are rejected before they reach source {id}"))
+            .detail(format!("{} {cause}", found.detail))
+            .dismissible(is_retired.into(), last_ms.unwrap_or(0));
     }
 }
 
@@ -168,42 +172,68 @@ fn senders(health: &Health, to: &mut Finder<'_>) {
     for (network, requests) in &health.senders {
         let last = requests.last_rejection.as_ref().filter(|it| now_ms.abs_diff(it.at) < BURST_MS);
         let Some((last, found)) = last.zip(refusals(requests, now_ms)) else { continue };
-        let is_certain = !is_private(*network) || requests.hooks.current(now_ms).is_some();
-        if is_certain || requests.doubtful.failed.min(requests.failed_in_a_row) >= MANY_DOUBTFUL {
-            let name = format!("{network}/{}", if network.is_ipv4() { 24 } else { 48 });
-            let severity = if is_certain { found.severity } else { Warning };
-            to.add(Kind::ConnectionsFailing, severity, Subject::Part(&name))
-                .title(format!("Connections from {name}, which has sent hooks before, are failing"))
-                .detail(format!(
-                    "{} Check the certificate, and that both sides agree on TLS.",
-                    found.detail
-                ))
-                .dismissible(0, last.at);
-        }
+        let in_a_row = |burst: Burst| {
+            burst.current(now_ms).map_or(0, |it| it.failed.min(requests.failed_in_a_row))
+        };
+        // Only a rejected certificate counts as a hook here.
+        let severity = match (in_a_row(requests.hooks), in_a_row(requests.doubtful)) {
+            (SERIES.., _) | (_, MANY_DOUBTFUL..) if !is_private(*network) => found.severity,
+            // A scanner may be a neighbour of the sender.
+            _ if !is_private(*network) => Warning,
+            (MANY_DOUBTFUL.., _) => Severity::critical_if(found.is_total),
+            (SERIES.., _) | (_, MANY_DOUBTFUL..) => Warning,
+            _ => continue,
+        };
+        let name = format!("{network}/{}", if network.is_ipv4() { 24 } else { 48 });
+        to.add(Kind::ConnectionsFailing, severity, Subject::Part(&name))
+            .title(format!("Connections from {name}, which has sent hooks before, are failing"))
+            .detail(format!(
+                "{} Check the certificate, and that both sides agree on TLS.",
+                found.detail
+            ))
+            .dismissible(0, last.at);
     }
 }
 
-fn proxies(health: &Health, to: &mut Finder<'_>) {
+/// The connections that failed before their sender was known.
+fn port(health: &Health, to: &mut Finder<'_>) {
     let last_accepted_ms = health.sources.iter().filter_map(|it| it.last_accepted_at).max();
-    for (problem, burst) in &health.proxies {
+    for (problem, burst) in &health.port {
         let Some(burst) = burst.current(health.now_ms) else { continue };
-        let (title, remedy) = match problem.as_str() {
+        let (kind, critical_from, title, remedy) = match problem.as_str() {
+            "limit" => (
+                Kind::ConnectionsFailing,
+                SERIES,
+                "wait longer than providers do, because the ingest port is at its limit",
+                "Raise http.max_connections, or lower http.body_timeout_ms if slow clients occupy it.",
+            ),
             "missing" => (
+                Kind::ProxyHeadersRejected,
+                1,
                 "from trusted proxies have no valid PROXY protocol header",
-                "Enable the protocol on the proxy, or remove it from http.trusted_proxies.",
+                "They are closed, and the log names the peer. Enable the protocol on the proxy, or remove it from \
+                 http.trusted_proxies.",
             ),
             _ if burst.failed < SERIES => continue,
             _ => (
+                Kind::ProxyHeadersRejected,
+                MANY_DOUBTFUL,
                 "start with a PROXY protocol header that the node does not expect",
-                "Set http.proxy_protocol, and list the peer in http.trusted_proxies. A load balancer must connect from \
-                 its own address.",
+                "They are closed, and the log names the peer. Set http.proxy_protocol, and list the peer in \
+                 http.trusted_proxies. A load balancer must connect from its own address.",
             ),
         };
-        let is_total = last_accepted_ms.is_none_or(|at_ms| at_ms <= burst.first_ms);
+        let is_total = last_accepted_ms.is_none_or(|at_ms| {
+            at_ms <= burst.first_ms.max(burst.last_ms.saturating_sub(ACCEPTED_WITHIN_MS))
+        });
         let which = if is_total { "Connections" } else { "Some connections" };
-        to.add(Kind::ProxyHeadersRejected, Severity::critical_if(is_total), Subject::Part(problem))
-            .title(format!("{which} {title}"))
-            .detail(format!("They are closed, and the log names the peer. {remedy}"))
-            .dismissible(0, burst.last_ms);
+        to.add(
+            kind,
+            Severity::critical_if(is_total && burst.failed >= critical_from),
+            Subject::Part(problem),
+        )
+        .title(format!("{which} {title}"))
+        .detail(remedy)
+        .dismissible(0, burst.last_ms);
     }
 }

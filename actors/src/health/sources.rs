@@ -67,9 +67,9 @@ pub struct SourceHealth {
     /// The webhook whose deliveries catch-up lists.
     #[serde(skip)]
     pub(super) polled_webhook: Option<String>,
-    /// The ids of the enabled sinks that the current filters have selected for no hook.
+    /// The id of each enabled sink that was not selected for the latest hooks, and their number.
     #[serde(skip)]
-    pub(super) never_selected: Vec<String>,
+    pub(super) unselected: Vec<(String, u64)>,
 }
 
 /// Returns the source's `expect_every_ms`, unless this node cannot accept its hooks.
@@ -83,10 +83,11 @@ impl SourceHealth {
         if tally.selections.fingerprint != selector.fingerprint() {
             tally.selections = Selections::default();
         }
-        let keepers = selector.keepers().iter().zip(&tally.selections.was_selected);
+        let keepers = selector.keepers().iter().zip(&tally.selections.unselected);
         let unselected =
-            keepers.filter(|(at, was)| !**was && !source.switches.sinks_off.contains(at));
-        let never_selected = unselected.filter_map(|(at, _)| SinkRef::all(source).nth(*at));
+            keepers.filter(|(at, hooks)| **hooks > 0 && !source.switches.sinks_off.contains(at));
+        let unselected = unselected
+            .filter_map(|(at, hooks)| Some((SinkRef::all(source).nth(*at)?.id(), *hooks)));
         let (totals, requests) = (&tally.totals, &tally.requests);
         let expect_every_ms = expect_every_ms(source, is_edge);
         Self {
@@ -118,7 +119,7 @@ impl SourceHealth {
                 .as_ref()
                 .filter(|_| is_edge)
                 .map(|it| it.webhook()),
-            never_selected: never_selected.map(|sink| sink.id()).collect(),
+            unselected: unselected.collect(),
             tally,
         }
     }

@@ -1,6 +1,7 @@
 //! The rules, on readings that are built by hand. The simulation tests them on a running node.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde_json::{Value, from_value, json};
 
@@ -11,7 +12,9 @@ use crate::dispatch::{QueueStatus, SinkHealth};
 use crate::model::filter::Selector;
 use crate::model::pull::PullPolicy;
 use crate::model::units::DAY_MS;
+use crate::ports::sim::SimSink;
 use crate::sources::Source;
+use crate::sources::tallies::Tallies;
 use crate::sources::tally::{
     Evidence, LastRejection, PathTally, Requests, Selections, SourceTally,
 };
@@ -106,12 +109,13 @@ fn a_path_that_has_stopped_is_critical_unless_its_source_was_disabled_or_deleted
         ("a", false, "critical"),
         ("a", true, "warning"),
         ("acme.gone", false, "warning"),
+        ("acme.lost", false, "critical"),
     ] {
         let requests = requests("auuu", 60_000, 0);
         let path = PathTally { source_id: source_id.to_owned(), requests, ..PathTally::default() };
         let found = list(|it| {
             it.sources = vec![source("a", Requests::default())];
-            it.sources[0].is_off = is_off;
+            (it.sources[0].is_off, it.has_source_store) = (is_off, source_id != "acme.lost");
             it.paths.insert("/webhooks/a".to_owned(), path);
         });
         assert_eq!(found, format!("{expected} path_rejecting"), "{source_id}");
@@ -121,10 +125,14 @@ fn a_path_that_has_stopped_is_critical_unless_its_source_was_disabled_or_deleted
 #[test]
 fn failed_connections_from_a_private_address_may_be_those_of_scanners() {
     for (address, letters, expected) in [
-        ([192, 0, 2, 0], "awww", "critical connections_failing"),
+        ([192, 0, 2, 0], "awww", "warning connections_failing"),
+        ([192, 0, 2, 0], "auuu", "critical connections_failing"),
+        ([192, 0, 2, 0], "awwwwwwwwww", "critical connections_failing"),
         ([10, 0, 0, 0], "awww", ""),
         ([10, 0, 0, 0], "awwwwwwwwww", "warning connections_failing"),
-        ([10, 0, 0, 0], "auuu", "critical connections_failing"),
+        ([10, 0, 0, 0], "auuu", "warning connections_failing"),
+        ([10, 0, 0, 0], "auauauauauaua", ""),
+        ([10, 0, 0, 0], "auuuuuuuuuu", "critical connections_failing"),
     ] {
         let found =
             list(|it| it.senders = [(IpAddr::from(address), requests(letters, 60_000, 0))].into());
@@ -135,7 +143,7 @@ fn failed_connections_from_a_private_address_may_be_those_of_scanners() {
 #[test]
 fn filters_are_judged_by_the_hooks_since_they_last_changed() {
     let with_sinks = |sinks: Value| {
-        let mut source = Source::new("a", Vec::new());
+        let mut source = Source::new("a", vec![Arc::new(SimSink::new("Http", "http"))]);
         source.answers.selector =
             Selector::of(&from_value(json!({"sinks": sinks})).unwrap()).unwrap();
         source
@@ -143,18 +151,70 @@ fn filters_are_judged_by_the_hooks_since_they_last_changed() {
     let http = |kind: &str| json!({"type": "http", "url": "a", "filter": {"json.type": kind}});
     let fingerprint = with_sinks(json!([http("paid")])).selector().fingerprint();
     let none = "warning source_matching_none";
-    for (sinks, unmatched, undecided, expected) in [
-        (json!([http("paid")]), 49, 0, ""),
-        (json!([http("paid")]), 50, 0, none),
-        (json!([http("paid")]), 0, 50, "warning source_unfiltered"),
-        (json!([{"type": "log"}, http("paid")]), 50, 0, none),
-        (json!([http("sent")]), 50, 0, ""),
+    let paid = || json!([http("paid")]);
+    for (sinks, has_matched, [unmatched, undecided, unselected], expected) in [
+        (paid(), false, [49, 0, 49], ""),
+        (paid(), false, [50, 0, 50], none),
+        (paid(), true, [999, 0, 999], ""),
+        (paid(), true, [1_000, 0, 1_000], none),
+        (paid(), true, [0, 50, 0], "warning source_unfiltered"),
+        (paid(), true, [0, 0, 1_000], "warning sinks_unselected"),
+        (json!([{"type": "log"}, http("paid")]), false, [50, 0, 50], none),
+        (json!([http("sent")]), false, [50, 0, 50], ""),
     ] {
-        let selections =
-            Selections { fingerprint, hooks: 50, unmatched, undecided, ..Selections::default() };
+        let selections = Selections {
+            fingerprint,
+            has_matched,
+            unmatched,
+            undecided,
+            unselected: vec![unselected],
+        };
         let tally = SourceTally { selections, ..SourceTally::default() };
         let source = SourceHealth::new(&with_sinks(sinks), tally, true);
         assert_eq!(list(|it| it.sources = vec![source]), expected);
+    }
+}
+
+#[test]
+fn failures_of_the_port_are_critical_once_no_hook_is_accepted_between_them() {
+    for (problem, failures, accepted_ago_ms, expected) in [
+        ("missing", 5, 0, "warning proxy_headers_rejected"),
+        ("missing", 5, 120_000, "critical proxy_headers_rejected"),
+        ("unexpected", 9, 120_000, "warning proxy_headers_rejected"),
+        ("unexpected", 10, 120_000, "critical proxy_headers_rejected"),
+        ("limit", 2, 120_000, "warning connections_failing"),
+        ("limit", 3, 120_000, "critical connections_failing"),
+    ] {
+        let found = list(|it| {
+            it.sources = vec![source("a", requests("a", 1, accepted_ago_ms))];
+            it.port.insert(problem.to_owned(), requests(&"u".repeat(failures), 60_000, 0).hooks);
+        });
+        assert_eq!(found, expected, "{problem} {failures}");
+    }
+}
+
+#[test]
+fn a_few_denied_strangers_and_other_methods_on_a_known_path_are_not_critical() {
+    for (method, reason, failures, has_hooks_between, expected) in [
+        ("POST", "ip_denied", 9, false, "warning"),
+        ("POST", "ip_denied", 10, false, "critical"),
+        ("PUT", "route_method", 10, true, "warning"),
+        ("POST", "no_route", 10, true, "critical"),
+    ] {
+        let tallies = Tallies::default();
+        for at in (0..failures).rev().map(|left| NOW_MS - left * 60_000) {
+            tallies.paths.update("/a", |path| {
+                (path.source_id, path.method) = ("a".to_owned(), "POST".to_owned());
+                has_hooks_between && path.requests.accept(at)
+            });
+            let rejection = LastRejection { reason: reason.into(), status: Some(404), at };
+            tallies.refuse_path((method, "/a"), rejection, Evidence::Hook);
+        }
+        let found = list(|it| {
+            it.sources = vec![source("a", Requests::default())];
+            it.paths = tallies.paths.select(|_| true);
+        });
+        assert_eq!(found, format!("{expected} path_rejecting"), "{reason} {failures}");
     }
 }
 
@@ -262,9 +322,15 @@ fn a_queue_lacks_a_consumer_only_with_a_backlog_and_no_sign_of_one() {
 #[test]
 fn every_stored_loss_has_a_kind_and_every_kind_is_in_the_manual() {
     let names: Vec<_> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-    for stored in
-        [losses::EXPIRED, losses::EVICTED, losses::MISSING, losses::ABANDONED, losses::UNLISTED]
-    {
+    for stored in [
+        losses::DEAD,
+        losses::EXPIRED,
+        losses::EVICTED,
+        losses::MISSING,
+        losses::UNVERIFIED,
+        losses::ABANDONED,
+        losses::UNLISTED,
+    ] {
         assert!(names.contains(&stored), "{stored}");
     }
     let page = include_str!("../../../docs/attention.md");

@@ -1,13 +1,15 @@
 //! Coverage: the *gaps* of a search, which are the ranges of receive times whose hooks it cannot find.
 //!
 //! A gap can be wider than the hooks that it lacks, and is the same for every source. Its causes are the
-//! [stored periods](crate::store::gaps), the windows of restores, and a catalogue that is being rebuilt.
+//! [stored periods](crate::store::gaps), the windows of restores, a catalogue that is being rebuilt, and a store that is not
+//! current.
 
 use std::ops::RangeInclusive;
 
 use tracing::warn;
 
 use super::Unreadable;
+use crate::backup::ForkKind;
 use crate::model::archive::SegmentRow;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
@@ -43,6 +45,7 @@ pub(crate) enum Reach {
 pub(crate) struct Coverage {
     pub(crate) store: StoreHandle,
     pub(crate) is_direct: bool,
+    pub(crate) is_superseded: bool,
     pub(crate) now_ms: u64,
 }
 
@@ -89,11 +92,28 @@ impl Coverage {
             let open = open.unwrap_or(new);
             periods.push(Period { seqs: open.seqs.filter(|_| !self.is_direct), ..open });
         }
-        periods.retain(|it| it.seqs.is_none_or(|(first, end)| first < end));
+        periods.retain(Period::has_hooks);
         if stored.as_ref() != Some(&periods) {
             cause.write(periods, batch);
         }
         Ok(())
+    }
+
+    /// Widens the periods that last, after the clock has stepped back from at most `before_ms` to at least `after_ms`.
+    pub(crate) async fn record_step(&self, before_ms: u64, after_ms: u64) -> Result<(), KvError> {
+        let mut batch = Batch::default();
+        for cause in [Cause::HistoryOff, Cause::ArchiveOff] {
+            let mut periods = cause.read(&self.store)?.unwrap_or_default();
+            let Some(open) = periods.pop_if(|last| last.to_ms.is_none()) else { continue };
+            let next = self.next_seq()?;
+            let seqs = open.seqs.map(|(first, _)| (first, next));
+            periods.extend(
+                Some(Period { to_ms: Some(before_ms), seqs, ..open }).filter(Period::has_hooks),
+            );
+            periods.push(Period { from_ms: open.from_ms.min(after_ms), ..open });
+            cause.write(periods, &mut batch);
+        }
+        if batch.is_empty() { Ok(()) } else { self.store.apply(batch, Lane::Background).await }
     }
 
     fn next_seq(&self) -> Result<u64, KvError> {
@@ -153,6 +173,25 @@ impl Coverage {
         {
             let reason = "the segments of this node's earlier volume are not catalogued yet";
             gaps.extend(clip(&times, 0, self.now_ms, reason));
+        }
+        for it in
+            Cause::StoreReplaced.read(&self.store)?.iter().flatten().filter(|it| it.has_hooks())
+        {
+            // Only the archive has the hooks of a lost volume.
+            let is_new = it.seqs.is_none_or(|(first, _)| first == Seq::FIRST.0);
+            let is_archive = matches!(reach, Reach::Archive | Reach::Payloads);
+            let from_ms = if is_new && !is_archive { 0 } else { it.from_ms };
+            let reason = "the node's volume was lost or rolled back";
+            gaps.extend(clip(&times, from_ms, it.to_ms.unwrap_or(self.now_ms), reason));
+        }
+        if self.is_superseded {
+            let from_ms = ForkKind::Start.read(&self.store)?.and_then(|it| it.at_ms).unwrap_or(0);
+            gaps.extend(clip(
+                &times,
+                from_ms,
+                self.now_ms,
+                "another copy of this store is current",
+            ));
         }
         for it in RestoreRecord::read(&self.store)?.resends(&LogFacts::read(&self.store)?) {
             let reason = "a restore may have lost hooks; see `restore` in `ankusa ctl status`";

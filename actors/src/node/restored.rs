@@ -210,7 +210,16 @@ impl Preparation<'_> {
         let reconciled = timeout(BOOT_PATIENCE, reconciled).await.unwrap_or(Err(timed_out));
         if reconciled.is_err() {
             archive.clone().continue_after_predecessor().await;
+            return reconciled;
         }
-        reconciled
+        let (store, highest) = (&self.handles.store, Seq(self.report.borrow().highest_seq));
+        if highest >= Seq::FIRST && self.next_seq()? == Seq::FIRST {
+            let (mut suspected, mut settled) = (Batch::default(), Batch::default());
+            archive.suspect_predecessor(highest, &mut suspected);
+            store.apply(suspected, Lane::Background).await?;
+            archive.settle_predecessor(&mut settled).await?;
+            store.apply(settled, Lane::Background).await?;
+        }
+        Ok(())
     }
 }

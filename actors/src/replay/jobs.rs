@@ -153,13 +153,14 @@ impl Jobs {
         Ok(())
     }
 
-    /// The other finished jobs that exceed the limit once `job` is written.
+    /// The other finished jobs that exceed the limit once `job` is written. Failed ones go last, because they need attention.
     fn expired_by(&self, job: &ReplayJob) -> Vec<HookId> {
         if job.state.is_live() {
             return Vec::new();
         }
         let others = self.iter().filter(|other| !other.state.is_live() && other.id != job.id);
-        let mut finished: Vec<_> = others.map(|other| (other.finished_at_ms, other.id)).collect();
+        let mut finished: Vec<_> =
+            others.map(|it| ((it.state == JobStatus::Failed, it.finished_at_ms), it.id)).collect();
         finished.sort_unstable();
         finished.truncate((finished.len() + 1).saturating_sub(MAX_FINISHED_JOBS));
         finished.into_iter().map(|(_, id)| id).collect()

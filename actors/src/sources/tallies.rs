@@ -198,8 +198,8 @@ pub(crate) struct Tables {
     pub(crate) paths: Table<String, PathTally>,
     /// By [`network`]. Their failures are the connections that ended before a request was read.
     pub(crate) senders: Table<IpAddr, Requests>,
-    /// The connections with a PROXY protocol header that is `missing` or `unexpected`.
-    pub(crate) proxies: Table<String, Burst>,
+    /// The connections with a PROXY protocol header that is `missing` or `unexpected`, and the long waits at the `limit`.
+    pub(crate) port: Table<String, Burst>,
 }
 
 impl Default for Tables {
@@ -208,7 +208,7 @@ impl Default for Tables {
             sources: Table::new("source", usize::MAX),
             paths: Table::new("path", MAX_PATHS),
             senders: Table::new("sender", MAX_SENDERS),
-            proxies: Table::new("proxy", usize::MAX),
+            port: Table::new("port", usize::MAX),
         }
     }
 }
@@ -242,11 +242,12 @@ impl Tables {
         evidence: Evidence,
     ) -> bool {
         self.paths.update_known(without_slash(path), |tally| {
-            let is_hook = method == tally.method || !is_crawler(method);
-            if is_hook {
-                tally.requests.fail(rejection, evidence);
+            match method {
+                _ if method == tally.method => tally.requests.fail(rejection, evidence),
+                _ if is_crawler(method) => return false,
+                _ => tally.requests.fail(rejection, Evidence::Doubtful),
             }
-            is_hook
+            true
         })
     }
 
@@ -256,7 +257,7 @@ impl Tables {
         self.sources.take_changes(at_least, into);
         self.paths.take_changes(at_least, into);
         self.senders.take_changes(at_least, into);
-        self.proxies.take_changes(at_least, into);
+        self.port.take_changes(at_least, into);
     }
 
     /// Adds a stored row. Returns false if it cannot be decoded.
@@ -266,7 +267,7 @@ impl Tables {
         let loaded = self.sources.load(name, key, value);
         let loaded = loaded.or_else(|| self.paths.load(name, key, value));
         let loaded = loaded.or_else(|| self.senders.load(name, key, value));
-        loaded.or_else(|| self.proxies.load(name, key, value)).is_some()
+        loaded.or_else(|| self.port.load(name, key, value)).is_some()
     }
 }
 
@@ -299,7 +300,7 @@ mod tests {
         tallies.sources.update("github", |_| true);
         tallies.paths.update("/webhooks/github", |_| true);
         tallies.senders.update(&IpAddr::from([192, 0, 2, 0]), |_| true);
-        tallies.proxies.update("missing", |_| true);
+        tallies.port.update("missing", |_| true);
         let expected = rows.into_iter().map(|(key, value)| (key, Some(value))).collect();
         assert_eq!(changes(&tallies, false), expected);
     }

@@ -19,6 +19,9 @@ pub(crate) const BURST_MS: u64 = 3_600_000;
 /// A run ends this long after its last failure, and is sustained once it has lasted as long.
 const RUN_MS: u64 = 300_000;
 
+/// A count of hooks that filters did not select is stored at each multiple of this.
+const STORED_HOOKS: u64 = 50;
+
 /// The last request that was rejected or quarantined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastRejection {
@@ -125,12 +128,12 @@ impl Requests {
 pub(crate) struct Selections {
     /// [`Selector::fingerprint`] of those filters.
     pub(crate) fingerprint: u64,
-    pub(crate) hooks: u64,
+    pub(crate) has_matched: bool,
+    /// The hooks since the last one that matched, and since the last one that could be decided.
     pub(crate) unmatched: u64,
     pub(crate) undecided: u64,
-    pub(crate) has_matched: bool,
-    /// Whether each of [`Selector::keepers`] was ever selected.
-    pub(crate) was_selected: Vec<bool>,
+    /// For each of [`Selector::keepers`], the hooks since it was last selected.
+    pub(crate) unselected: Vec<u64>,
 }
 
 impl Selections {
@@ -138,17 +141,19 @@ impl Selections {
     pub(crate) fn add(&mut self, selector: &Selector, selection: &Selection) -> bool {
         let (fingerprint, keepers) = (selector.fingerprint(), selector.keepers());
         if self.fingerprint != fingerprint {
-            *self =
-                Self { fingerprint, was_selected: vec![false; keepers.len()], ..Self::default() };
+            *self = Self { fingerprint, unselected: vec![0; keepers.len()], ..Self::default() };
         }
-        let mut is_news = !self.has_matched || self.undecided == self.hooks;
-        self.hooks = self.hooks.saturating_add(1);
-        self.unmatched = self.unmatched.saturating_add(selection.is_missed().into());
-        self.undecided = self.undecided.saturating_add(selection.is_undecided().into());
+        let mut is_news = !self.has_matched;
+        let mut count = |hooks: &mut u64, is_one: bool, ends: bool| {
+            let next = if ends { 0 } else { hooks.saturating_add(is_one.into()) };
+            is_news |= next / STORED_HOOKS != *hooks / STORED_HOOKS;
+            *hooks = next;
+        };
         self.has_matched |= selection.is_matched();
-        for (was_selected, sink) in self.was_selected.iter_mut().zip(keepers) {
-            is_news |= !*was_selected && selection.contains(*sink);
-            *was_selected |= selection.contains(*sink);
+        count(&mut self.unmatched, selection.is_missed(), selection.is_matched());
+        count(&mut self.undecided, true, !selection.is_undecided());
+        for (hooks, sink) in self.unselected.iter_mut().zip(keepers) {
+            count(hooks, true, selection.contains(*sink));
         }
         is_news
     }

@@ -21,6 +21,8 @@ pub(crate) enum Cause {
     ArchiveOff,
     /// Retention removed catalogue rows. Written by the catalogue keeper.
     ArchiveExpired,
+    /// Another store of this node ran, and no backup of it was restored. Written by the catalogue keeper.
+    StoreReplaced,
 }
 
 /// A range of receive times, in Unix milliseconds.
@@ -38,6 +40,10 @@ impl Period {
     /// A period that may contain any hook.
     pub(crate) const ALL: Self = Self { from_ms: 0, to_ms: None, seqs: None };
 
+    pub(crate) fn has_hooks(&self) -> bool {
+        self.seqs.is_none_or(|(first, end)| first < end)
+    }
+
     fn union(self, other: Self) -> Self {
         Self {
             from_ms: self.from_ms.min(other.from_ms),
@@ -54,6 +60,7 @@ impl Cause {
             Self::HistoryDeleted => "history_deleted",
             Self::ArchiveOff => "archive_off",
             Self::ArchiveExpired => "archive_expired",
+            Self::StoreReplaced => "store_replaced",
         };
         [META_GAP, name.as_bytes()].concat()
     }
@@ -103,6 +110,7 @@ mod tests {
             (Cause::HistoryDeleted, vec![Period { seqs: None, ..ended }]),
             (Cause::ArchiveOff, vec![ended, direct]),
             (Cause::ArchiveExpired, vec![ended]),
+            (Cause::StoreReplaced, vec![ended]),
         ] {
             let value = golden[String::from_utf8(cause.key()).unwrap()].as_str().unwrap();
             assert_eq!(serde_json::to_string(&periods).unwrap(), value);

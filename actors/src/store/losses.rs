@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{StoreHandle, scan};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
+use crate::model::failure::FailureClass;
 use crate::model::keys::meta::{META_DISMISSED, META_LOST, rows_under};
 use crate::ports::{KvError, Moment};
 
@@ -18,8 +19,12 @@ use crate::ports::{KvError, Moment};
 pub(crate) const EXPIRED: &str = "hooks_expired";
 pub(crate) const EVICTED: &str = "dead_letters_evicted";
 pub(crate) const MISSING: &str = "hooks_missing";
+pub(crate) const UNVERIFIED: &str = "quarantine_expired";
 pub(crate) const ABANDONED: &str = "catch_up_abandoned";
 pub(crate) const UNLISTED: &str = "catch_up_gap";
+
+/// The kind under which dead letters are dismissed.
+pub(crate) const DEAD: &str = "dead_letters";
 
 /// Identifies a loss or a dismissal. The source is first, so that an erase finds the rows of a tenant's sources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,6 +105,10 @@ impl Dismissal {
         extent == self.seen || (!has_grown && now_ms >= self.at_ms)
     }
 
+    pub(crate) fn read(store: &StoreHandle, key: &Key) -> Result<Option<Self>, KvError> {
+        read(store, &key.dismissal())
+    }
+
     pub(crate) fn write(&self, key: &Key, batch: &mut Batch) {
         // Integers always serialize.
         batch.put(Cf::Default, &key.dismissal(), &serde_json::to_vec(self).unwrap_or_default());
@@ -119,19 +128,26 @@ impl Losses {
         self.0.entry(key).and_modify(|sum| *sum = sum.plus(loss)).or_insert(loss);
     }
 
-    /// Adds these losses to the stored ones. An unreadable row is replaced, so that it does not stop the writer's work.
-    pub(crate) fn write(&self, store: &StoreHandle, batch: &mut Batch) {
+    /// Adds these losses to the stored ones. A corrupt row is replaced, so that it does not stop the writer's work.
+    pub(crate) fn write(&self, store: &StoreHandle, batch: &mut Batch) -> Result<(), KvError> {
         for (key, loss) in &self.0 {
             let key = key.encode(META_LOST);
-            let stored = store.get(Cf::Default, &key).ok().flatten();
-            let stored = stored.and_then(|value| serde_json::from_slice(&value).ok());
-            let sum = stored.map_or(*loss, |stored| loss.plus(stored));
+            let sum = read(store, &key)?.map_or(*loss, |stored| loss.plus(stored));
             batch.put(Cf::Default, &key, &serde_json::to_vec(&sum).unwrap_or_default());
         }
+        Ok(())
     }
 
     pub(crate) fn read_all(store: &dyn Moment) -> Result<Self, KvError> {
         read_all(store, META_LOST).map(Self)
+    }
+}
+
+/// Returns `None` for a corrupt row.
+fn read<T: DeserializeOwned>(store: &StoreHandle, key: &[u8]) -> Result<Option<T>, KvError> {
+    match store.get(Cf::Default, key) {
+        Err(error) if error.class == FailureClass::Corruption => Ok(None),
+        stored => Ok(stored?.and_then(|value| serde_json::from_slice(&value).ok())),
     }
 }
 

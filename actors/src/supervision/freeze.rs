@@ -1,4 +1,8 @@
 //! Freezes one actor in a simulation: it stays alive and reports no error, but handles no message.
+//!
+//! * **Owns:** the actor that it wraps.
+//! * **Talks to:** whatever that actor does.
+//! * **Supervised by:** that actor's supervisor.
 
 use std::cell::RefCell;
 use std::sync::Arc;

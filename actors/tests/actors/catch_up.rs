@@ -256,6 +256,18 @@ async fn abandoned_hooks_and_gaps_stay_listed_after_their_rows_have_aged_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_abandoned_hook_stays_listed_after_its_source_is_removed() {
+    let (bench, github) = setup();
+    github.send_hooks(&[("large", 413)]);
+    let node = bench.start().await;
+    secs(60).await;
+    admin(&bench, &node).reconfigure(&Sources::default(), &bench.settings.rate_limits);
+    secs(60).await;
+    let items = admin(&bench, &node).check(Probe::Skip).await.findings.items(|_| true);
+    assert_eq!(items[0].id, "catch_up_abandoned:src");
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_restore_a_success_counts_only_with_its_dedupe_key() {
     let (bench, github) = setup();
     let node = bench.start().await;

@@ -225,6 +225,27 @@ async fn a_search_names_each_period_without_history() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_period_without_history_covers_the_hooks_of_a_wrong_clock() {
+    let (mut rig, mut ids) = (Rig::new(), Vec::new());
+    let (node, _) = rig.start().await;
+    push(&node, "first").await;
+    assert!(node.stop(Duration::from_secs(60)).await);
+    (rig.bench.options.history, rig.bench.is_monitored) = (None, true);
+    let (node, _) = rig.start().await;
+    for step_ms in [-7_200_000, 7_200_000] {
+        rig.bench.clock.step_ms(step_ms);
+        ids.push(push(&node, &step_ms.to_string()).await);
+        secs(3).await;
+        rig.bench.clock.step_ms(-step_ms);
+    }
+    assert!(node.stop(Duration::from_secs(60)).await);
+    rig.bench.options.history = Some(HistoryConfig::default());
+    let (_node, admin) = rig.start().await;
+    rig.bench.clock.step_ms(10_800_000);
+    assert_eq!(in_gap(&admin, ids.try_into().unwrap()).await, [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hook_that_got_503_has_no_summary() {
     let rig = Rig::new();
     let (node, admin) = rig.start().await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::common::{Bench, HTTP, millis, open_source, secs};
 use ankusa_actors::admin::Admin;
 use ankusa_actors::edge::{Answer, PenSize, RequestHead};
+use ankusa_actors::health::{Kind, Probe};
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
 use ankusa_actors::model::envelope::{Envelope, VerificationStatus, VerificationTerm};
@@ -505,6 +506,9 @@ async fn held_hooks_are_deleted_for_their_age_every_hour_and_no_sooner() {
     let told: Vec<_> = bench.events.lines();
     let deleted = "QuarantineDeleted { reason: Retention, entries: 1 }";
     assert_eq!(told.iter().filter(|line| *line == deleted).count(), 2);
+    let admin = Admin::new(node.handles().clone(), bench.settings.clone(), "test");
+    let items = admin.check(Probe::Skip).await.findings.items(|it| it == Kind::QuarantineExpired);
+    assert_eq!(items[0].title, "2 expired quarantined hooks");
     stop(node).await;
 }
 

@@ -18,6 +18,8 @@ pub(super) struct AttentionArgs {
 
 #[derive(Debug, Subcommand)]
 enum AttentionVerb {
+    /// Show the list. This is the default
+    List,
     /// Remove a loss or a rejection that you have seen from the list. It returns if it happens again
     Dismiss {
         /// The id that the list shows, or a kind to dismiss every item of that kind
@@ -36,8 +38,10 @@ pub(super) async fn run(
             let target = with_query("/v1/attention/dismiss", [("id", Some(id.clone()))]);
             Call::post(target).show(client, json).await
         }
-        None if json => list.show(client, json).await,
-        None => Ok(print(&text([(String::new(), &list.object(client).await?.into())]))),
+        Some(AttentionVerb::List) | None if json => list.show(client, json).await,
+        Some(AttentionVerb::List) | None => {
+            Ok(print(&text([(String::new(), &list.object(client).await?.into())])))
+        }
     }
 }
 

@@ -47,6 +47,11 @@ impl CatchUpArgs {
 }
 
 fn fail_if_incomplete(result: &Value) -> Option<ExitCode> {
+    if let Some(since) = result["retained_since"].as_u64().map(format_instant) {
+        print_error(format_args!(
+            "warning: GitHub keeps no deliveries from before {since}, so those were not checked"
+        ));
+    }
     let [from, to] =
         ["from_at", "to_at"].map(|end| result["unchecked"][end].as_u64().map(format_instant));
     print_error(format_args!(

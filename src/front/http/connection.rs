@@ -4,9 +4,10 @@ use std::future::Future;
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use ankusa_actors::edge::ConnectionFailure;
+use ankusa_actors::ports::lock;
 use bytes::{Bytes, BytesMut};
 use hyper::Request;
 use hyper::body::Incoming;
@@ -79,7 +80,7 @@ pub(super) async fn serve<S: Serve>(
     let limits = &terms.limits;
     let patience = Patience { head: limits.header_timeout, write: limits.idle_timeout };
     let series = &terms.series;
-    let opening = read_ahead.clone();
+    let opening = Mutex::new(read_ahead.clone());
     let (stream, heads) = HeadWatch::new(socket, read_ahead, follow, patience, Arc::clone(series));
     match &limits.http2 {
         Some(own) if is_http2 => {
@@ -97,6 +98,8 @@ pub(super) async fn serve<S: Serve>(
         }
         Some(_) | None => {
             let requests = service_fn(|mut request: Request<Incoming>| {
+                // A later failure is not this request's.
+                *lock(&opening) = Bytes::new();
                 if heads.next_is_ambiguous() {
                     series.parse_failed(ParseFailure::Ambiguous);
                     request.extensions_mut().insert(Ambiguous);
@@ -114,15 +117,24 @@ pub(super) async fn serve<S: Serve>(
                 }
             };
             if let Err(error) = served {
-                if error.is_timeout() {
-                    series.cut(Cut::Idle);
-                } else if error.is_parse() {
-                    service.connection_failed(ConnectionFailure::Http, origin.remote, &opening);
-                }
-                debug!(%error, "a connection ended early");
+                report(&error, series, (&service, origin.remote), &lock(&opening));
             }
         }
     }
+}
+
+fn report(
+    error: &hyper::Error,
+    series: &ListenerSeries,
+    (service, remote): (&impl Serve, Option<IpAddr>),
+    opening: &[u8],
+) {
+    if error.is_timeout() {
+        series.cut(Cut::Idle);
+    } else if error.is_parse() {
+        service.connection_failed(ConnectionFailure::Http, remote, opening);
+    }
+    debug!(%error, "a connection ended early");
 }
 
 fn http1_of(limits: &Limits, allows_half_close: bool) -> http1::Builder {
@@ -161,28 +173,27 @@ async fn begin(
     if let (Accepted::Tcp(stream), Some(proxy)) = (&mut accepted, proxy) {
         remote = Some(proxied::client(stream, proxy, terms, service).await?);
     }
-    let plain = Origin { remote, peer: None };
-    let mut socket = match (accepted, &terms.tls) {
+    let (mut socket, peer) = match (accepted, &terms.tls) {
         (Accepted::Tcp(stream), Some(tls)) => {
-            let encrypted = tls
-                .handshake(stream, |failure, opening| {
-                    service.connection_failed(failure, remote, opening)
-                })
-                .await?;
-            return Some(Begun {
-                socket: Socket::Tls(Box::new(encrypted.stream)),
-                read_ahead: Bytes::new(),
-                is_http2: encrypted.is_http2,
-                origin: Origin { remote, peer: encrypted.peer },
-            });
+            let report =
+                |failure, opening: &[u8]| service.connection_failed(failure, remote, opening);
+            let encrypted = tls.handshake(stream, report).await?;
+            let (socket, peer) = (Socket::Tls(Box::new(encrypted.stream)), encrypted.peer);
+            if encrypted.is_http2 {
+                let origin = Origin { remote, peer };
+                return Some(Begun { socket, read_ahead: Bytes::new(), is_http2: true, origin });
+            }
+            (socket, peer)
         }
-        (Accepted::Tcp(stream), None) => Socket::Tcp(stream),
-        (Accepted::Unix(stream), _) => Socket::Unix(stream),
+        (Accepted::Tcp(stream), None) => (Socket::Tcp(stream), None),
+        (Accepted::Unix(stream), _) => (Socket::Unix(stream), None),
     };
+    // The first bytes also identify the request of a connection that fails in the parser.
     match read_ahead(&mut socket, &terms.limits).await {
         Ok(read_ahead) => {
-            let is_http2 = terms.limits.http2.is_some() && read_ahead.starts_with(PREFACE);
-            Some(Begun { socket, read_ahead, is_http2, origin: plain })
+            let may_be_http2 = terms.limits.http2.is_some() && terms.tls.is_none();
+            let is_http2 = may_be_http2 && read_ahead.starts_with(PREFACE);
+            Some(Begun { socket, read_ahead, is_http2, origin: Origin { remote, peer } })
         }
         Err(NoBeginning::Late(cut)) => {
             terms.series.cut(cut);

@@ -27,6 +27,7 @@ use super::listener::{Limits, Origin, Serve};
 use super::socket::Socket;
 use crate::telemetry::metrics::{Cut, ListenerSeries, ParseFailure};
 
+use ankusa_actors::edge::ConnectionFailure;
 use ankusa_actors::ports::lock;
 
 /// Amount by which a head may exceed its limit and still get a JSON error body. Beyond that, the library rejects it itself.
@@ -78,9 +79,10 @@ pub(super) async fn serve(
         .serve_connection(TokioIo::new(stream), answering);
     let mut connection = pin!(connection);
     let max_resets = u64::try_from(own.max_resets).unwrap_or(u64::MAX);
+    let ended = |served| ended(served, (service, origin), series);
     let cut = tokio::select! {
         biased;
-        served = connection.as_mut() => return ended(served, series),
+        served = connection.as_mut() => return ended(served),
         _ = stopped.wait_for(|stopped| *stopped) => None,
         () = heads.more_resets_than(max_resets) => Some(Cut::Resets),
         () = calls.idle(limits.idle_timeout) => Some(Cut::Idle),
@@ -94,21 +96,26 @@ pub(super) async fn serve(
         };
         return tokio::select! {
             biased;
-            served = connection => ended(served, series),
+            served = connection => ended(served),
             () = abandoned => {}
         };
     };
     series.cut(cut);
     if let Ok(served) = timeout(CLOSE_WITHIN, connection).await {
-        ended(served, series);
+        ended(served);
     }
 }
 
-fn ended(served: hyper::Result<()>, series: &ListenerSeries) {
+fn ended(
+    served: hyper::Result<()>,
+    (service, origin): (&impl Serve, &Origin),
+    series: &ListenerSeries,
+) {
     if let Err(error) = served {
         // Count only protocol errors. The others are disconnects.
         if error.source_is_protocol() {
             series.parse_failed(ParseFailure::Invalid);
+            service.connection_failed(ConnectionFailure::Http, origin.remote, &[]);
         }
         debug!(%error, "an HTTP/2 connection ended early");
     }

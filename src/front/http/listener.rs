@@ -20,7 +20,7 @@ use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::connection;
@@ -191,7 +191,7 @@ async fn accept(
                 // Only an accept shows that a client is waiting, so one connection waits here and the others in the kernel.
                 tokio::select! {
                     biased;
-                    () = free_slot(&mut connections, &terms) => {}
+                    () = free_slot(&mut connections, &terms, &service) => {}
                     _ = stopped.wait_for(|stopped| *stopped) => {}
                 }
                 let terms = Arc::clone(&terms);
@@ -222,13 +222,18 @@ async fn accept(
 }
 
 /// Completes once the listener is below its limit. Evicts idle connections to get there.
-async fn free_slot(connections: &mut Connections, terms: &Terms) {
+async fn free_slot(connections: &mut Connections, terms: &Terms, service: &impl Serve) {
     if connections.count() >= terms.limits.max_connections {
         terms.series.at_limit();
     }
+    let mut since = Instant::now();
     while connections.count() >= terms.limits.max_connections {
         terms.series.evicted(connections.evict());
         connections.wait_for_slot().await;
+        if since.elapsed() >= ConnectionFailure::PATIENCE {
+            since = Instant::now();
+            service.connection_failed(ConnectionFailure::Limit, None, &[]);
+        }
     }
 }
 

@@ -376,7 +376,7 @@ async fn claim_rows(
         claiming.claim(loaded, &mut ops, &mut claimable);
     }
     report.routed = (std::mem::take(&mut claimable.routed), ops.marked_lanes());
-    claimable.losses.write(writer.store(), ops.batch_mut());
+    claimable.losses.write(writer.store(), ops.batch_mut())?;
     writer.apply(ops.finish()).await?;
     if canary::DELETE_BEFORE_SEND.is_on() {
         let mut ops = Ops::default();

@@ -24,7 +24,7 @@ use crate::model::sink_binding::RowSink;
 use crate::ports::{DlqEviction, Event, Events, KvError};
 use crate::queue::reclaim::Owed;
 use crate::sources::SourceSet;
-use crate::store::losses::{EVICTED, Key, Loss, Losses};
+use crate::store::losses::{DEAD, Dismissal, EVICTED, Key, Loss, Losses};
 use crate::store::{RowWriter, StoreHandle};
 
 /// A number of dead letters, and the stored size of their hooks, counted once per row.
@@ -114,6 +114,21 @@ impl Group {
     }
 }
 
+/// Records an eviction as a loss, unless an operator has already dismissed the dead letter.
+fn record_loss(
+    store: &StoreHandle,
+    sources: &SourceSet,
+    (key, source_id, row): (DeadKey, &str, &[u8]),
+    losses: &mut Losses,
+) -> Result<(), KvError> {
+    let sink_id = describe_sink(sources, source_id, RowSink::of(key.sink, &decode_row(row))).0;
+    let dismissal = Dismissal::read(store, &Key::new(source_id, DEAD, &sink_id))?;
+    if dismissal.is_none_or(|it| it.seen.last_ms < key.at_ms) {
+        losses.add(Key::new(source_id, EVICTED, &sink_id), Loss::at(key.at_ms));
+    }
+    Ok(())
+}
+
 /// Writes the batch, with an fsync only if it has a trail, and returns what it deleted.
 pub(crate) async fn evict(
     writer: &mut RowWriter,
@@ -139,13 +154,7 @@ pub(crate) async fn evict(
         let mut one = DlqSize { rows: 1, bytes: 0 };
         if let Some(row) = row {
             if reason != DlqEviction::Purge {
-                let sink_id = describe_sink(
-                    sources,
-                    dead.source_id,
-                    RowSink::of(key.sink, &decode_row(&row)),
-                )
-                .0;
-                losses.add(Key::new(dead.source_id, EVICTED, &sink_id), Loss::at(key.at_ms));
+                record_loss(store, sources, (*key, dead.source_id, &row), &mut losses)?;
             }
             let size = DeliveryRow::decode(&row).map(|row| row.size);
             let size = size.or_else(|_unreadable| hook_size(store, key.seq))?;
@@ -169,7 +178,7 @@ pub(crate) async fn evict(
     let seqs: BTreeSet<Seq> = deleted.iter().map(|row| row.seq).collect();
     let owed = Owed::look(store, &seqs).await?;
     owed.clear(&deleted, markers, &mut ops);
-    losses.write(store, ops.batch_mut());
+    losses.write(store, ops.batch_mut())?;
     let mut named = Vec::new();
     for ((tenant, reason), group) in groups {
         named.push((tenant_id(store, tenant)?, reason, group));

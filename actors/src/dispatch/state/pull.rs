@@ -227,7 +227,7 @@ impl DispatchState {
         }
         self.drop_empty(id, &tenants, &mut ops);
         let rows = expired.len() as u64;
-        losses.write(self.writer.store(), ops.batch_mut());
+        losses.write(self.writer.store(), ops.batch_mut())?;
         self.delete_waiting(expired, ops).await?;
         if let Some(queue) = self.pull.by_id.get_mut(&id) {
             queue.expired += rows;

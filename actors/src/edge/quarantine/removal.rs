@@ -6,13 +6,14 @@ use tracing::warn;
 
 use super::{QuarantineMsg, QuarantineState};
 use crate::audit::AuditHandle;
-use crate::edge::pen::PenSize;
+use crate::edge::pen::{PenSize, RETENTION};
 use crate::model::audit::Entry;
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
 use crate::model::keys::QuarantinePart;
 use crate::model::quarantine::{HeldKey, size_of};
 use crate::ports::{KvError, Lane};
+use crate::store::losses::{Key, Loss, Losses, UNVERIFIED};
 
 /// The trail of a deletion, and its entry before the counts are known.
 pub type Recorded = (AuditHandle, Entry);
@@ -25,6 +26,7 @@ impl QuarantineState {
         myself: &ActorRef<QuarantineMsg>,
     ) -> Result<PenSize, KvError> {
         self.settle(myself).await?;
+        let is_expiry = recorded.as_ref().is_some_and(|(_, entry)| entry.action() == RETENTION);
         let summaries = keys.iter().map(|key| key.of(QuarantinePart::Summary)).collect();
         let found = self.args.store.multi_get(Cf::Quarantine, summaries).await?;
         let (mut batch, mut gone, mut times) = (Batch::default(), PenSize::default(), Vec::new());
@@ -45,6 +47,15 @@ impl QuarantineState {
             "newest_received_at": times.iter().max(),
         });
         let (audit, entry) = recorded.unzip();
+        if is_expiry
+            && let Some((first_ms, last_ms)) =
+                times.iter().copied().min().zip(times.iter().copied().max())
+        {
+            let mut losses = Losses::default();
+            losses
+                .add(Key::new("", UNVERIFIED, ""), Loss { hooks: gone.entries, first_ms, last_ms });
+            losses.write(&self.args.store, &mut batch)?;
+        }
         let entries = Vec::from_iter(entry.map(|entry| entry.detail(detail)));
         let written = self.writer.commit_or_sync(audit.as_ref(), batch, entries, Lane::Commit);
         if let Err(error) = written.await {

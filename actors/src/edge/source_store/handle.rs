@@ -54,7 +54,7 @@ impl From<KvError> for SourceStoreError {
 pub struct SourceStoreHandle {
     slot: Slot<SourceStoreMsg>,
     table: SourceTable,
-    takes_changes: bool,
+    pub(crate) takes_changes: bool,
     pub(super) audit: Option<AuditHandle>,
     /// The keys, and the source of IVs.
     pub(super) encryption: Option<Arc<(Keyring, Arc<dyn Entropy>)>>,

@@ -35,8 +35,11 @@ async fn a_renamed_source_is_listed_across_restarts_until_its_path_works_or_is_d
     world.advance(1).await;
     for (source, is_dismissed) in [("shop", false), ("chat", true)] {
         world.rename(Some(source));
-        (0..3).for_each(|_| world.send(source, None));
         let id = format!("path_rejecting:/webhooks/{source}");
+        world.send(source, None);
+        assert_eq!(after(&mut world, 1).await, [format!("warning {id}")]);
+        world.admin().dismiss(&id).await.unwrap();
+        (0..2).for_each(|_| world.send(source, None));
         assert_eq!(after(&mut world, 5).await, [format!("critical {id}")]);
         world.restart(Some(SimDisk::cut_power), 4_000).await;
         assert_eq!(after(&mut world, 1).await, [format!("critical {id}")]);
@@ -48,6 +51,18 @@ async fn a_renamed_source_is_listed_across_restarts_until_its_path_works_or_is_d
         world.send(source, None);
         assert_eq!(after(&mut world, 5).await, NOTHING);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_refusals_of_a_full_disk_are_listed_after_a_restart_with_free_space() {
+    let mut world = World::start(Setup::PLAIN).await;
+    world.bench.disk.resize(2 << 20, 1 << 41);
+    world.advance(5).await;
+    (0..3).for_each(|_| world.send("shop", None));
+    world.advance(70).await;
+    world.heal();
+    world.restart(Some(SimDisk::cut_power), 0).await;
+    assert_eq!(after(&mut world, 1).await, ["critical source_accepting_none:shop"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,6 +121,17 @@ async fn expired_evicted_and_missing_hooks_stay_listed_after_their_rows_are_gone
         "warning hooks_expired:feed/q",
     ];
     assert_eq!(after(&mut world, 5).await, expected);
+
+    // A dismissal covers the later eviction of its dead letters, and no other.
+    world.admin().dismiss("dead_letters").await.unwrap();
+    assert!(after(&mut world, 1).await.contains(&expected[2].to_owned()));
+    world.admin().dismiss("dead_letters_evicted").await.unwrap();
+    world.send("shop", None);
+    let items = after(&mut world, 120).await;
+    assert!(
+        items.contains(&expected[1].to_owned()) && !items.contains(&expected[2].to_owned()),
+        "{items:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

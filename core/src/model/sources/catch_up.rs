@@ -149,6 +149,14 @@ impl CatchUpSpec {
         (polled.parse::<u64>().ok()? != sender).then_some(sender)
     }
 
+    /// The time for which this host keeps deliveries. GitHub Enterprise Server keeps them for seven days.
+    #[doc(hidden)]
+    pub fn retention_ms(&self) -> u64 {
+        let host = self.host();
+        let is_cloud = host == "api.github.com" || host.ends_with(".ghe.com");
+        if is_cloud { RETENTION_MS } else { 7 * 86_400_000 }
+    }
+
     /// Identifies the credentials, to which GitHub's rate limits apply.
     pub fn account(&self) -> String {
         let secret = self.token.as_deref().or(self.private_key.as_deref()).unwrap_or_default();
