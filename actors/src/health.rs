@@ -109,6 +109,8 @@ pub struct Health {
     pub restore: Option<RestoreHealth>,
     /// The periods of earlier stores that were not restored, oldest first.
     pub(crate) replaced: Vec<Period>,
+    /// The store has not been compared with the archive since its start.
+    pub(crate) suspects_rollback: bool,
     /// The status of the publisher, and the number of changes that it has not passed.
     pub(crate) lifecycle: Option<(LifecycleStatus, u64)>,
     pub(crate) erases: BTreeMap<String, Erasing>,

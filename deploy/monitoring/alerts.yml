@@ -41,7 +41,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
           runbook: docs/runbook.md#ankusacritical
-      # One node behind a load balancer can be silent, so only AnkusaSourceSilent reports that kind.
+      # One node behind a load balancer can be silent, so only AnkusaSourceSilent reports that kind. This rule waits
+      # longer than the specific warnings that take 30 minutes.
       - alert: AnkusaWarning
         expr: >-
           ankusa_attention{job="ankusa", severity="warning", kind!="source_silent"} > 0
@@ -81,7 +82,7 @@ groups:
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(BackupsDiverged)"})
           unless (ankusa_attention{kind=~"restore_incomplete"}
           and on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(RestoreIncomplete)"})
-        for: 10m
+        for: 35m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs attention: {{ $labels.kind }}"
@@ -170,7 +171,7 @@ groups:
       - alert: AnkusaSourceAcceptingNone
         expr: >-
           ankusa_source_accepting_none{job="ankusa"} > 0
-          unless on (job, instance) ALERTS{alertstate="firing", alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
+          unless on (job, instance) ALERTS{alertname=~"Ankusa(StoreUnavailable|IntakeLogDown|DeadLetterQueueFull|HooksRefused)"}
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -1,5 +1,7 @@
 //! The attention list of a real node: `ctl status --check`, dismissal, and the alerts on its scraped series.
 
+use std::collections::VecDeque;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -105,8 +107,9 @@ async fn a_source_without_its_route_or_its_method_is_listed() {
     let mut node = TestNode::start(json!({"routes": routes, "sources": sources})).await;
     assert_eq!(node.get("/webhooks/demo").await.status, 201);
     node.configure(json!({"sources": {"demo": {"methods": ["POST"]}}}));
+    node.config_file();
     assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
-    for _ in 0..3 {
+    for _ in 0..10 {
         assert_eq!(node.get("/webhooks/demo").await.status, 404);
         assert_eq!(node.post("/webhooks/new", b"{}").await.status, 404);
     }
@@ -121,46 +124,77 @@ async fn a_client_that_waits_at_the_limit_on_connections_is_listed() {
     let http = json!({"max_connections": 1, "body_timeout_ms": 600_000});
     let worker = Worker::start(Answer::status(200)).await;
     let node = TestNode::start(json!({"http": http, "sources": demo(&worker)})).await;
-    let mut slow = node.client().await;
-    let head = b"POST /webhooks/demo HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n{";
-    slow.send(head).await.unwrap();
-    let mut waiting = node.client().await;
-    waiting.send(head).await.unwrap();
+    let (mut clients, head) =
+        (VecDeque::new(), b"POST /webhooks/demo HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n{");
     until("it is listed", async || {
+        // A slot frees in each round, but the queue never ends.
+        while clients.len() < 4 {
+            clients.push_back(node.client().await);
+            clients.back_mut().unwrap().send(head).await.unwrap();
+        }
+        clients.pop_front();
         node.ctl(&["attention"]).await.out.contains("connections_failing:limit").then_some(())
     })
     .await;
 }
 
+async fn archive_one(node: &TestNode) {
+    node.accepted(b"{}").await;
+    assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
+}
+
+/// Waits for the item, checks that the export has these hooks and a gap, and dismisses the item.
+async fn assert_replaced(node: &TestNode, hooks: usize) {
+    until("it is listed", async || (critical(node).await == ["store_replaced"]).then_some(()))
+        .await;
+    let export = until("the segments are catalogued", async || {
+        Some(node.ctl(&["export"]).await).filter(|it| it.out.lines().count() == hooks)
+    });
+    let export = export.await;
+    assert!(export.code == Some(1) && export.err.contains("lost or rolled back"), "{export:?}");
+    assert_eq!(node.ctl(&["attention", "dismiss", "store_replaced"]).await.code, Some(0));
+}
+
 #[tokio::test]
 async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_gap() {
-    let (worker, bucket) = (Worker::start(Answer::status(200)).await, tempfile::tempdir().unwrap());
-    let storage = json!({"type": "local", "local": {"root": bucket.path()}});
-    let mut node = TestNode::start(json!({"storage": storage, "sources": demo(&worker)})).await;
-    let (data, snapshot) = (node.path("data"), node.path("snapshot"));
-    for is_copied in [true, false] {
-        node.accepted(b"{}").await;
-        assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
-        assert_eq!((critical(&node).await, node.ctl(&["export"]).await.code), (vec![], Some(0)));
+    let worker = Worker::start(Answer::status(200)).await;
+    let mut node = TestNode::new(json!({"sources": demo(&worker)}));
+    let [data, snapshot, bucket, unmounted] =
+        ["data", "snapshot", "bucket", "unmounted"].map(|it| node.path(it));
+    fs::create_dir(&bucket).unwrap();
+    node.configure(json!({"storage": {"type": "local", "local": {"root": bucket}}}));
+    node.boot().await;
+    archive_one(&node).await;
+    assert_eq!((critical(&node).await, node.ctl(&["export"]).await.code), (vec![], Some(0)));
+    for (hooks, has_backups) in [(2, false), (3, true)] {
         node.stop().await;
-        if is_copied {
-            copy_files(&data, &snapshot);
-            node.boot().await;
-        }
-    }
-    for is_rolled_back in [true, false] {
-        std::fs::remove_dir_all(&data).unwrap();
-        if is_rolled_back {
-            copy_files(&snapshot, &data);
-        }
+        copy_files(&data, &snapshot);
         node.boot().await;
-        until("it is listed", async || (critical(&node).await == ["store_replaced"]).then_some(()))
-            .await;
-        let export = node.ctl(&["export"]).await;
-        assert!(export.code == Some(1) && export.err.contains("lost or rolled back"), "{export:?}");
-        assert_eq!(node.ctl(&["attention", "dismiss", "store_replaced"]).await.code, Some(0));
+        archive_one(&node).await;
+        assert_eq!(critical(&node).await, [""; 0]);
         node.stop().await;
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&snapshot, &data).unwrap();
+        if !has_backups {
+            // The store passes the archive's last seq before it can check.
+            fs::rename(&bucket, &unmounted).unwrap();
+            node.configure(json!({"storage": {"interval_ms": 0}}));
+            node.boot().await;
+            node.accepted(b"{}").await;
+            node.kill();
+            let _ = fs::remove_dir_all(&bucket);
+            fs::rename(&unmounted, &bucket).unwrap();
+        }
+        node.configure(json!({"backup": {"enabled": has_backups}}));
+        node.boot().await;
+        assert_replaced(&node, hooks + 1).await;
     }
+    node.ctl(&["archive", "flush"]).await;
+    node.stop().await;
+    fs::remove_dir_all(&data).unwrap();
+    node.configure(json!({"backup": {"enabled": false}}));
+    node.boot().await;
+    assert_replaced(&node, 4).await;
 }
 
 #[tokio::test]

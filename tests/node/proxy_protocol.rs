@@ -108,7 +108,7 @@ async fn a_trusted_proxy_must_send_the_header_and_no_other_peer_can() {
     .await;
 
     let node = TestNode::start(config("10.0.0.1")).await;
-    for _ in 0..3 {
+    for _ in 0..10 {
         assert_eq!(status(&node, HEADER).await, Ok(400));
     }
     until("the item", async || (severity(&node).await == "critical").then_some(())).await;

@@ -201,6 +201,7 @@ async fn a_released_store_and_its_restored_backup_are_current_without_any_action
 async fn the_paths_of_an_older_store_are_known_before_their_next_hook() {
     let Released { mut node, .. } = Released::open().await;
     node.forget_source("plain");
+    node.config_file();
     assert_eq!(node.ctl(&["reload"]).await.code, Some(0));
     assert_eq!(node.post("/webhooks/plain", b"{}").await.status, 404);
     assert!(node.ctl(&["attention"]).await.out.contains("path_rejecting:/webhooks/plain"));

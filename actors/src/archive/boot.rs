@@ -13,19 +13,24 @@ use super::{Archive, ArchiveError};
 use crate::model::archive::is_same_node;
 use crate::model::cf::Cf;
 use crate::model::ids::Seq;
-use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ};
+use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
 use crate::model::ops::Ops;
 use crate::ports::Lane;
 
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// The newest days that are searched for this node's name.
-const MAX_DAYS: usize = 31;
+pub(super) const MAX_DAYS: usize = 31;
 
 impl Archive {
-    /// Sets the first seq of a store that has none. Must run before the Writer starts.
+    /// Sets the first seq of a store that has none, or records the start of another. Must run before the Writer starts.
     pub(crate) async fn continue_after_predecessor(self) {
-        if !matches!(self.store.get(Cf::Default, META_NEXT_SEQ), Ok(None)) {
+        let Ok(stored) = self.store.get(Cf::Default, META_NEXT_SEQ) else { return };
+        if let Some(stored) = stored {
+            let next_seq = read_u64(&stored).map_or(Seq::FIRST, Seq);
+            if let Err(error) = self.suspect_rollback(next_seq).await {
+                warn!(%error, "cannot record the start, so a rollback of the volume is not detected");
+            }
             return;
         }
         let timed_out = ArchiveError::Interrupted("the object store did not respond in time");

@@ -1,10 +1,10 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
-//! the node's predecessor. Without backups, it also compares the store with the archive at each start.
+//! the node's predecessor. It does the same if it finds that a store without backups was rolled back.
 //!
-//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired` and
-//!   `m:gap:store_replaced`.
+//! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired` and,
+//!   after the boot, `m:gap:store_replaced`.
 //! * **Talks to:** the store, the object store, and the Compactor, which inserts the rows.
-//! * **Supervised by:** `services`, one_for_one. Its jobs can be interrupted at any point and repeated.
+//! * **Supervised by:** `services`, one_for_one. Both jobs can be interrupted at any point and repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,10 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, Protection, ReconcileReport};
+use super::{Archive, ArchiveError, ArchiveHandle, NodeFilter, ReconcileReport};
 use crate::model::batch::Batch;
 use crate::model::cf::Cf;
-use crate::model::ids::Seq;
-use crate::model::keys::{META_ARCHIVE_RECONCILE, META_NEXT_SEQ, read_u64};
+use crate::model::keys::META_ARCHIVE_RECONCILE;
 use crate::ports::{ArchiveEvent, Event, Events, Lane};
 use crate::store::SOON;
 use crate::supervision::{Crash, told_to_crash};
@@ -28,7 +27,7 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 const RECONCILE_RETRY: Duration = Duration::from_secs(60);
 
 pub enum CatalogueKeeperMsg {
-    /// Catalogue the predecessor's segments if that is pending, or else check for a rollback.
+    /// Check for a rollback and catalogue the predecessor's segments, if that is pending.
     Reconcile,
     ApplyRetention,
     /// Panic, for a drill.
@@ -51,8 +50,6 @@ pub struct CatalogueKeeperArgs {
 
 pub struct CatalogueKeeperState {
     args: CatalogueKeeperArgs,
-    /// The time and the next seq at the start; `None` if a rollback is not checked here.
-    start: Option<(u64, Seq)>,
 }
 
 pub struct CatalogueKeeper;
@@ -70,12 +67,7 @@ impl Actor for CatalogueKeeper {
         myself.cast(CatalogueKeeperMsg::Reconcile)?;
         // With a full interval, a node that restarts every hour would never apply it.
         myself.send_after(SOON, || CatalogueKeeperMsg::ApplyRetention);
-        let Archive { store, clock, protection, .. } = &args.archive;
-        let next_seq = store.get(Cf::Default, META_NEXT_SEQ).ok().flatten();
-        let next_seq =
-            next_seq.as_deref().and_then(read_u64).filter(|_| *protection == Protection::None);
-        let start = next_seq.map(|seq| (clock.now_ms(), Seq(seq)));
-        Ok(CatalogueKeeperState { args, start })
+        Ok(CatalogueKeeperState { args })
     }
 
     async fn handle(
@@ -104,7 +96,7 @@ impl CatalogueKeeperState {
                     let ReconcileReport { days, days_done, .. } = *report.borrow();
                     let has_ended = days > 0 && days_done == days;
                     let wait = if has_ended { RETENTION_INTERVAL } else { RECONCILE_RETRY };
-                    warn!(%error, retry_in_s = wait.as_secs(), "cannot compare the catalogue with this node's earlier segments");
+                    warn!(%error, retry_in_s = wait.as_secs(), "cannot check for this node's earlier segments");
                     myself.send_after(wait, || CatalogueKeeperMsg::Reconcile);
                 }
             }
@@ -121,13 +113,17 @@ impl CatalogueKeeperState {
 
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
-        if archive.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_none() {
-            let Some(start) = self.start else { return Ok(()) };
-            return archive.check_rollback(start).await;
+        if !archive.is_reconcile_pending()? {
+            archive.check_rollback().await?;
         }
-        archive.reconcile(compactor, &NodeFilter::Own, report).await?;
+        if !archive.is_reconcile_pending()? {
+            return Ok(());
+        }
+        let reconciled = archive.reconcile(compactor, &NodeFilter::Own, report).await;
+        let found = report.borrow().catalogued;
+        archive.settle_predecessor(found, reconciled.is_ok()).await?;
+        reconciled?;
         let mut batch = Batch::default();
-        archive.settle_predecessor(&mut batch).await?;
         batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
         archive.store.apply(batch, Lane::Background).await?;
         let ReconcileReport { catalogued, conflicts, skipped, .. } = *report.borrow();

@@ -1,87 +1,118 @@
-//! Records that the archive has hooks of this node which its store never had: the volume was lost or rolled back, and no
+//! Finds out whether the archive has hooks of this node that its store never had: the volume was lost or rolled back, and no
 //! backup was restored. The hooks that the other store had not archived are lost, so the period is a gap and an item.
 //!
-//! The seqs of a period are those that the other store has archived. A period without any is not confirmed yet.
+//! A start adds a *suspected* period, whose range of seqs is empty and begins at the store's next seq. It stays, also across
+//! restarts, until the archive confirms or disproves it. The other store's segments are then catalogued, so that they are
+//! reported once.
 
 use tracing::warn;
 
 use super::{Archive, ArchiveError};
+use crate::backup::has_had_backup;
 use crate::model::batch::Batch;
+use crate::model::cf::Cf;
 use crate::model::ids::{HookId, Seq};
-use crate::ports::Lane;
+use crate::model::keys::META_ARCHIVE_RECONCILE;
+use crate::ports::{KvError, Lane};
 use crate::store::gaps::{Cause, Period};
 
 /// The best protection that the node has against the loss of its volume.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protection {
-    #[default]
     None,
-    /// The restore watcher detects a rollback.
+    /// After the first backup, the restore watcher detects a rollback.
     Backups,
     /// The intake log returns the hooks, or reports its own gap.
     Log,
 }
 
 impl Archive {
+    fn periods(&self) -> Result<Vec<Period>, KvError> {
+        Ok(Cause::StoreReplaced.read(&self.store)?.unwrap_or_default())
+    }
+
+    fn until_now(&self, seqs: (u64, u64)) -> Period {
+        Period { from_ms: 0, to_ms: Some(self.clock.now_ms()), seqs: Some(seqs) }
+    }
+
     /// Adds to the first batch of a new store the period of its possible predecessor, which has archived up to `highest`.
     pub(crate) fn suspect_predecessor(&self, highest: Seq, batch: &mut Batch) {
         if self.protection != Protection::Log {
-            let seqs = Some((Seq::FIRST.0, highest.0.saturating_add(1)));
-            let period = Period { from_ms: 0, to_ms: Some(self.clock.now_ms()), seqs };
-            Cause::StoreReplaced.write(vec![period], batch);
+            Cause::StoreReplaced
+                .write(vec![self.until_now((Seq::FIRST.0, highest.plus(1).0))], batch);
         }
     }
 
-    /// Once the predecessor's segments are catalogued, narrows its period to the time after the last of them.
-    pub(crate) async fn settle_predecessor(&self, batch: &mut Batch) -> Result<(), ArchiveError> {
-        let mut periods = Cause::StoreReplaced.read(&self.store)?.unwrap_or_default();
-        let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((_, end)) }] =
+    /// Records the start of an existing store. The write needs no fsync: the log orders it before the next hook.
+    pub(super) async fn suspect_rollback(&self, next_seq: Seq) -> Result<(), KvError> {
+        let is_watched = match self.protection {
+            Protection::None => false,
+            Protection::Backups => has_had_backup(&self.store)?,
+            Protection::Log => true,
+        };
+        if is_watched || self.is_reconcile_pending()? {
+            return Ok(());
+        }
+        let (mut periods, mut batch) = (self.periods()?, Batch::default());
+        let earlier = periods.pop_if(|it| !it.has_hooks());
+        periods.push(earlier.unwrap_or_else(|| self.until_now((next_seq.0, next_seq.0))));
+        Cause::StoreReplaced.write(periods, &mut batch);
+        self.store.apply(batch, Lane::Background).await
+    }
+
+    pub(super) fn is_reconcile_pending(&self) -> Result<bool, KvError> {
+        Ok(self.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_some())
+    }
+
+    /// Confirms or disproves a suspected rollback. A confirmed one makes a reconcile pending.
+    pub(super) async fn check_rollback(&self) -> Result<(), ArchiveError> {
+        let (mut periods, mut batch) = (self.periods()?, Batch::default());
+        let Some(Period { to_ms: Some(to_ms), seqs: Some((next_seq, _)), .. }) =
+            periods.pop_if(|it| !it.has_hooks())
+        else {
+            return Ok(());
+        };
+        if let Some(highest) = self.highest_unknown(Seq(next_seq)).await? {
+            warn!("the archive has hooks that this store lacks, as after a rollback of its volume");
+            let (from_ms, seqs) =
+                (self.archived_until(to_ms).await?, (next_seq, highest.plus(1).0));
+            periods.push(Period { from_ms, to_ms: Some(to_ms), seqs: Some(seqs) });
+            batch.put(Cf::Default, META_ARCHIVE_RECONCILE, b"pending");
+        }
+        Cause::StoreReplaced.write(periods, &mut batch);
+        Ok(self.store.apply(batch, Lane::Background).await?)
+    }
+
+    /// Follows an attempt to catalogue the segments of a predecessor, which has `found` this many. Confirms its period if it
+    /// found any. After the last attempt, it narrows the period to the time after them, or else removes it.
+    pub(crate) async fn settle_predecessor(
+        &self,
+        found: u64,
+        is_last: bool,
+    ) -> Result<(), ArchiveError> {
+        let (mut periods, mut batch) = (self.periods()?, Batch::default());
+        let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((1, end)) }] =
             periods.as_mut_slice()
         else {
             return Ok(());
         };
-        if let Some((at_ms, seq)) = self.last_archived(*to_ms, Seq(*end)).await? {
-            (*from_ms, *end) = (at_ms.saturating_add(1).min(*to_ms), seq.plus(1).0.max(*end));
-            Cause::StoreReplaced.write(periods, batch);
+        *end = found.saturating_add(1).max(*end);
+        if is_last {
+            *from_ms = self.archived_until(*to_ms).await?;
+            periods.retain(Period::has_hooks);
         }
-        Ok(())
-    }
-
-    /// Compares the archive with the store as it was at `start_ms`, when its next seq was `next_seq`.
-    pub(super) async fn check_rollback(
-        &self,
-        (start_ms, next_seq): (u64, Seq),
-    ) -> Result<(), ArchiveError> {
-        let mut periods = Cause::StoreReplaced.read(&self.store)?.unwrap_or_default();
-        let reported = periods.iter().filter_map(|it| Some(Seq(it.seqs?.1))).max();
-        let Some(highest) =
-            self.highest_unknown(reported.map_or(next_seq, |it| it.max(next_seq))).await?
-        else {
-            return Ok(());
-        };
-        let from_ms = self.last_archived(start_ms, next_seq).await?.map_or(0, |it| it.0 + 1);
-        let seqs = Some((next_seq.0, highest.plus(1).0));
-        periods.push(Period { from_ms: from_ms.min(start_ms), to_ms: Some(start_ms), seqs });
-        let mut batch = Batch::default();
         Cause::StoreReplaced.write(periods, &mut batch);
-        self.store.apply_synced(batch, Lane::Background).await?;
-        warn!("the archive has hooks that this store lacks, as after a rollback of its volume");
-        Ok(())
+        Ok(self.store.apply(batch, Lane::Background).await?)
     }
 
-    /// Returns the time and the seq of the newest catalogued hook that precedes either bound.
-    async fn last_archived(
-        &self,
-        before_ms: u64,
-        before: Seq,
-    ) -> Result<Option<(u64, Seq)>, ArchiveError> {
-        let (mut scan, mut last) = (self.all_rows(), None);
+    /// Returns the time after the newest catalogued hook that precedes `before_ms`, or 0.
+    async fn archived_until(&self, before_ms: u64) -> Result<u64, ArchiveError> {
+        let (mut scan, mut until_ms) = (self.all_rows(), 0);
         while let Some(rows) = self.next_rows(&mut scan).await? {
-            let ends = rows.into_iter().flatten();
-            let ends =
-                ends.filter_map(|row| Some((HookId::parse(&row.max_id)?.at_ms(), row.last_seq)));
-            last = last.max(ends.filter(|(at_ms, seq)| *at_ms < before_ms || *seq < before).max());
+            let ends = rows.into_iter().flatten().filter_map(|row| HookId::parse(&row.max_id));
+            let ends = ends.map(|id| id.at_ms() + 1).filter(|end_ms| *end_ms <= before_ms);
+            until_ms = ends.fold(until_ms, u64::max);
         }
-        Ok(last)
+        Ok(until_ms)
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::watch;
 
+use super::boot::MAX_DAYS;
 use super::bucket::Listed;
 use super::catalogue::SHARED_SLOTS;
 use super::compactor::obligations;
@@ -135,8 +136,15 @@ impl Archive {
             ));
         }
         days.sort_unstable();
-        for day in days.into_iter().rev().take(LAST_DAYS) {
-            listed.extend(self.list_day(day, &search, &lineage).await?);
+        // Other nodes may have archived on later days.
+        let mut own_days = 0;
+        for day in days.into_iter().rev().take(MAX_DAYS) {
+            let segments = self.list_day(day, &search, &lineage).await?;
+            own_days += usize::from(!segments.is_empty());
+            listed.extend(segments);
+            if own_days == LAST_DAYS {
+                break;
+            }
         }
         // Read after the listing and before the catalogue, so that this store's own segment is in one of the two.
         let own = self.upload_in_progress()?.map(|name| name.key());

@@ -59,6 +59,10 @@ impl ForkKind {
     }
 }
 
+pub(crate) fn has_had_backup(store: &StoreHandle) -> Result<bool, KvError> {
+    Ok(read_lineage(store)?.base.is_some_and(|base| base.backup.is_some()))
+}
+
 /// Records the start of a store that has had a backup.
 pub(crate) async fn record_start(store: &StoreHandle, next_seq: Seq) -> Result<(), KvError> {
     let Some(base) = read_lineage(store)?.base.filter(|base| base.backup.is_some()) else {

@@ -41,7 +41,7 @@ pub use checkpoint::CheckpointSource;
 pub use config::{BackupSettings, BackupSetup};
 pub use download::Progress;
 pub use error::BackupError;
-pub(crate) use fork::{ForkKind, open_forks, record_start};
+pub(crate) use fork::{ForkKind, has_had_backup, open_forks, record_start};
 pub(crate) use handle::NOT_CURRENT;
 pub use handle::{BackupHandle, BackupStatus, RunReport};
 pub use report::{Verification, list_backups, verification_report};

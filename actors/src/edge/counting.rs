@@ -28,7 +28,7 @@ use crate::sources::{Found, Source};
 pub enum ConnectionFailure {
     /// A trusted proxy sent no valid PROXY protocol header.
     ProxyHeader,
-    /// It has waited for [`Self::PATIENCE`] at the limit on connections. It may still be served.
+    /// Clients have queued for [`Self::PATIENCE`] at the limit on connections. They may still be served.
     Limit,
     /// The client rejected the node's certificate.
     Certificate,

@@ -114,6 +114,13 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
                 .detail(format!("It lacks {hooks}, the oldest for {age}."));
         }
     }
+    let subject = Subject::Part("start");
+    if health.suspects_rollback && to.unchanged_for(Kind::RollbackCheckFailing, subject, 0) >= GRACE
+    {
+        to.add(Kind::RollbackCheckFailing, Warning, subject)
+            .title("The check for a lost or rolled-back volume has not finished")
+            .detail("It needs to list the archive. The log has the error.");
+    }
     let Some(backup) = health.backup.as_ref().filter(|it| !it.is_superseded) else { return };
     let (age, title) = (backup.status.age(), "The last backup is too old");
     // After a long stop, the first backup needs a moment.

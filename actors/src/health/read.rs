@@ -172,7 +172,9 @@ impl Health {
         self.restore = self.known("report of the restore", stored.restore).flatten();
         self.replaced =
             self.known("record of earlier stores", stored.replaced).flatten().unwrap_or_default();
-        self.replaced.retain(Period::has_hooks);
+        self.suspects_rollback = self.replaced.pop_if(|it| !it.has_hooks()).is_some()
+            && handles.archive.archive().is_some()
+            && handles.has_role("storage");
         let unpublished = self.known("backlog of lifecycle events", stored.unpublished);
         let unpublished = unpublished.filter(|_| handles.audit.publishes());
         self.lifecycle = unpublished.map(|changes| (handles.lifecycle.status(), changes));

@@ -53,6 +53,7 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
 struct Refusals {
     /// The latest requests have all failed, and no hook is being accepted.
     is_total: bool,
+    may_be_strangers: bool,
     severity: Severity,
     detail: String,
 }
@@ -78,19 +79,24 @@ fn refusals(requests: &Requests, now_ms: u64) -> Option<Refusals> {
     };
     let is_accepting =
         requests.last_accepted_ms.is_some_and(|at| now_ms.abs_diff(at) < ACCEPTED_WITHIN_MS);
-    let is_total = in_a_row >= SERIES && !is_accepting;
+    // The purpose of the IP rules, and of the routes on a path that has had no hook, is to deny strangers.
+    let is_denied = last.reason == RefusedReason::IpDenied.as_str()
+        || (last.reason == RefusedReason::NoRoute.as_str() && u64::from(recent) == in_a_row);
+    let may_be_strangers = is_denied && in_a_row < MANY_DOUBTFUL;
+    let is_total = in_a_row >= SERIES && !is_accepting && !may_be_strangers;
     // A limit that an operator has set works as intended.
     let is_limit = matches!(last.status, Some(413 | 429));
     let is_sustained = hooks.is_some_and(|it| it.is_sustained(now_ms)) && !is_limit;
     let status = last.status.map(|status| format!(" ({status})")).unwrap_or_default();
     let detail =
         format!("{which}. Latest: {}{status} at {}.", last.reason, format_instant(last.at));
-    Some(Refusals { is_total, severity: Severity::critical_if(is_total || is_sustained), detail })
+    let severity = Severity::critical_if((is_total || is_sustained) && !may_be_strangers);
+    Some(Refusals { is_total, may_be_strangers, severity, detail })
 }
 
 fn of_source(source: &SourceHealth, now_ms: u64, to: &mut Finder<'_>) {
     let (subject, tally) = (Subject::Source(&source.source_id), &source.tally);
-    if let Some(Refusals { is_total, severity, detail }) = refusals(&tally.requests, now_ms) {
+    if let Some(Refusals { is_total, severity, detail, .. }) = refusals(&tally.requests, now_ms) {
         let kind = if is_total { Kind::SourceAcceptingNone } else { Kind::SourceRejecting };
         let last_ms = tally.requests.last_rejection.as_ref().map_or(0, |last| last.at);
         to.add(kind, severity, subject).detail(detail).dismissible(0, last_ms);
@@ -132,15 +138,13 @@ fn paths(health: &Health, to: &mut Finder<'_>) {
         let is_intended =
             is_gone && (source.is_some() || (id.contains('.') && health.has_source_store));
         let has_stopped = requests.failed_in_a_row >= SERIES;
-        let is_certain = has_stopped && (is_gone || requests.hooks.failed >= SERIES);
-        // The purpose of the IP rules is to deny strangers.
         let last = requests.last_rejection.as_ref();
-        let is_stranger = last.is_some_and(|it| it.reason == RefusedReason::IpDenied.as_str());
+        // A request that the parser has rejected has no status, and may be a scanner's.
+        let is_unrouted =
+            requests.hooks.failed >= SERIES && last.is_some_and(|it| it.status.is_some());
         let severity = match found.severity {
-            _ if is_intended || (is_stranger && requests.failed_in_a_row < MANY_DOUBTFUL) => {
-                Warning
-            }
-            _ if is_certain => Critical,
+            _ if is_intended || found.may_be_strangers => Warning,
+            _ if has_stopped && (is_gone || is_unrouted) => Critical,
             severity => severity,
         };
         let cause = match source {
@@ -204,7 +208,7 @@ fn port(health: &Health, to: &mut Finder<'_>) {
             "limit" => (
                 Kind::ConnectionsFailing,
                 SERIES,
-                "wait longer than providers do, because the ingest port is at its limit",
+                "are queueing, because the ingest port stays at its limit",
                 "Raise http.max_connections, or lower http.body_timeout_ms if slow clients occupy it.",
             ),
             "missing" => (

@@ -198,6 +198,7 @@ fn a_few_denied_strangers_and_other_methods_on_a_known_path_are_not_critical() {
     for (method, reason, failures, has_hooks_between, expected) in [
         ("POST", "ip_denied", 9, false, "warning"),
         ("POST", "ip_denied", 10, false, "critical"),
+        ("POST", "no_route", 9, false, "warning"),
         ("PUT", "route_method", 10, true, "warning"),
         ("POST", "no_route", 10, true, "critical"),
     ] {

@@ -214,11 +214,10 @@ impl Preparation<'_> {
         }
         let (store, highest) = (&self.handles.store, Seq(self.report.borrow().highest_seq));
         if highest >= Seq::FIRST && self.next_seq()? == Seq::FIRST {
-            let (mut suspected, mut settled) = (Batch::default(), Batch::default());
-            archive.suspect_predecessor(highest, &mut suspected);
-            store.apply(suspected, Lane::Background).await?;
-            archive.settle_predecessor(&mut settled).await?;
-            store.apply(settled, Lane::Background).await?;
+            let mut batch = Batch::default();
+            archive.suspect_predecessor(highest, &mut batch);
+            store.apply(batch, Lane::Background).await?;
+            archive.settle_predecessor(0, true).await?;
         }
         Ok(())
     }

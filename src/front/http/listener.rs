@@ -32,6 +32,9 @@ use crate::telemetry::metrics::ListenerSeries;
 /// Delay after a failed accept (out of file descriptors). Retrying immediately would spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
+/// An accept that takes longer than this has waited for a client.
+const QUEUE_WAS_EMPTY: Duration = Duration::from_millis(5);
+
 /// The limits of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -179,8 +182,9 @@ async fn accept(
     service: impl Serve,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let mut connections = Connections::default();
+    let (mut connections, mut queued_since) = (Connections::default(), None);
     loop {
+        let asked = Instant::now();
         let accepted = tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => break,
@@ -188,10 +192,11 @@ async fn accept(
         };
         match accepted {
             Ok((stream, remote)) => {
+                queued_since.take_if(|_| asked.elapsed() > QUEUE_WAS_EMPTY);
                 // Only an accept shows that a client is waiting, so one connection waits here and the others in the kernel.
                 tokio::select! {
                     biased;
-                    () = free_slot(&mut connections, &terms, &service) => {}
+                    () = free_slot(&mut connections, &mut queued_since, &terms, &service) => {}
                     _ = stopped.wait_for(|stopped| *stopped) => {}
                 }
                 let terms = Arc::clone(&terms);
@@ -221,17 +226,23 @@ async fn accept(
     connections.close().await;
 }
 
-/// Completes once the listener is below its limit. Evicts idle connections to get there.
-async fn free_slot(connections: &mut Connections, terms: &Terms, service: &impl Serve) {
+/// Completes once the listener is below its limit. Evicts idle connections to get there. `queued_since` is the time since
+/// which clients have waited without a break.
+async fn free_slot(
+    connections: &mut Connections,
+    queued_since: &mut Option<Instant>,
+    terms: &Terms,
+    service: &impl Serve,
+) {
     if connections.count() >= terms.limits.max_connections {
         terms.series.at_limit();
     }
-    let mut since = Instant::now();
     while connections.count() >= terms.limits.max_connections {
         terms.series.evicted(connections.evict());
+        let since = *queued_since.get_or_insert_with(Instant::now);
         connections.wait_for_slot().await;
         if since.elapsed() >= ConnectionFailure::PATIENCE {
-            since = Instant::now();
+            *queued_since = None;
             service.connection_failed(ConnectionFailure::Limit, None, &[]);
         }
     }
