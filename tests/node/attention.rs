@@ -143,14 +143,11 @@ async fn archive_one(node: &TestNode) {
     assert_eq!(node.ctl(&["archive", "flush"]).await.code, Some(0));
 }
 
-/// Waits for the item, checks that the export has these hooks and a gap, and dismisses the item.
-async fn assert_replaced(node: &TestNode, hooks: usize) {
+/// Waits for the item, checks that an export has a gap, and dismisses the item.
+async fn assert_replaced(node: &TestNode) {
     until("it is listed", async || (critical(node).await == ["store_replaced"]).then_some(()))
         .await;
-    let export = until("the segments are catalogued", async || {
-        Some(node.ctl(&["export"]).await).filter(|it| it.out.lines().count() == hooks)
-    });
-    let export = export.await;
+    let export = node.ctl(&["export"]).await;
     assert!(export.code == Some(1) && export.err.contains("lost or rolled back"), "{export:?}");
     assert_eq!(node.ctl(&["attention", "dismiss", "store_replaced"]).await.code, Some(0));
 }
@@ -166,7 +163,7 @@ async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_
     node.boot().await;
     archive_one(&node).await;
     assert_eq!((critical(&node).await, node.ctl(&["export"]).await.code), (vec![], Some(0)));
-    for (hooks, has_backups) in [(2, false), (3, true)] {
+    for has_backups in [false, true] {
         node.stop().await;
         copy_files(&data, &snapshot);
         node.boot().await;
@@ -187,14 +184,18 @@ async fn a_volume_that_was_rolled_back_or_lost_without_a_backup_is_a_loss_and_a_
         }
         node.configure(json!({"backup": {"enabled": has_backups}}));
         node.boot().await;
-        assert_replaced(&node, hooks + 1).await;
+        assert_replaced(&node).await;
     }
-    node.ctl(&["archive", "flush"]).await;
+    // A reconcile waits for the check of the start, which must not report the rollback again.
+    node.stop().await;
+    node.boot().await;
+    assert_eq!(node.ctl(&["archive", "reconcile"]).await.code, Some(0));
+    assert_eq!(critical(&node).await, [""; 0]);
     node.stop().await;
     fs::remove_dir_all(&data).unwrap();
     node.configure(json!({"backup": {"enabled": false}}));
     node.boot().await;
-    assert_replaced(&node, 4).await;
+    assert_replaced(&node).await;
 }
 
 #[tokio::test]

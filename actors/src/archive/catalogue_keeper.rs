@@ -1,5 +1,5 @@
 //! Maintains the catalogue in the background: applies retention every hour, and on a new volume catalogues the segments of
-//! the node's predecessor. It does the same if it finds that a store without backups was rolled back.
+//! the node's predecessor. It also checks whether a store without backups was rolled back.
 //!
 //! * **Owns:** the deletion of catalogue rows and expired objects, `m:archive_reconcile`, `m:gap:archive_expired` and,
 //!   after the boot, `m:gap:store_replaced`.
@@ -27,7 +27,7 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 const RECONCILE_RETRY: Duration = Duration::from_secs(60);
 
 pub enum CatalogueKeeperMsg {
-    /// Check for a rollback and catalogue the predecessor's segments, if that is pending.
+    /// Catalogue the predecessor's segments if that is pending, or else check for a rollback.
     Reconcile,
     ApplyRetention,
     /// Panic, for a drill.
@@ -114,15 +114,10 @@ impl CatalogueKeeperState {
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
         if !archive.is_reconcile_pending()? {
-            archive.check_rollback().await?;
+            return archive.check_rollback().await;
         }
-        if !archive.is_reconcile_pending()? {
-            return Ok(());
-        }
-        let reconciled = archive.reconcile(compactor, &NodeFilter::Own, report).await;
-        let found = report.borrow().catalogued;
-        archive.settle_predecessor(found, reconciled.is_ok()).await?;
-        reconciled?;
+        archive.reconcile(compactor, &NodeFilter::Own, report).await?;
+        archive.settle_predecessor().await?;
         let mut batch = Batch::default();
         batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
         archive.store.apply(batch, Lane::Background).await?;

@@ -99,6 +99,7 @@ impl Archive {
     ) -> Result<(), ArchiveError> {
         // A search skips the segments that are catalogued, so it runs first, and one that may follow keeps its segments.
         let is_watched = compactor.watcher.search().await;
+        self.check_rollback().await?;
         let forks = if is_watched { open_forks(&self.store)? } else { Vec::new() };
         let mut search = self.active_search()?;
         for fork in forks {

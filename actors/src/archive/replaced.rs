@@ -2,8 +2,8 @@
 //! backup was restored. The hooks that the other store had not archived are lost, so the period is a gap and an item.
 //!
 //! A start adds a *suspected* period, whose range of seqs is empty and begins at the store's next seq. It stays, also across
-//! restarts, until the archive confirms or disproves it. The other store's segments are then catalogued, so that they are
-//! reported once.
+//! restarts, until the archive confirms or disproves it. After a rollback the other copy's segments stay uncatalogued, because
+//! the search of a take-over skips catalogued ones.
 
 use tracing::warn;
 
@@ -64,43 +64,52 @@ impl Archive {
         Ok(self.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_some())
     }
 
-    /// Confirms or disproves a suspected rollback. A confirmed one makes a reconcile pending.
+    /// Confirms or disproves a suspected rollback. The catalogue keeper and a reconcile may both do so.
     pub(super) async fn check_rollback(&self) -> Result<(), ArchiveError> {
-        let (mut periods, mut batch) = (self.periods()?, Batch::default());
+        let (stored, mut batch) = (self.periods()?, Batch::default());
+        let mut periods = stored.clone();
         let Some(Period { to_ms: Some(to_ms), seqs: Some((next_seq, _)), .. }) =
             periods.pop_if(|it| !it.has_hooks())
         else {
             return Ok(());
         };
-        if let Some(highest) = self.highest_unknown(Seq(next_seq)).await? {
-            warn!("the archive has hooks that this store lacks, as after a rollback of its volume");
-            let (from_ms, seqs) =
-                (self.archived_until(to_ms).await?, (next_seq, highest.plus(1).0));
-            periods.push(Period { from_ms, to_ms: Some(to_ms), seqs: Some(seqs) });
-            batch.put(Cf::Default, META_ARCHIVE_RECONCILE, b"pending");
+        if self.is_reconcile_pending()? {
+            return Ok(());
         }
-        Cause::StoreReplaced.write(periods, &mut batch);
-        Ok(self.store.apply(batch, Lane::Background).await?)
+        let unknown = self.unknown_segments(Seq(next_seq)).await?;
+        if let Some(highest) = unknown.0.values().max() {
+            warn!("the archive has hooks that this store lacks, as after a rollback of its volume");
+            let (from_ms, seqs) = (self.archived_until(to_ms).await?, (next_seq, highest + 1));
+            periods.push(Period { from_ms, to_ms: Some(to_ms), seqs: Some(seqs) });
+            unknown.add(&self.store, &mut batch)?;
+        }
+        if self.periods()? == stored {
+            Cause::StoreReplaced.write(periods, &mut batch);
+            self.store.apply(batch, Lane::Background).await?;
+        }
+        Ok(())
     }
 
-    /// Follows an attempt to catalogue the segments of a predecessor, which has `found` this many. Confirms its period if it
-    /// found any. After the last attempt, it narrows the period to the time after them, or else removes it.
-    pub(crate) async fn settle_predecessor(
-        &self,
-        found: u64,
-        is_last: bool,
-    ) -> Result<(), ArchiveError> {
+    /// Once the segments of a predecessor are catalogued, narrows its period to the time after them. If there are none, and
+    /// the boot has seen none, it removes the period.
+    pub(crate) async fn settle_predecessor(&self) -> Result<(), ArchiveError> {
         let (mut periods, mut batch) = (self.periods()?, Batch::default());
         let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((1, end)) }] =
             periods.as_mut_slice()
         else {
             return Ok(());
         };
-        *end = found.saturating_add(1).max(*end);
-        if is_last {
-            *from_ms = self.archived_until(*to_ms).await?;
-            periods.retain(Period::has_hooks);
+        let (lineage, mut scan) = (self.lineage().await?, self.all_rows());
+        while let Some(rows) = self.next_rows(&mut scan).await? {
+            // Only the store that wrote a segment has its digest.
+            let rows = rows
+                .into_iter()
+                .flatten()
+                .filter(|row| row.sha256.is_none() && lineage.has(row.node.as_deref()));
+            *end = rows.map(|row| row.last_seq.plus(1).0).fold(*end, u64::max);
         }
+        *from_ms = self.archived_until(*to_ms).await?;
+        periods.retain(Period::has_hooks);
         Cause::StoreReplaced.write(periods, &mut batch);
         Ok(self.store.apply(batch, Lane::Background).await?)
     }

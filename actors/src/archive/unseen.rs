@@ -19,6 +19,7 @@ use crate::model::ids::{HookId, Seq};
 use crate::model::keys::{ArchiveKey, META_ARCHIVE_RECONCILE, SegmentKey};
 use crate::ports::KvError;
 use crate::queue::Survivor;
+use crate::store::gaps::OtherCopy;
 use crate::store::restore_record::{ArchiveSearch, RestoreRecord};
 use crate::store::scan;
 
@@ -125,8 +126,10 @@ impl Archive {
         Ok(self.oldest_first(unseen).await)
     }
 
-    /// Returns the highest seq from `next_seq` on, which this store had not used at its start, that another copy has archived.
-    pub(crate) async fn highest_unknown(&self, next_seq: Seq) -> Result<Option<Seq>, ArchiveError> {
+    /// Finds the segments that another copy has archived from `next_seq` on, which this store had not used at its start.
+    /// Leaves out those that were reported as a loss.
+    pub(crate) async fn unknown_segments(&self, next_seq: Seq) -> Result<OtherCopy, ArchiveError> {
+        let (reported, mut unknown) = (OtherCopy::read(&self.store)?, OtherCopy::default());
         let (lineage, mut days) = (self.registered_lineage().await?, self.bucket.days().await?);
         let (search, mut listed) = (ArchiveSearch::default(), Vec::new());
         // An unmounted directory lists as empty.
@@ -149,17 +152,19 @@ impl Archive {
         // Read after the listing and before the catalogue, so that this store's own segment is in one of the two.
         let own = self.upload_in_progress()?.map(|name| name.key());
         let searched = RestoreRecord::read(&self.store)?.search.unwrap_or_default().uncatalogued;
-        listed.sort_by_key(|it| std::cmp::Reverse(it.name.last));
         for Listed { name, .. } in listed {
-            let key = name.key();
+            let (key, directory) =
+                (name.key(), name.directory().map(|it| it.prefix).unwrap_or_default());
             if (next_seq.0..=MAX_PLAUSIBLE_SEQ).contains(&name.last.0)
+                && reported.0.get(&directory) < Some(&name.last.0)
                 && own.iter().chain(&searched).all(|known| *known != key)
                 && !self.is_catalogued(name.first, &key).await?
             {
-                return Ok(Some(name.last));
+                let last = unknown.0.entry(directory).or_default();
+                *last = name.last.0.max(*last);
             }
         }
-        Ok(None)
+        Ok(unknown)
     }
 
     async fn list_day(

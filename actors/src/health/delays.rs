@@ -119,7 +119,7 @@ fn copies(health: &Health, to: &mut Finder<'_>) {
     {
         to.add(Kind::RollbackCheckFailing, Warning, subject)
             .title("The check for a lost or rolled-back volume has not finished")
-            .detail("It needs to list the archive. The log has the error.");
+            .detail("The archive cannot be listed, or lists none of the store's segments. The log has the error.");
     }
     let Some(backup) = health.backup.as_ref().filter(|it| !it.is_superseded) else { return };
     let (age, title) = (backup.status.age(), "The last backup is too old");

@@ -42,8 +42,8 @@ pub(super) fn find(health: &Health, to: &mut Finder<'_>) {
             .title("The volume was lost or rolled back, and no backup was restored")
             .detail(format!(
                 "The archive has hooks of this node that its store never had. Have the providers resend their hooks \
-                 from {} to {}, and replay the archived hooks that may be undelivered. If two nodes have \
-                 this name, give each its own intake.node_id.",
+                 from {} to {}. Run `ankusa ctl archive reconcile`, and replay the archived hooks that may be \
+                 undelivered. If two nodes have this name, give each its own intake.node_id.",
                 format_instant(period.from_ms),
                 format_instant(until_ms)
             ))

@@ -217,7 +217,7 @@ impl Preparation<'_> {
             let mut batch = Batch::default();
             archive.suspect_predecessor(highest, &mut batch);
             store.apply(batch, Lane::Background).await?;
-            archive.settle_predecessor(0, true).await?;
+            archive.settle_predecessor().await?;
         }
         Ok(())
     }

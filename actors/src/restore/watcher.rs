@@ -214,7 +214,7 @@ impl WatcherState {
         // In dual mode the log has the other copy's hooks, or a gap.
         if let Some(archive) = compactor.as_ref().and_then(|it| it.archive())
             && !(*is_dual || is_searching)
-            && archive.highest_unknown(Seq(fork.next_seq)).await?.is_some()
+            && !archive.unknown_segments(Seq(fork.next_seq)).await?.0.is_empty()
         {
             if !self.begin_from(fork).await? {
                 return Ok(Some(TICK));

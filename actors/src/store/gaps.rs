@@ -1,5 +1,7 @@
 //! The rows `m:gap:<cause>`: the periods whose hooks history or the archive lacks. Each row has one writer.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::StoreHandle;
@@ -95,6 +97,33 @@ impl Cause {
     }
 }
 
+/// The segments of other copies of the store that [`Cause::StoreReplaced`] covers: the last seq in each directory. This
+/// store writes lower seqs only to other directories.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OtherCopy(pub(crate) BTreeMap<String, u64>);
+
+impl OtherCopy {
+    fn key() -> Vec<u8> {
+        [META_GAP, b"other_copy"].concat()
+    }
+
+    pub(crate) fn read(store: &StoreHandle) -> Result<Self, KvError> {
+        let value = store.get(Cf::Default, &Self::key())?;
+        Ok(value.and_then(|value| serde_json::from_slice(&value).ok()).unwrap_or_default())
+    }
+
+    /// Adds these to the stored ones, and drops the oldest directories.
+    pub(crate) fn add(self, store: &StoreHandle, batch: &mut Batch) -> Result<(), KvError> {
+        let mut all = Self::read(store)?;
+        all.0.extend(self.0);
+        while all.0.len() > MAX_PERIODS {
+            all.0.pop_first();
+        }
+        batch.put(Cf::Default, &Self::key(), &serde_json::to_vec(&all).unwrap_or_default());
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,5 +145,8 @@ mod tests {
             assert_eq!(serde_json::to_string(&periods).unwrap(), value);
             assert_eq!(serde_json::from_str::<Vec<Period>>(value).unwrap(), periods);
         }
+        let value = golden[String::from_utf8(OtherCopy::key()).unwrap()].as_str().unwrap();
+        let other = OtherCopy([("seg/dt=2026-01-01/node=a/".to_owned(), 42)].into());
+        assert_eq!(serde_json::to_string(&other).unwrap(), value);
     }
 }
