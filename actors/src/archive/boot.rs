@@ -43,7 +43,7 @@ impl Archive {
         ops.set_next_seq(highest.map_or(Seq::FIRST, |seq| seq.plus(1)));
         if let Some(highest) = highest {
             ops.batch_mut().put(Cf::Default, META_ARCHIVE_RECONCILE, b"pending");
-            self.suspect_predecessor(highest, ops.batch_mut());
+            self.suspect_predecessor(ops.batch_mut());
             if highest >= Seq::FIRST {
                 info!(
                     seq = highest.0,

@@ -114,10 +114,10 @@ impl CatalogueKeeperState {
     async fn reconcile(&self, report: &watch::Sender<ReconcileReport>) -> Result<(), ArchiveError> {
         let CatalogueKeeperArgs { archive, compactor, .. } = &self.args;
         if !archive.is_reconcile_pending()? {
-            return archive.check_rollback().await;
+            return archive.check_replaced().await;
         }
         archive.reconcile(compactor, &NodeFilter::Own, report).await?;
-        archive.settle_predecessor().await?;
+        archive.narrow_predecessor().await?;
         let mut batch = Batch::default();
         batch.delete(Cf::Default, META_ARCHIVE_RECONCILE);
         archive.store.apply(batch, Lane::Background).await?;

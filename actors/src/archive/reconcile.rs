@@ -9,6 +9,7 @@ use tracing::warn;
 use super::bucket::Listed;
 use super::compactor::{Adopted, CompactorMsg, Obligation, obligations};
 use super::fetch::Deferred;
+use super::unseen::EMPTY_LISTING;
 use super::{Archive, ArchiveError, ArchiveHandle, blocking};
 use crate::backup::open_forks;
 use crate::model::archive::{FormatError, Index, Segment, SegmentRow, is_same_node};
@@ -99,7 +100,11 @@ impl Archive {
     ) -> Result<(), ArchiveError> {
         // A search skips the segments that are catalogued, so it runs first, and one that may follow keeps its segments.
         let is_watched = compactor.watcher.search().await;
-        self.check_rollback().await?;
+        match self.check_replaced().await {
+            // The archive lists no day, so this catalogues nothing that the check needs.
+            Ok(()) | Err(ArchiveError::Interrupted(EMPTY_LISTING)) => {}
+            Err(error) => return Err(error),
+        }
         let forks = if is_watched { open_forks(&self.store)? } else { Vec::new() };
         let mut search = self.active_search()?;
         for fork in forks {

@@ -31,15 +31,16 @@ impl Archive {
         Ok(Cause::StoreReplaced.read(&self.store)?.unwrap_or_default())
     }
 
-    fn until_now(&self, seqs: (u64, u64)) -> Period {
-        Period { from_ms: 0, to_ms: Some(self.clock.now_ms()), seqs: Some(seqs) }
+    fn until_now(&self, Seq(next): Seq) -> Period {
+        Period { from_ms: 0, to_ms: Some(self.clock.now_ms()), seqs: Some((next, next)) }
     }
 
-    /// Adds to the first batch of a new store the period of its possible predecessor, which has archived up to `highest`.
-    pub(crate) fn suspect_predecessor(&self, highest: Seq, batch: &mut Batch) {
-        if self.protection != Protection::Log {
-            Cause::StoreReplaced
-                .write(vec![self.until_now((Seq::FIRST.0, highest.plus(1).0))], batch);
+    /// Adds to the first batch of a new store the period of its possible predecessor.
+    pub(crate) fn suspect_predecessor(&self, batch: &mut Batch) {
+        if self.protection != Protection::Log
+            && matches!(Cause::StoreReplaced.read(&self.store), Ok(None))
+        {
+            Cause::StoreReplaced.write(vec![self.until_now(Seq::FIRST)], batch);
         }
     }
 
@@ -55,7 +56,7 @@ impl Archive {
         }
         let (mut periods, mut batch) = (self.periods()?, Batch::default());
         let earlier = periods.pop_if(|it| !it.has_hooks());
-        periods.push(earlier.unwrap_or_else(|| self.until_now((next_seq.0, next_seq.0))));
+        periods.push(earlier.unwrap_or_else(|| self.until_now(next_seq)));
         Cause::StoreReplaced.write(periods, &mut batch);
         self.store.apply(batch, Lane::Background).await
     }
@@ -64,8 +65,8 @@ impl Archive {
         Ok(self.store.get(Cf::Default, META_ARCHIVE_RECONCILE)?.is_some())
     }
 
-    /// Confirms or disproves a suspected rollback. The catalogue keeper and a reconcile may both do so.
-    pub(super) async fn check_rollback(&self) -> Result<(), ArchiveError> {
+    /// Confirms or disproves a suspected period. It relies on uncatalogued segments, so every reconcile begins with it.
+    pub(super) async fn check_replaced(&self) -> Result<(), ArchiveError> {
         let (stored, mut batch) = (self.periods()?, Batch::default());
         let mut periods = stored.clone();
         let Some(Period { to_ms: Some(to_ms), seqs: Some((next_seq, _)), .. }) =
@@ -73,16 +74,16 @@ impl Archive {
         else {
             return Ok(());
         };
-        if self.is_reconcile_pending()? {
-            return Ok(());
-        }
         let unknown = self.unknown_segments(Seq(next_seq)).await?;
         if let Some(highest) = unknown.0.values().max() {
-            warn!("the archive has hooks that this store lacks, as after a rollback of its volume");
+            warn!(
+                "the archive has hooks that this store lacks, as after the loss or a rollback of its volume"
+            );
             let (from_ms, seqs) = (self.archived_until(to_ms).await?, (next_seq, highest + 1));
             periods.push(Period { from_ms, to_ms: Some(to_ms), seqs: Some(seqs) });
             unknown.add(&self.store, &mut batch)?;
         }
+        // Another reconcile may have decided meanwhile.
         if self.periods()? == stored {
             Cause::StoreReplaced.write(periods, &mut batch);
             self.store.apply(batch, Lane::Background).await?;
@@ -90,26 +91,15 @@ impl Archive {
         Ok(())
     }
 
-    /// Once the segments of a predecessor are catalogued, narrows its period to the time after them. If there are none, and
-    /// the boot has seen none, it removes the period.
-    pub(crate) async fn settle_predecessor(&self) -> Result<(), ArchiveError> {
+    /// Once the segments of a predecessor are catalogued, narrows its period to the time after them.
+    pub(crate) async fn narrow_predecessor(&self) -> Result<(), ArchiveError> {
         let (mut periods, mut batch) = (self.periods()?, Batch::default());
-        let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((1, end)) }] =
+        let [Period { from_ms: from_ms @ 0, to_ms: Some(to_ms), seqs: Some((1, 2..)) }] =
             periods.as_mut_slice()
         else {
             return Ok(());
         };
-        let (lineage, mut scan) = (self.lineage().await?, self.all_rows());
-        while let Some(rows) = self.next_rows(&mut scan).await? {
-            // Only the store that wrote a segment has its digest.
-            let rows = rows
-                .into_iter()
-                .flatten()
-                .filter(|row| row.sha256.is_none() && lineage.has(row.node.as_deref()));
-            *end = rows.map(|row| row.last_seq.plus(1).0).fold(*end, u64::max);
-        }
         *from_ms = self.archived_until(*to_ms).await?;
-        periods.retain(Period::has_hooks);
         Cause::StoreReplaced.write(periods, &mut batch);
         Ok(self.store.apply(batch, Lane::Background).await?)
     }

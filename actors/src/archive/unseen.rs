@@ -28,6 +28,8 @@ const CONCURRENT_REQUESTS: usize = 16;
 /// The newest days in which a start looks for another copy's segments. This store may have added one or two since.
 const LAST_DAYS: usize = 3;
 
+pub(super) const EMPTY_LISTING: &str = "the archive lists none of the store's segments";
+
 /// A hook of a segment.
 pub(crate) struct ArchivedHook {
     /// The number of frames before it.
@@ -134,9 +136,7 @@ impl Archive {
         let (search, mut listed) = (ArchiveSearch::default(), Vec::new());
         // An unmounted directory lists as empty.
         if days.is_empty() && self.all_rows().next().await?.is_some() {
-            return Err(ArchiveError::Interrupted(
-                "the archive lists none of the store's segments",
-            ));
+            return Err(ArchiveError::Interrupted(EMPTY_LISTING));
         }
         days.sort_unstable();
         // Other nodes may have archived on later days.

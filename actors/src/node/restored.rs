@@ -205,6 +205,13 @@ impl Preparation<'_> {
 
     /// Without a backup, nothing shows which of the archive's hooks were delivered, so none is queued.
     async fn catalogue(&self, archive: &Archive) -> Result<(), ArchiveError> {
+        let mut batch = Batch::default();
+        if self.next_seq()? == Seq::FIRST {
+            archive.suspect_predecessor(&mut batch);
+        }
+        if !batch.is_empty() {
+            self.handles.store.apply(batch, Lane::Background).await?;
+        }
         let reconciled = archive.reconcile(&self.handles.archive, &NodeFilter::Own, self.report);
         let timed_out = ArchiveError::Interrupted("the object store did not respond in time");
         let reconciled = timeout(BOOT_PATIENCE, reconciled).await.unwrap_or(Err(timed_out));
@@ -212,13 +219,6 @@ impl Preparation<'_> {
             archive.clone().continue_after_predecessor().await;
             return reconciled;
         }
-        let (store, highest) = (&self.handles.store, Seq(self.report.borrow().highest_seq));
-        if highest >= Seq::FIRST && self.next_seq()? == Seq::FIRST {
-            let mut batch = Batch::default();
-            archive.suspect_predecessor(highest, &mut batch);
-            store.apply(batch, Lane::Background).await?;
-            archive.settle_predecessor().await?;
-        }
-        Ok(())
+        archive.narrow_predecessor().await
     }
 }

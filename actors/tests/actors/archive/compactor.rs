@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use ankusa_actors::admin::Admin;
 use ankusa_actors::archive::ArchiveConfig;
 use ankusa_actors::archive::compactor::CompactorMsg;
+use ankusa_actors::health::{Kind, Probe, Severity};
 use ankusa_actors::model::archive::DayManifest;
 use ankusa_actors::model::batch::Batch;
 use ankusa_actors::model::cf::Cf;
@@ -260,6 +262,20 @@ async fn a_new_volume_continues_after_its_predecessor_and_catalogues_its_segment
     secs(1).await;
     assert_eq!(new.ranges(), [(1, 2), (3, 3), (4, 4)]);
     assert_eq!((new.catalogue_rows(), manifest(&new).segments), (3, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_predecessor_is_reported_even_if_its_segments_cannot_be_catalogued() {
+    let old = Rig::start(config()).await;
+    old.segment(["one"]).await;
+    old.blob.lose(&old.names()[0].index_key());
+    for (name, items) in [("a", 1), ("b", 0)] {
+        let new = old.beside(name).await;
+        secs(1).await;
+        let admin = Admin::new(new.node.handles().clone(), new.bench.settings.clone(), "test");
+        let findings = admin.check(Probe::Skip).await.findings;
+        assert_eq!(findings.count(Kind::StoreReplaced, Severity::Critical), items, "{name}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
